@@ -115,9 +115,9 @@ linters:
             - "${base-path}/node/internal/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
-            - "!${base-path}/internal/testcluster/**"
-            - "!${base-path}/internal/overview/**"
-            - "!${base-path}/internal/delivery/**"
+            - "!${base-path}/internal/checks/testcluster/**"
+            - "!${base-path}/internal/observability/overview/**"
+            - "!${base-path}/internal/entities/delivery/**"
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
@@ -168,11 +168,11 @@ linters:
         memberlist:
           files:
             - $all
-            - "!${base-path}/membership/internal/swim/**"
+            - "!${base-path}/internal/membership/swim/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
-            - {pkg: github.com/hashicorp/memberlist, desc: only the adapter membership/internal/swim may use it}
+            - {pkg: github.com/hashicorp/memberlist, desc: only the adapter internal/membership/swim may use it}
         postgres:
           files:
             - $all
@@ -197,14 +197,14 @@ linters:
           files:
             - $all
             - "!${base-path}/internal/checks/**"
-            - "!${base-path}/internal/testcluster/**"
+            - "!${base-path}/internal/checks/testcluster/**"
             - "!${base-path}/cmd/meshnode/internal/clitest/**"
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/checks, desc: product code must not import test support or examples}
-            - {pkg: github.com/meshnode/meshnode/internal/testcluster, desc: product code must not import test support or examples}
+            - {pkg: github.com/meshnode/meshnode/internal/checks/testcluster, desc: product code must not import test support or examples}
             - {pkg: github.com/meshnode/meshnode/examples, desc: product code must not import test support or examples}
         no-io:
           files:
@@ -213,9 +213,9 @@ linters:
             - "${base-path}/telemetry/**"
             - "${base-path}/internal/codec/**"
             - "${base-path}/internal/traffic/**"
-            - "${base-path}/internal/workerpool/**"
-            - "${base-path}/sim/report/**"
-            - "!${base-path}/internal/codec/mprpc/**"
+            - "${base-path}/internal/base/workerpool/**"
+            - "${base-path}/internal/simulation/report/**"
+            - "!${base-path}/node/internal/mprpc/**"
             - "!$test"
           deny:
             - {pkg: net$, desc: this package does no I/O}

@@ -185,10 +185,10 @@ run_traces() {
 run_browser() {
   local dir=$work/console status=0
   has google-chrome || require chromium has chromium
-  npm_install internal/console "$dir"
+  npm_install gateway/internal/console "$dir"
   npm --prefix "$dir" run build
-  if ! diff -rq internal/console/dist "$dir/dist"; then
-    echo 'internal/console/dist is out of date: run npm run build in internal/console and commit the result'
+  if ! diff -rq gateway/internal/console/dist "$dir/dist"; then
+    echo 'gateway/internal/console/dist is out of date: run npm run build in gateway/internal/console and commit the result'
     return 1
   fi
   export AXE=$dir/node_modules/axe-core/axe.min.js

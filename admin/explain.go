@@ -91,7 +91,7 @@ type HandoffWait struct {
 	Partitions int    `json:"partitions"`
 	// Reason is what they wait for: "calls" (in flight here), "send" (Node's acknowledgment),
 	// "receive" (state from Node), "confirm" (Node's confirmation that it holds no state), "import"
-	// (Handover.Import) or "owner" (any member to own them).
+	// (Handoff.Import) or "owner" (any member to own them).
 	Reason string `json:"reason"`
 	Node   string `json:"node,omitempty"`
 	Error  string `json:"error,omitempty"` // the latest failure

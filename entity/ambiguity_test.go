@@ -46,7 +46,7 @@ func TestFailedRerunAfterLateCommit(t *testing.T) {
 		fail func() error
 		opts []rpc.CallOption
 	}{
-		"transient error": {func() error { return errors.New("no") }, []rpc.CallOption{rpc.ID("order")}},
+		"transient error": {func() error { return errors.New("no") }, []rpc.CallOption{rpc.IdempotencyKey("order")}},
 		"panic":           {func() error { panic("no") }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestConcurrentDuplicateGetsTheFirstReply(t *testing.T) {
 		var calls sync.WaitGroup
 		for range 2 {
 			calls.Go(func() {
-				if got, err := h.do.Call(t.Context(), n, "x", new("book"), rpc.ID("order")); err != nil || *got != "booked" {
+				if got, err := h.do.Call(t.Context(), n, "x", new("book"), rpc.IdempotencyKey("order")); err != nil || *got != "booked" {
 					t.Errorf("got %v, %v", got, err)
 				}
 			})
@@ -106,7 +106,7 @@ func TestRetryWithIdempotencyKeyReportsUnknownOutcome(t *testing.T) {
 		})
 		var call sync.WaitGroup
 		call.Go(func() {
-			_, err := h.add.Call(t.Context(), a, key, new(1), rpc.ID("order"), rpc.Timeout(30*time.Second))
+			_, err := h.add.Call(t.Context(), a, key, new(1), rpc.IdempotencyKey("order"), rpc.Timeout(30*time.Second))
 			wantError(t, err, rpc.Unavailable, "unknown")
 		})
 		<-applied

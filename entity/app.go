@@ -11,12 +11,14 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/appproto"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -61,7 +63,7 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 		return fmt.Errorf("the kind %s has Go handlers", declared.Name)
 	}
 	if durable && h.store == nil {
-		storage := h.node.Internal().Storage
+		storage := extension.Of(h.node).Storage
 		if err := storage.DeclareStorage(declared.Name, true); err != nil {
 			return err
 		}
@@ -76,7 +78,7 @@ func (a *appHost) Serve(declared appproto.Kind, app appproto.App) error {
 	r := h.newRegistry(k)
 	r.declared.Store(options)
 	r.app = &appKind{r, app, map[appproto.Cause]*atomic.Uint64{appproto.Invalid: {}, appproto.Timeout: {}, appproto.Crash: {}}}
-	return h.addLocked(r, func() error { return h.node.Internal().HandleService(k.name, r.app.handler) })
+	return h.addLocked(r, func() error { return extension.Of(h.node).HandleService(k.name, r.app.handler) })
 }
 
 func errStorageChanged(kind string, wasDurable bool) error {
@@ -90,7 +92,7 @@ func errStorageChanged(kind string, wasDurable bool) error {
 // handler returns the handler of a method.
 func (a *appKind) handler(spec *rpc.Spec) *rpc.Handler {
 	// Admission control would mistake slow methods for overload.
-	spec.Internal.Unlimited = a.timeoutOf(spec.Name()) > node.DefaultCallTimeout
+	rpcstate.OfSpec(spec).Unlimited = a.timeoutOf(spec.Name()) > node.DefaultCallTimeout
 	if !a.durable {
 		return &rpc.Handler{Spec: spec, Mailbox: true, Serve: a.serveInMemory}
 	}
@@ -121,7 +123,7 @@ func (a *appKind) serveInMemory(ctx context.Context, req any) (any, error) {
 	reply, err := a.run(c, &after, *req.(*[]byte))
 	if err = c.closeChunks(err); err != nil {
 		c.effects, c.forget, after = nil, false, *before
-		if c.info.Internal.Refused() || dispatch.IsTransient(rpc.AsError(err).Code) {
+		if rpcstate.OfInfo(c.info).Refused() || dispatch.IsTransient(rpc.AsError(err).Code) {
 			c.timer = nil // it stays pending, and fires again
 		}
 	}
@@ -214,7 +216,7 @@ func (a *appKind) report(req *appproto.Request, fault *appproto.Fault) error {
 
 // apply turns a response into effects. Its error is an *appproto.Fault.
 func (a *appKind) apply(c *Context, state *document, resp *appproto.Response) error {
-	if limit := a.host.node.Internal().MaxBody; len(resp.Reply) > limit {
+	if limit := extension.Of(a.host.node).MaxBody; len(resp.Reply) > limit {
 		return appproto.Invalidf("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
 	}
 	for _, name := range resp.CancelTimers {
@@ -269,7 +271,7 @@ func (a *appKind) setTimer(c *Context, t *appproto.Timer) (member string, err er
 	if err := a.checkMethod(c, method); err != nil {
 		return "method", err
 	}
-	if limit := a.host.node.Internal().MaxBody; len(t.Request) > limit {
+	if limit := extension.Of(a.host.node).MaxBody; len(t.Request) > limit {
 		return "request", fmt.Errorf("%d bytes; want at most %d", len(t.Request), limit)
 	}
 	c.changeTimer(timerChange{name: t.Name, method: method, body: t.Request, when: when})
@@ -279,7 +281,7 @@ func (a *appKind) setTimer(c *Context, t *appproto.Timer) (member string, err er
 // send adds a message to the outbox, or returns an error and the name of the invalid field, if any.
 // The message has the same caller name and role as the app's own calls.
 func (a *appKind) send(c *Context, m *appproto.Message) (member string, err error) {
-	n, service := a.host.node, rpcspec.ServiceOf(m.Method)
+	n, service := a.host.node, wire.ServiceOf(m.Method)
 	a.host.mu.Lock()
 	target := a.host.all[service]
 	a.host.mu.Unlock()
@@ -291,7 +293,7 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 	case n.TableOf(service).Len() == 0:
 		err = fmt.Errorf("no member serves %.128q, the service of %.128q", service, m.Method)
 	default:
-		if k := n.Internal().Kinds.KindOf(c, m.Method); k != nil && len(k.Methods) > 0 {
+		if k := extension.Of(n).Kinds.KindOf(c, m.Method); k != nil && len(k.Methods) > 0 {
 			if _, ok := k.Find(m.Method); !ok {
 				err = fmt.Errorf("the kind %s has no method %.128q", service, m.Method[len(service)+1:])
 			}
@@ -301,7 +303,7 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 		return "method", err
 	}
 	call := rpc.DurableCall{Method: m.Method, Key: m.Key, Body: m.Request, For: &rpc.Identity{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall}}
-	if denied := n.Internal().Policy.Check(*call.For, m.Method, m.Key); denied != nil {
+	if denied := extension.Of(n).Policy.Check(*call.For, m.Method, m.Key); denied != nil {
 		return "", denied
 	}
 	if m.After > 0 {

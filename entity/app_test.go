@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/appproto"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )

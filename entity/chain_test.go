@@ -91,7 +91,7 @@ func TestDetachedCallIsNoCycle(t *testing.T) {
 			}
 			sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 				result = make(chan error, 1)
-				_ = h.do.Send(t.Context(), c.Node(0), "a", new("spawn"), rpc.Timeout(time.Minute))
+				_ = h.do.Notify(t.Context(), c.Node(0), "a", new("spawn"), rpc.Timeout(time.Minute))
 				if tc.busy {
 					h.act(t, c.Node(0), "a", "busy")
 				}

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/internal/pipeline"
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/chunks"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/pipeline"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -107,7 +108,7 @@ func (t *durableCall) runLatest() (*store.Txn, outcome, error) {
 		t.id = callid.New(r.clock().Add(time.Until(deadlineOf(t))))
 	}
 	txn, out, err := t.runOn(head)
-	if err != nil && t.info.Internal.Refused() {
+	if err != nil && rpcstate.OfInfo(t.info).Refused() {
 		return nil, out, err
 	}
 	if err != nil { // an error may be due to a stale state, so it is validated like a reply

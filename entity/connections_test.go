@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -31,7 +31,7 @@ func TestSeveralConnectionsKeepOrderPerKey(t *testing.T) {
 			h.start("b")
 			h.Agree()
 			for i := range keys * sends {
-				if err := next.Send(t.Context(), a, fmt.Sprint(round, i%keys), new(i/keys)); err != nil {
+				if err := next.Notify(t.Context(), a, fmt.Sprint(round, i%keys), new(i/keys)); err != nil {
 					t.Fatal(err)
 				}
 			}

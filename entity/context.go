@@ -6,11 +6,11 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/chunks"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/queuerpc"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -84,11 +84,11 @@ func (c *Context) Info() *rpc.Info { return c.info }
 
 // Forget deletes the entity's state and timers once the handler returns without an error. The next
 // call starts with a new state.
-func (c *Context) Forget() { c.forget = true }
+func (c *Context) Delete() { c.forget = true }
 
 // Value implements context.Context.
 func (c *Context) Value(key any) any {
-	if key == (execution.ChainKey{}) {
+	if key == (rpcstate.ChainKey{}) {
 		return c.chain()
 	}
 	if c.durable != nil && key == (callid.ParentKey{}) {
@@ -101,7 +101,7 @@ func (c *Context) Value(key any) any {
 // the state.
 type releaser Context
 
-// CallCompleted implements execution.Completer.
+// CallCompleted implements rpcstate.Completer.
 func (c *releaser) CallCompleted() {
 	if c.running && c.timer != nil { // the handler panicked; do not retry the tick
 		c.effects = nil
@@ -122,8 +122,8 @@ func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 	if err := r.host.refusal(r.name); err != nil {
 		return nil, err
 	}
-	info.Internal.Complete()     // An interceptor may run the handler again; do not deadlock on the first run.
-	if info.Internal.Refused() { // the call will be retried at the new owner
+	rpcstate.OfInfo(info).Complete()     // An interceptor may run the handler again; do not deadlock on the first run.
+	if rpcstate.OfInfo(info).Refused() { // the call will be retried at the new owner
 		return nil, r.errMoved(info.Key())
 	}
 	return info, checkChain(info)
@@ -131,7 +131,7 @@ func (r *registry) admit(ctx context.Context) (*rpc.Info, error) {
 
 // begin acquires an in-memory entity until the call completes, and reports progress to queued,
 // which may be nil. It returns nil, nil if the call is from a timer that is no longer pending.
-func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context, error) {
+func (r *registry) begin(ctx context.Context, queued rpcstate.Queued) (*Context, error) {
 	info, err := r.admit(ctx)
 	if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context
 	if err := r.acquire(c, info.Key(), queued); err != nil {
 		return nil, err
 	}
-	info.Internal.OnComplete((*releaser)(c))
+	rpcstate.OfInfo(info).OnComplete((*releaser)(c))
 	if queued != nil {
 		queued.Running()
 	}
@@ -158,13 +158,13 @@ func (r *registry) begin(ctx context.Context, queued execution.Queued) (*Context
 // queuedOf returns the hooks by which the handler of ctx tells the node that its call waits or
 // runs. It returns nil if the call holds neither an admission slot nor a place in its sender's
 // order.
-func queuedOf(ctx context.Context) execution.Queued {
-	queued, _ := ctx.Value(execution.QueuedKey{}).(execution.Queued)
+func queuedOf(ctx context.Context) rpcstate.Queued {
+	queued, _ := ctx.Value(rpcstate.QueuedKey{}).(rpcstate.Queued)
 	return queued
 }
 
 // prepare readies an in-memory entity for a handler. On success, closeChunks must follow.
-func (c *Context) prepare(queued execution.Queued) error {
+func (c *Context) prepare(queued rpcstate.Queued) error {
 	if err := c.load(); err != nil {
 		return err
 	}

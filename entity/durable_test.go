@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -71,7 +71,7 @@ func TestFailedCallChangesNothing(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		change := func(ctx *entity.Context, a *Account) {
 			a.Balance = 99
-			_, err := h.add.Enqueue(ctx, ctx.Outbox(), "y", new(1))
+			_, err := h.add.Send(ctx, ctx.Outbox(), "y", new(1))
 			if err := errors.Join(err, h.add.After(ctx, 0, new(1))); err != nil {
 				t.Error(err)
 			}
@@ -164,7 +164,7 @@ func TestConflictRerunsCallsInOrder(t *testing.T) {
 		want := 2
 		for i := range 50 {
 			want = want*3%1_000_003 + i
-			if err := next.Send(t.Context(), n, "x", &i); err != nil {
+			if err := next.Notify(t.Context(), n, "x", &i); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -211,7 +211,7 @@ func TestIdempotencyKey(t *testing.T) {
 		slowStore(h)
 		add := func(want int) {
 			t.Helper()
-			if got, err := h.add.Call(t.Context(), n, "x", new(5), rpc.ID("order")); err != nil || got.Balance != want {
+			if got, err := h.add.Call(t.Context(), n, "x", new(5), rpc.IdempotencyKey("order")); err != nil || got.Balance != want {
 				t.Errorf("got %v, %v; want %d", got, err, want)
 			}
 		}
@@ -221,13 +221,13 @@ func TestIdempotencyKey(t *testing.T) {
 		}
 		duplicates.Wait()
 		h.wantBalance(t, n, "x", 5)
-		_, err := h.add.Call(t.Context(), n, "x", new(6), rpc.ID("order"))
+		_, err := h.add.Call(t.Context(), n, "x", new(6), rpc.IdempotencyKey("order"))
 		wantError(t, err, rpc.FailedPrecondition, "different request")
 
 		// A transient error is not recorded; a permanent one is.
 		for _, step := range [][2]rpc.Code{{rpc.Unavailable, rpc.Unavailable}, {rpc.NotFound, rpc.NotFound}, {rpc.AlreadyExists, rpc.NotFound}} {
 			code = step[0]
-			_, err = h.do.Call(t.Context(), n, "x", new("fail"), rpc.ID("failing"))
+			_, err = h.do.Call(t.Context(), n, "x", new("fail"), rpc.IdempotencyKey("failing"))
 			wantError(t, err, step[1], "no")
 		}
 
@@ -306,7 +306,7 @@ func TestReadsSeeWritesOfOtherNodes(t *testing.T) {
 		time.Sleep(1100 * time.Millisecond)
 		cached(8)
 		slowStore(h)
-		if err := h.add.Send(t.Context(), n, "x", new(1)); err != nil {
+		if err := h.add.Notify(t.Context(), n, "x", new(1)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond)
@@ -334,7 +334,7 @@ func TestNestedCallsOfRerunHandler(t *testing.T) {
 		h.deposit(n, "x", 1)
 		h.put(t, "x", 1, Account{Balance: 100})
 		slowStore(h)
-		if err := h.add.Send(t.Context(), n, "x", new(1)); err != nil { // it first runs on the stale 1
+		if err := h.add.Notify(t.Context(), n, "x", new(1)); err != nil { // it first runs on the stale 1
 			t.Fatal(err)
 		}
 		h.act(t, n, "x", "pay twice")
@@ -359,7 +359,7 @@ func TestVersionIsAFencingToken(t *testing.T) {
 		for range 2 {
 			h.act(t, n, "x", "version")
 			for range 2 {
-				if err := h.add.Send(t.Context(), n, "x", new(1)); err != nil {
+				if err := h.add.Notify(t.Context(), n, "x", new(1)); err != nil {
 					t.Fatal(err)
 				}
 				h.act(t, n, "x", "version") // runs on uncommitted state

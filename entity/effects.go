@@ -6,8 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/delivery"
-	"github.com/meshnode/meshnode/internal/schedule"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -136,7 +138,7 @@ func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, when Schedule
 	case req == nil:
 		req = new(Req)
 	}
-	body, err := m.rpc.Spec().Internal.Request.Encode(nil, req, r.host.node.Internal().MaxBody)
+	body, err := rpcstate.OfSpec(m.rpc.Spec()).Request.Encode(nil, req, extension.Of(r.host.node).MaxBody)
 	if err != nil {
 		return err
 	}
@@ -167,7 +169,7 @@ func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) 
 // For a durable kind, they are durable calls that are committed with the state: they are delivered
 // if and only if this call succeeds. For an in-memory kind, they are one-way calls, sent when the
 // handler returns, and rpc.NotBefore is rejected. Their replies are discarded, so Await always
-// fails. rpc.ID is rejected, because a message needs no deduplication.
+// fails. rpc.IdempotencyKey is rejected, because a message needs no deduplication.
 func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
 
 type outbox Context
@@ -175,11 +177,11 @@ type outbox Context
 // Add implements rpc.Queue.
 func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
 	c, r := (*Context)(o), o.registry
-	if limit := r.host.node.Internal().MaxBody; len(call.Body) > limit {
+	if limit := extension.Of(r.host.node).MaxBody; len(call.Body) > limit {
 		return "", rpc.Errorf(rpc.ResourceExhausted, "the request of %s has %d bytes; want at most %d", call.Method, len(call.Body), limit).After(rpc.NeverRetry)
 	}
 	if call.ID != "" { // the store would drop the message if any other had that id
-		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.ID; it is sent once without one")
+		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
 	}
 	if !r.durable && !call.NotBefore.IsZero() {
 		return "", rpc.Errorf(rpc.FailedPrecondition, "%s is not durable, so it cannot delay a message; set a timer that sends it", r.name)

@@ -168,7 +168,7 @@ func TestCancelOfDueTimer(t *testing.T) {
 		n := h.start("a")
 		h.act(t, n, "x", "set")
 		slowStore(h)
-		if err := h.do.Send(t.Context(), n, "x", new("slow")); err != nil {
+		if err := h.do.Notify(t.Context(), n, "x", new("slow")); err != nil {
 			t.Fatal(err)
 		}
 		h.act(t, n, "x", "cancel")
@@ -207,17 +207,17 @@ func TestMessagesKeepTheirOrder(t *testing.T) {
 		h.actions["send"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 			for range 3 {
 				a.Balance++
-				id, err := note.Enqueue(ctx, ctx.Outbox(), "y", &a.Balance)
+				id, err := note.Send(ctx, ctx.Outbox(), "y", &a.Balance)
 				if err != nil {
 					return "", err
 				}
 				_, err = note.Await(ctx, ctx.Outbox(), id)
 				wantError(t, err, rpc.FailedPrecondition, "cannot await")
 			}
-			_, err := note.Enqueue(ctx, ctx.Outbox(), "y", nil, rpc.WithMetadata("mesh-message", "forged"))
+			_, err := note.Send(ctx, ctx.Outbox(), "y", nil, rpc.WithMetadata("mesh-message", "forged"))
 			wantError(t, err, rpc.InvalidArgument, "reserved")
-			_, err = note.Enqueue(ctx, ctx.Outbox(), "y", nil, rpc.ID("order"))
-			wantError(t, err, rpc.InvalidArgument, "rpc.ID")
+			_, err = note.Send(ctx, ctx.Outbox(), "y", nil, rpc.IdempotencyKey("order"))
+			wantError(t, err, rpc.InvalidArgument, "rpc.IdempotencyKey")
 			return "", nil
 		}
 		n, _ := h.start("a"), h.start("b")
@@ -242,7 +242,7 @@ func TestEntityReportsConsumedMessages(t *testing.T) {
 		h.Agree()
 		const messages = 40
 		for i := range messages {
-			if _, err := rpc.NewMethod[int, Account](h.add.Name()).Enqueue(t.Context(), queue.New(nodes[0]), new(1), rpc.Key(strconv.Itoa(i))); err != nil {
+			if _, err := rpc.NewMethod[int, Account](h.add.Name()).Send(t.Context(), queue.New(nodes[0]), new(1), rpc.Key(strconv.Itoa(i))); err != nil {
 				t.Fatal(err)
 			}
 		}

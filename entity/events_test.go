@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -26,7 +26,7 @@ func (h *harness) withEvents() {
 	}
 	h.actions["announce"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) { return "", ctx.Publish(a.Balance) }
 	h.actions["forget"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		ctx.Forget()
+		ctx.Delete()
 		return "", ctx.Publish(0)
 	}
 }
@@ -190,7 +190,7 @@ func TestEventsArePublishedOnlyAfterCommit(t *testing.T) {
 		a := h.start("a")
 		s := h.subscribe(a, "k", "")
 		h.mustDo(a, "k", "count")
-		if _, err := h.do.Call(t.Context(), a, "k", new("fail"), rpc.ID("recorded")); !errors.Is(err, rpc.NotFound) {
+		if _, err := h.do.Call(t.Context(), a, "k", new("fail"), rpc.IdempotencyKey("recorded")); !errors.Is(err, rpc.NotFound) {
 			t.Fatal(err)
 		}
 		h.faults.Set(faultstore.Faults{Down: true})

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -15,7 +15,7 @@ import (
 func TestForget(t *testing.T) {
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, h *harness) {
-		h.actions["forget"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { ctx.Forget(); return "", nil }
+		h.actions["forget"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { ctx.Delete(); return "", nil }
 		n := h.start("a")
 		h.deposit(n, "x", 5)
 		h.act(t, n, "x", "forget")

@@ -30,13 +30,13 @@ func ExampleDurable() {
 			return new(len(cart.Items)), clearCart.SetTimer(ctx, "abandoned", entity.In(72*time.Hour), nil)
 		})
 		clearCart.Handle(host, func(ctx *entity.Context, _ *Cart, _ *struct{}) (*struct{}, error) {
-			ctx.Forget()
+			ctx.Delete()
 			return nil, nil
 		})
 		if err := n.Start(ctx); err != nil {
 			log.Fatal(err)
 		}
-		count, err := addItem.Call(ctx, n, "alice", new("tea"), rpc.ID(order))
+		count, err := addItem.Call(ctx, n, "alice", new("tea"), rpc.IdempotencyKey(order))
 		if err != nil {
 			log.Fatal(err)
 		}

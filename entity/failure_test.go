@@ -144,7 +144,7 @@ func TestStuckHandlersDoNotBlockHandoff(t *testing.T) {
 	sim.Test(t, h.simulation(2), func(t *testing.T, c *sim.Cluster) {
 		keys := h.fundedKeys(t, c.Node(1), 100)
 		for _, key := range keys[:50] {
-			if err := h.do.Send(t.Context(), c.Node(0), key, new("stuck")); err != nil {
+			if err := h.do.Notify(t.Context(), c.Node(0), key, new("stuck")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -8,9 +8,9 @@ import (
 	"io"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -112,7 +112,7 @@ func (r *registry) interrupt(partition uint32) {
 		}
 	})
 	for _, c := range running {
-		execution.CancelCall(c.Context)
+		rpcstate.CancelCall(c.Context)
 	}
 }
 

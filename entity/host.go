@@ -8,11 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/backup"
-	"github.com/meshnode/meshnode/internal/delivery"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/ratelog"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -66,10 +67,10 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	for _, o := range opts {
 		o(h)
 	}
-	n.Internal().Metrics.Add(h.collect)
+	extension.Of(n).Metrics.Add(h.collect)
 	if h.backend != nil {
-		h.store = storeclient.New(n.Internal().Lifetime, h.backend, n.Logger())
-		n.Internal().Metrics.Add(h.store.Collect)
+		h.store = storeclient.New(extension.Of(n).Lifetime, h.backend, n.Logger())
+		extension.Of(n).Metrics.Add(h.store.Collect)
 		monitor.Start(n, h.store, h.backend, h.idFile, delivery.Retime)
 		delivery.Start(n, h.store, h.retention)
 		backup.Serve(n, h.backend)
@@ -99,11 +100,11 @@ func (h *Host) registryOf(k *kind) *registry {
 }
 
 func (h *Host) newRegistry(k *kind) *registry {
-	hooks := h.node.Internal().Hooks
+	hooks := extension.Of(h.node).Hooks
 	r := &registry{kind: k, host: h, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now(), bugs: hooks.Planted()}
-	r.stampID = stamp(rpcspec.ServiceID(h.node.Name()) % stampTick)
+	r.stampID = stamp(wire.ServiceID(h.node.Name()) % stampTick)
 	r.log = ratelog.Limit(h.node.Logger(), 5)
-	r.chainIDs.Store(rpcspec.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))
+	r.chainIDs.Store(wire.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))
 	if r.checked = hooks.TestFailer() != nil; k.check != nil {
 		r.checked = *k.check
 	}
@@ -113,18 +114,18 @@ func (h *Host) newRegistry(k *kind) *registry {
 
 // addLocked registers a kind with the node. announce may register its first handler, and fail.
 func (h *Host) addLocked(r *registry, announce func() error) error {
-	if err := h.node.Internal().Storage.DeclareStorage(r.name, r.durable); err != nil {
+	if err := extension.Of(h.node).Storage.DeclareStorage(r.name, r.durable); err != nil {
 		return err
 	}
 	if !r.durable { // a durable kind needs no handoff, because a new owner loads from the store
-		if err := h.node.HandOver(r.name, node.Handover{
+		if err := h.node.OnHandoff(r.name, node.Handoff{
 			Export: r.export, Import: r.importPartition, Drop: r.drop, Interrupt: r.interrupt,
 			InterruptAfter: r.interruptAfter, Takeovers: r.takeovers,
 		}); err != nil {
 			return err
 		}
 	}
-	if err := h.node.Internal().Kinds.Add(r.name, r.describe); err != nil {
+	if err := extension.Of(h.node).Kinds.Add(r.name, r.describe); err != nil {
 		return err
 	}
 	if err := announce(); err != nil {
@@ -138,7 +139,7 @@ func (h *Host) addLocked(r *registry, announce func() error) error {
 
 // refusal returns an error while the node must not serve a kind.
 func (h *Host) refusal(kind string) error {
-	if why := h.node.Internal().Storage.Refusal(kind); why != "" {
+	if why := extension.Of(h.node).Storage.Refusal(kind); why != "" {
 		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", h.node.Name(), why)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
@@ -33,7 +33,7 @@ func TestCallIDIsUniquePerKeyCallAndTick(t *testing.T) {
 		n := h.start("a")
 		var opts []rpc.CallOption
 		if h.store != nil {
-			opts = append(opts, rpc.ID("checkout-1"))
+			opts = append(opts, rpc.IdempotencyKey("checkout-1"))
 		}
 		for _, key := range []string{"x", "y"} {
 			if _, err := h.do.Call(t.Context(), n, key, new("note"), opts...); err != nil {
@@ -56,7 +56,7 @@ func TestCallIDSurvivesRetriesOfMessage(t *testing.T) {
 		ids := make(chan string, 2)
 		h.define("fail", func(ctx *entity.Context) error { ids <- ctx.CallID(); return rpc.Errorf(rpc.NotFound, "no") })
 		q := queue.New(h.start("a"))
-		id, err := h.do.Enqueue(t.Context(), q, "x", new("fail"))
+		id, err := h.do.Send(t.Context(), q, "x", new("fail"))
 		time.Sleep(time.Second)
 		if first := <-ids; err != nil || q.Retry(t.Context(), id) != nil || <-ids != first {
 			t.Errorf("a retried dead letter has another id, or %v", err)
@@ -86,8 +86,8 @@ func TestIDsBelongToTheirCaller(t *testing.T) {
 			{b, "2", as("app@b", false), rpc.OK},
 			{b, "2", as("", false), rpc.FailedPrecondition},
 		} {
-			_, err := h.add.Call(t.Context(), c.via, "x", new(1), rpc.ID(c.id), c.who)
-			_, enqueued := h.add.Enqueue(t.Context(), queue.New(c.via), "y", new(1), rpc.ID(c.id), c.who)
+			_, err := h.add.Call(t.Context(), c.via, "x", new(1), rpc.IdempotencyKey(c.id), c.who)
+			_, enqueued := h.add.Send(t.Context(), queue.New(c.via), "y", new(1), rpc.IdempotencyKey(c.id), c.who)
 			if rpc.CodeOf(err) != c.want || rpc.CodeOf(enqueued) != c.want {
 				t.Errorf("%+v: %v, and enqueued: %v", c, err, enqueued)
 			}
@@ -102,7 +102,7 @@ func TestIDsBelongToTheirCaller(t *testing.T) {
 		old := *values[0].Result
 		old.Call, old.Value = "kold", append(old.Value[:8:8], old.Value[8+33:]...)
 		_, _ = h.store.Commit(t.Context(), []store.Txn{{Changes: []store.Change{{Entity: read.Entity, Version: h.stored(t, "x").Version, Results: []store.Result{old}}}}})
-		if got, err := h.add.Call(t.Context(), a, "x", new(1), rpc.ID("old"), as("bob", false)); err != nil || got.Balance != 1 {
+		if got, err := h.add.Call(t.Context(), a, "x", new(1), rpc.IdempotencyKey("old"), as("bob", false)); err != nil || got.Balance != 1 {
 			t.Errorf("an old result: %v, %v", got, err)
 		}
 	})

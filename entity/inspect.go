@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/delivery"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -130,7 +131,7 @@ func handleStateless[Req any](r *registry, m rpc.Method[Req, struct{}], fn func(
 }
 
 func (r *registry) list(ctx context.Context, req *entityrpc.ListRequest) (page *entityrpc.Page, err error) {
-	if err := r.host.node.Internal().Policy.CheckCaller(ctx, r.builtin.List.Name(), req.Prefix); err != nil {
+	if err := extension.Of(r.host.node).Policy.CheckCaller(ctx, r.builtin.List.Name(), req.Prefix); err != nil {
 		return nil, err
 	}
 	if req.Limit <= 0 || req.Limit > entityrpc.PageSize {

@@ -5,8 +5,9 @@ import (
 	"context"
 	"iter"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -28,7 +29,7 @@ func (r *registry) ownedShards(from uint32) iter.Seq2[uint32, *shard] {
 }
 
 func (r *registry) keys(ctx context.Context, req *entityrpc.KeysRequest) (*entityrpc.KeysReply, error) {
-	if err := r.host.node.Internal().Policy.CheckCaller(ctx, r.builtin.Keys.Name(), ""); err != nil { // it lists all keys
+	if err := extension.Of(r.host.node).Policy.CheckCaller(ctx, r.builtin.Keys.Name(), ""); err != nil { // it lists all keys
 		return nil, err
 	}
 	reply, size := &entityrpc.KeysReply{Keys: []string{}}, 0

@@ -5,7 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -97,7 +98,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		panic("entity: " + err.Error())
 	}
 	k := newKind(name, func() any { return new(S) })
-	k.hasMarshaller = spec.Internal.Reply.Custom
+	k.hasMarshaller = rpcstate.OfSpec(spec).Reply.Custom
 	for _, o := range opts {
 		o(k)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -68,7 +69,7 @@ func (s *builtinStores) stall(i int, stalled bool) {
 }
 
 func (s *builtinStores) open(i int, n *node.Node) store.Store {
-	fsys := n.Internal().Hooks.Disk.(*faulty.FS)
+	fsys := extension.Of(n).Hooks.Disk.(*faulty.FS)
 	if damage := s.machine(i).damage; damage != nil {
 		damage(fsys)
 	}
@@ -84,7 +85,7 @@ func (s *builtinStores) open(i int, n *node.Node) store.Store {
 				time.Sleep(50 * time.Millisecond)
 			}
 		}
-		if n.Internal().Lifetime.Err() != nil {
+		if extension.Of(n).Lifetime.Err() != nil {
 			return syscall.EIO // the process has exited
 		}
 		if fail := s.machine(i).fail; fail != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -139,7 +140,7 @@ func simulate(t *testing.T, seed uint64, bugs faultinject.Bugs, newStores func(*
 		Profile: []membership.Profile{membership.Local, membership.LAN}[seed%2],
 		Setup: func(i int, n *node.Node) {
 			openStores()
-			n.Internal().Hooks.Bugs = bugs
+			extension.Of(n).Hooks.Bugs = bugs
 			s.kind.serve(entity.NewHost(n, entity.WithStore(s.stores.open(i, n))), n)
 		},
 	}
@@ -227,7 +228,7 @@ func (s *simulation) randomCall(r *rand.Rand, key string) {
 	case choice < 17:
 		s.append(r, key, req)
 	case choice < 19: // an idempotency key from several callers, concurrently and afterwards
-		id := rpc.ID(fmt.Sprint(req.ID))
+		id := rpc.IdempotencyKey(fmt.Sprint(req.ID))
 		var wg sync.WaitGroup
 		own := rand.New(rand.NewPCG(r.Uint64(), 0))
 		wg.Go(func() { s.append(own, key, req, id) })
@@ -273,7 +274,7 @@ func (s *simulation) enqueue(r *rand.Rand, key string, req *appendRequest) {
 	ctx, cancel := callContext(r)
 	defer cancel()
 	began := s.cluster.Now()
-	id, err := s.kind.append.Enqueue(ctx, queue.New(s.randomCaller(r)), key, req)
+	id, err := s.kind.append.Send(ctx, queue.New(s.randomCaller(r)), key, req)
 	if err != nil {
 		s.recordAppend(key, req, began, linearize.OutcomeOf(err), nil)
 	} else if reply, err := s.kind.append.Await(ctx, queue.New(s.randomCaller(r)), id); err != nil {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,7 +29,7 @@ type waiter struct {
 // acquire blocks until the call has exclusive access to its entity, creating the entity if
 // necessary. On success, release must follow. If the call has to wait, acquire tells queued, which
 // may be nil.
-func (r *registry) acquire(call *Context, key string, queued execution.Queued) error {
+func (r *registry) acquire(call *Context, key string, queued rpcstate.Queued) error {
 	sh := call.sh
 	sh.mu.Lock()
 	e := sh.all[key]

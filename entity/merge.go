@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/internal/feed"
+	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/node"
 )
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -19,8 +20,8 @@ type Method[S, Req, Reply any] struct {
 // InspectState, ListStates and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
-	m.rpc.Spec().Internal.Durable = k.durable
-	if m.rpc.Spec().Internal.Inline {
+	rpcstate.OfSpec(m.rpc.Spec()).Durable = k.durable
+	if rpcstate.OfSpec(m.rpc.Spec()).Inline {
 		panic("entity: " + m.Name() + " cannot be inline, because its handler waits for its turn")
 	}
 	return m
@@ -39,7 +40,7 @@ func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
 // those of rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
 //
 // A call to a durable entity is retried until its deadline, and is applied at most once. To retry
-// safely beyond that, or from another process, pass an idempotency key with rpc.ID.
+// safely beyond that, or from another process, pass an idempotency key with rpc.IdempotencyKey.
 //
 // Handlers should pass their ctx to the calls that they make. A call that cycles back to an entity
 // blocked on it then fails with FailedPrecondition instead of timing out.
@@ -52,13 +53,13 @@ func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key strin
 
 // Send makes a one-way call. See rpc.Method.Send. If it is executed, it runs before the calls to
 // the same entity that are made through c after Send has returned.
-func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
-	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
+func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
+	return m.rpc.Notify(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
 // Enqueue makes a durable call and returns its id. See rpc.Method.Enqueue.
-func (m Method[S, Req, Reply]) Enqueue(ctx context.Context, q rpc.Queue, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
-	return m.rpc.Enqueue(ctx, q, req, append(slices.Clip(opts), rpc.Key(key))...)
+func (m Method[S, Req, Reply]) Send(ctx context.Context, q rpc.Queue, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
+	return m.rpc.Send(ctx, q, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
 // Await waits for the reply of a durable call.
@@ -71,7 +72,7 @@ func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string
 // while the store is down. It sees all changes made through the same node. It may miss changes made
 // through other nodes for a second, or for as long as the store is down or takes more than 100 ms
 // to respond. A handler that changes anything fails with FailedPrecondition.
-func CachedRead() rpc.MethodOption { return func(s *rpc.Spec) { s.Internal.CachedRead = true } }
+func CachedRead() rpc.MethodOption { return func(s *rpc.Spec) { rpcstate.OfSpec(s).CachedRead = true } }
 
 // Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival
 // order. fn may modify state and return parts of it, because the reply is encoded before the next

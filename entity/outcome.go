@@ -9,10 +9,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshnode/meshnode/entity/internal/feed"
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/delivery"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -25,7 +27,7 @@ type outcome struct {
 
 // runHandler runs the handler once, and returns the encoded reply and state.
 func (t *durableCall) runHandler(state any) (reply, encoded []byte, err error) {
-	r, codecs := t.registry, &t.method.spec.Internal
+	r, codecs := t.registry, rpcstate.OfSpec(t.method.spec)
 	t.forget, t.effects, t.events = false, nil, nil
 	t.runs++
 	req := t.req
@@ -44,7 +46,7 @@ func (t *durableCall) runHandler(state any) (reply, encoded []byte, err error) {
 		return nil, nil, err
 	}
 	// Encode the reply now: it may point into the state, and must not fail after the commit.
-	if reply, err = codecs.Reply.Encode([]byte{}, result, r.host.node.Internal().MaxBody); err != nil || t.forget || t.method.stateless {
+	if reply, err = codecs.Reply.Encode([]byte{}, result, extension.Of(r.host.node).MaxBody); err != nil || t.forget || t.method.stateless {
 		return reply, nil, err
 	}
 	if r.checked {
@@ -60,7 +62,7 @@ func (t *durableCall) runHandler(state any) (reply, encoded []byte, err error) {
 
 // checkReadOnly fails if the method is a CachedRead and its handler has tried to change anything.
 func (t *durableCall) checkReadOnly(changed bool) error {
-	if t.method.spec.Internal.CachedRead && (changed || t.forget || t.effects != nil) {
+	if rpcstate.OfSpec(t.method.spec).CachedRead && (changed || t.forget || t.effects != nil) {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is a cached read, so it must not change the state, set timers, send messages or publish events", t.info.Method)
 	}
 	return nil

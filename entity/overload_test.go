@@ -81,7 +81,7 @@ func TestBurstWithinDeadlineIsServed(t *testing.T) {
 	h.actions["work"] = func(*entity.Context, *node.Node, *Account) (string, error) { <-time.After(handlerTime); return "", nil }
 	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		for _, act := range []string{"work", "stall"} {
-			if err := h.do.Send(t.Context(), c.Node(0), "x", &act); err != nil {
+			if err := h.do.Notify(t.Context(), c.Node(0), "x", &act); err != nil {
 				t.Fatal(err)
 			}
 		}

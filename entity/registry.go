@@ -9,8 +9,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/entity/internal/feed"
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -58,7 +59,7 @@ func (r *registry) declare(spec *rpc.Spec) {
 	d := *r.declared.Load()
 	d.methods = append(slices.Clip(d.methods), entityrpc.Method{
 		Name: spec.Name()[len(r.name)+1:], Timeout: spec.Policy().Timeout,
-		Attempts: spec.Internal.Attempts, Backoff: spec.Internal.Backoff,
+		Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff,
 	})
 	slices.SortFunc(d.methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
 	r.declared.Store(&d)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/backup"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -55,8 +55,8 @@ func TestCallsOfTimerAreAppliedAfterRestore(t *testing.T) {
 func TestCallOfPendingMessageIsNotRepeatedAfterRestore(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		h.actions["start"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			_, first := h.add.Enqueue(ctx, ctx.Outbox(), "other", new(1)) // so that the restore renumbers the second
-			_, second := h.do.Enqueue(ctx, ctx.Outbox(), "payer", new("pay"))
+			_, first := h.add.Send(ctx, ctx.Outbox(), "other", new(1)) // so that the restore renumbers the second
+			_, second := h.do.Send(ctx, ctx.Outbox(), "payer", new("pay"))
 			return "", errors.Join(first, second)
 		}
 		h.actions["pay"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {

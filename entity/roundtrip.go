@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -28,7 +29,7 @@ func (c *Context) checkState(state any) error {
 	}
 	fault := rpc.Errorf(rpc.Internal, "after %s, the state of %s %.128q would not survive a move: %s", c.info.Method, r.name, c.Key(), rpc.AsError(err).Message)
 	r.log.Error().Str("kind", r.name).Str("key", c.Key()).Str("error", fault.Message).Msg("entity state would not survive a handoff")
-	if fail := r.host.node.Internal().Hooks.TestFailer(); fail != nil {
+	if fail := extension.Of(r.host.node).Hooks.TestFailer(); fail != nil {
 		fail(fault)
 	}
 	return fault

@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -46,7 +47,7 @@ var treeChanges = map[string]struct {
 }{
 	"parent pointer": {func(s *tree) { s.Root = &branch{}; s.Root.Kids = []*branch{{Parent: s.Root}} }, "contains itself, at Root.Kids[0].Parent.Kids[0]"},
 	"deep nesting": {func(s *tree) {
-		for range rpcspec.MaxDepth {
+		for range rpcstate.MaxDepth {
 			s.Root = &branch{Parent: s.Root}
 		}
 	}, "at Root.Parent.Parent"},
@@ -99,13 +100,13 @@ func TestSimulatorChecksState(t *testing.T) {
 	var reported error
 	cfg := newHarness(t).simulation(1)
 	cfg.Setup = func(_ int, n *node.Node) {
-		if hooks := n.Internal().Hooks; hooks.FailTest != nil {
+		if hooks := extension.Of(n).Hooks; hooks.FailTest != nil {
 			hooks.FailTest = func(err error) { reported = err }
 		}
 		serve(n)
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
-		_ = m.Send(t.Context(), c.Node(0), "x", new("parent pointer"))
+		_ = m.Notify(t.Context(), c.Node(0), "x", new("parent pointer"))
 		_, _ = m.Call(t.Context(), c.Node(0), "x", new("harmless changes"))
 		if reported == nil || !strings.Contains(reported.Error(), "Root.Kids[0].Parent") {
 			t.Errorf("reported: %v", reported)

@@ -46,7 +46,7 @@ func delayEven(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler
 func wantOrder(t *testing.T, m entity.Method[[]int, int, []int], c rpc.Caller, key string, count int) {
 	t.Helper()
 	for i := range count {
-		if err := m.Send(t.Context(), c, key, &i); err != nil {
+		if err := m.Notify(t.Context(), c, key, &i); err != nil {
 			t.Error(err)
 		}
 	}
@@ -87,7 +87,7 @@ func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
 	}
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 		key := h.fundedKeys(t, c.Node(2), 1)[0]
-		if err := h.do.Send(t.Context(), c.Node(2), key, new("slow")); err != nil {
+		if err := h.do.Notify(t.Context(), c.Node(2), key, new("slow")); err != nil {
 			t.Fatal(err)
 		}
 		stopped, leaver := make(chan error), c.Node(2).Name()
@@ -101,7 +101,7 @@ func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
 			t.Fatal("the key has not begun to move")
 		}
 		for i := range 30 {
-			if err := h.do.Send(t.Context(), sender, key, new(fmt.Sprint(i))); err != nil {
+			if err := h.do.Notify(t.Context(), sender, key, new(fmt.Sprint(i))); err != nil {
 				t.Error(err)
 			}
 		}
@@ -191,7 +191,7 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 				sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 					owner, other, key := c.Node(0), c.Node(1), h.fundedKeys(t, c.Node(0), 1)[0]
 					for range 100 {
-						if err := h.do.Send(t.Context(), c.Node(from), key, new("work")); err != nil {
+						if err := h.do.Notify(t.Context(), c.Node(from), key, new("work")); err != nil {
 							t.Fatal(err)
 						}
 					}
@@ -221,7 +221,7 @@ func TestSendToPreviousOwnerIsCounted(t *testing.T) {
 		key := h.fundedKeys(t, c.Node(0), 1)[0]
 		h.wantBalance(t, c.Node(1), key, 5)
 		c.OneWay(1, 0).Latency(sim.Constant(300 * time.Millisecond))
-		if err := h.add.Send(t.Context(), c.Node(1), key, new(1)); err != nil {
+		if err := h.add.Notify(t.Context(), c.Node(1), key, new(1)); err != nil {
 			t.Fatal(err)
 		}
 		c.Node(0).SetServing(false)
@@ -231,7 +231,7 @@ func TestSendToPreviousOwnerIsCounted(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := h.add.Send(ctx, c.Node(1), key, new(1)); err == nil || dropped(c.Node(1)) != 1 {
+		if err := h.add.Notify(ctx, c.Node(1), key, new(1)); err == nil || dropped(c.Node(1)) != 1 {
 			t.Errorf("a canceled Send: %v, and %d dropped calls; want an error and 1", err, dropped(c.Node(1)))
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -130,7 +130,7 @@ func TestBlockedExportDoesNotBlockBatch(t *testing.T) {
 		release = make(chan struct{})
 		exports.Store(100) // not armed
 		h.extra = func(n *node.Node) {
-			_ = n.HandOver("raw", node.Handover{
+			_ = n.OnHandoff("raw", node.Handoff{
 				Export: func(uint32, io.Writer) error {
 					if exports.Add(1) == 20 {
 						<-release

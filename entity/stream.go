@@ -5,7 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/chunks"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -39,7 +40,7 @@ func (c *Context) sendChunk(data []byte) error {
 // or app crashed, or because another node changed the entity meanwhile. Discard the chunks, and call
 // again. The call fails over only if the owner is silent at its start; otherwise it waits until the key moves.
 func (m Method[S, Req, Reply]) Stream(ctx context.Context, n *node.Node, key string, req *Req, each func(chunk []byte) error, opts ...rpc.CallOption) (reply *Reply, err error) {
-	err = n.Internal().Chunks.Collect(ctx, m.kind.name, key, func(ctx context.Context, name, sink string, ownerOnly bool) (err error) {
+	err = extension.Of(n).Chunks.Collect(ctx, m.kind.name, key, func(ctx context.Context, name, sink string, ownerOnly bool) (err error) {
 		opts := append(slices.Clip(opts), rpc.WithMetadata(name, sink))
 		if ownerOnly {
 			opts = append(opts, rpc.OwnerOnly())
@@ -72,7 +73,7 @@ func (c *Context) openChunks() (err error) {
 
 // beginStreamed waits for a streamed call that the key's previous owner is still running.
 func (t *durableCall) beginStreamed() (finish func(), err error) {
-	finish, err = t.registry.host.node.Internal().Streamed.Begin(t.Context.Context, t.target.Kind, t.target.Key)
+	finish, err = extension.Of(t.registry.host.node).Streamed.Begin(t.Context.Context, t.target.Kind, t.target.Key)
 	if errors.Is(err, chunks.ErrMoved) {
 		t.info.SetRefused()
 		err = t.registry.errMoved(t.target.Key)

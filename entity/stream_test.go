@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -107,12 +107,12 @@ func TestStreamedReplyIsNotRepeated(t *testing.T) {
 				a, b := h.start("a"), h.start("b")
 				h.Agree()
 				key := keyAt(b)
-				got := h.stream(a, key, func() error { c.fault(h, key); return nil }, rpc.ID("turn"))
+				got := h.stream(a, key, func() error { c.fault(h, key); return nil }, rpc.IdempotencyKey("turn"))
 				if !strings.HasPrefix(got, "1.0 ") || !strings.HasSuffix(got, " Aborted") || *runs != 1 || h.deposit(a, key, 0) != c.balance {
 					t.Fatalf("%q after %d runs, with a balance of %d", got, *runs, h.deposit(a, key, 0))
 				}
-				expectText(t, "a retry", h.stream(a, key, nil, rpc.ID("turn")), fmt.Sprintf("%d.0 %[1]d.1 %[1]d.2 done", c.balance+1))
-				expectText(t, "a duplicate", h.stream(a, key, nil, rpc.ID("turn")), "done")
+				expectText(t, "a retry", h.stream(a, key, nil, rpc.IdempotencyKey("turn")), fmt.Sprintf("%d.0 %[1]d.1 %[1]d.2 done", c.balance+1))
+				expectText(t, "a duplicate", h.stream(a, key, nil, rpc.IdempotencyKey("turn")), "done")
 			})
 		})
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 	"weak"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/schedule"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 

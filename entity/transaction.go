@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/entity/internal/feed"
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/chunks"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/queuerpc"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -39,7 +39,7 @@ type durableCall struct {
 	target  store.EntityID
 	req     any    // nil once a run has consumed it
 	request []byte // req, encoded deterministically
-	queued  execution.Queued
+	queued  rpcstate.Queued
 
 	id      callid.ID         // zero for a one-way call until it first runs
 	oneWay  bool              // the call came without an id, so no caller retries it
@@ -91,11 +91,11 @@ func (r *registry) serveDurable(ctx context.Context, m *durableMethod, req any) 
 	if out.err != nil {
 		return nil, out.err
 	}
-	info.Internal.Consumed = t.receipt != nil
+	rpcstate.OfInfo(info).Consumed = t.receipt != nil
 	if out.reply == nil { // a message that another attempt has delivered
 		return m.zeroReply(), nil
 	}
-	if reply, err = m.spec.Internal.Reply.Decode(out.reply); err != nil {
+	if reply, err = rpcstate.OfSpec(m.spec).Reply.Decode(out.reply); err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.spec.Name(), err).After(rpc.NeverRetry)
 	}
 	return reply, nil
@@ -117,7 +117,7 @@ func (t *durableCall) parse() (err error) {
 	} else if t.id, err = callid.Parse(text); err != nil {
 		return rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
-	t.request, err = t.method.spec.Internal.Request.Append(nil, t.req, pack.Bounds{Size: rpcspec.MaxBody, Sorted: true})
+	t.request, err = rpcstate.OfSpec(t.method.spec).Request.Append(nil, t.req, pack.Bounds{Size: rpcstate.MaxBody, Sorted: true})
 	return err
 }
 
@@ -125,7 +125,7 @@ func (t *durableCall) parse() (err error) {
 // The error is a failure of the runtime; that of the handler is part of the outcome.
 func (t *durableCall) execute() (outcome, error) {
 	r := t.registry
-	if t.method.spec.Internal.CachedRead && t.receipt == nil {
+	if rpcstate.OfSpec(t.method.spec).CachedRead && t.receipt == nil {
 		if out, cached, err := t.readCached(); cached {
 			return out, err
 		}
@@ -292,14 +292,14 @@ func (t *durableCall) read(read store.Read) (store.Value, error) {
 	}
 }
 
-func (t *durableCall) stats() *execution.TransactionStats { return &t.info.Internal.Transaction }
+func (t *durableCall) stats() *rpcstate.TransactionStats { return &rpcstate.OfInfo(t.info).Transaction }
 
 func addElapsed(total *time.Duration, since time.Time) { *total += time.Since(since) }
 
 // failure converts a failure of the runtime into the caller's error.
 func (t *durableCall) failure(err error) error {
 	r := t.registry
-	if t.info.Internal.Refused() {
+	if rpcstate.OfInfo(t.info).Refused() {
 		return err
 	}
 	e := dispatch.HandlerError(t, err)
@@ -329,7 +329,7 @@ func (t *durableCall) recoverIfUnknown(err *error) {
 		return
 	}
 	if value := recover(); value != nil {
-		p := execution.NewPanicError(value, nil)
+		p := panics.New(value, nil)
 		t.registry.log.Error().Str("method", t.info.Method).Str("panic", p.Text()).Bytes("stack", p.Stack).
 			Msg("entity handler panicked in a call that may have been applied")
 		*err = t.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", t.registry.host.node.Name()))

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 

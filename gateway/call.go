@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -55,7 +57,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 		return g.enqueue(w, r, params, out, rpc.DurableCall{Method: spec.Name(), Body: req})
 	}
 	call := params.newCall(r, spec)
-	call.Req, call.Internal.ID = &req, key
+	call.Req, rpcstate.OfCall(call).ID = &req, key
 	if err := g.applyKind(r.Context(), params, call); err != nil {
 		return err
 	}
@@ -74,8 +76,8 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 // correctClock tells a client the store's time if its call id had to be replaced. Otherwise the retries of
 // its next calls could not be deduplicated.
 func (g *Gateway) correctClock(h http.Header, call *rpc.Call, sent callid.ID) {
-	if id := call.Internal.ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && id.ID.Token != sent.Token {
-		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, g.node.Internal().Timeout))
+	if id := rpcstate.OfCall(call).ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && id.ID.Token != sent.Token {
+		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, extension.Of(g.node).Timeout))
 		h.Set("Mesh-Store-Time", strconv.FormatInt(now.Unix(), 10))
 	}
 }
@@ -92,9 +94,9 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 	if call.Dest.Kind != rpc.ToKey {
 		return nil
 	}
-	n := g.node.Internal()
+	n := extension.Of(g.node)
 	if params.timeout == 0 { // a joining node does not know the kind's timeout yet
-		if err := n.AwaitRoutable(ctx, call.Spec.Internal.ServiceID, n.Timeout); err != nil {
+		if err := n.AwaitRoutable(ctx, rpcstate.OfSpec(call.Spec).ServiceID, n.Timeout); err != nil {
 			return &callError{dispatch.MarkNotExecuted(rpc.AsError(err), true)}
 		}
 	}
@@ -104,16 +106,16 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 	}
 	id, timeout := params.callID, cmp.Or(call.Timeout, n.Timeout)
 	switch {
-	case id.Token == "" || call.Internal.ID != nil:
+	case id.Token == "" || rpcstate.OfCall(call).ID != nil:
 	case params.retry: // the call must fail if the id cannot be used
 		id.Retry = true
-		call.Internal.ID = &callid.Assigned{ID: id, Origin: callid.Chosen}
+		rpcstate.OfCall(call).ID = &callid.Assigned{ID: id, Origin: callid.Chosen}
 	case kind != nil && kind.Durable && params.timeout == 0 && expiresDuring(id, timeout):
 		// The handler could not commit. Only the client can replace the id, because it repeats it in retries.
 		return &httpError{status: http.StatusPreconditionRequired, text: fmt.Sprintf(
 			"%s may run for %v, and the call id expires earlier; send a new id with a later expiry, or a timeout", call.Spec.Name(), timeout)}
 	case kind == nil || kind.Durable: // an in-memory kind would only refuse it
-		call.Internal.ID = &callid.Assigned{ID: id, Origin: callid.Generated}
+		rpcstate.OfCall(call).ID = &callid.Assigned{ID: id, Origin: callid.Generated}
 	}
 	return nil
 }
@@ -141,7 +143,7 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 		h.Set("Mesh-Node", call.Peer)
 	}
 	if call.Dest.Kind == rpc.ToKey {
-		table := g.node.Internal().TableOf(call.Spec.Internal.ServiceID)
+		table := extension.Of(g.node).TableOf(rpcstate.OfSpec(call.Spec).ServiceID)
 		h.Set("Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10))
 		h.Set("Mesh-Fingerprint", table.Fingerprint().String())
 	}

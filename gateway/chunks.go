@@ -6,7 +6,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -47,7 +48,7 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 		}
 		return out.write(`{"%s":%s}`+"\n", name, value)
 	}
-	err = g.node.Internal().Chunks.Collect(r.Context(), rpcspec.ServiceOf(call.Spec.Name()), call.Dest.Key, func(ctx context.Context, name, sink string, ownerOnly bool) error {
+	err = extension.Of(g.node).Chunks.Collect(r.Context(), wire.ServiceOf(call.Spec.Name()), call.Dest.Key, func(ctx context.Context, name, sink string, ownerOnly bool) error {
 		call.SetMetadata(name, sink)
 		call.OwnerOnly = call.OwnerOnly || ownerOnly
 		return g.node.Invoke(ctx, call)

@@ -7,8 +7,9 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -27,11 +28,11 @@ func (g *Gateway) kindMethods(r *http.Request) (entityrpc.Methods, error) {
 	if err := entityrpc.CheckKind(kind); err != nil {
 		return entityrpc.Methods{}, badRequest(rpc.AsError(err).Message)
 	}
-	if n := len(r.PathValue("key")); n > rpcspec.MaxKey {
-		return entityrpc.Methods{}, badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, rpcspec.MaxKey))
+	if n := len(r.PathValue("key")); n > wire.MaxKey {
+		return entityrpc.Methods{}, badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, wire.MaxKey))
 	}
 	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer.
-	if g.node.Internal().Kinds.KindOf(r.Context(), kind+".X") == nil {
+	if extension.Of(g.node).Kinds.KindOf(r.Context(), kind+".X") == nil {
 		if err := entityrpc.RequireKind(r.Context(), g.callerFor(r), kind); errors.Is(err, rpc.NotFound) {
 			return entityrpc.Methods{}, g.unservedError(rpc.AsError(err))
 		} else if err != nil {

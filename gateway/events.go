@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
@@ -181,7 +182,7 @@ func (sub *subscriber) state() stateEvent {
 	for i := range sub.members.Members {
 		s.Members = append(s.Members, memberEventOf(nil, &sub.members.Members[i]))
 	}
-	if history := sub.node.Internal().History(); len(history) > 0 {
+	if history := extension.Of(sub.node).History(); len(history) > 0 {
 		sub.changed = history[len(history)-1].At
 	}
 	sub.made, sub.served = sub.takeovers()
@@ -197,7 +198,7 @@ func (sub *subscriber) sendChanges() error {
 			return err
 		}
 	}
-	for _, c := range sub.node.Internal().History() {
+	for _, c := range extension.Of(sub.node).History() {
 		if !c.At.After(sub.changed) {
 			continue
 		}

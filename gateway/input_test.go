@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -44,7 +44,7 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/call/cart.Add?any&owner-only", "", nil, 400, "owner-only"},
 			{"POST", "/v1/call/cart.Add?key=k&delay=1h", "", nil, 400, "add durable"},
 			{"POST", "/v1/call/cart.Add?key=k&durable&delay=-1h", "", nil, 400, "delay"},
-			{"POST", "/v1/call/cart.Add?key=" + strings.Repeat("k", rpcspec.MaxKey+1), "", nil, 400, "at most 8192"},
+			{"POST", "/v1/call/cart.Add?key=" + strings.Repeat("k", wire.MaxKey+1), "", nil, 400, "at most 8192"},
 			{"POST", "/v1/call/cart.Add?key=k", "{", nil, 400, "not JSON"},
 			{"POST", "/v1/call/cart.Add?key=k", `{"a":1,"a":2}`, nil, 400, "twice"},
 			{"POST", "/v1/call/cart.Add?key=k", "\xff", nil, 400, "UTF-8"},

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
 // dial opens a plain connection to the first gateway.

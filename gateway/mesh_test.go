@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 )
 
 // TestMesh checks the console's endpoints, and that polling stops with the last subscriber.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/callid"
 )
 
 // schemas holds the JSON Schemas of the response types, by name. TestSchemas derives the file from
@@ -74,7 +74,7 @@ func (rt *route) pathAndHeaderParameters() []object {
 	switch rt.id {
 	case "call":
 		params = append(params, object{
-			"name": idempotencyHeader, "in": "header", "schema": object{"type": "string", "minLength": 1, "maxLength": rpcspec.MaxID},
+			"name": idempotencyHeader, "in": "header", "schema": object{"type": "string", "minLength": 1, "maxLength": callid.MaxLength},
 			"description": "A durable entity applies only the first call with this key, and repeats its result. Other methods reject the call.",
 		})
 		for _, p := range parameters() {

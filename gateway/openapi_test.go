@@ -16,9 +16,9 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -149,7 +149,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			return &admin.StoreStatusReply{Nodes: []admin.StoreNode{{Node: "a", Role: "spare"}}}, nil
 		})
 		for _, id := range []string{"q", "q2"} {
-			if _, err := admin.Echo.Enqueue(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.ID(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
+			if _, err := admin.Echo.Send(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.IdempotencyKey(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/duration"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/base/duration"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -104,7 +104,7 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 	return p, p.check()
 }
 
-// idempotencyHeader is the request header for rpc.ID.
+// idempotencyHeader is the request header for rpc.IdempotencyKey.
 const idempotencyHeader = "Idempotency-Key"
 
 // idempotencyKey returns the call id that a request's headers set, or nil.
@@ -112,8 +112,8 @@ func idempotencyKey(h http.Header) (*callid.Assigned, error) {
 	switch values := h[idempotencyHeader]; {
 	case len(values) == 0:
 		return nil, nil
-	case len(values) > 1 || values[0] == "" || len(values[0]) > rpcspec.MaxID:
-		return nil, badRequest(fmt.Sprintf("the header %s: want one value of 1 to %d bytes", idempotencyHeader, rpcspec.MaxID))
+	case len(values) > 1 || values[0] == "" || len(values[0]) > callid.MaxLength:
+		return nil, badRequest(fmt.Sprintf("the header %s: want one value of 1 to %d bytes", idempotencyHeader, callid.MaxLength))
 	default:
 		return callid.Key(values[0]), nil
 	}
@@ -194,15 +194,15 @@ func (p *callParams) set(name, value string) (err error) {
 	case "priority":
 		p.priority, err = parsePriority(value)
 	case "durable":
-		if p.durable, p.id = true, value; len(value) > rpcspec.MaxID {
-			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), rpcspec.MaxID)
+		if p.durable, p.id = true, value; len(value) > callid.MaxLength {
+			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), callid.MaxLength)
 		}
 		if value == "true" || value == "false" { // all such calls would share one id
 			return errors.New("want the call's id, or no value to generate one")
 		}
 	case "call-id":
 		if p.callID, err = callid.Parse("g" + value); err != nil {
-			return fmt.Errorf("want a Unix time in seconds, a colon, and a token of 1 to %d bytes", rpcspec.MaxID)
+			return fmt.Errorf("want a Unix time in seconds, a colon, and a token of 1 to %d bytes", callid.MaxLength)
 		}
 	case "retry":
 		p.retry, err = parseFlag(value)
@@ -256,8 +256,8 @@ func (p *callParams) check() error {
 		return badRequest("no destination; add one of ?key=KEY, ?peer=NAME and ?any, or a header such as Mesh-Key")
 	case len(p.destNames) > 1:
 		return badRequest(strings.Join(p.destNames, " and ") + " are different destinations; give one")
-	case len(p.dest.Key) > rpcspec.MaxKey:
-		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(p.dest.Key), rpcspec.MaxKey))
+	case len(p.dest.Key) > wire.MaxKey:
+		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", len(p.dest.Key), wire.MaxKey))
 	case p.ownerOnly && p.dest.Kind != rpc.ToKey:
 		return badRequest("owner-only is about the owner of a key; give a key")
 	case p.hedge != 0 && !p.idempotent:

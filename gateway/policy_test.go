@@ -17,9 +17,10 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/policy"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
@@ -58,7 +59,7 @@ type policyCluster struct {
 func newPolicyCluster(t *testing.T) *policyCluster {
 	c, shared := &policyCluster{harness: newHarness(t, 0, Config{}), ca: mustGet(certs.NewAuthority(certs.AuthorityOptions{}))}, store.NewMemory()
 	c.Setup = func(n *node.Node) {
-		n.Internal().Policy.Set(docPolicy)
+		extension.Of(n).Policy.Set(docPolicy)
 		docEdit.Handle(entity.NewHost(n, entity.WithStore(shared)), func(_ *entity.Context, state, _ *int) (*int, error) {
 			*state = int(c.runs.Add(1))
 			return state, nil
@@ -164,7 +165,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 	}
 	for name, c := range map[string]*client.Client{"mesh": p.direct, "forwarded": p.forwarded} {
 		all["Edit "+name] = func() error { return errOf(docEdit.Call(ctx, c, key, nil)) }
-		all["Edit durable, "+name] = func() error { return errOf(docEdit.Enqueue(ctx, queue.New(c), key, nil)) }
+		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, queue.New(c), key, nil)) }
 		all["Peek "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Key(key))) }
 		all["ListStates "+name] = func() error { return errOf(entityrpc.Of("doc").List.Call(ctx, c, list, rpc.Key("eu-routing"))) }
 		all["ActiveKeys "+name] = func() error { return errOf(entityrpc.Of("doc").Keys.Call(ctx, c, nil, rpc.Key(key))) }
@@ -229,8 +230,8 @@ func TestPolicyReloadClosesSubscriptions(t *testing.T) {
 		c := newPolicyCluster(t)
 		for _, url := range c.urls {
 			for _, n := range c.nodes {
-				n.Internal().Policy.Set(docPolicy)
-				time.AfterFunc(time.Second, func() { n.Internal().Policy.Set(new(policy.Policy)) })
+				extension.Of(n).Policy.Set(docPolicy)
+				time.AfterFunc(time.Second, func() { extension.Of(n).Policy.Set(new(policy.Policy)) })
 			}
 			c.client.Timeout = time.Minute
 			got := c.send("GET", url+"/v1/entities/doc/eu-1/events", "", "Authorization", "Bearer eu-shop")

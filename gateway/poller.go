@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/overview"
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 

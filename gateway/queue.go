@@ -10,7 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"

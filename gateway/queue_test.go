@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/store"

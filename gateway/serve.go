@@ -14,7 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/extension"
 )
 
 const (
@@ -40,7 +41,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 		handler = g
 	}
 	conns := &connLimiter{limit: g.cfg.Limits.MaxConns, stats: &g.stats, idle: make(map[net.Conn]*list.Element)}
-	budget := g.node.Internal().Budget
+	budget := extension.Of(g.node).Budget
 	budget.Add(conns)
 	closer := new(connCloser)
 	protocols := new(http.Protocols)

@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/prom"
 )
 
@@ -36,7 +36,7 @@ func (g *Gateway) collect(s *metrics.Sink) {
 // the client negotiates.
 func (g *Gateway) scraper() http.Handler {
 	registry := prometheus.NewRegistry()
-	own := metricsSource{metrics.NewRegistry(g.collect, nil, g.cfg.Logger)}
+	own := metricsSource(metrics.NewRegistry(g.collect, nil, g.cfg.Logger))
 	registry.MustRegister(prom.Collector(g.node), prom.Collector(own))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		EnableOpenMetrics: true,
@@ -53,7 +53,8 @@ func (s scrapeLog) Write(line []byte) (int, error) {
 
 // metricsSource lets prom.Collector export the gateway's metrics. They are not added to the node's
 // registry, because a node can have several gateways.
-type metricsSource struct{ registry *metrics.Registry }
-
-// Internal returns the registry in the form that prom.Collector expects.
-func (m metricsSource) Internal() *plumbing.Node { return &plumbing.Node{Metrics: m.registry} }
+func metricsSource(registry *metrics.Registry) extension.Extensible {
+	source := new(extension.Holder)
+	extension.Of(source).Metrics = registry
+	return source
+}

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
 

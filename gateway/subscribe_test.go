@@ -12,7 +12,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"

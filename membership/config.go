@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/endpoint"
 )
 
 // JoinConfig specifies how a node finds its cluster, and when it bootstraps a new one. With the

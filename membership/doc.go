@@ -1,5 +1,5 @@
 // Package membership defines the types that describe the members of a cluster, and the settings
-// with which a node finds and joins one. Package membership/gossip runs the protocol.
+// with which a node finds and joins one. Package internal/membership/gossip runs the protocol.
 //
 // Apps that use package node need Snapshot, Member, Profile and the gossip key functions:
 //

@@ -102,7 +102,7 @@ func (p TableParams) String() string {
 	return fmt.Sprintf("%d partitions with %d‰ slack", p.Partitions, p.SlackPermille)
 }
 
-// Services is a set of services in its gossip encoding: ascending 5-byte ids (see rpcspec.ServiceID).
+// Services is a set of services in its gossip encoding: ascending 5-byte ids (see wire.ServiceID).
 // The lowest bit of an id is set if the member has handlers for the service but is temporarily
 // unable to serve it. The type is comparable, and its zero value is the empty set.
 type Services string

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/endpoint"
 )
 
 // Addresses at which no process can be reached are refused, whatever their source.

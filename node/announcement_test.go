@@ -8,13 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
@@ -73,7 +72,7 @@ func TestSetServing(t *testing.T) {
 
 // canServe reports whether a member announces a service as available.
 func canServe(m membership.Member, service string) bool {
-	_, can := m.Services.Has(rpcspec.ServiceID(service))
+	_, can := m.Services.Has(wire.ServiceID(service))
 	return can
 }
 
@@ -280,7 +279,7 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool {
-			there, can := m.Services.Has(rpcspec.ServiceID(service))
+			there, can := m.Services.Has(wire.ServiceID(service))
 			return m.Services.Len() == 55 && there && !can
 		})
 		cfg = l.config("b")
@@ -363,7 +362,7 @@ func TestCallsWaitForStartingServers(t *testing.T) {
 		for _, state := range tt.states {
 			s.Members = append(s.Members, membership.Member{State: state})
 		}
-		if err := (&routing.View{Members: s}).CheckServed(rpcspec.ServiceID("lab")); (err != nil) != tt.fails {
+		if err := (&routing.View{Members: s}).CheckServed(wire.ServiceID("lab")); (err != nil) != tt.fails {
 			t.Errorf("%v: %v", tt.states, err)
 		}
 	}

@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 func TestBuiltinRoles(t *testing.T) {
@@ -37,7 +38,7 @@ func TestBuiltinRoles(t *testing.T) {
 		}
 	}
 	for _, name := range n.server.Methods() {
-		got[name] = rpc.Role(n.server.Spec(name).Internal.Role)
+		got[name] = rpc.Role(rpcstate.OfSpec(n.server.Spec(name)).Role)
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)
@@ -115,7 +116,7 @@ func (l *callerHarness) entryPoints(t *testing.T, role rpc.Role) map[string]func
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
 	all["client, forwarded twice"] = func(m guardedMethods, id string) error {
 		inner := forward.Request{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
-		body, err := forward.Method.Spec().Internal.Request.Encode(nil, &inner, 0)
+		body, err := rpcstate.OfSpec(forward.Method.Spec()).Request.Encode(nil, &inner, 0)
 		if err != nil {
 			return err
 		}
@@ -164,7 +165,7 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 			t.Errorf("%d denials counted, want %d", denied(), denials)
 		}
 		for _, peer := range []string{"a", "b"} { // the zero role is call
-			_ = methods[rpc.RoleAdmin].plain.Send(t.Context(), l.a, &whoRequest{ID: "one-way"}, rpc.Peer(peer), rpc.OnBehalf(rpc.Identity{}))
+			_ = methods[rpc.RoleAdmin].plain.Notify(t.Context(), l.a, &whoRequest{ID: "one-way"}, rpc.Peer(peer), rpc.OnBehalf(rpc.Identity{}))
 		}
 		eventually(t, "two denied one-way calls", func() error {
 			if got := denied() - denials; got != 2 {

@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -109,7 +111,7 @@ func (l *idHarness) callerAt(t *testing.T, kind string, n *Node) rpc.Caller {
 		if _, err := work.Call(t.Context(), c, &job{Key: "warm-up"}, rpc.Key("warm-up")); err != nil {
 			return err
 		}
-		if got := c.Internal().TableOf(work.Spec().Internal.ServiceID).Len(); got != n.Table().Len() {
+		if got := extension.Of(c).TableOf(rpcstate.OfSpec(work.Spec()).ServiceID).Len(); got != n.Table().Len() {
 			return fmt.Errorf("%d members", got)
 		}
 		return nil

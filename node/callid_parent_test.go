@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -21,7 +21,7 @@ func TestCallsAwaitCommits(t *testing.T) {
 		ctx := parent.context(t)
 		for i, dest := range []rpc.CallOption{rpc.Peer("a"), rpc.Peer("b"), rpc.Any(rpc.Random)} {
 			_, called := work.Call(ctx, c, &job{Key: "k"}, dest)
-			errs := []error{called, work.Send(ctx, c, &job{Key: "k"}, dest)}
+			errs := []error{called, work.Notify(ctx, c, &job{Key: "k"}, dest)}
 			if kind != "contact only" || i == 2 {
 				_, opened := whoStream.Open(ctx, c.(rpc.StreamCaller), dest)
 				errs = append(errs, opened)
@@ -61,7 +61,7 @@ func TestDerivedCallID(t *testing.T) {
 		if ids := l.idsOf("same"); len(ids) != 3 || ids[0] != ids[1] || ids[0] != ids[2] || !ids[0].Expires.Equal(parent.id.Expires) {
 			t.Errorf("ids %v, want the same three times", ids)
 		}
-		if _, err := deposit.Call(ctx, c, &job{Key: "own"}, rpc.Peer("b"), rpc.ID("x")); err != nil || parent.derived.Load() != 3 {
+		if _, err := deposit.Call(ctx, c, &job{Key: "own"}, rpc.Peer("b"), rpc.IdempotencyKey("x")); err != nil || parent.derived.Load() != 3 {
 			t.Errorf("%v, with %d derived ids for 3 calls without a key", err, parent.derived.Load())
 		}
 

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -235,9 +235,9 @@ func TestIdempotencyKey(t *testing.T) {
 		c := l.callerAt(t, kind, l.cluster("a", "b")[0])
 		for i, dest := range []rpc.CallOption{rpc.Peer("a"), rpc.Peer("b"), rpc.Any(rpc.Random)} {
 			key := fmt.Sprint(i)
-			_, err := deposit.Call(t.Context(), c, &job{Key: key}, dest, rpc.ID("order-17"))
-			if err != nil || deposit.Send(t.Context(), c, &job{Key: key}, dest, rpc.ID("order-17")) != nil ||
-				deposit.Send(t.Context(), c, &job{Key: "bare" + key}, dest) != nil {
+			_, err := deposit.Call(t.Context(), c, &job{Key: key}, dest, rpc.IdempotencyKey("order-17"))
+			if err != nil || deposit.Notify(t.Context(), c, &job{Key: key}, dest, rpc.IdempotencyKey("order-17")) != nil ||
+				deposit.Notify(t.Context(), c, &job{Key: "bare" + key}, dest) != nil {
 				t.Fatal(err)
 			}
 			eventually(t, "the calls arrive", func() error {
@@ -246,8 +246,8 @@ func TestIdempotencyKey(t *testing.T) {
 				}
 				return nil
 			})
-			_, err = work.Call(t.Context(), c, &job{Key: "plain"}, dest, rpc.ID("order-17"))
-			if e := wantCode(t, err, rpc.FailedPrecondition); !rpc.NotExecuted(err) || !strings.Contains(e.Message, "idempotency key") || e.Internal.StoreTime != 0 {
+			_, err = work.Call(t.Context(), c, &job{Key: "plain"}, dest, rpc.IdempotencyKey("order-17"))
+			if e := wantCode(t, err, rpc.FailedPrecondition); !rpc.NotExecuted(err) || !strings.Contains(e.Message, "idempotency key") || rpcstate.OfError(e).StoreTime != 0 {
 				t.Errorf("%+v", *e)
 			}
 		}
@@ -261,18 +261,18 @@ func TestCallIDMetadata(t *testing.T) {
 	t.Parallel()
 	forEachCaller(t, func(t *testing.T, l *idHarness, kind string) {
 		c := l.callerAt(t, kind, l.cluster("a", "b")[0])
-		full := make([]rpc.CallOption, rpcspec.MaxMetadata)
+		full := make([]rpc.CallOption, wire.MaxPairs)
 		for i := range full {
 			full[i] = rpc.WithMetadata(fmt.Sprint(i), "")
 		}
 		for _, dest := range []rpc.CallOption{rpc.Peer("a"), rpc.Peer("b"), rpc.Any(rpc.Random)} {
-			for _, opts := range [][]rpc.CallOption{{rpc.WithMetadata(callid.Metadata, "g")}, {rpc.WithMetadata(callid.Metadata, "")}, full, append(full, rpc.ID("k"))} {
+			for _, opts := range [][]rpc.CallOption{{rpc.WithMetadata(callid.Metadata, "g")}, {rpc.WithMetadata(callid.Metadata, "")}, full, append(full, rpc.IdempotencyKey("k"))} {
 				_, err := deposit.Call(t.Context(), c, &job{Key: "invalid"}, append([]rpc.CallOption{dest}, opts...)...)
 				if wantCode(t, err, rpc.InvalidArgument); !rpc.NotExecuted(err) {
 					t.Errorf("%v may have been executed", err)
 				}
 			}
-			_, err := deposit.Call(t.Context(), c, &job{Key: "message"}, dest, rpc.WithMetadata(execution.ReceiptKey, "receipt"))
+			_, err := deposit.Call(t.Context(), c, &job{Key: "message"}, dest, rpc.WithMetadata(rpcstate.ReceiptKey, "receipt"))
 			if (err == nil) != (kind == "node") || err != nil && !rpc.NotExecuted(err) {
 				t.Errorf("a call with a receipt: %v", err)
 			}

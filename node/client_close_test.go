@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -24,7 +24,7 @@ func TestClosedClientDoesNotWaitForMembers(t *testing.T) {
 		if _, err := rpc.NewStream[int, int]("test.Stream").Open(t.Context(), c, rpc.Key("k")); rpc.CodeOf(err) != rpc.Unavailable {
 			t.Errorf("Open: %v, want Unavailable", err)
 		}
-		if err := rpc.NewMethod[int, int]("test.Method").Send(t.Context(), c, new(1), rpc.Key("k")); rpc.CodeOf(err) != rpc.Unavailable {
+		if err := rpc.NewMethod[int, int]("test.Method").Notify(t.Context(), c, new(1), rpc.Key("k")); rpc.CodeOf(err) != rpc.Unavailable {
 			t.Errorf("Send: %v, want Unavailable", err)
 		}
 		if took := time.Since(start); took != 0 {

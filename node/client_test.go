@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -49,7 +50,7 @@ func awaitClientView(t testing.TB, c *client.Client, members int) {
 		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
 			return err
 		}
-		if known := c.Internal().TableOf(routing.MeshService()).Len(); known != members {
+		if known := extension.Of(c).TableOf(routing.MeshService()).Len(); known != members {
 			return fmt.Errorf("%d members", known)
 		}
 		return nil

@@ -10,12 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // limits tests the size limits of calls.
@@ -62,21 +63,21 @@ func limits() []behaviour {
 			name: "reply too long", make: func(c *conform) observe { return sizes(c, 0, conformLimit+1) },
 			want: fmt.Sprintf(tooLong, "the reply (102401 bytes) exceeds the caller's limit of 102400 bytes"),
 		},
-		{name: "most pairs", want: fmt.Sprint(rpcspec.MaxMetadata), make: metadata(rpcspec.MaxMetadata, 3)},
+		{name: "most pairs", want: fmt.Sprint(wire.MaxPairs), make: metadata(wire.MaxPairs, 3)},
 		{
-			name: "too many pairs", make: metadata(rpcspec.MaxMetadata+1, 3),
+			name: "too many pairs", make: metadata(wire.MaxPairs+1, 3),
 			want: `InvalidArgument, message "M: 129 pairs of metadata; want at most 128", detail [], retry after 0s`,
 		},
-		{name: "most metadata", want: "1", make: metadata(1, rpcspec.MaxMetadataBytes)},
+		{name: "most metadata", want: "1", make: metadata(1, rpcstate.MaxMetadataBytes)},
 		{
-			name: "too much metadata", make: metadata(2, rpcspec.MaxMetadataBytes/2+1),
+			name: "too much metadata", make: metadata(2, rpcstate.MaxMetadataBytes/2+1),
 			want: fmt.Sprintf(tooLong, "the metadata of M (53250 bytes) exceed the limit of 53248 bytes for a call"),
 		},
 		{name: "too deep", make: func(c *conform) observe {
 			serves(c, func(_ context.Context, req *any) (*any, error) { return req, nil })
 			raw := rpc.NewMethod[[]byte, []byte](c.name)
 			return func(from *Node, to rpc.CallOption) string {
-				deep := []byte(strings.Repeat("\x91", rpcspec.MaxDepth+1) + "\xc0")
+				deep := []byte(strings.Repeat("\x91", rpcstate.MaxDepth+1) + "\xc0")
 				_, err := raw.Call(c.t.Context(), from, &deep, to)
 				return describeError(err)
 			}
@@ -101,7 +102,7 @@ func failures() []behaviour {
 		"canceled": context.Canceled, "late": context.DeadlineExceeded, "shared": shared,
 		"detail": &rpc.Error{Code: rpc.AlreadyExists, Message: "m", Detail: []byte{1, 2}}, "empty detail": &rpc.Error{Code: rpc.Internal, Detail: []byte{}},
 		"retry": rpc.Errorf(rpc.InvalidArgument, "r").After(1500 * time.Microsecond), "never": rpc.Errorf(rpc.Internal, "r").After(rpc.NeverRetry),
-		"long": errors.New(strings.Repeat("x", execution.MaxText+1)), "not owner": rpc.NotOwner, "unimplemented": rpc.Unimplemented,
+		"long": errors.New(strings.Repeat("x", panics.MaxText+1)), "not owner": rpc.NotOwner, "unimplemented": rpc.Unimplemented,
 		"long detail": &rpc.Error{Code: rpc.Internal, Detail: make([]byte, conformLimit+1)},
 	} {
 		all = append(all, behaviour{name: "error " + name, make: func(c *conform) observe {
@@ -246,7 +247,7 @@ func oneWays() []behaviour {
 			m := rpc.NewMethod[[]byte, int](c.name)
 			return func(from *Node, to rpc.CallOption) string {
 				who, body := "nobody", make([]byte, size)
-				return describeError(m.Send(c.t.Context(), from, &body, to, rpc.Answered(&who))) + " by " + who
+				return describeError(m.Notify(c.t.Context(), from, &body, to, rpc.Answered(&who))) + " by " + who
 			}
 		}
 	}
@@ -268,7 +269,7 @@ func oneWays() []behaviour {
 			return func(from *Node, to rpc.CallOption) string {
 				ctx, cancel := context.WithCancel(c.t.Context())
 				req := []int{1}
-				err := m.Send(ctx, from, &req, to)
+				err := m.Notify(ctx, from, &req, to)
 				cancel()
 				if !c.inline() {
 					release <- struct{}{}

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +34,7 @@ func TestPeer(t *testing.T) {
 				if wantCode(t, err, rpc.NotFound); who != "nobody" {
 					t.Errorf("%q answered for %q", who, name)
 				}
-				wantCode(t, work.Send(t.Context(), from, &job{}, rpc.Peer(name)), rpc.NotFound)
+				wantCode(t, work.Notify(t.Context(), from, &job{}, rpc.Peer(name)), rpc.NotFound)
 			}
 		}
 	})
@@ -214,7 +214,7 @@ func TestSend(t *testing.T) {
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for range 2 {
 				ctx, cancel := context.WithCancel(t.Context())
-				if err := work.Send(ctx, from, &job{Do: "wait"}, to); err != nil {
+				if err := work.Notify(ctx, from, &job{Do: "wait"}, to); err != nil {
 					t.Fatal(err)
 				}
 				cancel()
@@ -226,7 +226,7 @@ func TestSend(t *testing.T) {
 			var end error
 			eventually(t, "a call begins and ends with its deadline", func() error {
 				// A call that came too late to begin leaves no trace.
-				if err := work.Send(t.Context(), from, &job{Do: "wait"}, to, rpc.Timeout(50*time.Millisecond)); err != nil {
+				if err := work.Notify(t.Context(), from, &job{Do: "wait"}, to, rpc.Timeout(50*time.Millisecond)); err != nil {
 					return err
 				}
 				select {

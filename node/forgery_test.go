@@ -9,11 +9,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Only members can name the original caller of a forwarded call.
@@ -55,7 +56,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			{"such a node, for itself", named, meta(wire.Meta{}), rpc.OK, x},
 		} {
 			id := fmt.Sprint(c.what, i)
-			body, err := who.Spec().Internal.Request.Encode(nil, &whoRequest{ID: id}, 0)
+			body, err := rpcstate.OfSpec(who.Spec()).Request.Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

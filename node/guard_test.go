@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -188,7 +188,7 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 				for _, how := range append(slices.Clone(failureModes), "fine") {
 					before := ran.Load()
 					eventually(t, "a one-way call", func() error {
-						if err := m.Send(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
+						if err := m.Notify(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
 							t.Fatal(err)
 						}
 						if ran.Load() == before {
@@ -306,7 +306,7 @@ func TestClientInterceptorPanicsAreContained(t *testing.T) {
 				}
 				if !strings.HasPrefix(how, "exit") { // that is the caller's own goroutine
 					calls["Call"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("b"), mis); return err }
-					calls["Send"] = func() error { return work.Send(t.Context(), a, &job{}, rpc.Peer("b"), mis) }
+					calls["Send"] = func() error { return work.Notify(t.Context(), a, &job{}, rpc.Peer("b"), mis) }
 					calls["Open"] = func() error { _, err := sums.Open(t.Context(), a, rpc.Peer("b"), mis); return err }
 					calls["local"] = func() error { _, err := work.Call(t.Context(), a, &job{}, rpc.Peer("a"), mis); return err }
 				}

@@ -9,11 +9,12 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // However a call arrives, its handler learns the caller's identity and the key.
@@ -98,8 +99,8 @@ func TestHandlerSeesCallerIdentity(t *testing.T) {
 			{"local by name", call(l.a, who, rpc.Peer("a")), 1, a, "a", ""},
 			{"local inline", call(l.a, whoInline, rpc.Key(here)), 1, a, "a", here},
 			{"gather", func(id string) error { return errOf(who.Gather(t.Context(), l.a, &whoRequest{ID: id})) }, 3, a, "a", ""},
-			{"one-way", func(id string) error { return who.Send(t.Context(), l.a, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, a, "a", remote},
-			{"local one-way", func(id string) error { return who.Send(t.Context(), l.a, &whoRequest{ID: id}, rpc.Key(here)) }, 1, a, "a", here},
+			{"one-way", func(id string) error { return who.Notify(t.Context(), l.a, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, a, "a", remote},
+			{"local one-way", func(id string) error { return who.Notify(t.Context(), l.a, &whoRequest{ID: id}, rpc.Key(here)) }, 1, a, "a", here},
 			{"stream", func(id string) error { return stream(l.a, id, rpc.Key(remote)) }, 1, a, "a", remote},
 			{"local stream", func(id string) error { return stream(l.a, id, rpc.Key(here)) }, 1, a, "a", here},
 			{"hedge", slow(l.a, whoHedged), 2, a, "a", ""},
@@ -119,8 +120,8 @@ func TestHandlerSeesCallerIdentity(t *testing.T) {
 			{"client, inline key", call(c, whoInline, rpc.Key(remote)), 1, cli, "a", remote},
 			{"client, peer", call(c, who, rpc.Peer("b")), 1, cli, "a", ""},
 			{"client, gather", func(id string) error { return errOf(who.Gather(t.Context(), c, &whoRequest{ID: id})) }, 3, cli, "a", ""},
-			{"client, one-way", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}) }, 1, cli, "", ""},
-			{"client, one-way, key", func(id string) error { return who.Send(t.Context(), c, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, cli, "a", remote},
+			{"client, one-way", func(id string) error { return who.Notify(t.Context(), c, &whoRequest{ID: id}) }, 1, cli, "", ""},
+			{"client, one-way, key", func(id string) error { return who.Notify(t.Context(), c, &whoRequest{ID: id}, rpc.Key(remote)) }, 1, cli, "a", remote},
 			{"client, stream", func(id string) error { return stream(c, id) }, 1, cli, "", ""},
 			{"client, forwarded thrice", viaForward(c, "b", forward.Request{Method: who.Name(), Keyed: true, Key: remote}), 1, cli, "c", remote},
 			{"member, forwarded", viaForward(l.a, "b", forward.Request{Method: who.Name(), Peer: "b"}), 1, a, "c", ""},
@@ -226,7 +227,7 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 		} {
 			l.a.router.InjectPeer("x", c.boot, c.verified)
 			id := fmt.Sprint(i)
-			body, err := who.Spec().Internal.Request.Encode(nil, &whoRequest{ID: id}, 0)
+			body, err := rpcstate.OfSpec(who.Spec()).Request.Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 )
 
 func TestMemberThatIsCutOffFromMostIsNotReady(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -126,7 +126,7 @@ func wantNotRunning(t *testing.T, n *Node, code rpc.Code, why string) {
 	errs := make(map[string]error)
 	for _, to := range []rpc.CallOption{rpc.Key("k"), rpc.Peer(n.Name()), rpc.Peer("b"), rpc.Any("")} {
 		_, errs[fmt.Sprintf("Call %+v", to)] = work.Call(t.Context(), n, &job{}, to)
-		errs[fmt.Sprintf("Send %+v", to)] = work.Send(t.Context(), n, &job{}, to)
+		errs[fmt.Sprintf("Send %+v", to)] = work.Notify(t.Context(), n, &job{}, to)
 		_, errs[fmt.Sprintf("Open %+v", to)] = sums.Open(t.Context(), n, to)
 	}
 	_, errs["Gather all"] = work.Gather(t.Context(), n, &job{})

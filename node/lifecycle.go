@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Errors of the lifecycle.

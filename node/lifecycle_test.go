@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Stop and Close may be called at once, often, and before Start.

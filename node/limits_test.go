@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -38,11 +38,11 @@ func TestMetadataLimits(t *testing.T) {
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			defer keepsConn(t, from)()
 			opts := []rpc.CallOption{to}
-			for i := range rpcspec.MaxMetadata {
+			for i := range wire.MaxPairs {
 				opts = append(opts, rpc.WithMetadata(fmt.Sprint(i), ""))
 			}
 			if _, err := work.Call(t.Context(), from, &job{}, opts...); err != nil {
-				t.Errorf("%d pairs: %v", rpcspec.MaxMetadata, err)
+				t.Errorf("%d pairs: %v", wire.MaxPairs, err)
 			}
 			_, err := work.Call(t.Context(), from, &job{}, append(opts, rpc.WithMetadata("one", "more"))...)
 			wantCode(t, err, rpc.InvalidArgument)
@@ -62,7 +62,7 @@ func TestLongErrorText(t *testing.T) {
 		}
 		a := l.cluster("a", "b")[0]
 		_, err := work.Call(t.Context(), a, &job{Do: "talk"}, rpc.Peer("b"))
-		if e := wantCode(t, err, rpc.Internal); len(e.Message) != execution.MaxText {
+		if e := wantCode(t, err, rpc.Internal); len(e.Message) != panics.MaxText {
 			t.Errorf("%d bytes of text arrive", len(e.Message))
 		}
 	})

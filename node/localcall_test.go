@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -46,7 +46,7 @@ func TestLateLocalReplyDoesNotReachReusedWaiter(t *testing.T) {
 				_, err := work.Call(ended, a, &job{Do: "late"}, rpc.Peer("a"))
 				return err
 			},
-			func() error { return work.Send(t.Context(), a, &job{Do: "late"}, rpc.Peer("a")) },
+			func() error { return work.Notify(t.Context(), a, &job{Do: "late"}, rpc.Peer("a")) },
 			func() error { _, err := work.Call(t.Context(), a, &job{Do: "exit"}, rpc.Peer("a")); return err },
 		}
 		codes := []rpc.Code{rpc.DeadlineExceeded, rpc.Canceled, rpc.OK, rpc.Internal}

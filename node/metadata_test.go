@@ -6,7 +6,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -77,7 +77,7 @@ func TestCallOptionsReachHandler(t *testing.T) {
 				to   []rpc.CallOption
 			}{
 				{"call", func(o ...rpc.CallOption) error { return errOf(telling.Call(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
-				{"send", func(o ...rpc.CallOption) error { return telling.Send(t.Context(), c, nil, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
+				{"send", func(o ...rpc.CallOption) error { return telling.Notify(t.Context(), c, nil, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
 				{"gather", func(o ...rpc.CallOption) error { return errOf(telling.Gather(t.Context(), c, nil, o...)) }, []rpc.CallOption{rpc.Owners("k", 1)}},
 				{"stream", func(o ...rpc.CallOption) error { return open(c, o...) }, []rpc.CallOption{rpc.Any(""), rpc.Peer("a"), rpc.Peer("b"), remote, here}},
 			} {

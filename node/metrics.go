@@ -5,10 +5,11 @@ import (
 	"maps"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 func (n *Node) collectApp(s *metrics.Sink) {
@@ -24,7 +25,7 @@ func (n *Node) collectApp(s *metrics.Sink) {
 
 // WriteMetrics writes the node's metrics in the Prometheus text format, version 0.0.4.
 // docs/reference/metrics.md lists them. Package prom exports them to a Prometheus registry instead.
-func (n *Node) WriteMetrics(out io.Writer) error { return n.internal.Metrics.WriteText(out) }
+func (n *Node) WriteMetrics(out io.Writer) error { return extension.Of(n).Metrics.WriteText(out) }
 
 // Stats returns a copy of the counters of the node and its transport. A counter named x is the
 // metric meshnode_x_total.

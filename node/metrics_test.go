@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Every counter of a node has a help text, and every help text has a counter.

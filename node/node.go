@@ -10,27 +10,29 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/chunks"
-	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/connlimit"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/ratelog"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/base/version"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/turn"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/internal/turn"
-	"github.com/meshnode/meshnode/internal/version"
+	"github.com/meshnode/meshnode/internal/transport/connlimit"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/epoch"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -38,8 +40,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Protocol is the version of everything that members must agree on above the framing: gossip
@@ -50,6 +50,7 @@ const Protocol = 5
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
 type Node struct {
+	extensible
 	cfg  Config
 	log  zerolog.Logger
 	boot uint64 // identifies this run of the process
@@ -67,12 +68,13 @@ type Node struct {
 	stats    *stats.Stats
 	keyring  *builtin.Keyring
 	budget   *connlimit.Budget
-	internal plumbing.Node
 
 	peers atomic.Pointer[peerstore.Tracker] // nil before Start, and without a PeerStore
 	port  atomic.Pointer[portmux.Port]      // nil before Start
 	addr  atomic.Pointer[netip.AddrPort]    // nil before Start
 }
+
+type extensible = extension.Holder
 
 // New validates cfg and returns a node that accepts handlers but is not started. The error wraps
 // ErrConfig.
@@ -96,7 +98,7 @@ func New(cfg Config) (*Node, error) {
 		Node: n, Router: n.router, Name: cfg.Name, Boot: n.boot,
 		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
 	})
-	n.internal = plumbing.Node{
+	*extension.Of(n) = extension.Node{
 		Epochs: n.epochs.Track, Storage: n.router, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
@@ -105,7 +107,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
-		Stats: n.stats, Metrics: n.internal.Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
+		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall,
@@ -182,9 +184,6 @@ func (n *Node) Name() string { return n.cfg.Name }
 // Logger returns Config.Logger with the node's name added as a field.
 func (n *Node) Logger() zerolog.Logger { return n.log }
 
-// Internal is for other packages of this module. It is not part of the API.
-func (n *Node) Internal() *plumbing.Node { return &n.internal }
-
 // Addr returns the address that the node advertises. It is zero until Start has chosen it.
 func (n *Node) Addr() netip.AddrPort {
 	if addr := n.addr.Load(); addr != nil {
@@ -200,7 +199,7 @@ func (n *Node) Table() *router.Table { return n.router.View().Table }
 // TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
 // members are the nodes that serve the service; it is empty if there are none. It is immutable.
 func (n *Node) TableOf(service string) *router.Table {
-	return n.router.TableOf(rpcspec.ServiceID(service))
+	return n.router.TableOf(wire.ServiceID(service))
 }
 
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -144,10 +144,10 @@ func TestNotExecuted(t *testing.T) {
 				"wrong request":        {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, to))},
 				"wrong request, key":   {true, rpc.InvalidArgument, of(wrongWork.Call(t.Context(), l.a, &[]string{"x"}, toKey))},
 				"request too long":     {true, rpc.ResourceExhausted, l.call(tooLong, to)},
-				"send too long":        {true, rpc.ResourceExhausted, work.Send(t.Context(), l.a, tooLong, to)},
+				"send too long":        {true, rpc.ResourceExhausted, work.Notify(t.Context(), l.a, tooLong, to)},
 				"too much metadata":    {true, rpc.CodeOf(l.call(&job{}, append(pairs, to)...)), l.call(&job{}, append(pairs, to)...)},
 				"context that ended":   {true, rpc.Canceled, of(work.Call(ended, l.a, nil, to))},
-				"send of one":          {true, rpc.Canceled, work.Send(ended, l.a, nil, to)},
+				"send of one":          {true, rpc.Canceled, work.Notify(ended, l.a, nil, to)},
 				"a call within fails":  {false, rpc.NotFound, l.call(&job{Do: "nested"}, to)},
 				"the handler is late":  {false, rpc.DeadlineExceeded, l.late(work, l.a, to)},
 				"client, no method":    {true, rpc.Unimplemented, of(nowhere.Call(t.Context(), client, nil, to))},
@@ -253,7 +253,7 @@ func TestNotExecutedWhenUnreachable(t *testing.T) {
 			}
 		}
 		l.disconnect()
-		send := work.Send(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
+		send := work.Notify(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
 		_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
 		var gather error
 		eventually(t, "a answers in time", func() error {

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -33,12 +33,12 @@ type OwnershipChange struct {
 // an empty table. Changes come in order and one at a time, and those that happen while fn runs are
 // combined. A panic in fn is logged and counted.
 //
-// fn only notifies: calls do not wait for it. To move state with its keys, use HandOver.
+// fn only notifies: calls do not wait for it. To move state with its keys, use OnHandoff.
 //
 // A node that leaves gracefully loses all its partitions, and Stop waits for fn within its drain
 // timeout. So fn must not call Stop.
 func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
-	h := &ownershipHook{service: rpcspec.ServiceID(service), fn: fn}
+	h := &ownershipHook{service: wire.ServiceID(service), fn: fn}
 	h.table, _ = n.Table().With(nil) // a table without members can always be made
 	n.life.mu.Lock()
 	n.life.hooks = append(n.life.hooks, h)

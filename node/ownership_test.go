@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 )
 
 // owned applies the changes that a hook receives, and checks that each starts from the previous

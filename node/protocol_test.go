@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -76,7 +76,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	}
 	placed := n.router.View()
 	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
-		id := rpcspec.ServiceID(rpcspec.ServiceOf(service + ".Get"))
+		id := wire.ServiceID(wire.ServiceOf(service + ".Get"))
 		table, sum := placed.Of(id).Table, sha256.New()
 		for p := range params.Partitions {
 			fmt.Fprintln(sum, table.Owners(p, routing.MaxOwners, nil))

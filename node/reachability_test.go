@@ -7,12 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Only nodes can ask a node to test whether it reaches them, and only about themselves. Others
@@ -38,7 +39,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
 		} {
 			conn := l.rawPeer(t, c.caller, 7, l.b)
-			body, err := routing.Reach.Spec().Internal.Request.Encode(nil, &c.req, 0)
+			body, err := rpcstate.OfSpec(routing.Reach.Spec()).Request.Encode(nil, &c.req, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +52,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := routing.Reach.Spec().Internal.Reply.Decode(reply.Body)
+				got, err := rpcstate.OfSpec(routing.Reach.Spec()).Reply.Decode(reply.Body)
 				if err != nil || *got.(*routing.ReachReply) != (routing.ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}

@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // injectOwners makes n believe that these members own the partitions, until its
@@ -243,7 +243,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
+	body, err := rpcstate.OfSpec(work.Spec()).Request.Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,7 +306,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		long := strings.Repeat("k", rpcspec.MaxKey+1)
+		long := strings.Repeat("k", wire.MaxKey+1)
 		for what, m := range map[string]wire.Meta{
 			"of another owner":       {Partition: partition, Key: []byte(other)},
 			"none":                   {Partition: partition},
@@ -314,7 +314,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: wire.ForFailover},
 			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: wire.ForSpill},
 		} {
-			body, err := work.Spec().Internal.Request.Encode(nil, &job{Key: what}, 0)
+			body, err := rpcstate.OfSpec(work.Spec()).Request.Encode(nil, &job{Key: what}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 

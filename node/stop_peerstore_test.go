@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 )
 
 // hangingStore does not return from one of its methods until it is released.

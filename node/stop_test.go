@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -195,7 +195,7 @@ func TestCloseCancelsHandlers(t *testing.T) {
 				failed <- err
 			}()
 		}
-		if err := work.Send(t.Context(), nodes[1], &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour)); err != nil {
+		if err := work.Notify(t.Context(), nodes[1], &job{Do: "heed"}, rpc.Peer("b"), rpc.Timeout(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
 		for range 3 {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/testcluster"
-	"github.com/meshnode/meshnode/internal/turn"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/turn"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )

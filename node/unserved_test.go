@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // For every caller, the keys of a service belong to the members that serve it. A member that serves

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -18,13 +19,13 @@ import (
 type lossyWatch struct{ rpc.RawStream }
 
 func (f lossyWatch) Send(msg []byte) error {
-	event, err := admin.Watch.Spec().Internal.Reply.Decode(msg)
+	event, err := rpcstate.OfSpec(admin.Watch.Spec()).Reply.Decode(msg)
 	if err != nil {
 		return err
 	}
 	if e := event.(*admin.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = admin.Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
+		if msg, err = rpcstate.OfSpec(admin.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
 			return err
 		}
 	}

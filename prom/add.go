@@ -9,7 +9,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -17,7 +18,7 @@ import (
 // mesh.Metrics and the gateway's /metrics. Their names must differ from those in docs/reference/metrics.md.
 // If c panics or takes over 5 s, n logs a warning, and scrapes omit c until it returns in time.
 func Add(n *node.Node, c prometheus.Collector) {
-	n.Internal().Metrics.AddExternal(func() metrics.External { return takeSnapshot(c) })
+	extension.Of(n).Metrics.AddExternal(func() metrics.External { return takeSnapshot(c) })
 }
 
 // snapshot holds the output of added collectors. It implements metrics.External and

@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 )
 
 // Collector returns a collector for the metrics of src, which is a node or a client.
@@ -29,8 +29,8 @@ import (
 //
 // If several nodes or clients share a registry, give each a label with
 // prometheus.WrapRegistererWith.
-func Collector(src interface{ Internal() *plumbing.Node }) prometheus.Collector {
-	return collector{src.Internal().Metrics}
+func Collector(src extension.Extensible) prometheus.Collector {
+	return collector{extension.Of(src).Metrics}
 }
 
 type collector struct{ registry *metrics.Registry }

@@ -18,9 +18,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -44,11 +44,16 @@ func newCluster(t *testing.T) *testcluster.Cluster[node.Config, *node.Node] {
 }
 
 // source exports fixed metrics in place of a node.
-type source struct{ *metrics.Registry }
+type source struct {
+	*metrics.Registry
+	*extension.Holder
+}
 
-func newSource(c metrics.Collect) source { return source{metrics.NewRegistry(c, nil, zerolog.Nop())} }
-
-func (s source) Internal() *plumbing.Node { return &plumbing.Node{Metrics: s.Registry} }
+func newSource(c metrics.Collect) source {
+	s := source{metrics.NewRegistry(c, nil, zerolog.Nop()), new(extension.Holder)}
+	extension.Of(s).Metrics = s.Registry
+	return s
+}
 
 // collectorFunc is a collector that runs a function and emits no metrics.
 type collectorFunc func()
@@ -192,7 +197,7 @@ func TestAddedMetricsAreExported(t *testing.T) {
 		prom.Add(n, gauge("app", prometheus.Labels{"part": "2"}, seven))
 		prom.Add(n, gauge("app", prometheus.Labels{"part": "1"}, seven))
 		prom.Add(n, gauge("zoo", nil, seven))
-		n.Internal().Metrics.Add(func(s *metrics.Sink) {
+		extension.Of(n).Metrics.Add(func(s *metrics.Sink) {
 			s.Family("module_total", "A count.")
 			s.Counter(3)
 		})

@@ -146,7 +146,7 @@ func TestOversizedReplyBecomesDeadLetter(t *testing.T) {
 			runs.Add(1)
 			return new(make([]byte, store.MaxTxnSize+1)), nil
 		})
-		id, err := large.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+		id, err := large.Send(t.Context(), q, nil, rpc.Key("k"))
 		c.must(err)
 		_, err = large.Await(t.Context(), q, id)
 		if c.wantCode(err, rpc.ResourceExhausted); runs.Load() != 1 {

@@ -11,10 +11,11 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/meshnode/meshnode/internal/delivery"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -58,7 +59,7 @@ func run(t *testing.T, serve handler, test func(t *testing.T, c *cluster)) {
 		})
 		c.Setup = func(n *node.Node) {
 			if !strings.HasPrefix(n.Name(), "bare") {
-				delivery.Start(n, storeclient.New(n.Internal().Lifetime, c.store, n.Logger()), c.retention)
+				delivery.Start(n, storeclient.New(extension.Of(n).Lifetime, c.store, n.Logger()), c.retention)
 			}
 			echo.Handle(n, func(ctx context.Context, req *string) (*string, error) {
 				c.mu.Lock()
@@ -108,7 +109,7 @@ func (c *cluster) wantCode(err error, want rpc.Code) {
 // enqueue enqueues a call to echo whose id is its request.
 func (c *cluster) enqueue(q *queue.Queue, key, req string, opts ...rpc.CallOption) {
 	c.t.Helper()
-	_, err := echo.Enqueue(c.t.Context(), q, &req, append(opts, rpc.Key(key), rpc.ID(req))...)
+	_, err := echo.Send(c.t.Context(), q, &req, append(opts, rpc.Key(key), rpc.IdempotencyKey(req))...)
 	c.must(err)
 }
 

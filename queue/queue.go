@@ -17,9 +17,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/internal/queuerpc"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -71,7 +71,7 @@ func invoke[Req, Reply any](ctx context.Context, q *Queue, m rpc.Method[Req, Rep
 // Add implements rpc.Queue; use rpc.Method.Enqueue instead. It fails with InvalidArgument unless
 // the key has 1 to 1,024 bytes and the metadata at most 48 KiB, without keys that begin with
 // "mesh-". After Unavailable or DeadlineExceeded the call may have been stored. To retry safely,
-// enqueue with rpc.ID.
+// enqueue with rpc.IdempotencyKey.
 func (q *Queue) Add(ctx context.Context, call rpc.DurableCall) (id string, err error) {
 	req := &queuerpc.AddRequest{
 		ID: cmp.Or(call.ID, rand.Text()), Method: call.Method, Key: call.Key, Body: call.Body,

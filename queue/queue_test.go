@@ -31,7 +31,7 @@ func TestAnyCallerAnswersForAnyCall(t *testing.T) {
 func TestNoNodeHasStore(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		for _, q := range []*queue.Queue{c.start("bare1", "bare2"), c.dial("bare1")} {
-			_, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+			_, err := echo.Send(t.Context(), q, nil, rpc.Key("k"))
 			if c.wantCode(err, rpc.Unimplemented); !strings.Contains(err.Error(), "no node has one") || !rpc.NotExecuted(err) {
 				t.Errorf("got %v", err)
 			}
@@ -47,9 +47,9 @@ func TestSameIDMeansSameCall(t *testing.T) {
 			c.enqueue(q, "k", id)
 			c.must(c.await(q, id, time.Second))
 		}
-		_, err := echo.Enqueue(t.Context(), q, &id, rpc.Key("other"), rpc.ID(id))
+		_, err := echo.Send(t.Context(), q, &id, rpc.Key("other"), rpc.IdempotencyKey(id))
 		c.wantCode(err, rpc.FailedPrecondition)
-		_, err = echo.Enqueue(t.Context(), q, nil, rpc.Key("k"), rpc.ID(id))
+		_, err = echo.Send(t.Context(), q, nil, rpc.Key("k"), rpc.IdempotencyKey(id))
 		c.wantCode(err, rpc.FailedPrecondition)
 		if got := c.received(""); len(got) != 1 {
 			t.Errorf("received %q", got)
@@ -63,7 +63,7 @@ func TestRetriedAddStoresOneCall(t *testing.T) {
 		c.store.Set(faultstore.Faults{LostReply: 0.3})
 		accepted := 0
 		for range 20 {
-			if _, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k")); err == nil {
+			if _, err := echo.Send(t.Context(), q, nil, rpc.Key("k")); err == nil {
 				accepted++
 			} else if rpc.NotExecuted(err) {
 				t.Errorf("a stored call failed as not executed: %v", err)
@@ -99,7 +99,7 @@ func TestAddRejectsInvalidCalls(t *testing.T) {
 			c.wantCode(err, rpc.InvalidArgument)
 		}
 		c.store.Set(faultstore.Faults{Full: true})
-		_, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+		_, err := echo.Send(t.Context(), q, nil, rpc.Key("k"))
 		c.wantCode(err, rpc.ResourceExhausted)
 	})
 }
@@ -144,7 +144,7 @@ func TestRoles(t *testing.T) {
 			second := func(_ any, err error) error { return err }
 			for needed, errs := range map[rpc.Role][]error{
 				rpc.RoleRead:  {second(q.Show(ctx, "x")), second(q.Await(ctx, "x")), second(q.Status(ctx)), second(q.List(ctx, queue.Query{}))},
-				rpc.RoleCall:  {second(echo.Enqueue(ctx, q, nil, rpc.Key("k")))},
+				rpc.RoleCall:  {second(echo.Send(ctx, q, nil, rpc.Key("k")))},
 				rpc.RoleAdmin: {second(q.Cancel(ctx, "x")), q.Retry(ctx, "x"), q.Drop(ctx, "x")},
 			} {
 				for i, err := range errs {

@@ -26,7 +26,7 @@ func TestHandlerErrorsBlockKeyOnlyForMinutes(t *testing.T) {
 		q := c.start("a")
 		c.enqueue(q, "k", "bug")
 		c.enqueue(q, "k", "next", rpc.Timeout(10*time.Second)) // it waits for much longer
-		_, err := echo.Enqueue(t.Context(), q, nil, rpc.Key("other"), rpc.NotBefore(time.Now().AddDate(5, 0, 0)))
+		_, err := echo.Send(t.Context(), q, nil, rpc.Key("other"), rpc.NotBefore(time.Now().AddDate(5, 0, 0)))
 		c.must(err)
 		time.Sleep(30 * time.Second)
 		if s, err := q.Status(t.Context()); err != nil || s.Due != 0 || s.Blocked != 1 || s.Scheduled != 2 {
@@ -59,7 +59,7 @@ func TestMethodDeclaresItsTimeoutAndRetries(t *testing.T) {
 			from, to time.Duration
 		}{{slow, 1, rpc.OK, 45 * time.Second, 47 * time.Second}, {hung, 2, rpc.DeadlineExceeded, 90 * time.Second, 122 * time.Second}} {
 			began := time.Now()
-			id, err := m.Enqueue(t.Context(), q, nil, rpc.Key("k"))
+			id, err := m.Send(t.Context(), q, nil, rpc.Key("k"))
 			c.must(err)
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			_, err = m.Await(ctx, q, id)

@@ -4,7 +4,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // AsError returns err as an *Error, or nil if err is nil. An *Error is returned as it is. For other
@@ -26,12 +27,12 @@ func AsError(err error) (e *Error) {
 		return nil
 	case *Error:
 		return err.normalized()
-	case execution.Unguarded:
+	case panics.Unguarded:
 		return convert(err.Err)
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			e = &Error{Code: Internal, Message: (&execution.PanicError{Value: p, Of: execution.TypeOf(err)}).Error()}
+			e = &Error{Code: Internal, Message: (&panics.Error{Value: p, Of: panics.TypeOf(err)}).Error()}
 		}
 	}()
 	return convert(err)
@@ -51,8 +52,8 @@ func convert(err error) *Error {
 		return e.normalized()
 	}
 	var s errorMatches
-	if !execution.Walk(err, s.match) { // its Error method may recurse forever too
-		return &Error{Code: Internal, Message: execution.UnboundedText(err)}
+	if !panics.Walk(err, s.match) { // its Error method may recurse forever too
+		return &Error{Code: Internal, Message: panics.UnboundedText(err)}
 	}
 	text := err.Error()
 	switch {
@@ -63,13 +64,13 @@ func convert(err error) *Error {
 	case s.coded && text == s.code.String():
 		return (&Error{Code: s.code}).normalized()
 	case s.coded:
-		return (&Error{Code: s.code, Message: execution.Truncate(text)}).normalized()
+		return (&Error{Code: s.code, Message: panics.Truncate(text)}).normalized()
 	case s.canceled:
-		return &Error{Code: Canceled, Message: execution.Truncate(text)}
+		return &Error{Code: Canceled, Message: panics.Truncate(text)}
 	case s.expired:
-		return &Error{Code: DeadlineExceeded, Message: execution.Truncate(text)}
+		return &Error{Code: DeadlineExceeded, Message: panics.Truncate(text)}
 	}
-	return &Error{Code: Internal, Message: execution.Truncate(text)}
+	return &Error{Code: Internal, Message: panics.Truncate(text)}
 }
 
 // normalized returns e, or a corrected copy if e is nil, has the code OK or has too long a message.
@@ -78,10 +79,10 @@ func (e *Error) normalized() *Error {
 	case e == nil:
 		return &Error{Code: Internal, Message: "a nil *rpc.Error was returned as an error"}
 	case e.Code == OK:
-		return &Error{Code: Internal, Message: execution.Truncate("an error with the code " + e.Error()), Detail: e.Detail}
-	case len(e.Message) > execution.MaxText:
+		return &Error{Code: Internal, Message: panics.Truncate("an error with the code " + e.Error()), Detail: e.Detail}
+	case len(e.Message) > panics.MaxText:
 		short := *e
-		short.Message = execution.Truncate(e.Message)
+		short.Message = panics.Truncate(e.Message)
 		return &short
 	}
 	return e
@@ -98,7 +99,7 @@ func (e *Error) withWrapperText(text string) *Error {
 		text = strings.Replace(text, own, e.Message, 1)
 	}
 	wrapped := *e
-	wrapped.Message = execution.Truncate(text)
+	wrapped.Message = panics.Truncate(text)
 	return &wrapped
 }
 
@@ -151,12 +152,12 @@ func NotExecuted(err error) (yes bool) {
 		}
 	}()
 	var s errorMatches
-	return execution.Walk(err, s.match) && s.found && s.err != nil && s.err.Internal.NotExecuted
+	return panics.Walk(err, s.match) && s.found && s.err != nil && rpcstate.OfError(s.err).NotExecuted
 }
 
 // reject returns the error for a call that is not sent at all.
 func reject(code Code, format string, args ...any) *Error {
 	e := Errorf(code, format, args...)
-	e.Internal.NotExecuted = true
+	rpcstate.OfError(e).NotExecuted = true
 	return e
 }

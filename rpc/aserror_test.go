@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/execution"
 )
 
 type (
@@ -113,11 +114,11 @@ func TestLongErrorsAreTruncated(t *testing.T) {
 		"context": fmt.Errorf("%s %w", strings.Repeat("ä", 1<<20), context.Canceled),
 	} {
 		e := AsError(err)
-		if n := len(e.Message); n > execution.MaxText || n < execution.MaxText-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
+		if n := len(e.Message); n > panics.MaxText || n < panics.MaxText-4 || !strings.HasSuffix(e.Message, " bytes)") || strings.ContainsRune(e.Message, '\uFFFD') {
 			t.Errorf("%s: %d bytes, ends in %q", name, n, e.Message[n-30:])
 		}
 	}
-	exact := strings.Repeat("x", execution.MaxText)
+	exact := strings.Repeat("x", panics.MaxText)
 	if e := AsError(errors.New(exact)); e.Message != exact {
 		t.Errorf("%d bytes became %d", len(exact), len(e.Message))
 	}
@@ -175,10 +176,10 @@ func TestNotExecuted(t *testing.T) {
 	for what, call := range map[string]func() error{
 		"timeout": func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Timeout(-1)); return err },
 		"many":    func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, All()); return err },
-		"send":    func() error { return hello().Send(t.Context(), abortingCaller{}, nil, All()) },
+		"send":    func() error { return hello().Notify(t.Context(), abortingCaller{}, nil, All()) },
 		"gather":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Key("k")); return err },
 		"owners":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Owners("k", 0)); return err },
-		"enqueue": func() error { _, err := hello().Enqueue(t.Context(), nil, nil); return err },
+		"enqueue": func() error { _, err := hello().Send(t.Context(), nil, nil); return err },
 	} {
 		if err := call(); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
 			t.Errorf("%s: %v, %v", what, err, NotExecuted(err))
@@ -190,13 +191,13 @@ func TestNotExecuted(t *testing.T) {
 func TestCallReached(t *testing.T) {
 	t.Parallel()
 	var plain, tracked Call
-	tracked.Internal.TrackCopies()
+	rpcstate.OfCall(&tracked).TrackCopies()
 	early, late := plain, tracked
-	late.Internal.MarkReached()
+	rpcstate.OfCall(&late).MarkReached()
 	if plain.Reached() || early.Reached() || !tracked.Reached() || !late.Reached() {
 		t.Error("copies are not tracked")
 	}
-	plain.Internal.MarkReached()
+	rpcstate.OfCall(&plain).MarkReached()
 	if !plain.Reached() {
 		t.Error("a call that was reached does not say so")
 	}

@@ -1,32 +1,36 @@
 package rpc
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+)
 
 // A call is reached if a copy of it is. A copy that is executed after the call has returned, and after
 // the Call is reused, does not mark the new call as reached.
 // It runs alone, because it returns its call to the pool.
 func TestReachedCoversCopies(t *testing.T) {
 	c := new(Call)
-	c.Internal.TrackCopies()
+	rpcstate.OfCall(c).TrackCopies()
 	early, late := *c, *c
 	if c.Reached() {
 		t.Error("reached before any attempt")
 	}
-	early.Internal.MarkReached()
+	rpcstate.OfCall(&early).MarkReached()
 	if !c.Reached() || !late.Reached() {
 		t.Error("the attempt at a copy is not seen")
 	}
-	early.Internal.TrackCopies() // by another node, which carries the copy
+	rpcstate.OfCall(&early).TrackCopies() // by another node, which carries the copy
 	if !c.Reached() {
 		t.Error("forgotten when the copy was carried elsewhere")
 	}
 	c.release()
-	c.Internal.TrackCopies()
-	late.Internal.MarkReached()
+	rpcstate.OfCall(c).TrackCopies()
+	rpcstate.OfCall(&late).MarkReached()
 	if c.Reached() {
 		t.Error("a copy of an earlier call counts")
 	}
-	c.Internal.MarkReached()
+	rpcstate.OfCall(c).MarkReached()
 	if !c.Reached() {
 		t.Error("the attempt at the call itself is not seen")
 	}

@@ -5,9 +5,17 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+)
+
+// These aliases make the embedded fields unexported. See package rpcstate.
+type (
+	specState  = rpcstate.SpecHolder
+	callState  = rpcstate.CallHolder
+	errorState = rpcstate.ErrorHolder
+	infoState  = rpcstate.InfoHolder
 )
 
 // Caller sends calls. *node.Node implements it.
@@ -69,14 +77,13 @@ type Call struct {
 	// Crashes is notified of the peers that are lost with the call in flight. If it is set, the call
 	// is not retried after such a loss, even if the method is idempotent. It is reserved for the
 	// delivery of durable calls; leave it nil.
-	Crashes execution.CrashWatch
+	Crashes rpcstate.CrashWatch
 
 	// Attempts, if not nil, observes each attempt. Client interceptors may set it, as package
 	// telemetry does.
 	Attempts AttemptObserver
 
-	// Internal is reserved for this module and is not part of the API.
-	Internal execution.CallState
+	callState
 }
 
 // calls pools the Calls of Method.Call.
@@ -174,13 +181,13 @@ func Timeout(d time.Duration) CallOption { return CallOption{kind: optTimeout, t
 // it.
 func Answered(by *string) CallOption { return CallOption{kind: optAnswered, peer: by} }
 
-// ID sets an idempotency key of 1 to 128 bytes.
+// IdempotencyKey sets an idempotency key of 1 to 128 bytes.
 //
 // With Call and Send, a durable entity applies only the first call with the key, and answers later
 // ones with the same result for as long as it retains it. Other methods reject the call with
 // FailedPrecondition. With Enqueue, the key is the id of the durable call, and enqueuing it again
 // does not add a second call.
-func ID(id string) CallOption { return CallOption{kind: optID, val: id} }
+func IdempotencyKey(id string) CallOption { return CallOption{kind: optID, val: id} }
 
 // Into provides the buffer for the reply of a method whose Reply is []byte, which saves an
 // allocation. The call overwrites *memory, grows it if necessary, and returns memory as the reply.
@@ -203,7 +210,7 @@ func (c *Call) apply(opts []CallOption) error {
 			}
 			c.Timeout = o.timeout
 		case optAnswered:
-			c.Internal.PeerOut = o.peer
+			rpcstate.OfCall(c).PeerOut = o.peer
 		case optInto:
 			c.Into = o.into
 		case optPolicy:
@@ -211,10 +218,10 @@ func (c *Call) apply(opts []CallOption) error {
 		case optOwnerOnly:
 			c.OwnerOnly = true
 		case optID:
-			if o.val == "" || len(o.val) > rpcspec.MaxID {
-				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), rpcspec.MaxID)
+			if o.val == "" || len(o.val) > callid.MaxLength {
+				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), callid.MaxLength)
 			}
-			c.Internal.ID = callid.Key(o.val)
+			rpcstate.OfCall(c).ID = callid.Key(o.val)
 		case optOnBehalf:
 			c.For = o.caller
 		case optNotBefore:
@@ -239,10 +246,12 @@ func (c *Call) SetMetadata(key, value string) {
 
 // Reached reports whether any attempt of the call, or of a copy made by an interceptor, may have
 // been executed. A client interceptor can check it to decide whether calling next again is safe.
-func (c *Call) Reached() bool { return c.Internal.Reached() }
+func (c *Call) Reached() bool { return rpcstate.OfCall(c).Reached() }
 
 func (c *Call) release() {
-	*c = Call{Internal: c.Internal.Recycled()}
+	state := rpcstate.OfCall(c).Recycled()
+	*c = Call{}
+	*rpcstate.OfCall(c) = state
 	calls.Put(c)
 }
 
@@ -273,11 +282,11 @@ func scatter(ctx context.Context, c Caller, call *Call, peers []string, done fun
 				Dest:     Dest{Kind: ToPeer, Peer: peer},
 				Priority: call.Priority, HasPriority: call.HasPriority, For: call.For,
 			}
-			one.Internal.ID = call.Internal.ID
+			rpcstate.OfCall(&one).ID = rpcstate.OfCall(call).ID
 			for k, v := range call.Metadata {
 				one.SetMetadata(k, v)
 			}
-			execution.GuardTo(func() (any, error) { return nil, c.Invoke(ctx, &one) },
+			panics.GuardTo(func() (any, error) { return nil, c.Invoke(ctx, &one) },
 				func(err error) error { return convert(err) },
 				func(_ any, err error) { done(i, &one, err) })
 		})

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
 func TestOptions(t *testing.T) {
@@ -38,7 +38,7 @@ func TestOptions(t *testing.T) {
 			if got := m.last(t); got.Dest != c.want || got.OneWay {
 				t.Errorf("call to %+v (one way: %v), want %+v", got.Dest, got.OneWay, c.want)
 			}
-			if err := h.Send(t.Context(), m, &greeting{}, c.opts...); err != nil {
+			if err := h.Notify(t.Context(), m, &greeting{}, c.opts...); err != nil {
 				t.Fatal(err)
 			}
 			if got := m.last(t); got.Dest != c.want || !got.OneWay {
@@ -80,7 +80,7 @@ func TestTimeoutOption(t *testing.T) {
 	for _, d := range []time.Duration{0, -1, -time.Hour} {
 		_, err := h.Call(t.Context(), m, &greeting{}, Timeout(d))
 		wantCode(t, err, InvalidArgument)
-		wantCode(t, h.Send(t.Context(), m, &greeting{}, Timeout(d)), InvalidArgument)
+		wantCode(t, h.Notify(t.Context(), m, &greeting{}, Timeout(d)), InvalidArgument)
 		_, err = h.Gather(t.Context(), m, &greeting{}, Timeout(d))
 		wantCode(t, err, InvalidArgument)
 	}
@@ -123,7 +123,7 @@ func TestDestinations(t *testing.T) {
 		if e := wantCode(t, err, InvalidArgument); !strings.Contains(e.Message, "Gather") {
 			t.Errorf("the error of a Call does not name Gather: %v", e)
 		}
-		wantCode(t, h.Send(t.Context(), m, &greeting{}, opt), InvalidArgument)
+		wantCode(t, h.Notify(t.Context(), m, &greeting{}, opt), InvalidArgument)
 	}
 	for _, opt := range []CallOption{Key("k"), Peer("a"), Any(Random), Owners("k", 0), Owners("k", -1)} {
 		_, err := h.Gather(t.Context(), m, &greeting{}, opt)
@@ -153,7 +153,7 @@ func TestGather(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: rpcspec.ServiceOf(h.Name())}); asked != want {
+	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: wire.ServiceOf(h.Name())}); asked != want {
 		t.Errorf("asked for the targets of %+v, want %+v", asked, want)
 	}
 	for i, want := range []struct {
@@ -243,7 +243,7 @@ func TestGatherFromMany(t *testing.T) {
 func TestSendErrors(t *testing.T) {
 	t.Parallel()
 	m := &mesh{fail: map[string]error{"b": context.DeadlineExceeded}}
-	err := hello().Send(t.Context(), m, &greeting{}, Peer("b"))
+	err := hello().Notify(t.Context(), m, &greeting{}, Peer("b"))
 	wantCode(t, err, DeadlineExceeded)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v is no context.DeadlineExceeded", err)

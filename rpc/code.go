@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // Code is the status of a call. The values are part of the wire protocol, and match gRPC's where it
@@ -60,8 +60,7 @@ type Error struct {
 	// retries. It is sent with millisecond precision.
 	RetryAfter time.Duration
 
-	// Internal is reserved for this module and is not part of the API.
-	Internal execution.ErrorState `json:"-"`
+	errorState
 }
 
 // Errorf returns an *Error with code and a formatted message. It does not support %w in format,
@@ -75,7 +74,7 @@ func Errorf(code Code, format string, args ...any) *Error {
 //	return nil, rpc.Errorf(rpc.Unavailable, "the shard is loading").After(time.Second)
 func (e *Error) After(d time.Duration) *Error {
 	later := *e
-	later.RetryAfter, later.Internal.Unanswered = d, false
+	later.RetryAfter, rpcstate.OfError(&later).Unanswered = d, false
 	return &later
 }
 

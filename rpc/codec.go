@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // fallbackTag is the struct tag that names fields without a msgpack tag.
@@ -24,19 +24,19 @@ func encode(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 }
 
 // panicText safely formats a recovered panic value.
-func panicText(p any) string { return (&execution.PanicError{Value: p}).Text() }
+func panicText(p any) string { return (&panics.Error{Value: p}).Text() }
 
 // encodeError returns an *Error that explains why v cannot be encoded. Its code is
 // ResourceExhausted if v is too large, and InvalidArgument otherwise.
 func encodeError(v any, b pack.Bounds, err error) error {
 	if p, ok := err.(*pack.PathError); ok && p.Err == wire.ErrTooDeep {
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), rpcspec.MaxDepth, p.Path())
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), rpcstate.MaxDepth, p.Path())
 	}
 	switch err { // not errors.Is, which would call methods of a custom marshaller's error
 	case wire.ErrTooLarge:
 		return Errorf(ResourceExhausted, "%s takes more than %d bytes", typeName(v), b.Size).After(NeverRetry)
 	case wire.ErrTooDeep:
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), rpcspec.MaxDepth)
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), rpcstate.MaxDepth)
 	}
 	return Errorf(InvalidArgument, "%s cannot be encoded: %v", typeName(v), sanitize(err))
 }
@@ -53,12 +53,12 @@ func sanitize(err error) (out error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			out = errors.New((&execution.PanicError{Value: p, Of: execution.TypeOf(err)}).Error())
+			out = errors.New((&panics.Error{Value: p, Of: panics.TypeOf(err)}).Error())
 		}
 	}()
 	var s errorMatches
-	if !execution.Walk(err, s.match) {
-		return errors.New(execution.UnboundedText(err))
+	if !panics.Walk(err, s.match) {
+		return errors.New(panics.UnboundedText(err))
 	}
 	_ = err.Error()
 	return err
@@ -79,7 +79,7 @@ func typeName(v any) string {
 // decodeError returns the error for a failure to decode b. Malformed msgpack takes precedence over
 // err.
 func decodeError(b []byte, err error) error {
-	if err := wire.Scan(b, rpcspec.MaxDepth); err != nil {
+	if err := wire.Scan(b, rpcstate.MaxDepth); err != nil {
 		return fmt.Errorf("body is not valid msgpack: %w", err)
 	}
 	return sanitize(err)
@@ -87,15 +87,15 @@ func decodeError(b []byte, err error) error {
 
 // codecFor returns the codec of *T. It sends []byte unchanged. A decoded []byte is a copy, because
 // the transport reuses its buffers.
-func codecFor[T any]() rpcspec.Codec {
+func codecFor[T any]() rpcstate.Codec {
 	if _, ok := any((*T)(nil)).(*[]byte); ok {
 		return rawCodec()
 	}
 	return typedCodec[T]()
 }
 
-func rawCodec() rpcspec.Codec {
-	return rpcspec.Codec{
+func rawCodec() rpcstate.Codec {
+	return rpcstate.Codec{
 		Raw: true, Custom: func() bool { return false },
 		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			switch p := v.(type) {
@@ -144,13 +144,13 @@ func copyOf(b []byte) *[]byte {
 // Errors are *Error: InvalidArgument if v cannot be encoded or nests deeper than 64 levels, and
 // ResourceExhausted if it exceeds 1 GiB.
 func Encode(dst []byte, v any) ([]byte, error) {
-	return encode(dst, v, rpcspec.Bounds(rpcspec.MaxBody))
+	return encode(dst, v, rpcstate.Bounds(rpcstate.MaxBody))
 }
 
 // EncodeSorted is Encode with map entries sorted by key. Equal values then have equal encodings,
 // unless their types have custom marshallers.
 func EncodeSorted(dst []byte, v any) ([]byte, error) {
-	b := rpcspec.Bounds(rpcspec.MaxBody)
+	b := rpcstate.Bounds(rpcstate.MaxBody)
 	b.Sorted = true
 	return encode(dst, v, b)
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // DurableCall is a call that a Queue persists until it is delivered.
@@ -61,11 +61,11 @@ func takeNotBefore(opts []CallOption) (rest []CallOption, t time.Time) {
 	return slices.DeleteFunc(slices.Clone(opts), func(o CallOption) bool { return o.kind == optNotBefore }), t
 }
 
-// Enqueue adds a durable call to a queue and returns its id once it is persisted. The destination
+// Send adds a durable call to a queue and returns its id once it is persisted. The destination
 // must be a Key. The other options that apply are ID, Timeout (how long the queue retries),
 // NotBefore, WithMetadata and OnBehalf. A nil req means the zero Req. A request larger than 16 MiB
 // is rejected with ResourceExhausted.
-func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts ...CallOption) (id string, err error) {
+func (m Method[Req, Reply]) Send(ctx context.Context, q Queue, req *Req, opts ...CallOption) (id string, err error) {
 	call := Call{Spec: m.spec}
 	opts, due := takeNotBefore(opts)
 	if err := call.apply(opts); err != nil {
@@ -75,11 +75,11 @@ func (m Method[Req, Reply]) Enqueue(ctx context.Context, q Queue, req *Req, opts
 		return "", reject(InvalidArgument, "%s: a durable call goes to the owner of a key; give it rpc.Key", m.spec.name)
 	}
 	// Sort map keys, because queues deduplicate calls by comparing their bodies.
-	body, err := m.spec.Internal.Request.EncodeSorted(nil, orZero(req), rpcspec.MaxDurable)
+	body, err := rpcstate.OfSpec(m.spec).Request.EncodeSorted(nil, orZero(req), rpcstate.MaxDurable)
 	if err != nil {
 		return "", err
 	}
-	if key := call.Internal.ID; key != nil {
+	if key := rpcstate.OfCall(&call).ID; key != nil {
 		id = key.ID.Token
 	}
 	id, err = q.Add(ctx, DurableCall{
@@ -102,7 +102,7 @@ func (m Method[Req, Reply]) Await(ctx context.Context, q Queue, id string) (*Rep
 	if err != nil {
 		return nil, AsError(err)
 	}
-	reply, err := m.spec.Internal.Reply.Decode(out.Reply)
+	reply, err := rpcstate.OfSpec(m.spec).Reply.Decode(out.Reply)
 	if err != nil {
 		return nil, Errorf(Internal, "%s: the reply: %v", m.spec.name, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/callid"
 )
 
 // takesAll is a queue that accepts every call and keeps the last one.
@@ -31,7 +31,7 @@ func TestLongDurableCall(t *testing.T) {
 	var q recordingQueue
 	anything := NewMethod[any, string]("durable.Any")
 	enqueue := func(v any) (err error) {
-		_, err = anything.Enqueue(t.Context(), &q, &v, Key("k"))
+		_, err = anything.Send(t.Context(), &q, &v, Key("k"))
 		return err
 	}
 	var err error
@@ -82,7 +82,7 @@ func TestEnqueueOptions(t *testing.T) {
 	var q recordingQueue
 	m := NewMethod[string, string]("durable.Text")
 	text, alice := "hello", Identity{Name: "alice", Verified: true}
-	id, err := m.Enqueue(t.Context(), &q, &text, Key("k"), ID("order-17"), Timeout(5), WithMetadata("a", "b"), OnBehalf(alice))
+	id, err := m.Send(t.Context(), &q, &text, Key("k"), IdempotencyKey("order-17"), Timeout(5), WithMetadata("a", "b"), OnBehalf(alice))
 	c := q.call
 	if err != nil || id != "id" || c.ID != "order-17" || c.Method != "durable.Text" || c.Key != "k" || string(c.Body) != "\xa5hello" {
 		t.Errorf("%q, %v: %+v", id, err, c)
@@ -90,8 +90,8 @@ func TestEnqueueOptions(t *testing.T) {
 	if c.Timeout != 5 || c.Metadata["a"] != "b" || c.For == nil || *c.For != alice {
 		t.Errorf("%+v for %v", c, c.For)
 	}
-	for what, opt := range map[string]CallOption{"empty": ID(""), "long": ID(strings.Repeat("x", rpcspec.MaxID+1)), "timeout": Timeout(0)} {
-		if _, err := m.Enqueue(t.Context(), &q, &text, Key("k"), opt); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
+	for what, opt := range map[string]CallOption{"empty": IdempotencyKey(""), "long": IdempotencyKey(strings.Repeat("x", callid.MaxLength+1)), "timeout": Timeout(0)} {
+		if _, err := m.Send(t.Context(), &q, &text, Key("k"), opt); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

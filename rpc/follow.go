@@ -6,6 +6,8 @@ import (
 	"io"
 	"iter"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // Bounds of Follow's backoff.
@@ -51,7 +53,7 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 			}
 			e := AsError(err)
 			retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(start)))
-			forbidden := e.RetryAfter < 0 && !e.Internal.Unanswered // resume makes it safe to reopen a broken stream
+			forbidden := e.RetryAfter < 0 && !rpcstate.OfError(e).Unanswered // resume makes it safe to reopen a broken stream
 			if ctx.Err() != nil || !retryable || forbidden {
 				yield(nil, err)
 				return

@@ -1,6 +1,10 @@
 package rpc
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+)
 
 // Identity identifies the caller of a call to the serving node.
 //
@@ -75,5 +79,5 @@ func Requires(role Role) MethodOption {
 	if role < RoleRead || role > RoleAdmin {
 		panic(fmt.Sprintf("rpc: undefined role %d", role))
 	}
-	return func(s *Spec) { s.Internal.Role = uint8(role) }
+	return func(s *Spec) { rpcstate.OfSpec(s).Role = uint8(role) }
 }

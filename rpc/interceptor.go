@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // Invoker makes a call. It is the next client interceptor or the call itself.
@@ -54,33 +54,32 @@ type Info struct {
 	// Waited is how long the call waited on this node for its partition to open.
 	Waited time.Duration
 
-	// Internal is reserved for this module and is not part of the API.
-	Internal execution.HandlerState `json:"-"`
+	infoState
 }
 
 // Key returns the key that the call was sent with, from which Partition was computed. It is empty
 // unless Keyed. Key may allocate, so store the result if you need it repeatedly.
-func (i *Info) Key() string { return i.Internal.Key() }
+func (i *Info) Key() string { return rpcstate.OfInfo(i).Key() }
 
 // SetKey sets the result of Key. Use it with WithInfo to test handlers.
-func (i *Info) SetKey(key string) { i.Internal.SetKey(key) }
+func (i *Info) SetKey(key string) { rpcstate.OfInfo(i).SetKey(key) }
 
 // SetRefused declares that the handler did nothing because this node does not currently own the
 // key. The handler must then return an error. The call counts as not executed: a keyed call is
 // retried at the key's current owner until its deadline, even if the method is not idempotent.
 // Streams ignore SetRefused.
-func (i *Info) SetRefused() { i.Internal.SetRefused() }
+func (i *Info) SetRefused() { rpcstate.OfInfo(i).SetRefused() }
 
 // WithInfo returns a context that carries a copy of info, and a pointer to that copy. Tests use it
 // to call a handler without a node.
 func WithInfo(ctx context.Context, info Info) (context.Context, *Info) {
-	c := &execution.ServerContext[Info]{Context: ctx, Info: info}
+	c := &rpcstate.ServerContext[Info]{Context: ctx, Info: info}
 	return c, &c.Info
 }
 
 // InfoFrom returns the Info of the call that ctx belongs to. It returns false outside of handlers.
 func InfoFrom(ctx context.Context) (*Info, bool) {
-	info, ok := ctx.Value(execution.InfoKey{}).(*Info)
+	info, ok := ctx.Value(rpcstate.InfoKey{}).(*Info)
 	return info, ok
 }
 

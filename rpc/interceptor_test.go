@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 func TestInfo(t *testing.T) {
@@ -40,7 +42,7 @@ func TestInfoKey(t *testing.T) {
 		t.Errorf("without a key: %q", info.Key())
 	}
 	memory := []byte("alice")
-	info.Internal.BorrowKey(memory)
+	rpcstate.OfInfo(&info).BorrowKey(memory)
 	got := info.Key()
 	copy(memory, "xxxxx")
 	if got != "alice" {
@@ -50,7 +52,7 @@ func TestInfoKey(t *testing.T) {
 	if got := info.Key(); got != "bob" {
 		t.Errorf("%q, want bob", got)
 	}
-	info.Internal.BorrowKey(nil)
+	rpcstate.OfInfo(&info).BorrowKey(nil)
 	if info.Key() != "" {
 		t.Errorf("no key is %q", info.Key())
 	}

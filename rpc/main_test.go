@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -54,11 +56,11 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if h == nil {
 		return Errorf(Unimplemented, "no %s", call.Spec.Name())
 	}
-	body, err := call.Spec.Internal.Request.Encode(nil, call.Req, 0)
+	body, err := rpcstate.OfSpec(call.Spec).Request.Encode(nil, call.Req, 0)
 	if err != nil {
 		return err
 	}
-	req, err := h.Spec.Internal.Request.Decode(body)
+	req, err := rpcstate.OfSpec(h.Spec).Request.Decode(body)
 	if err != nil {
 		return err
 	}
@@ -67,22 +69,22 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if err != nil || call.OneWay {
 		return err
 	}
-	if body, err = h.Spec.Internal.Reply.Encode(nil, reply, 0); err != nil {
+	if body, err = rpcstate.OfSpec(h.Spec).Reply.Encode(nil, reply, 0); err != nil {
 		return err
 	}
-	call.Reply, err = call.Spec.Internal.Reply.Decode(body)
+	call.Reply, err = rpcstate.OfSpec(call.Spec).Reply.Decode(body)
 	return err
 }
 
 // setPeer and markNotExecuted stand in for the functions of package dispatch, which imports rpc.
 func setPeer(call *Call, peer string) {
-	if call.Peer = peer; call.Internal.PeerOut != nil {
-		*call.Internal.PeerOut = peer
+	if call.Peer = peer; rpcstate.OfCall(call).PeerOut != nil {
+		*rpcstate.OfCall(call).PeerOut = peer
 	}
 }
 
 func markNotExecuted(e *Error) *Error {
-	e.Internal.NotExecuted = true
+	rpcstate.OfError(e).NotExecuted = true
 	return e
 }
 

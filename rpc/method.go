@@ -4,14 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // Spec describes a method without its Go types. Specs are immutable.
 type Spec struct {
-	// Internal is reserved for this module and is not part of the API.
-	Internal rpcspec.Descriptor
+	specState
 
 	name       string
 	idempotent bool
@@ -25,7 +24,7 @@ func (s *Spec) Name() string { return s.name }
 func (s *Spec) Idempotent() bool { return s.idempotent }
 
 // Streams reports whether the method is a Stream.
-func (s *Spec) Streams() bool { return s.Internal.Stream }
+func (s *Spec) Streams() bool { return rpcstate.OfSpec(s).Stream }
 
 // Policy returns the CallPolicy set by the method's options. Unset fields are zero.
 func (s *Spec) Policy() CallPolicy { return s.policy }
@@ -41,11 +40,11 @@ func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 // file or another call. A remote call then runs on the connection's read goroutine, which saves two
 // goroutine switches, unless this node serves it as a fallback owner. Nothing else is read from the
 // connection until the handler returns, and its context is valid only until then.
-func Inline() MethodOption { return func(s *Spec) { s.Internal.Inline = true } }
+func Inline() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Inline = true } }
 
 // Unlimited exempts the method from the node's concurrency limit (node.Admission). Use it for calls
 // that mostly wait, such as long polls.
-func Unlimited() MethodOption { return func(s *Spec) { s.Internal.Unlimited = true } }
+func Unlimited() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Unlimited = true } }
 
 // Compression is an algorithm for compressing bodies. The values are part of the wire protocol.
 type Compression uint8
@@ -62,7 +61,7 @@ const (
 // decompresses to more than the receiver's limit is rejected with ResourceExhausted. Stream
 // messages are not compressed.
 func Compress(how Compression) MethodOption {
-	return func(s *Spec) { s.Internal.Compression = uint8(how) }
+	return func(s *Spec) { rpcstate.OfSpec(s).Compression = uint8(how) }
 }
 
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.
@@ -91,7 +90,7 @@ func typedSpec[Req, Reply any](name string, opts []MethodOption) *Spec {
 	return newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
 }
 
-func newSpec(name string, request, reply rpcspec.Codec, opts []MethodOption) *Spec {
+func newSpec(name string, request, reply rpcstate.Codec, opts []MethodOption) *Spec {
 	request.Annotate = func(err error) error {
 		e := AsError(err)
 		return reject(e.Code, "request of %s: %s", name, e.Message).After(e.RetryAfter)
@@ -104,10 +103,11 @@ func newSpec(name string, request, reply rpcspec.Codec, opts []MethodOption) *Sp
 		}
 		return Errorf(code, "reply of %s: %s", name, e.Message).After(e.RetryAfter)
 	}
-	service := rpcspec.ServiceOf(name)
-	s := &Spec{name: name, Internal: rpcspec.Descriptor{
-		Service: service, ServiceID: rpcspec.ServiceID(service), Role: uint8(RoleCall), Request: request, Reply: reply,
-	}}
+	service := wire.ServiceOf(name)
+	s := &Spec{name: name}
+	*rpcstate.OfSpec(s) = rpcstate.Descriptor{
+		Service: service, ServiceID: wire.ServiceID(service), Role: uint8(RoleCall), Request: request, Reply: reply,
+	}
 	for _, o := range opts {
 		o(s)
 	}
@@ -212,16 +212,16 @@ func replyOf[Reply any](call *Call) (*Reply, error) {
 	return orZero(reply), nil
 }
 
-// Send makes a one-way call. It returns once the request is sent or queued for sending, and does
+// Notify makes a one-way call. It returns once the request is sent or queued for sending, and does
 // not report whether it was executed. An error means that it was not sent. A node that drops a
 // one-way call counts and logs it.
-func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
+func (m Method[Req, Reply]) Notify(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
 	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
 	if err := call.apply(opts); err != nil {
 		return err
 	}
 	if call.Dest.many() {
-		return reject(InvalidArgument, "%s: Send has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
+		return reject(InvalidArgument, "%s: Notify has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
 	}
 	if err := c.Invoke(ctx, &call); err != nil {
 		return AsError(err)
@@ -253,11 +253,11 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 	case d.Kind == ToOwners && d.N < 1:
 		return nil, reject(InvalidArgument, "%s: %d owners asked for; want 1 or more", m.spec.name, d.N)
 	}
-	call.Dest.Service = m.spec.Internal.Service
+	call.Dest.Service = rpcstate.OfSpec(m.spec).Service
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // only the lookup failed; no call was sent
 		e := *AsError(err)
-		e.Internal.NotExecuted = true
+		rpcstate.OfError(&e).NotExecuted = true
 		return nil, &e
 	}
 	results := make([]Result[Reply], len(peers))

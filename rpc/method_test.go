@@ -21,8 +21,8 @@ func greet(_ context.Context, req *greeting) (*answer, error) {
 	return &answer{Text: "hello " + req.Name}, nil
 }
 
-// panics returns the value that f panicked with. If f does not panic, the test fails.
-func panics(t *testing.T, f func()) (value any) {
+// panicOf returns the value that f panicked with. If f does not panic, the test fails.
+func panicOf(t *testing.T, f func()) (value any) {
 	t.Helper()
 	defer func() {
 		if value = recover(); value == nil {
@@ -40,7 +40,7 @@ func TestMethodNames(t *testing.T) {
 		"beyond ASCII": "grüße", "too long": strings.Repeat("x", 129),
 	}
 	for what, name := range bad {
-		value := panics(t, func() { NewMethod[greeting, answer](name) })
+		value := panicOf(t, func() { NewMethod[greeting, answer](name) })
 		if text, ok := value.(string); !ok || !strings.Contains(text, "bad method name") {
 			t.Errorf("%s: panic with %v", what, value)
 		}
@@ -77,7 +77,7 @@ func TestHandle(t *testing.T) {
 	m := &mesh{}
 	h := hello()
 	h.Handle(m, greet)
-	value := panics(t, func() { h.Handle(m, greet) })
+	value := panicOf(t, func() { h.Handle(m, greet) })
 	if err, ok := value.(error); !ok || !strings.Contains(err.Error(), "already") {
 		t.Errorf("a second handler panics with %v", value)
 	}

@@ -3,6 +3,8 @@ package rpc
 import (
 	"cmp"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // CallPolicy configures timeouts, retries, hedging and spilling. A zero field in a method's policy
@@ -65,7 +67,9 @@ func DefaultTimeout(d time.Duration) MethodOption {
 // is more. Failures because a node, an app or the store is unavailable or overloaded do not count. A call
 // that fails for 24 hours is given up regardless. Zero selects a default. Declare it where the method is served.
 func MessageRetries(attempts int, backoff time.Duration) MethodOption {
-	return func(s *Spec) { s.Internal.Attempts, s.Internal.Backoff = max(attempts, 0), max(backoff, 0) }
+	return func(s *Spec) {
+		rpcstate.OfSpec(s).Attempts, rpcstate.OfSpec(s).Backoff = max(attempts, 0), max(backoff, 0)
+	}
 }
 
 // WithPolicy sets the method's CallPolicy. Zero fields do not override earlier options.
@@ -77,7 +81,9 @@ func WithPolicy(p CallPolicy) MethodOption {
 func Hedge(after time.Duration) MethodOption { return func(s *Spec) { s.policy.Hedge = after } }
 
 // WithPriority sets the priority of the method's calls.
-func WithPriority(p Priority) MethodOption { return func(s *Spec) { s.Internal.Priority = uint8(p) } }
+func WithPriority(p Priority) MethodOption {
+	return func(s *Spec) { rpcstate.OfSpec(s).Priority = uint8(p) }
+}
 
 // Priority determines which calls an overloaded node rejects first. Calls made by a handler inherit
 // the priority of the call being served, unless AtPriority is given or their method's priority is

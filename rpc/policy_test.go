@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 func TestCallPolicyOr(t *testing.T) {
@@ -26,8 +28,8 @@ func TestPolicyOptions(t *testing.T) {
 	if want := (CallPolicy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); s.Policy() != want {
 		t.Errorf("the policy is %+v, want %+v", s.Policy(), want)
 	}
-	if Priority(s.Internal.Priority) != Critical || !s.Internal.Unlimited || s.Policy().Timeout != 2*time.Second {
-		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(s.Internal.Priority), s.Internal.Unlimited, s.Policy().Timeout)
+	if Priority(rpcstate.OfSpec(s).Priority) != Critical || !rpcstate.OfSpec(s).Unlimited || s.Policy().Timeout != 2*time.Second {
+		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(rpcstate.OfSpec(s).Priority), rpcstate.OfSpec(s).Unlimited, s.Policy().Timeout)
 	}
 	for p, name := range map[Priority]string{PriorityDefault: "default", Critical: "critical", Sheddable: "sheddable", 9: "default"} {
 		if p.String() != name {

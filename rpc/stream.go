@@ -6,7 +6,7 @@ import (
 	"io"
 	"iter"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // StreamCaller opens streams. *node.Node implements it.
@@ -45,7 +45,7 @@ type Stream[In, Out any] struct{ spec *Spec }
 // method cannot share a name. NewStream panics in the same cases as NewMethod.
 func NewStream[In, Out any](name string, opts ...MethodOption) Stream[In, Out] {
 	s := typedSpec[In, Out](name, opts)
-	s.Internal.Stream = true
+	rpcstate.OfSpec(s).Stream = true
 	return Stream[In, Out]{spec: s}
 }
 
@@ -62,7 +62,7 @@ func (m Stream[In, Out]) Spec() *Spec { return m.spec }
 func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *ServerStream[In, Out]) error) {
 	err := r.Register(&Handler{Spec: m.spec, Serve: func(ctx context.Context, req any) (any, error) {
 		raw := req.(RawStream)
-		return nil, fn(ctx, &ServerStream[In, Out]{messages[Out, In]{raw: raw, out: &m.spec.Internal.Reply, in: &m.spec.Internal.Request, name: m.spec.name}})
+		return nil, fn(ctx, &ServerStream[In, Out]{messages[Out, In]{raw: raw, out: &rpcstate.OfSpec(m.spec).Reply, in: &rpcstate.OfSpec(m.spec).Request, name: m.spec.name}})
 	}})
 	if err != nil {
 		panic(err)
@@ -85,7 +85,7 @@ func (m Stream[In, Out]) Open(ctx context.Context, c StreamCaller, opts ...CallO
 		return nil, AsError(err)
 	}
 	return &ClientStream[In, Out]{
-		messages[In, Out]{raw: call.Stream, out: &m.spec.Internal.Request, in: &m.spec.Internal.Reply, name: m.spec.name}, call.Peer,
+		messages[In, Out]{raw: call.Stream, out: &rpcstate.OfSpec(m.spec).Request, in: &rpcstate.OfSpec(m.spec).Reply, name: m.spec.name}, call.Peer,
 	}, nil
 }
 
@@ -93,7 +93,7 @@ func (m Stream[In, Out]) Open(ctx context.Context, c StreamCaller, opts ...CallO
 // while another receives.
 type messages[Send, Recv any] struct {
 	raw     RawStream
-	out, in *rpcspec.Codec
+	out, in *rpcstate.Codec
 	name    string
 	buf     []byte // used by the sending goroutine
 	slab    slab   // used by the receiving goroutine
@@ -105,7 +105,7 @@ func (m *messages[Send, Recv]) send(msg *Send) error {
 		b = *orZero(raw)
 	} else {
 		var err error
-		if b, err = m.out.Append(m.buf[:0], orZero(msg), rpcspec.Bounds(messageLimit(m.raw))); err != nil {
+		if b, err = m.out.Append(m.buf[:0], orZero(msg), rpcstate.Bounds(messageLimit(m.raw))); err != nil {
 			e := AsError(err)
 			if e.Code == ResourceExhausted {
 				return Errorf(e.Code, "a message exceeds what one of the nodes accepts")

@@ -172,7 +172,7 @@ func TestStreamHandle(t *testing.T) {
 	if h.Spec != numbers.Spec() || !h.Spec.Streams() {
 		t.Error("the spec is not that of the stream")
 	}
-	if panics(t, func() { numbers.Handle(m, sum) }) == nil {
+	if panicOf(t, func() { numbers.Handle(m, sum) }) == nil {
 		t.Error("a second handler is accepted")
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
-	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // types caches the compiled encoders and decoders of all types.
 var types = sync.OnceValue(func() *pack.Types {
-	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: rpcspec.MaxDepth, Library: library{}})
+	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: rpcstate.MaxDepth, Library: library{}})
 })
 
 // lazyCodec compiles the codec of T on first use.
@@ -29,9 +29,9 @@ func (t *lazyCodec[T]) codec() (*pack.Codec[T], error) {
 	return c, err
 }
 
-func typedCodec[T any]() rpcspec.Codec {
+func typedCodec[T any]() rpcstate.Codec {
 	t := new(lazyCodec[T])
-	return rpcspec.Codec{
+	return rpcstate.Codec{
 		Custom: func() bool { c, err := t.codec(); return err != nil || !c.Plain() },
 		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			c, err := t.codec()

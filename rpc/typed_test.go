@@ -11,7 +11,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // plain qualifies for the fast codec.
@@ -86,7 +86,7 @@ func TestTyped(t *testing.T) {
 	}
 	c := codecFor[plain]()
 	for _, v := range []*plain{samplePlain(), {}, nil} {
-		got, err := c.Append([]byte("head"), v, rpcspec.Bounds(0))
+		got, err := c.Append([]byte("head"), v, rpcstate.Bounds(0))
 		want, wantErr := Encode([]byte("head"), v)
 		if err != nil || wantErr != nil || !bytes.Equal(got, want) {
 			t.Errorf("%+v is encoded as\n%x, %v; by the library as\n%x, %v", v, got, err, want, wantErr)
@@ -96,7 +96,7 @@ func TestTyped(t *testing.T) {
 			all(t, got[4:4+n])
 		}
 	}
-	if got, err := c.Append(nil, "something else", rpcspec.Bounds(0)); err != nil || string(got) != "\xaesomething else" {
+	if got, err := c.Append(nil, "something else", rpcstate.Bounds(0)); err != nil || string(got) != "\xaesomething else" {
 		t.Errorf("what an interceptor left is encoded as %q, %v", got, err)
 	}
 }
@@ -118,7 +118,7 @@ func TestRegistered(t *testing.T) {
 		v.Field(0).SetInt(int64(len(s)))
 		return err
 	})
-	b, err := c.Append(nil, &holder{[]registered{{3}}}, rpcspec.Bounds(0))
+	b, err := c.Append(nil, &holder{[]registered{{3}}}, rpcstate.Bounds(0))
 	if err != nil || !bytes.Contains(b, []byte("\xa3***")) {
 		t.Errorf("encoded as %q, %v", b, err)
 	}

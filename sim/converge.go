@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/router"
 )
 

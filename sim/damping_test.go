@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
@@ -134,12 +135,12 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 		})
 		c.Pause(3)
 		c.Resume(0)
-		await(t, 10*time.Second, "it has been told to wait", func() bool { return !c.Node(0).Internal().DampedUntil().IsZero() })
-		until := c.Node(0).Internal().DampedUntil()
+		await(t, 10*time.Second, "it has been told to wait", func() bool { return !extension.Of(c.Node(0)).DampedUntil().IsZero() })
+		until := extension.Of(c.Node(0)).DampedUntil()
 		time.Sleep(8 * time.Second)
 		c.Resume(3)
 		time.Sleep(5 * time.Second)
-		if again := c.Node(0).Internal().DampedUntil(); again != until {
+		if again := extension.Of(c.Node(0)).DampedUntil(); again != until {
 			t.Errorf("it waits until %v, and then until %v", until, again)
 		}
 		c.MustConverge(t, time.Minute)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -198,7 +199,7 @@ func (l *losses) Lost(peer string, boot uint64) {
 	*l = append(*l, func(c *sim.Cluster) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		return c.Node(0).Internal().HasExited(ctx, peer, boot)
+		return extension.Of(c.Node(0)).HasExited(ctx, peer, boot)
 	})
 }
 

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 )
@@ -46,7 +46,7 @@ func runCallback(what string, f func()) error {
 
 // callbackError wraps the PanicError of the named callback. It returns nil for any other err.
 func callbackError(what string, err error) error {
-	if p, panicked := err.(*execution.PanicError); panicked {
+	if p, panicked := err.(*panics.Error); panicked {
 		return fmt.Errorf("sim: %s %w\n%s", what, p, p.Stack)
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -102,12 +102,12 @@ func (a *attemptTracer) Attempted(at rpc.Attempt) {
 	if a.next != nil {
 		a.next.Attempted(at)
 	}
-	if at.Outcome == execution.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
+	if at.Outcome == rpcstate.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
 		return
 	}
 	a.recorded.Store(true)
 	name := "attempt"
-	if at.Outcome == execution.AttemptWaited {
+	if at.Outcome == rpcstate.AttemptWaited {
 		name = "wait"
 	}
 	_, span := a.tracer.Start(a.ctx, name, trace.WithTimestamp(at.Began), trace.WithAttributes(outcomeKey.String(at.Outcome)))

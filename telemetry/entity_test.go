@@ -11,8 +11,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -55,7 +55,7 @@ func startCounters(t *testing.T) *counters {
 		if *delay > 0 {
 			opts = append(opts, rpc.NotBefore(time.Now().Add(*delay)))
 		}
-		_, err := c.add.Enqueue(ctx, ctx.Outbox(), "receiver", &struct{}{}, opts...)
+		_, err := c.add.Send(ctx, ctx.Outbox(), "receiver", &struct{}{}, opts...)
 		return nil, err
 	})
 	if err := cluster.Launch(c.Node); err != nil {
@@ -94,7 +94,7 @@ func TestSpansDescribeTransactions(t *testing.T) {
 		} {
 			c.faults.Set(faultstore.Faults{Latency: storeRoundTrip / 2, ReadOnly: step.readOnly > 0})
 			time.AfterFunc(step.readOnly, func() { c.faults.Set(faultstore.Faults{Latency: storeRoundTrip / 2}) })
-			if _, err := c.add.Call(t.Context(), c.Node, "key", &struct{}{}, rpc.ID(step.id)); err != nil {
+			if _, err := c.add.Call(t.Context(), c.Node, "key", &struct{}{}, rpc.IdempotencyKey(step.id)); err != nil {
 				t.Fatalf("%s: %v", step.name, err)
 			}
 			got := attribute.NewSet(c.lastServed(t, c.add.Name()).Attributes()...)

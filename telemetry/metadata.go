@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -50,7 +50,7 @@ func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapP
 	for key, value := range m {
 		size += len(key) + len(value)
 	}
-	if size > maxMetadataBytes || len(m)+4 >= rpcspec.MaxMetadata {
+	if size > maxMetadataBytes || len(m)+4 >= wire.MaxPairs {
 		return m
 	}
 	next := maps.Clone(m)

@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -60,7 +60,7 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	// A handler that forwards the metadata to an app thereby propagates this span.
 	info.Metadata = withSpan(ctx, info.Metadata)
 	reply, err := next(ctx, req)
-	if s := info.Internal.Transaction; s != (execution.TransactionStats{}) {
+	if s := rpcstate.OfInfo(info).Transaction; s != (rpcstate.TransactionStats{}) {
 		span.SetAttributes(runsKey.Int(int(s.Runs)), deduplicatedKey.Bool(s.Deduplicated),
 			loadKey.Float64(s.LoadWait.Seconds()*1000), commitKey.Float64(s.CommitWait.Seconds()*1000))
 	}

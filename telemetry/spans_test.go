@@ -11,8 +11,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -27,9 +27,9 @@ func recorded() (*Tracer, *tracetest.SpanRecorder) {
 func TestAttemptsAreSpans(t *testing.T) {
 	t.Parallel()
 	began := time.Now().Add(-time.Minute)
-	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptAnswered, Node: "c"}
-	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
-	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: execution.AttemptWaited}
+	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptAnswered, Node: "c"}
+	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
+	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptWaited}
 	hedge := answered
 	hedge.Hedge = true
 	for name, c := range map[string]struct {

@@ -17,7 +17,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -231,8 +231,8 @@ func TestErrorsAndFullMetadata(t *testing.T) {
 		}
 	}
 	l.spans.Reset()
-	full := make([]rpc.CallOption, 0, rpcspec.MaxMetadata+1)
-	for i := range rpcspec.MaxMetadata {
+	full := make([]rpc.CallOption, 0, wire.MaxPairs+1)
+	for i := range wire.MaxPairs {
 		full = append(full, rpc.WithMetadata(string(rune('a'+i%26))+string(rune('a'+i/26)), "x"))
 	}
 	if _, err := inner.Call(t.Context(), l.a, &text{}, append(full, rpc.Peer("b"))...); err != nil {

@@ -1,6 +1,6 @@
 package transport
 
-import "github.com/meshnode/meshnode/transport/internal/connerr"
+import "github.com/meshnode/meshnode/internal/transport/connerr"
 
 // Errors for which a connection is rejected or closed. errors.Is matches them in the errors of
 // package node, and usually on both sides, because the rejecting side tries to send its reason.

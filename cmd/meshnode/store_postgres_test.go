@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/backup"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/store"
 )
 

@@ -121,7 +121,7 @@ groups:
           description: 'The caller got Internal. The log of the node has the stack.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodepanics
       - alert: MeshnodeStateLost
-        expr: increase(meshnode_partitions_orphaned_total[15m]) > 0 or increase(meshnode_merge_conflicts_total[15m]) > 0 or increase(meshnode_handover_failures_total[15m]) > 0
+        expr: increase(meshnode_partitions_orphaned_total[15m]) > 0 or increase(meshnode_merge_conflicts_total[15m]) > 0 or increase(meshnode_handoff_failures_total[15m]) > 0
         labels:
           severity: critical
         annotations:

@@ -64,9 +64,9 @@ tests:
         values: 0+0x70
       - series: 'meshnode_panics_total{job="meshnode", instance="b"}'
         values: 0+0x55 1+0x20
-      - series: 'meshnode_handover_failures_total{job="meshnode", instance="a"}'
+      - series: 'meshnode_handoff_failures_total{job="meshnode", instance="a"}'
         values: 0+0x70
-      - series: 'meshnode_handover_failures_total{job="meshnode", instance="b"}'
+      - series: 'meshnode_handoff_failures_total{job="meshnode", instance="b"}'
         values: 0+0x55 1+0x20
       - series: 'meshnode_store_failures_total{job="meshnode", instance="a", operation="claim", cause="unavailable"}'
         values: 0+0x57 1+0x12

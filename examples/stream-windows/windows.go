@@ -85,7 +85,7 @@ func (c *Counter) emitClosed(ctx *entity.Context) error {
 		if start+windowSize > c.Watermark {
 			continue
 		}
-		if _, err := record.Enqueue(ctx, ctx.Outbox(), ctx.Key(), &Window{start, count}); err != nil {
+		if _, err := record.Send(ctx, ctx.Outbox(), ctx.Key(), &Window{start, count}); err != nil {
 			return err
 		}
 		delete(c.Open, start)
@@ -105,7 +105,7 @@ type Batch struct {
 // send a batch again.
 func produce(ctx context.Context, c rpc.Caller, batches []Batch) error {
 	for _, b := range batches {
-		if _, err := ingest.Call(ctx, c, b.Key, &b.Times, rpc.ID(strconv.Itoa(b.Offset))); err != nil {
+		if _, err := ingest.Call(ctx, c, b.Key, &b.Times, rpc.IdempotencyKey(strconv.Itoa(b.Offset))); err != nil {
 			return err
 		}
 	}

@@ -10,19 +10,19 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // checkCall validates the call's metadata and rejects rpc.OnBehalf, which only members may use.
@@ -68,11 +68,11 @@ type Config struct {
 // failover as a node's calls. The contact node forwards them, except streams, while the client does
 // not know the members yet, and for 10 s after it has failed to reach any destination.
 type Client struct {
+	extensible
 	router  *routing.Router
 	caller  *caller.Caller // sends calls directly to their destination
 	codec   *rpcwire.Codec
 	network transport.Network
-	metrics *metrics.Registry
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -92,6 +92,8 @@ type Client struct {
 	watchCtx     context.Context
 	watchRefused context.CancelCauseFunc
 }
+
+type extensible = extension.Holder
 
 // forwardPeriod is how long calls to any key or peer go through the contact node after a direct
 // call found its destination unreachable. Streams are never forwarded.
@@ -139,6 +141,7 @@ func dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if err := c.init(cfg); err != nil {
 		return nil, err
 	}
+	extension.Of(c).Routing = c.router
 	c.contact.Store(c.router.Endpoint.Peer("", c.candidates.addrs[0]))
 	if _, err := c.connectContact(ctx, false); err != nil {
 		c.Close()
@@ -149,11 +152,6 @@ func dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 
 // Done returns a channel that is closed when Close is called.
 func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
-
-// Internal is for other packages of this module, such as prom. It is not part of the API.
-func (c *Client) Internal() *plumbing.Node {
-	return &plumbing.Node{Routing: c.router, Metrics: c.metrics}
-}
 
 // Close closes all connections and waits for the client's goroutines to exit. In-flight and later
 // calls fail.
@@ -201,7 +199,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if call.Spec.Internal.ServiceID != routing.MeshService() { // built-in methods alone do not start the watch
+		if rpcstate.OfSpec(call.Spec).ServiceID != routing.MeshService() { // built-in methods alone do not start the watch
 			c.startWatch()
 		}
 		deadline := c.deadline(ctx, call)
@@ -234,7 +232,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	if req.Meta, err = requestMeta(ctx, call, deadline); err != nil {
 		return err
 	}
-	if inner, forwards := call.Req.(*forward.Request); call.Internal.ID.Sent() || forwards && inner.ID != "" {
+	if inner, forwards := call.Req.(*forward.Request); rpcstate.OfCall(call).ID.Sent() || forwards && inner.ID != "" {
 		req.Watch = mesh.Abortable // it is retried through another contact node
 	}
 	conn, reply, err := c.exchange(ctx, call, &req)
@@ -255,7 +253,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	defer reply.Release()
 	dispatch.SetPeer(call, conn.Peer().Name)
 	if !reply.Meta.Refused {
-		call.Internal.MarkReached()
+		rpcstate.OfCall(call).MarkReached()
 	}
 	if reply.Code != mesh.CodeOK {
 		return dispatch.MarkNotExecuted(rpcwire.ErrorOf(reply), reply.Meta.Refused)
@@ -274,7 +272,7 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 		return nil, nil, err
 	}
 	if len(req.Body) <= conn.MaxBody() { // the transport rejects a longer body
-		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, rpc.Compression(call.Spec.Internal.Compression))
+		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, rpc.Compression(rpcstate.OfSpec(call.Spec).Compression))
 	}
 	if call.OneWay {
 		return conn, nil, conn.Notify(req)
@@ -298,9 +296,9 @@ func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *mesh.Co
 		dispatch.SetPeer(call, "")
 	}
 	e := rpc.AsError(transportError(ctx, call, err))
-	e.Internal.Interrupted = e.Code == rpc.Unavailable && c.ctx.Err() == nil
+	rpcstate.OfError(e).Interrupted = e.Code == rpc.Unavailable && c.ctx.Err() == nil
 	if conn != nil && !mesh.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
-		e.Internal.LostBoot = conn.Peer().Boot
+		rpcstate.OfError(e).LostBoot = conn.Peer().Boot
 	}
 	return e
 }
@@ -312,7 +310,7 @@ func transportError(ctx context.Context, call *rpc.Call, err error) error {
 		return nil
 	}
 	if !mesh.IsUnsent(err) {
-		call.Internal.MarkReached()
+		rpcstate.OfCall(call).MarkReached()
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -340,6 +338,6 @@ func requestMeta(ctx context.Context, call *rpc.Call, deadline time.Time) (wire.
 			return wire.Meta{}, err
 		}
 	}
-	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), call.Internal.ID.Text(call.Reached()))
+	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), rpcstate.OfCall(call).ID.Text(call.Reached()))
 	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: pairs}, nil
 }

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // A client reaches every destination through the node that it is connected to.
@@ -69,7 +69,7 @@ func TestClientErrors(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		c := l.dial(nodes[0].Addr().String(), client.Config{})
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
-		many := make([]rpc.CallOption, rpcspec.MaxMetadata+1)
+		many := make([]rpc.CallOption, wire.MaxPairs+1)
 		for i := range many {
 			many[i] = rpc.WithMetadata(strings.Repeat("k", i), "")
 		}
@@ -136,13 +136,13 @@ func TestClientMetadataAndSend(t *testing.T) {
 			if got := await(t, "the call", seen); !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
 				t.Errorf("%s: %+v", what, got)
 			}
-			if err := work.Send(t.Context(), c, &job{Do: "info"}, to); err != nil {
+			if err := work.Notify(t.Context(), c, &job{Do: "info"}, to); err != nil {
 				t.Fatal(err)
 			}
 			if got := await(t, "the one-way call", seen); got.Metadata != nil {
 				t.Errorf("%s: %+v", what, got)
 			}
-			if err := work.Send(t.Context(), c, &job{Do: "wait"}, to); err != nil { // does not wait for it
+			if err := work.Notify(t.Context(), c, &job{Do: "wait"}, to); err != nil { // does not wait for it
 				t.Fatal(err)
 			}
 			release <- struct{}{}

@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -146,7 +147,7 @@ func TestClientReplacesContactNode(t *testing.T) {
 					t.Fatal(err)
 				}
 				eventually(t, "the client knows the members", func() error {
-					if c.Internal().TableOf(routing.MeshService()).Len() != 3 {
+					if extension.Of(c).TableOf(routing.MeshService()).Len() != 3 {
 						return errors.New("not yet")
 					}
 					return nil

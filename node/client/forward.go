@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -19,7 +20,7 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time
 	if err != nil || call.OneWay {
 		return err
 	}
-	if call.Reply, err = call.Spec.Internal.Reply.Decode(a.Body); err != nil {
+	if call.Reply, err = rpcstate.OfSpec(call.Spec).Reply.Decode(a.Body); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil

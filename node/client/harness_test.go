@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -116,7 +117,7 @@ func awaitClientView(t testing.TB, c *client.Client, members int) {
 		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
 			return err
 		}
-		if known := c.Internal().TableOf(routing.MeshService()).Len(); known != members {
+		if known := extension.Of(c).TableOf(routing.MeshService()).Len(); known != members {
 			return fmt.Errorf("%d members", known)
 		}
 		return nil

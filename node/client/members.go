@@ -6,16 +6,17 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // clientName identifies a client in logs and errors. It contains a space, so no member can have the
@@ -68,7 +69,7 @@ func (c *Client) init(cfg Config) (err error) {
 		return err
 	}
 	c.codec.Limit = c.router.Endpoint.Limits().MaxBody
-	c.metrics = metrics.NewRegistry(func(s *metrics.Sink) {
+	extension.Of(c).Metrics = metrics.NewRegistry(func(s *metrics.Sink) {
 		counters.Methods.Collect(s)
 		c.router.CollectAttempts(s)
 	}, nil, log)

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -44,7 +44,7 @@ func TestClientCallsOwnersDirectly(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, owner := nodes[1].TableOf(rpcspec.ServiceOf(feed.Name())).Lookup(key); s.Peer() != owner {
+			if _, owner := nodes[1].TableOf(wire.ServiceOf(feed.Name())).Lookup(key); s.Peer() != owner {
 				t.Errorf("stream to %s: %s; want %s", key, s.Peer(), owner)
 			}
 			s.Close()

@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // openAtContact opens a stream to the contact node, dialing if necessary.
@@ -49,11 +50,11 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if refused != nil {
 		defer refused.Release()
 		if !refused.Meta.Refused {
-			call.Internal.MarkReached()
+			rpcstate.OfCall(call).MarkReached()
 		}
 		return rpcwire.ErrorOf(refused)
 	}
-	call.Internal.MarkReached()
+	rpcstate.OfCall(call).MarkReached()
 	call.Stream = rpcwire.RemoteStream(s, call.Spec)
 	return nil
 }

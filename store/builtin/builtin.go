@@ -25,8 +25,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
@@ -112,17 +113,17 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if limit := n.Internal().MaxBody; limit < minBody {
+	if limit := extension.Of(n).MaxBody; limit < minBody {
 		return nil, fmt.Errorf("%w: a MaxBody of %d bytes; the built-in store needs at least %d", node.ErrConfig, limit, minBody)
 	}
 	s := &Store{
 		cfg: cfg, node: n, log: n.Logger(), wake: make(chan struct{}, 1),
-		mesh: mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: n.Internal().MaxBody, timeout: cfg.ElectionTimeout},
+		mesh: mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: extension.Of(n).MaxBody, timeout: cfg.ElectionTimeout},
 	}
-	if s.format = state.Format; n.Internal().Hooks != nil {
-		s.format = cmp.Or(n.Internal().Hooks.StoreFormat, s.format)
+	if s.format = state.Format; extension.Of(n).Hooks != nil {
+		s.format = cmp.Or(extension.Of(n).Hooks.StoreFormat, s.format)
 	}
-	s.ctx, s.cancel = context.WithCancel(n.Internal().Lifetime)
+	s.ctx, s.cancel = context.WithCancel(extension.Of(n).Lifetime)
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
 		if err := s.openDirectory(); err != nil {
@@ -135,20 +136,20 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		s.Close()
 		return nil, errors.New("the node has a built-in store already")
 	}
-	n.Internal().Metrics.Add(s.collect)
+	extension.Of(n).Metrics.Add(s.collect)
 	s.workers.Go(func() { s.locator.run(s.ctx) })
 	if s.dir != nil {
-		n.Internal().OnStop(s.leave)
-		n.Internal().OnCordon(s.giveUpCopy)
+		extension.Of(n).OnStop(s.leave)
+		extension.Of(n).OnCordon(s.giveUpCopy)
 		s.workers.Go(s.manage)
 	}
 	return s, nil
 }
 
 func (s *Store) openDirectory() error {
-	hooks := s.node.Internal().Hooks
+	hooks := extension.Of(s.node).Hooks
 	dir, group, err := openDirectory(&replica.Config{
-		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.node.Internal().Zone, Network: s.mesh,
+		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: extension.Of(s.node).Zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
 		Clock: &s.clock, Format: s.format, Stats: &s.stats, Log: s.log, Bugs: hooks.Planted(),
 	})

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/backup"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -99,7 +99,7 @@ func TestClockJumpChangesNothingStored(t *testing.T) {
 		for name, wrong := range map[string]int{"leader": 1, "all": 3} {
 			subScenario(t, fmt.Sprint(name, jump), func(t *testing.T, c *cluster) {
 				a, voters := serveAlarms(c), c.create("a", "b", "c")
-				a.addTo("kept", 1, rpc.ID("once"))
+				a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 				a.arm("week", alarm{In: 7 * 24 * time.Hour})
 				a.arm("delay", alarm{In: 100 * time.Second})
 				a.arm("rate", alarm{Every: 25 * time.Second})
@@ -108,7 +108,7 @@ func TestClockJumpChangesNothingStored(t *testing.T) {
 				if s := c.status("b"); wrong == 1 && (s.SkewOf != voters[0] || math.Abs(s.Skew-jump.Seconds()) > 1) {
 					t.Errorf("the status has a skew of %v s on %q", s.Skew, s.SkewOf)
 				}
-				a.addTo("kept", 1, rpc.ID("once"))
+				a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 				c.crash(voters[1]) // it restarts with the clock that it has now
 				c.start(voters[1])
 				c.skew(0, voters...)
@@ -171,7 +171,7 @@ func TestDowntimeCountsAsTheMajoritySays(t *testing.T) {
 	for name, second := range map[string]time.Duration{"agreeing": 0, "ahead": year} {
 		subScenario(t, name, func(t *testing.T, c *cluster) {
 			a, voters := serveAlarms(c), c.create("a", "b", "c")
-			a.addTo("kept", 1, rpc.ID("once"))
+			a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 			a.arm("passed", alarm{In: 50 * time.Minute})
 			a.arm("pending", alarm{In: 70 * time.Minute})
 			c.crash(voters...)
@@ -181,7 +181,7 @@ func TestDowntimeCountsAsTheMajoritySays(t *testing.T) {
 			a.arm("new", alarm{In: 10 * time.Minute})
 			c.start("c")
 			time.Sleep(20 * time.Second)
-			a.addTo("kept", 1, rpc.ID("once"))
+			a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 			a.want(map[string]int{"kept": 1, "passed": 1, "pending": 0, "new": 0})
 			c.wantStoreTime()
 		})
@@ -235,7 +235,7 @@ func TestBackupOfStoreThatIsAheadIsRestored(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		a.addTo("kept", 1, rpc.ID("once"))
+		a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 		due := time.Now().Add(2 * time.Minute)
 		a.arm("delay", alarm{In: 2 * time.Minute})
 		a.arm("at", alarm{At: due})
@@ -247,15 +247,15 @@ func TestBackupOfStoreThatIsAheadIsRestored(t *testing.T) {
 		c.crash(voters...)
 		clear(c.acked)
 		c.create("d", "e", "f")
-		a.addTo("kept", 5, rpc.ID("too early"))
+		a.addTo("kept", 5, rpc.IdempotencyKey("too early"))
 		if _, err := backup.Upload(t.Context(), c.Node("d"), &file, summary, true); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Until(due) - 2*time.Second)
-		a.addTo("kept", 1, rpc.ID("once"))
+		a.addTo("kept", 1, rpc.IdempotencyKey("once"))
 		a.want(map[string]int{"kept": 1, "delay": 0, "at": 0})
 		testkit.Eventually(t, 5*time.Second, "both timers", func() bool { return a.addTo("delay", 0)+a.addTo("at", 0) == 2 })
-		if got := a.addTo("kept", 5, rpc.ID("too early")); got != 6 {
+		if got := a.addTo("kept", 5, rpc.IdempotencyKey("too early")); got != 6 {
 			t.Errorf("a call whose write was discarded has returned %d; want it to run again", got)
 		}
 	})

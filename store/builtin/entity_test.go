@@ -77,7 +77,7 @@ func TestWithoutMajorityOnlyDurableCallsFail(t *testing.T) {
 				failsFast(key, 8*time.Second, func(ctx context.Context) error { _, err := a.durable.Call(ctx, x, key, new(1)); return err })
 			}
 			failsFast("enqueue", 8*time.Second, func(ctx context.Context) error {
-				_, err := a.durable.Enqueue(ctx, queue.New(x), "k1", new(1))
+				_, err := a.durable.Send(ctx, queue.New(x), "k1", new(1))
 				return err
 			})
 			c.Agree()
@@ -131,7 +131,7 @@ func TestNoCallFailsWhenTheLeaderDies(t *testing.T) {
 		wg.Go(func() {
 			var ids []string
 			for ; !stopped.Load(); time.Sleep(500 * time.Millisecond) {
-				id, err := a.durable.Enqueue(t.Context(), queue.New(x), "queued", new(1), rpc.Timeout(30*time.Second))
+				id, err := a.durable.Send(t.Context(), queue.New(x), "queued", new(1), rpc.Timeout(30*time.Second))
 				if ids = append(ids, id); err != nil {
 					t.Errorf("enqueue: %v", err)
 				}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"

@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
@@ -155,7 +155,7 @@ func noReply([]byte) error { return state.ErrMalformed }
 // Send implements replica.Network.
 func (m mesh) Send(ctx context.Context, node string, packet []byte) error {
 	if len(packet) <= min(m.maxBody, wire.MaxInline) { // the limit of a one-way call
-		return raftMethod.Send(ctx, m.caller, &packet, rpc.Peer(node), rpc.Timeout(m.timeout))
+		return raftMethod.Notify(ctx, m.caller, &packet, rpc.Peer(node), rpc.Timeout(m.timeout))
 	}
 	return m.stream(ctx, largeRaftStream, node, packet, nil, noReply)
 }

@@ -1,7 +1,7 @@
 package builtin
 
 import (
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
-	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
 const snapshotsReceived = `snapshots_total{direction="received"}`

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
-	"github.com/meshnode/meshnode/internal/testcluster"
 )
 
 // stallFile blocks the syncs of the files with a prefix until the test is over.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -55,7 +56,7 @@ func (s *Store) isLeaving() bool {
 }
 
 func (s *Store) report() *report {
-	r := &report{Zone: s.node.Internal().Zone, Replicas: s.cfg.Replicas, Format: s.format, Wall: s.node.Internal().Hooks.Wall().UnixMicro(), Leaving: s.isLeaving()}
+	r := &report{Zone: extension.Of(s.node).Zone, Replicas: s.cfg.Replicas, Format: s.format, Wall: extension.Of(s.node).Hooks.Wall().UnixMicro(), Leaving: s.isLeaving()}
 	if s.dir != nil {
 		s.dir.describe(r)
 	}

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/testcluster"
 	"github.com/meshnode/meshnode/store"
 )
 

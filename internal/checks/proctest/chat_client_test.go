@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 )
 
 // chatRetryTime is how long a client retries a turn.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -179,7 +179,7 @@ func (o *operated) load(rate int) (stop func()) {
 				switch key := rpc.Key(keys[n%(operatedKeys-1)]); {
 				case n%40 == 0:
 					o.increments.Add(1)
-					_, err = countMethod.Enqueue(ctx, queue.New(o.shop), new(1), key)
+					_, err = countMethod.Send(ctx, queue.New(o.shop), new(1), key)
 				case n%40 < 4:
 					o.increments.Add(1)
 					_, err = countMethod.Call(ctx, o.shop, new(1), key)

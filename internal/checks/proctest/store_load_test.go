@@ -90,7 +90,7 @@ func (l *logLoad) call(c rpc.Caller) {
 		}
 	case choice < 4:
 		op.ID, op.Outcome = l.ids.Add(1), linearize.Unknown
-		if _, err := appendLog.Enqueue(ctx, queue.New(c), &logEntry{ID: op.ID}, key); err == nil {
+		if _, err := appendLog.Send(ctx, queue.New(c), &logEntry{ID: op.ID}, key); err == nil {
 			op.Outcome = linearize.Accepted
 		}
 	default:

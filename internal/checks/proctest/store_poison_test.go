@@ -27,7 +27,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	q, began := queue.New(c.n), time.Now()
-	poison, err := poisonLog.Enqueue(ctx, q, nil, rpc.Key("log-0"), rpc.ID("poison"))
+	poison, err := poisonLog.Send(ctx, q, nil, rpc.Key("log-0"), rpc.IdempotencyKey("poison"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 		}
 		for range 2 { // after an error, the same id is enqueued again
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
-			_, err := appendLog.Enqueue(attempt, q, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.ID(fmt.Sprint(innocent)))
+			_, err := appendLog.Send(attempt, q, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.IdempotencyKey(fmt.Sprint(innocent)))
 			cancel()
 			if err == nil {
 				innocent++

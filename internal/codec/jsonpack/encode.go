@@ -10,8 +10,8 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/rpcspec"
 )
 
 // FromJSON converts the one JSON value in text to msgpack. The error is one line. Only a syntax
@@ -79,8 +79,8 @@ func appendValue(dst []byte, in *json.Decoder, depth int) ([]byte, error) {
 	case json.Number:
 		return appendNumber(dst, t.String())
 	}
-	if depth == rpcspec.MaxDepth {
-		return nil, fmt.Errorf("it nests deeper than %d levels", rpcspec.MaxDepth)
+	if depth == rpcstate.MaxDepth {
+		return nil, fmt.Errorf("it nests deeper than %d levels", rpcstate.MaxDepth)
 	}
 	if token == json.Delim('[') {
 		return appendArray(dst, in, depth+1)

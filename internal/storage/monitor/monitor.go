@@ -14,8 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -45,7 +45,7 @@ type monitor struct {
 	latest   atomic.Pointer[observation] // nil until a check has passed
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
-	state         plumbing.StoreState
+	state         extension.StoreState
 	idSaved       bool      // idFile holds state.ID
 	shared        bool      // a member has confirmed that it uses the same database
 	comparisons   int       // attempts of excludeClone
@@ -68,12 +68,12 @@ func Start(n *node.Node, c *storeclient.Client, backend store.Store, idFile stri
 	c.Gate = m.gate
 	m.state.Down = "it has not answered yet"
 	m.loadID()
-	n.Internal().Storage.SetStore(m.state)
-	n.Internal().Metrics.Add(m.collect)
+	extension.Of(n).Storage.SetStore(m.state)
+	extension.Of(n).Metrics.Add(m.collect)
 	serveAdmin(n, c, backend)
 	readClockVersion.Handle(n, m.serveClockVersion)
-	go m.run(n.Internal().Lifetime)
-	go (&timekeeper{monitor: m, retime: retime}).run(n.Internal().Lifetime)
+	go m.run(extension.Of(n).Lifetime)
+	go (&timekeeper{monitor: m, retime: retime}).run(extension.Of(n).Lifetime)
 }
 
 // loadID reads idFile.
@@ -81,7 +81,7 @@ func (m *monitor) loadID() {
 	if m.idFile == "" {
 		return
 	}
-	text, err := disk.ReadFile(m.node.Internal().Hooks.FileSystem(), m.idFile)
+	text, err := disk.ReadFile(extension.Of(m.node).Hooks.FileSystem(), m.idFile)
 	if err == nil {
 		m.state.ID, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
 	}
@@ -121,7 +121,7 @@ func (m *monitor) gate(ctx context.Context) (err error) {
 	if !m.gateOpen.Load() {
 		err = m.check(ctx)
 	}
-	if refusal := m.node.Internal().Storage.Refusal(""); refusal != "" {
+	if refusal := extension.Of(m.node).Storage.Refusal(""); refusal != "" {
 		return errRefused(refusal)
 	}
 	return err
@@ -163,7 +163,7 @@ func (m *monitor) check(ctx context.Context) error {
 	}
 	m.setDown(down)
 	if m.state != before {
-		m.node.Internal().Storage.SetStore(m.state)
+		extension.Of(m.node).Storage.SetStore(m.state)
 	}
 	if err == nil {
 		m.gateOpen.Store(true)
@@ -192,7 +192,7 @@ func (m *monitor) saveID() {
 	if m.idFile == "" || m.idSaved || !self.Storage.Usable {
 		return
 	}
-	err := disk.WriteFile(m.node.Internal().Hooks.FileSystem(), m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
+	err := disk.WriteFile(extension.Of(m.node).Hooks.FileSystem(), m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
 	if m.idSaved = err == nil; err != nil {
 		m.log.Warn().Err(err).Msg("cannot save the id of the store")
 	}
@@ -230,7 +230,7 @@ func (m *monitor) collect(s *metrics.Sink) {
 	}
 	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
 	if o := m.latest.Load(); o != nil {
-		s.Gauge(m.node.Internal().Hooks.Wall().Sub(m.client.Wall()).Seconds(), "node")
+		s.Gauge(extension.Of(m.node).Hooks.Wall().Sub(m.client.Wall()).Seconds(), "node")
 		if o.serverSkew != nil {
 			s.Gauge(o.serverSkew.Seconds(), "database")
 		}

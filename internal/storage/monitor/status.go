@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -31,7 +32,7 @@ func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.St
 		}
 	}
 	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
-		status.Problem = n.Internal().Storage.Refusal("")
+		status.Problem = extension.Of(n).Storage.Refusal("")
 	}
 	median, _, ok := r.bounds(0)
 	if !database.IsZero() {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/ratelog"
-	"github.com/meshnode/meshnode/internal/workerpool"
+	"github.com/meshnode/meshnode/internal/base/workerpool"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -89,7 +89,7 @@ func run[T any](ctx context.Context, c *Client, op operation, f func(context.Con
 	defer cancel()
 	began, done := time.Now(), make(chan error, 1)
 	c.workers.Submit(func() {
-		execution.GuardTo(func() (_ any, err error) {
+		panics.GuardTo(func() (_ any, err error) {
 			result, err = f(bounded)
 			return nil, err
 		}, flatten, func(_ any, err error) { done <- err })
@@ -116,14 +116,14 @@ func run[T any](ctx context.Context, c *Client, op operation, f func(context.Con
 // flatten replaces the error of a custom store by one whose methods are safe to call. It keeps the
 // text and the cause.
 func flatten(err error) error {
-	if !execution.Walk(err, func(error) {}) {
-		return errors.New(execution.UnboundedText(err))
+	if !panics.Walk(err, func(error) {}) {
+		return errors.New(panics.UnboundedText(err))
 	}
 	cause := causes[causeOf(err)].err
 	if errors.Is(err, store.ErrNoQuorum) {
 		cause = errors.Join(cause, store.ErrNoQuorum)
 	}
-	return &failure{text: execution.Truncate(err.Error()), cause: cause}
+	return &failure{text: panics.Truncate(err.Error()), cause: cause}
 }
 
 type failure struct {

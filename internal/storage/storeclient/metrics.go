@@ -3,7 +3,7 @@ package storeclient
 import (
 	"errors"
 
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/store"
 )
 

@@ -12,8 +12,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/keyring"
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/membership/keyring"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -39,7 +40,7 @@ type Config struct {
 	Stop          func(context.Context) error // see node.Node.Stop
 	AwaitUnrouted func(context.Context)       // waits briefly until no member routes to this node
 	Peers         func() *peerstore.Tracker   // returns nil without a peer store
-	AfterCordon   func(context.Context) error // see plumbing.Node.OnCordon
+	AfterCordon   func(context.Context) error // see extension.Node.OnCordon
 	Wall          func() time.Time            // reads the wall clock
 	Log           zerolog.Logger              // must be rate-limited
 }
@@ -69,7 +70,7 @@ func Register(ctx context.Context, cfg Config) {
 	keyring.Method.Handle(srv, s.stepKeyring)
 	admin.Methods.Handle(srv, func(_ context.Context, req *admin.MethodsRequest) (*admin.MethodsReply, error) {
 		if spec := srv.Spec(req.Describe); spec != nil {
-			return &admin.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: spec.Internal.Attempts, Backoff: spec.Internal.Backoff}, nil
+			return &admin.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
 		}
 		return &admin.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})

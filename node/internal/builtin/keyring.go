@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/keyring"
+	"github.com/meshnode/meshnode/internal/membership/keyring"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -21,7 +21,7 @@ const drainPoll = 50 * time.Millisecond
 
 func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	served := slices.DeleteFunc(append(s.Router.Services(), routing.MeshName), func(service string) bool {
-		return !s.Router.View().Of(rpcspec.ServiceID(service)).Table.Has(s.Name)
+		return !s.Router.View().Of(wire.ServiceID(service)).Table.Has(s.Name)
 	})
 	if err := s.checkOtherOwners(served); err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 // checkOtherOwners returns FailedPrecondition if no other member serves one of the services.
 func (s *service) checkOtherOwners(services []string) error {
 	for _, service := range services {
-		if table := s.Router.View().Of(rpcspec.ServiceID(service)).Table; table.Len() == 0 || table.Len() == 1 && table.Has(s.Name) {
+		if table := s.Router.View().Of(wire.ServiceID(service)).Table; table.Len() == 0 || table.Len() == 1 && table.Has(s.Name) {
 			return rpc.Errorf(rpc.FailedPrecondition, "%s is the last member that serves %s; start or uncordon another one first", s.Name, service)
 		}
 	}

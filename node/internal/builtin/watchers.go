@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
@@ -139,7 +140,7 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error
-		if event, err = admin.Watch.Spec().Internal.Reply.Encode(nil, e, 0); err != nil {
+		if event, err = rpcstate.OfSpec(admin.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
 			return nil, err
 		}
 	}

@@ -5,13 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // toAny sends the call to any node that serves the method, including this one. Like a keyed call,
@@ -110,9 +111,9 @@ func (c *Caller) candidates(v *routing.View, policy rpc.Policy, spec *rpc.Spec) 
 	if balancer == nil || policy == rpc.Bounded {
 		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
 	}
-	set := v.Of(spec.Internal.ServiceID).Set
+	set := v.Of(rpcstate.OfSpec(spec).ServiceID).Set
 	if len(set.Nodes) == 0 {
-		if err := v.CheckServed(spec.Internal.ServiceID); err != nil {
+		if err := v.CheckServed(rpcstate.OfSpec(spec).ServiceID); err != nil {
 			return nil, nil, err
 		}
 		if c.servesItself(spec) {
@@ -196,5 +197,5 @@ func (c *Caller) servesItself(spec *rpc.Spec) bool {
 	if c.server == nil {
 		return false
 	}
-	return spec.Internal.Service == routing.MeshName || c.router.CanServe(spec.Internal.Service) && c.server.Spec(spec.Name()) != nil
+	return rpcstate.OfSpec(spec).Service == routing.MeshName || c.router.CanServe(rpcstate.OfSpec(spec).Service) && c.server.Spec(spec.Name()) != nil
 }

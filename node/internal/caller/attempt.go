@@ -7,15 +7,16 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // attempt describes the destination and routing metadata of one attempt.
@@ -97,7 +98,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
 	cc.remaining = 0
 	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // the transport rejects a longer body
-		req.Body = cc.compress(rpc.Compression(cc.call.Spec.Internal.Compression))
+		req.Body = cc.compress(rpc.Compression(rpcstate.OfSpec(cc.call.Spec).Compression))
 	}
 	cc.writeMeta(&req.Meta, t)
 	switch {
@@ -155,7 +156,7 @@ func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, stri
 		if err != nil {
 			return done, "", rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), peer, err)
 		}
-		cc.call.Reply, cc.call.Internal.Consumed = v, reply.Meta.Consumed
+		cc.call.Reply, rpcstate.OfCall(cc.call).Consumed = v, reply.Meta.Consumed
 		dispatch.SetPeer(cc.call, peer)
 		return done, "", nil
 	}
@@ -252,7 +253,7 @@ func (cc *clientCall) watch(t *attempt) mesh.Watch {
 	switch {
 	case !t.canFailOver: // there is no fallback owner
 		return mesh.Unwatched
-	case cc.call.Internal.ID.Sent():
+	case rpcstate.OfCall(cc.call).ID.Sent():
 		return mesh.Abortable
 	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
 		return mesh.Watched

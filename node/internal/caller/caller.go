@@ -9,10 +9,11 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/node/internal/guard"
@@ -133,7 +134,7 @@ func (c *Caller) notRunning() *rpc.Error {
 		e = rpc.Errorf(rpc.Unavailable, "the client is closed")
 	} else if c.router.Stopping() {
 		e = rpc.Errorf(rpc.Unavailable, "node %s is not running any more", c.cfg.Name)
-		e.Internal.Interrupted = true
+		rpcstate.OfError(e).Interrupted = true
 	}
 	return dispatch.MarkNotExecuted(e, true)
 }
@@ -141,12 +142,12 @@ func (c *Caller) notRunning() *rpc.Error {
 // invokeIntercepted runs the client interceptors and recovers their panics. It does not use
 // dispatch.Guard because each extra stack frame slows down a call that blocks.
 func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err error) {
-	call.Internal.TrackCopies()
+	rpcstate.OfCall(call).TrackCopies()
 	var failed error
 	returned := false
 	defer func() {
 		if !returned {
-			broken := execution.NewPanicError(recover(), failed)
+			broken := panics.New(recover(), failed)
 			err = dispatch.MarkNotExecuted(c.guard.Panicked(broken, "client interceptors", call.Spec.Name()), !call.Reached())
 		}
 		if err != nil && call.Stream != nil { // the stream is not returned, so nobody else can close it
@@ -158,7 +159,7 @@ func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err err
 		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
-		err = dispatch.MarkNotExecuted(rpc.AsError(execution.Unguarded{Err: failed}), !call.Reached())
+		err = dispatch.MarkNotExecuted(rpc.AsError(panics.Unguarded{Err: failed}), !call.Reached())
 	}
 	returned = true
 	return err
@@ -206,7 +207,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}
-		table := v.Of(rpcspec.ServiceID(dest.Service)).Table
+		table := v.Of(wire.ServiceID(dest.Service)).Table
 		owners := table.Owners(table.Partition(dest.Key), dest.N, nil)
 		if len(owners) == 0 {
 			return nil, rpc.Errorf(rpc.Unavailable, "no live node owns the key; node %s: %s", c.cfg.Name, c.router.WhyNotReady(v))
@@ -221,7 +222,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 func (c *Caller) skips(ctx context.Context, call *rpc.Call) (skip bool) {
 	defer func() {
 		if p := recover(); p != nil {
-			c.guard.Panicked(execution.NewPanicError(p, nil), "Interceptors.Skip", call.Spec.Name())
+			c.guard.Panicked(panics.New(p, nil), "Interceptors.Skip", call.Spec.Name())
 			skip = false
 		}
 	}()

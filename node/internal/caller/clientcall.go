@@ -5,8 +5,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dedup"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -84,7 +85,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.remaining = 0 // stale after the wait
 		call.Metadata = rpcwire.WithChain(ctx, call, served)
 	}
-	if err := c.ids.Assign(ctx, call, cc.deadline, c.router.View().IsDurable(call.Spec.Internal.ServiceID)); err != nil {
+	if err := c.ids.Assign(ctx, call, cc.deadline, c.router.View().IsDurable(rpcstate.OfSpec(call.Spec).ServiceID)); err != nil {
 		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {
@@ -117,15 +118,15 @@ func (cc *clientCall) retries() int {
 
 // idText returns the id to send with the next attempt, or "" if the call has none.
 func (cc *clientCall) idText() string {
-	if cc.call.Internal.ID == nil {
+	if rpcstate.OfCall(cc.call).ID == nil {
 		return ""
 	}
-	return cc.call.Internal.ID.Text(cc.isHedge || cc.unresolved())
+	return rpcstate.OfCall(cc.call).ID.Text(cc.isHedge || cc.unresolved())
 }
 
 // unresolved reports whether the call has an id, and an attempt with it may have been executed.
 func (cc *clientCall) unresolved() bool {
-	id := cc.call.Internal.ID
+	id := rpcstate.OfCall(cc.call).ID
 	return id.Sent() && (cc.reached || cc.call.Reached() || id.ID.Retry)
 }
 
@@ -158,7 +159,7 @@ func (cc *clientCall) encode() error {
 	if cc.encoded {
 		return nil
 	}
-	if cc.call.Spec.Internal.Request.Raw {
+	if rpcstate.OfSpec(cc.call.Spec).Request.Raw {
 		if b, ok := cc.call.Req.(*[]byte); ok && b != nil {
 			cc.body, cc.encoded = *b, true
 			return nil
@@ -189,7 +190,7 @@ func (cc *clientCall) compress(how rpc.Compression) []byte {
 // release recycles the call's buffer and marks the call as reached if it may have been executed.
 func (cc *clientCall) release() {
 	if cc.reached {
-		cc.call.Internal.MarkReached()
+		rpcstate.OfCall(cc.call).MarkReached()
 	}
 	if cc.buffer != nil {
 		cc.caller.codec.Recycle(cc.buffer)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -14,13 +15,13 @@ import (
 
 // mayFailOver reports whether the call may be sent to a fallback owner.
 func (cc *clientCall) mayFailOver(v *routing.View) bool {
-	return !cc.call.OwnerOnly && cc.caller.cfg.ProbeTimeout > 0 && v.Of(cc.call.Spec.Internal.ServiceID).Table.Len() > 1
+	return !cc.call.OwnerOnly && cc.caller.cfg.ProbeTimeout > 0 && v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table.Len() > 1
 }
 
 // toFallback makes one attempt at the route's current fallback owner, which may take over from the
 // bypassed owners.
 func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition uint32) (outcome, string, error) {
-	placement := v.Of(cc.call.Spec.Internal.ServiceID)
+	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
 	owners, n := placement.Owners(partition, routing.MaxOwners), cc.route.bypassed
 	if n >= len(owners) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no owner of the key could be reached")
@@ -75,12 +76,12 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 		case alive:
 			p.MarkUp()
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "owner %s was temporarily unreachable", name)
-		case !p.ConfirmedDown(now) && !(last && cc.call.Internal.ID.Sent()):
+		case !p.ConfirmedDown(now) && !(last && rpcstate.OfCall(cc.call).ID.Sent()):
 			cc.lost = rpcwire.NoConnection
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", name, cc.lastErr)
 		}
 	}
-	if !cc.caller.server.MayTakeOver(cc.call.Spec.Internal.ServiceID) {
+	if !cc.caller.server.MayTakeOver(rpcstate.OfSpec(cc.call.Spec).ServiceID) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "%s", server.NoTakeover(before[0]))
 	}
 	cc.caller.stats.Add(stats.Failovers)

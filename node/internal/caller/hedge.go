@@ -7,8 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -103,7 +104,7 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 		return err
 	}
 	cc.caller.stats.Add(stats.HedgesWon)
-	cc.call.Reply, cc.call.Internal.Consumed = h.second.call.Reply, h.second.call.Internal.Consumed
+	cc.call.Reply, rpcstate.OfCall(cc.call).Consumed = h.second.call.Reply, rpcstate.OfCall(h.second.call).Consumed
 	dispatch.SetPeer(cc.call, h.second.call.Peer)
 	cc.answer, cc.refused = h.second.answer, h.second.refused
 	return h.err
@@ -169,7 +170,7 @@ func (cc *clientCall) hedgeCall() *clientCall {
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
 		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For, Attempts: cc.call.Attempts,
 	}
-	call.Internal.ID = cc.call.Internal.ID
+	rpcstate.OfCall(call).ID = rpcstate.OfCall(cc.call).ID
 	return &clientCall{
 		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,
 		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, bypassed: 1, redialed: true}, sent: 1,
@@ -208,7 +209,7 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	if !v.Ready || !cc.mayFailOver(v) {
 		return errNoAlternative
 	}
-	table := v.Of(cc.call.Spec.Internal.ServiceID).Table
+	table := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := v.Peers[table.Owner(partition)]
 	if owner == nil { // this node itself, or a member that is gone

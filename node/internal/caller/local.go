@@ -4,12 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // local makes one attempt on this node and releases key. The outcome is done, missing, or unsent if
@@ -38,7 +39,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 		}
 		return done, cc.recordLocalRefusal(result.Err)
 	case server.Executed:
-		cc.reached, cc.call.Internal.Consumed = true, result.Consumed
+		cc.reached, rpcstate.OfCall(cc.call).Consumed = true, result.Consumed
 		return done, cc.localReply(&result)
 	case server.Accepted:
 		cc.reached = true
@@ -75,7 +76,7 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 // decodeLocalReply decodes a local handler's reply and takes ownership of body. A raw reply that is
 // too large for the pool is returned without copying.
 func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
-	if cc.call.Spec.Internal.Reply.Raw {
+	if rpcstate.OfSpec(cc.call.Spec).Reply.Raw {
 		if into := cc.call.Into; into != nil {
 			*into = append((*into)[:0], *body...)
 			cc.caller.codec.Recycle(body)
@@ -86,7 +87,7 @@ func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
 		}
 	}
 	defer cc.caller.codec.Recycle(body)
-	return cc.call.Spec.Internal.Reply.Decode(*body)
+	return rpcstate.OfSpec(cc.call.Spec).Reply.Decode(*body)
 }
 
 // encodeLocal encodes the request of a local call. It enforces the same size limits as a remote
@@ -99,7 +100,7 @@ func (cc *clientCall) encodeLocal() error {
 	fits := len(cc.body) <= limit
 	if cc.call.OneWay && len(cc.body) > mesh.MaxOneWay {
 		limit = min(limit, mesh.MaxOneWay)
-		fits = fits && len(cc.compress(rpc.Compression(cc.call.Spec.Internal.Compression))) <= limit
+		fits = fits && len(cc.compress(rpc.Compression(rpcstate.OfSpec(cc.call.Spec).Compression))) <= limit
 	}
 	if !fits {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)
@@ -129,7 +130,7 @@ func (cc *clientCall) recordLocalError(e *rpc.Error) *rpc.Error {
 // stopped returns the error of a call that was aborted because this node is stopping.
 func (cc *clientCall) stopped() error {
 	e := rpc.Errorf(rpc.Unavailable, "%s: node %s is stopping", cc.call.Spec.Name(), cc.caller.cfg.Name)
-	e.Internal.Interrupted = true
+	rpcstate.OfError(e).Interrupted = true
 	return e
 }
 

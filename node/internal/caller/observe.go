@@ -3,9 +3,10 @@ package caller
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -22,23 +23,23 @@ func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner 
 func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 	switch {
 	case o == redirect:
-		return execution.AttemptRedirected
+		return rpcstate.AttemptRedirected
 	case o == unsent:
-		return execution.AttemptUnsent
+		return rpcstate.AttemptUnsent
 	case err != nil && err != error(cc.answer):
-		return execution.AttemptUnknown
+		return rpcstate.AttemptUnknown
 	case err != nil && cc.refused:
-		return execution.AttemptRefused
+		return rpcstate.AttemptRefused
 	}
 	switch cc.served {
 	case wire.ServedByFallback:
-		return execution.AttemptTakenOver
+		return rpcstate.AttemptTakenOver
 	case wire.Relayed:
-		return execution.AttemptRelayed
+		return rpcstate.AttemptRelayed
 	case wire.Spilled:
-		return execution.AttemptSpilled
+		return rpcstate.AttemptSpilled
 	}
-	return execution.AttemptAnswered
+	return rpcstate.AttemptAnswered
 }
 
 // beginWait returns the start time to pass to endWait, or zero if the call has no observer.
@@ -53,7 +54,7 @@ func (cc *clientCall) beginWait() (began time.Time) {
 // instead, because that would move every clientCall to the heap.
 func (cc *clientCall) endWait(began time.Time) {
 	if !began.IsZero() {
-		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: execution.AttemptWaited, Hedge: cc.isHedge})
+		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpcstate.AttemptWaited, Hedge: cc.isHedge})
 	}
 }
 
@@ -63,7 +64,7 @@ func (cc *clientCall) notifyObserver(a rpc.Attempt) {
 		cc.call.Attempts.Attempted(a)
 		return nil, nil
 	}, func(_ any, err error) {
-		if p, panicked := err.(*execution.PanicError); panicked {
+		if p, panicked := err.(*panics.Error); panicked {
 			cc.caller.guard.Panicked(p, "attempt observer", cc.call.Spec.Name())
 		}
 	})

@@ -5,8 +5,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -63,7 +64,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		e.owner = owner
 	}
 	if cc.call.Dest.Kind == rpc.ToKey && cc.mayFailOver(v) {
-		e.owners = v.Of(cc.call.Spec.Internal.ServiceID).Table.Len()
+		e.owners = v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table.Len()
 	}
 	if o != ambiguous {
 		do, _ := cc.route.next(e)
@@ -99,7 +100,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 // fillRetryPolicy sets the fields of e that determine whether the call may be retried.
 func (cc *clientCall) fillRetryPolicy(e *event) {
 	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
-	e.identified, e.unresolved = cc.call.Internal.ID.Sent(), cc.unresolved()
+	e.identified, e.unresolved = rpcstate.OfCall(cc.call).ID.Sent(), cc.unresolved()
 }
 
 // askBudget tries to withdraw one attempt from the node's retry budget.
@@ -115,7 +116,7 @@ func (c *Caller) askBudget() budgetAnswer {
 // got no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
 // limit their own retries. err may be nil.
 func (cc *clientCall) markIfUnknown(err error) error {
-	if err != nil && cc.call.Internal.ID.Sent() && (cc.reached || cc.call.Reached()) && (cc.refused || err != error(cc.answer)) {
+	if err != nil && rpcstate.OfCall(cc.call).ID.Sent() && (cc.reached || cc.call.Reached()) && (cc.refused || err != error(cc.answer)) {
 		return dedup.Unknown(cc.call, err)
 	}
 	if err == nil || !cc.reached || err == error(cc.answer) || cc.call.Crashes != nil {

@@ -3,6 +3,7 @@ package caller
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -35,7 +36,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 	if factor == 0 {
 		return 0, false, nil
 	}
-	placement := v.Of(cc.call.Spec.Internal.ServiceID)
+	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
 	names := placement.Owners(partition, routing.MaxOwners)
 	set := &balance.Set{Of: placement.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
 	for _, name := range names {
@@ -64,7 +65,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 // spillTo makes one attempt at the owner of rank at, where 0 is the overloaded primary. It returns
 // errNoAlternative if there is no final result, although that node may have executed the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition uint32, at int) error {
-	placement := v.Of(cc.call.Spec.Internal.ServiceID)
+	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
 	names := placement.Owners(partition, at+1)
 	if len(names) <= at {
 		return errNoAlternative

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/internal/plumbing"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -65,7 +65,7 @@ func (t *Tracker) Wait() {
 	t.tasks.Wait()
 }
 
-// service holds the epochs of one service. It implements plumbing.Epochs.
+// service holds the epochs of one service. It implements extension.Epochs.
 //
 // Invariant: a partition has an epoch if and only if the node is ready and owns it in table.
 type service struct {
@@ -84,9 +84,9 @@ type partition struct {
 	served   bool        // this process has ever served the partition
 }
 
-// Track returns the epochs of a service, given by its rpcspec.ServiceID. Call it before the node
+// Track returns the epochs of a service, given by its wire.ServiceID. Call it before the node
 // starts.
-func (t *Tracker) Track(id uint64) plumbing.Epochs {
+func (t *Tracker) Track(id uint64) extension.Epochs {
 	t.start.Do(func() {
 		notify.Handle(t.cfg.Node, t.receive)
 		t.cfg.Router.Subscribe(t.onView)
@@ -109,7 +109,7 @@ func (t *Tracker) newEpoch() *string {
 	return new(strconv.FormatUint(t.cfg.Boot, 36) + "-" + strconv.FormatUint(t.issued.Add(1), 36))
 }
 
-// Current implements plumbing.Epochs.
+// Current implements extension.Epochs.
 func (s *service) Current(partition uint32) string {
 	// Check for a stall first: detectStalls replaces the epochs before it renews awakeUntil.
 	if !s.tracker.stalled(time.Now()) {
@@ -120,7 +120,7 @@ func (s *service) Current(partition uint32) string {
 	return *s.tracker.newEpoch()
 }
 
-// Served implements plumbing.Epochs.
+// Served implements extension.Epochs.
 func (s *service) Served(partition uint32) {
 	p, t := &s.partitions[partition], s.tracker
 	if p.reported.Load() {

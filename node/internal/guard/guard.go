@@ -11,8 +11,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -32,7 +32,7 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 		switch err := err.(type) {
 		case nil:
 			done(reply, nil)
-		case *execution.PanicError:
+		case *panics.Error:
 			done(nil, g.Panicked(err, "handler", info.Method))
 		case *rpc.Error:
 			done(nil, dispatch.MarkNotExecuted(err, false)) // the mark describes a nested call, not this one
@@ -42,7 +42,7 @@ func (g *Guard) Protect(info *rpc.Info, work func() (any, error), done func(repl
 
 // Panicked logs and counts a panic or runtime.Goexit in the code that label names. name is the
 // method, if any. It returns the error for the caller, without the panic value and the stack.
-func (g *Guard) Panicked(p *execution.PanicError, label, name string) *rpc.Error {
+func (g *Guard) Panicked(p *panics.Error, label, name string) *rpc.Error {
 	g.Stats.Add(stats.Panics)
 	event := g.Log.Error().Str("panic", p.Text())
 	if p.Of != "" {
@@ -91,7 +91,7 @@ func (g *Guard) start(label string, f func() error) <-chan error {
 func (g *Guard) Here(label string, f func() error, done func(error)) {
 	dispatch.GuardTo(func() (any, error) { return nil, f() }, func(_ any, err error) {
 		switch err := err.(type) {
-		case *execution.PanicError:
+		case *panics.Error:
 			g.Panicked(err, label, "")
 			done(fmt.Errorf("%s: %w", label, err))
 		case *rpc.Error:

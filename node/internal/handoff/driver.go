@@ -297,7 +297,7 @@ func (d *Driver) interrupt(p uint32) {
 	if d.draining[p] == nil || d.ctx.Err() != nil {
 		return
 	}
-	d.cfg.Stats.Add(stats.HandoverInterrupts)
+	d.cfg.Stats.Add(stats.HandoffInterrupts)
 	d.cfg.Log.Warn().Uint32("partition", p).Dur("after_ms", d.cfg.InterruptAfter).Msg("a handoff waits for calls that are still in flight")
 	if d.cfg.State.Interrupt == nil {
 		return
@@ -316,7 +316,7 @@ func (d *Driver) importLocked(a importCopy) {
 		defer d.mu.Unlock()
 		switch owner, orphan := d.orphans.owners[a.partition]; {
 		case err != nil:
-			d.cfg.Stats.Add(stats.HandoverFailures)
+			d.cfg.Stats.Add(stats.HandoffFailures)
 			d.cfg.Log.Error().Err(err).Uint32("partition", a.partition).Str("from", a.peer.Name).Msg("import failed; it is retried")
 			d.failures[cmp.Or(a.peer.Name, d.cfg.Self.Name)] = fmt.Errorf("import of partition %d: %w", a.partition, err)
 		case state != nil:

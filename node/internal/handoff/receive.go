@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -36,7 +36,7 @@ func (set *Set) Register(r rpc.Registrar, self Process) {
 		if err := checkReceiver(&req.Header); err != nil {
 			return nil, err
 		}
-		if d := set.Of(rpcspec.ServiceID(req.Header.Service)); d != nil {
+		if d := set.Of(wire.ServiceID(req.Header.Service)); d != nil {
 			return d.serveConfirm(ctx, req)
 		}
 		return &ConfirmReply{Digest: req.Digest, Clock: 1}, nil
@@ -52,7 +52,7 @@ func (set *Set) Register(r rpc.Registrar, self Process) {
 		if err := checkReceiver(&req.Header); err != nil {
 			return err
 		}
-		if d := set.Of(rpcspec.ServiceID(req.Header.Service)); d != nil {
+		if d := set.Of(wire.ServiceID(req.Header.Service)); d != nil {
 			return d.servePush(ctx, s, req)
 		}
 		return s.Send(&PushReply{NoHandoff: true})

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -238,7 +238,7 @@ func (d *Driver) dequeue(q *sendQueue, size, bytes int) (t transfer, ok bool) {
 }
 
 func (d *Driver) exportFailed(t transfer, err error, partial bool) {
-	d.cfg.Stats.Add(stats.HandoverFailures)
+	d.cfg.Stats.Add(stats.HandoffFailures)
 	d.cfg.Log.Error().Err(err).Uint32("partition", t.partition).Bool("retried", !partial).Msg("export failed")
 	err = fmt.Errorf("export of partition %d: %w", t.partition, err)
 	d.mu.Lock()

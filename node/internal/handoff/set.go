@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Set holds the drivers of a node, by rpcspec.ServiceID. The zero value is empty. Reads take no lock.
+// Set holds the drivers of a node, by wire.ServiceID. The zero value is empty. Reads take no lock.
 type Set struct {
 	drivers atomic.Pointer[map[uint64]*Driver]
 }
@@ -26,7 +26,7 @@ func (s *Set) all() map[uint64]*Driver {
 
 // Add adds a driver. Calls of Add must not overlap.
 func (s *Set) Add(d *Driver) {
-	all := map[uint64]*Driver{rpcspec.ServiceID(d.cfg.Service): d}
+	all := map[uint64]*Driver{wire.ServiceID(d.cfg.Service): d}
 	maps.Copy(all, s.all())
 	s.drivers.Store(&all)
 }

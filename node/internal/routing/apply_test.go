@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // A client validates the membership events that it receives from a member.

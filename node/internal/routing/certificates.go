@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/membership/gossip"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
@@ -24,7 +24,7 @@ func (r *Router) recordChangesLocked(next, old *View) {
 	var pairs []tables // ordered by service name, to keep simulations deterministic
 	names := r.Services()
 	for _, name := range names {
-		id := rpcspec.ServiceID(name)
+		id := wire.ServiceID(name)
 		t := tables{old.tableOf(id), next.tableOf(id)}
 		if of[t] == nil && t != mesh {
 			pairs = append(pairs, t)
@@ -127,7 +127,7 @@ func (r *Router) History() []admin.TableChange {
 // that this node does not serve.
 func (r *Router) HistoryOf(service uint64) (changes []admin.TableChange) {
 	names := append(r.Services(), MeshName)
-	at := slices.IndexFunc(names, func(name string) bool { return rpcspec.ServiceID(name) == service })
+	at := slices.IndexFunc(names, func(name string) bool { return wire.ServiceID(name) == service })
 	if at < 0 {
 		return []admin.TableChange{}
 	}

@@ -3,8 +3,8 @@ package routing
 import (
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // A member whose certificate has expired is not verified, though its connections stay. Those of

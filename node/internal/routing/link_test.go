@@ -7,9 +7,9 @@ import (
 	"io"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // An error reply from a live process never counts as a lost connection.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -40,7 +40,7 @@ type Placement struct {
 // services, so there is only one.
 type placements struct {
 	*Placement                       // cluster-wide, for the built-in methods that all members serve
-	services   map[uint64]*Placement // by rpcspec.ServiceID
+	services   map[uint64]*Placement // by wire.ServiceID
 }
 
 // Of returns the placement of a service. For a service that no member has announced, it returns the
@@ -66,7 +66,7 @@ func (p *placements) Announced(service uint64) *router.Table {
 }
 
 // MeshService returns the id of the service that all members serve.
-func MeshService() uint64 { return rpcspec.ServiceID(MeshName) }
+func MeshService() uint64 { return wire.ServiceID(MeshName) }
 
 // MeshName is the name of the built-in service that all members serve.
 const MeshName = "mesh"
@@ -78,7 +78,7 @@ func (p *placements) Named(service string) (uint64, *Placement, error) {
 	if service == "" || service == MeshName {
 		return MeshService(), p.Placement, nil
 	}
-	id := rpcspec.ServiceID(service)
+	id := wire.ServiceID(service)
 	if one := p.services[id]; one != nil {
 		return id, one, nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 )
@@ -32,7 +32,7 @@ func TestPlacements(t *testing.T) {
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			before := map[string][]router.Member{}
 			for _, service := range names {
-				before[service] = now.Announced(rpcspec.ServiceID(service)).Members()
+				before[service] = now.Announced(wire.ServiceID(service)).Members()
 			}
 			i := rapid.IntRange(0, 6).Draw(t, "member")
 			if rapid.Bool().Draw(t, "stays") {
@@ -63,7 +63,7 @@ func TestPlacements(t *testing.T) {
 			}
 			now = r.place(&last, owners)
 			for _, service := range append([]string{"mesh"}, names...) {
-				id := rpcspec.ServiceID(service)
+				id := wire.ServiceID(service)
 				model, err := router.New(want[service], params)
 				if err != nil {
 					t.Fatal(err)
@@ -81,7 +81,7 @@ func TestPlacements(t *testing.T) {
 					t.Fatalf("%s has another table of the same members", service)
 				}
 				for _, other := range names {
-					if o := now.services[rpcspec.ServiceID(other)]; o != nil && slices.Equal(want[other], want[service]) && o != now.Of(id) {
+					if o := now.services[wire.ServiceID(other)]; o != nil && slices.Equal(want[other], want[service]) && o != now.Of(id) {
 						t.Fatalf("%s and %s have the same members and two placements", service, other)
 					}
 				}

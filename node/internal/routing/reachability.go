@@ -7,11 +7,12 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // identify performs a handshake with the process at addr and returns its identity. Handshake
@@ -130,7 +131,7 @@ func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask membersh
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
 func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (membership.ReachReply, error) {
-	body, err := Reach.Spec().Internal.Request.Encode(nil, req, 0)
+	body, err := rpcstate.OfSpec(Reach.Spec()).Request.Encode(nil, req, 0)
 	if err != nil {
 		return membership.ReachReply{}, err
 	}
@@ -152,7 +153,7 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		}
 		return membership.ReachReply{}, err
 	}
-	decoded, err := Reach.Spec().Internal.Reply.Decode(reply.Body)
+	decoded, err := rpcstate.OfSpec(Reach.Spec()).Reply.Decode(reply.Body)
 	if err != nil {
 		return membership.ReachReply{}, err
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/gossip"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -216,7 +216,7 @@ func (r *Router) Readiness(v *View) (ready bool, why string) {
 	return false, r.WhyNotReady(v)
 }
 
-// AwaitRoutable implements plumbing.Routing.
+// AwaitRoutable implements extension.Routing.
 func (r *Router) AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error {
 	var expired <-chan time.Time
 	for v := r.View(); !v.Ready && !r.Stopping() && v.CheckServed(service) == nil; v = r.View() {

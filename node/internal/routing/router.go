@@ -13,19 +13,19 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/gossip"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Config configures a Router. Fields without a comment are those of node.Config, with the defaults

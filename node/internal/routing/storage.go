@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/rpcspec"
-	"github.com/meshnode/meshnode/internal/storage/agreement"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/agreement"
 )
 
 // The values of membership.Storage.Classes.
@@ -28,10 +28,10 @@ const storeGrace = 3 * time.Second
 // storage is where this node keeps state, and how that compares to the other members. Router.announcedMu
 // guards it.
 type storage struct {
-	joined bool                 // it has seen the members, so it may announce its values
-	state  *plumbing.StoreState // nil without a store
+	joined bool                  // it has seen the members, so it may announce its values
+	state  *extension.StoreState // nil without a store
 	store  agreement.Setting
-	kinds  map[uint64]*storedService // by rpcspec.ServiceID
+	kinds  map[uint64]*storedService // by wire.ServiceID
 
 	wasReady      bool      // storage has let the node be ready at least once
 	unusableSince time.Time // since when others can use the store, and it cannot; zero if that is not so
@@ -60,7 +60,7 @@ type storageVerdict struct {
 	services map[string]string // by name
 }
 
-// DeclareStorage implements plumbing.Storage.
+// DeclareStorage implements extension.Storage.
 func (r *Router) DeclareStorage(service string, durable bool) error {
 	class := uint64(classMemory)
 	if durable {
@@ -70,16 +70,16 @@ func (r *Router) DeclareStorage(service string, durable bool) error {
 		if r.storage.kinds == nil {
 			r.storage.kinds = make(map[uint64]*storedService)
 		}
-		r.storage.kinds[rpcspec.ServiceID(service)] = &storedService{name: service, class: class}
+		r.storage.kinds[wire.ServiceID(service)] = &storedService{name: service, class: class}
 	})
 }
 
-// SetStore implements plumbing.Storage.
-func (r *Router) SetStore(state plumbing.StoreState) {
+// SetStore implements extension.Storage.
+func (r *Router) SetStore(state extension.StoreState) {
 	_ = r.setServing(func(*announcement) { r.storage.state = &state }) // fails only after the node has left
 }
 
-// Refusal implements plumbing.Storage.
+// Refusal implements extension.Storage.
 func (r *Router) Refusal(service string) string {
 	switch v := r.verdict.Load(); {
 	case v == nil:
@@ -182,7 +182,7 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 			stores[m.Name], othersUsable = m.Storage.Store, othersUsable || m.Storage.Usable
 		}
 		for id := range m.Storage.Objections.All() {
-			if id == rpcspec.ServiceID(storeSetting) {
+			if id == wire.ServiceID(storeSetting) {
 				stores[m.Name] = 0
 			} else if classes[id] != nil {
 				classes[id][m.Name] = 0
@@ -296,10 +296,10 @@ func (r *Router) logVerdict(old, next *storageVerdict) {
 func (a *storageAnnouncement) storageOf(services membership.Services) membership.Storage {
 	classOf := make(map[uint64]byte)
 	for _, name := range a.memory.all() {
-		classOf[rpcspec.ServiceID(name)] = classMemory
+		classOf[wire.ServiceID(name)] = classMemory
 	}
 	for _, name := range a.durable.all() {
-		classOf[rpcspec.ServiceID(name)] = classDurable
+		classOf[wire.ServiceID(name)] = classDurable
 	}
 	var classes []byte
 	for id := range services.All() {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/traffic/balance"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // View is an immutable snapshot of the members and ownership tables that the node routes by.
@@ -30,7 +30,7 @@ type View struct {
 	durable []uint64 // the ids of the services that a member keeps in the store
 }
 
-// IsDurable reports whether a service, given by its rpcspec.ServiceID, is a durable kind.
+// IsDurable reports whether a service, given by its wire.ServiceID, is a durable kind.
 func (v *View) IsDurable(service uint64) bool { return slices.Contains(v.durable, service) }
 
 // Peer is a view's handle for another member.

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/compress"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // MaxPooled is the largest encoding buffer kept for reuse, in bytes.
@@ -45,7 +45,7 @@ type Codec struct {
 // EncodeLimit returns the size in bytes at which encoding a value is aborted, since the value may
 // be cyclic. It exceeds Limit so that a slightly oversized body is rejected later, where the error
 // can name both sizes and the peer.
-func (c *Codec) EncodeLimit() int { return min(2*c.Limit, rpcspec.MaxBody) }
+func (c *Codec) EncodeLimit() int { return min(2*c.Limit, rpcstate.MaxBody) }
 
 // Compress returns the body to send and its encoding, which is 0 if compression is off or does not
 // pay. It uses buf as scratch space and returns it, possibly grown, for reuse.
@@ -84,12 +84,12 @@ func (c *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if spec.Internal.Reply.Raw {
+		if rpcstate.OfSpec(spec).Reply.Raw {
 			return &body, nil
 		}
-		return spec.Internal.Reply.Decode(body)
+		return rpcstate.OfSpec(spec).Reply.Decode(body)
 	}
-	if spec.Internal.Reply.Raw {
+	if rpcstate.OfSpec(spec).Reply.Raw {
 		if call.Into != nil {
 			return call.Into, nil
 		}
@@ -98,5 +98,5 @@ func (c *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 			return &kept, nil
 		}
 	}
-	return spec.Internal.Reply.Decode(reply.Body)
+	return rpcstate.OfSpec(spec).Reply.Decode(reply.Body)
 }

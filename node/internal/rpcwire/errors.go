@@ -5,10 +5,11 @@ import (
 	"errors"
 	"net"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the
@@ -38,9 +39,9 @@ func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
-	e.Internal.Interrupted = reply.Meta.Aborted
+	rpcstate.OfError(e).Interrupted = reply.Meta.Aborted
 	if reply.Meta.Refused {
-		e.Internal.StoreTime = reply.Meta.StoreTime
+		rpcstate.OfError(e).StoreTime = reply.Meta.StoreTime
 	}
 	return e
 }

@@ -6,11 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,7 +19,7 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 	if call.HasPriority {
 		return call.Priority
 	}
-	if p := rpc.Priority(call.Spec.Internal.Priority); p != rpc.PriorityDefault || parent == nil {
+	if p := rpc.Priority(rpcstate.OfSpec(call.Spec).Priority); p != rpc.PriorityDefault || parent == nil {
 		return p
 	}
 	return parent.Priority
@@ -30,14 +29,14 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 // calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {
 	pairs := len(call.Metadata)
-	if call.Internal.ID.Sent() {
+	if rpcstate.OfCall(call).ID.Sent() {
 		pairs++
 	}
-	if pairs > rpcspec.MaxMetadata {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), pairs, rpcspec.MaxMetadata)
+	if pairs > wire.MaxPairs {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata; want at most %d", call.Spec.Name(), pairs, wire.MaxPairs)
 	}
-	if n := len(call.Dest.Key); n > rpcspec.MaxKey {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, rpcspec.MaxKey)
+	if n := len(call.Dest.Key); n > wire.MaxKey {
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a key of %d bytes; want at most %d", call.Spec.Name(), n, wire.MaxKey)
 	}
 	if len(call.Metadata) == 0 { // even an empty range over a map calls into the runtime
 		return nil
@@ -46,9 +45,9 @@ func CheckMetadata(call *rpc.Call) error {
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)
 	}
-	if size > rpcspec.MaxMetadataBytes {
+	if size > rpcstate.MaxMetadataBytes {
 		return rpc.Errorf(rpc.ResourceExhausted, "the metadata of %s (%d bytes) exceed the limit of %d bytes for a call",
-			call.Spec.Name(), size, rpcspec.MaxMetadataBytes).After(rpc.NeverRetry)
+			call.Spec.Name(), size, rpcstate.MaxMetadataBytes).After(rpc.NeverRetry)
 	}
 	return nil
 }
@@ -82,25 +81,25 @@ func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) rpc.Metada
 	if parent == nil || call.OneWay {
 		return call.Metadata
 	}
-	chain, isTurn := ctx.Value(execution.ChainKey{}).(string)
+	chain, isTurn := ctx.Value(rpcstate.ChainKey{}).(string)
 	if !isTurn {
-		chain = parent.Metadata[execution.ChainMetadata]
+		chain = parent.Metadata[rpcstate.ChainMetadata]
 	}
 	if chain == "" {
 		return call.Metadata
 	}
-	if outer, ok := ctx.Value(execution.CallKey{}).(context.Context); ok {
+	if outer, ok := ctx.Value(rpcstate.CallKey{}).(context.Context); ok {
 		if outer.Err() != nil { // the parent call has completed, so no turn is blocked
 			return call.Metadata
 		}
 		outerDeadline, outerHasDeadline := outer.Deadline()
 		if deadline, hasDeadline := ctx.Deadline(); outerHasDeadline && (!hasDeadline || deadline.After(outerDeadline)) {
-			chain += execution.ChainDetached + "\x00"
+			chain += rpcstate.ChainDetached + "\x00"
 		}
 	}
 	metadata := make(rpc.Metadata, len(call.Metadata)+1)
 	maps.Copy(metadata, call.Metadata)
-	metadata[execution.ChainMetadata] = chain
+	metadata[rpcstate.ChainMetadata] = chain
 	return metadata
 }
 

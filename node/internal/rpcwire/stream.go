@@ -5,9 +5,9 @@ import (
 	"errors"
 	"io"
 
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // LocalStream returns the caller's side of a stream that this node serves.

@@ -5,13 +5,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/metrics"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // CollectAdmission writes the metrics of the adaptive admission limiters to the sink.
@@ -37,8 +38,8 @@ type limiters struct {
 // admissionClass returns a new admission class for a method, or nil if the method is exempt from
 // admission control.
 func (s *Server) admissionClass(spec *rpc.Spec) *admission.Class {
-	service := rpcspec.ServiceOf(spec.Name())
-	if s.cfg.Admission == nil || spec.Internal.Inline || spec.Streams() || spec.Internal.Unlimited || service == "mesh" {
+	service := wire.ServiceOf(spec.Name())
+	if s.cfg.Admission == nil || rpcstate.OfSpec(spec).Inline || spec.Streams() || rpcstate.OfSpec(spec).Unlimited || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()
@@ -79,8 +80,8 @@ func (s *Server) acquireTicket(h *handler, p rpc.Priority) (ticket, *rpc.Error) 
 	ok, retryAfter := h.class.Acquire(admission.Priority(p))
 	if !ok {
 		s.stats.Add(stats.Shed)
-		s.overloadLog.Warn().Str("service", rpcspec.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, rpcspec.ServiceOf(h.Spec.Name()))
+		s.overloadLog.Warn().Str("service", wire.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
+		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, wire.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = retryAfter
 		return ticket{}, e
 	}

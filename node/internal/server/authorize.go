@@ -3,12 +3,13 @@ package server
 import (
 	"fmt"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // authorize returns PermissionDenied if the caller lacks the required role, or the access policy
@@ -46,7 +47,7 @@ func denialMessage(method string, required rpc.Role, caller rpc.Identity) string
 // authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
 // already sent the error reply.
 func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
-	required := rpc.Role(spec.Internal.Role)
+	required := rpc.Role(rpcstate.OfSpec(spec).Role)
 	roleSuffices := required < rpc.RoleAdmin && !s.Policy.Enabled() || required == rpc.RoleRead
 	if in.Meta.Caller != 0 {
 		if roleSuffices && forwardedRole(in.Meta.Caller) >= required { // avoids copying the name
@@ -77,7 +78,7 @@ func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
 	s.awaitMember(in)
 	caller := s.peerIdentity(in)
 	if caller.Role == rpc.RoleAdmin { // it has become a member, or its certificate has the admin role
-		_ = s.authorize(spec.Name(), "", rpc.Role(spec.Internal.Role), caller) // only for the audit log
+		_ = s.authorize(spec.Name(), "", rpc.Role(rpcstate.OfSpec(spec).Role), caller) // only for the audit log
 		return true
 	}
 	s.stats.Add(stats.CallsDenied)

@@ -1,11 +1,12 @@
 package server
 
 import (
-	"github.com/meshnode/meshnode/internal/callid"
-	"github.com/meshnode/meshnode/internal/dedup"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // acceptsID reports whether a call passes dedup.Check. If it returns false, it has already sent the
@@ -14,7 +15,7 @@ func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
 	e := dedup.Check(h.Handler, in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
 	if e != nil {
 		refusal := s.refusal(s.router.View(), "%s", e.Message)
-		refusal.StoreTime = e.Internal.StoreTime
+		refusal.StoreTime = rpcstate.OfError(e).StoreTime
 		_ = in.Reply(uint64(e.Code), refusal, nil)
 	}
 	return e == nil

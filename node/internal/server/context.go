@@ -5,15 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Key describes the routing key of a call and its admission to the key's partition.
@@ -28,7 +27,7 @@ type Key struct {
 // callContext is a handler's context and its rpc.Info, in one allocation.
 type callContext struct {
 	call mesh.CallContext
-	execution.ServerContext[rpc.Info]
+	rpcstate.ServerContext[rpc.Info]
 }
 
 // contextFor returns the handler's context for a call. The inline calls of one connection reuse a
@@ -55,7 +54,7 @@ func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContex
 		ctx.Info.Caller = s.callerOf(in)
 	}
 	if key.Keyed && in.Inline() { // the read buffer is valid as long as the context
-		ctx.Info.Internal.BorrowKey(in.Meta.Key)
+		rpcstate.OfInfo(&ctx.Info).BorrowKey(in.Meta.Key)
 	} else if key.Keyed {
 		ctx.Info.SetKey(string(in.Meta.Key))
 	}
@@ -68,8 +67,8 @@ func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContex
 func (s *Server) validateKey(m *wire.Meta) *wire.Meta {
 	v := s.router.View()
 	switch partition := v.Table.PartitionBytes(m.Key); {
-	case len(m.Key) > rpcspec.MaxKey:
-		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), rpcspec.MaxKey)
+	case len(m.Key) > wire.MaxKey:
+		return s.refusal(v, "a key of %d bytes; want at most %d", len(m.Key), wire.MaxKey)
 	case int64(partition) != m.Partition && m.Partition < int64(v.Table.Params().Partitions):
 		return s.refusal(v, "key %.64q belongs to partition %d, not %d", m.Key, partition, m.Partition)
 	}
@@ -171,7 +170,7 @@ func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
 // which could otherwise reuse the ID of another caller's call. The handler cannot check this
 // itself, because a relay hides the sender.
 func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
-	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == execution.ReceiptKey })
+	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == rpcstate.ReceiptKey })
 	if !delivers || s.router.Vouches(in.Peer()) {
 		return true
 	}
@@ -181,7 +180,7 @@ func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
 	s.stats.Add(stats.CallersRefused)
 	v := s.router.View()
 	if in.PeerName() == "" {
-		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for members; enqueue the call instead", execution.ReceiptKey), nil)
+		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for members; enqueue the call instead", rpcstate.ReceiptKey), nil)
 	} else { // the node may have just joined, so let it retry
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s accepts durable calls from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
 	}

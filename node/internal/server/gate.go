@@ -3,13 +3,13 @@ package server
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // EnterPartition stores a permit for key's partition in key, if the service hands off state. If the
@@ -36,7 +36,7 @@ func (s *Server) EnterNested(ctx context.Context, v *routing.View, service uint6
 	if !ok || !info.Keyed || info.Failover {
 		return false
 	}
-	ownService := rpcspec.ServiceID(rpcspec.ServiceOf(info.Method))
+	ownService := wire.ServiceID(wire.ServiceOf(info.Method))
 	own := s.cfg.Handoffs.Of(ownService)
 	// The gate closes a moment after the table has changed, so both count.
 	if own == nil || own.Gate().IsOpen(info.Partition) && v.Of(ownService).Table.Owner(info.Partition) == s.cfg.Name {

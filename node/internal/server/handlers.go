@@ -8,8 +8,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -32,12 +33,12 @@ type handler struct {
 	class    *admission.Class // nil if exempt from admission control
 	wildcard bool             // created on demand for a service registered with HandleService
 
-	intercepted bool // runs behind interceptors, and the call waits for it; see execution.Runs
+	intercepted bool // runs behind interceptors, and the call waits for it; see rpcstate.Runs
 }
 
 func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
-	wrapped.hotKeys = s.stats.HotKeys.Of(h.Spec.Internal.Service)
+	wrapped.hotKeys = s.stats.HotKeys.Of(rpcstate.OfSpec(h.Spec).Service)
 	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.Streams() {
 		wrapped.Handler, wrapped.intercepted = dispatch.BindToCall(h), true
@@ -92,7 +93,7 @@ func (r *registry) findWildcard(method string) *handler {
 	if services == nil {
 		return nil
 	}
-	create := (*services)[rpcspec.ServiceOf(method)]
+	create := (*services)[wire.ServiceOf(method)]
 	if create == nil {
 		return nil
 	}
@@ -157,7 +158,7 @@ func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
 	}
-	return s.router.AnnounceService(h.Spec.Internal.Service)
+	return s.router.AnnounceService(rpcstate.OfSpec(h.Spec).Service)
 }
 
 // Methods returns the sorted names of the served methods. "cart.*" means all methods of cart.

@@ -7,15 +7,16 @@ import (
 	"net"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/mprpc"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // enter counts a handler as in flight and returns the counter to call Leave on. It returns nil
@@ -38,13 +39,13 @@ func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(infligh
 
 // handle runs a handler through the server interceptors. It must be called under Guard.Protect.
 func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
-	if s.Policy.Enabled() && rpc.Role(h.Spec.Internal.Role) == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
+	if s.Policy.Enabled() && rpc.Role(rpcstate.OfSpec(h.Spec).Role) == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
 		s.Policy.Audit(&ctx.Info)
 	}
 	if h.intercepted {
-		runs := ctx.Value(execution.RunsKey{}).(*execution.Runs)
+		runs := ctx.Value(rpcstate.RunsKey{}).(*rpcstate.Runs)
 		runs.Open() // inline calls share their context
-		defer runs.Close(func() { execution.CancelCall(ctx) })
+		defer runs.Close(func() { rpcstate.CancelCall(ctx) })
 	}
 	reply, err := dispatch.ChainServer(ctx, s.cfg.Interceptors, &ctx.Info, h.Handler, req)
 	if err == context.DeadlineExceeded || err == context.Canceled {
@@ -64,7 +65,7 @@ func (s *Server) run(ctx *callContext, h *handler, req any, done func(reply any,
 	})
 }
 
-func truncateMessage(text string) string { return text[:min(len(text), execution.MaxText)] }
+func truncateMessage(text string) string { return text[:min(len(text), panics.MaxText)] }
 
 // refusal returns the reply metadata for a call that the node rejected without executing it. A
 // handler may fail with the same codes, but its reply does not have the Refused flag.
@@ -140,14 +141,14 @@ func (c *inboundCall) execute() (any, error) {
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}
-	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.Internal.Reply.Raw {
-		if c.body = *body; c.ctx.Info.Internal.HasCompleter() { // Complete runs a callback that may modify it
+	if body, ok := reply.(*[]byte); ok && body != nil && rpcstate.OfSpec(c.h.Spec).Reply.Raw {
+		if c.body = *body; rpcstate.OfInfo(&c.ctx.Info).HasCompleter() { // Complete runs a callback that may modify it
 			c.body = bytes.Clone(c.body)
 		}
 		return nil, nil
 	}
 	c.buffer = c.server.codec.Buffer()
-	if c.body, err = c.h.Spec.Internal.Reply.Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
+	if c.body, err = rpcstate.OfSpec(c.h.Spec).Reply.Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
 		return nil, c.server.encodeFailure(c.h, err)
 	}
 	*c.buffer = c.body
@@ -157,7 +158,7 @@ func (c *inboundCall) execute() (any, error) {
 // finish sends the reply for execute's outcome, and releases the call's resources.
 func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	s, in := c.server, c.in
-	c.ctx.Info.Internal.Complete()
+	rpcstate.OfInfo(&c.ctx.Info).Complete()
 	c.key.permit.Release()
 	if c.decoded {
 		c.timer.stop(e)
@@ -173,14 +174,14 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	case !c.decoded:
 		refusal := s.refusal(s.router.View(), "request of %s: %s", c.h.Spec.Name(), e.Message)
 		_ = in.Reply(uint64(e.Code), refusal, nil)
-	case e != nil && c.ctx.Info.Internal.Refused():
+	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%s", e.Message), nil)
 	case e != nil:
 		meta := errorMeta(c.key, e)
 		meta.Aborted = s.aborts(c.h)
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
-		s.replyBody(in, c.h, &c.key, c.body, c.ctx.Info.Internal.Consumed)
+		s.replyBody(in, c.h, &c.key, c.body, rpcstate.OfInfo(&c.ctx.Info).Consumed)
 	}
 	if c.buffer != nil {
 		s.codec.Recycle(c.buffer)
@@ -208,7 +209,7 @@ type handlerTimer struct {
 
 func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 	t.server, t.h, t.info = s, h, info
-	if !h.Spec.Internal.Inline {
+	if !rpcstate.OfSpec(h.Spec).Inline {
 		t.start, t.trace = s.router.Now(), stats.TraceOf(info.Metadata)
 	}
 }
@@ -216,7 +217,7 @@ func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 // stop records the latency and counts the call by status code and by key.
 func (t *handlerTimer) stop(e *rpc.Error) {
 	var elapsed time.Duration
-	if !t.h.Spec.Internal.Inline {
+	if !rpcstate.OfSpec(t.h.Spec).Inline {
 		elapsed = t.server.router.Now() - t.start
 		t.h.stats.Running.Observe(elapsed)
 		if t.trace != "" {

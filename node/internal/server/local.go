@@ -4,8 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -29,7 +30,7 @@ type LocalResult struct {
 	Outcome  Outcome
 	Body     *[]byte // the encoded reply, in a buffer of the Codec; nil unless Executed without Err
 	Err      *rpc.Error
-	Consumed bool // see execution.HandlerState
+	Consumed bool // see rpcstate.HandlerState
 	// Stopping is true if the call is NotStarted or Abandoned because the node is stopping, and
 	// false if it was canceled or timed out.
 	Stopping bool
@@ -69,7 +70,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		if req.Key.Keyed {
 			key = call.Dest.Key
 		}
-		if denied := s.authorize(h.Spec.Name(), key, rpc.Role(h.Spec.Internal.Role), s.localCaller(call)); denied != nil {
+		if denied := s.authorize(h.Spec.Name(), key, rpc.Role(rpcstate.OfSpec(h.Spec).Role), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}

@@ -6,12 +6,13 @@ import (
 	"maps"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/dispatch"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // localCall is a call whose caller and handler are on the same node. As with a remote call, the
@@ -38,8 +39,8 @@ type localCall struct {
 // decodes it, because application code may call runtime.Goexit. On failure, decode releases the
 // call's admission ticket.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
-	raw := c.h.Spec.Internal.Request.Raw
-	if raw || c.h.Spec.Internal.Request.Custom() {
+	raw := rpcstate.OfSpec(c.h.Spec).Request.Raw
+	if raw || rpcstate.OfSpec(c.h.Spec).Request.Custom() {
 		c.buffer = c.server.codec.Buffer()
 		*c.buffer = append((*c.buffer)[:0], body...)
 		if !raw {
@@ -49,7 +50,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		c.req = &c.raw
 		return nil
 	}
-	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Internal.Request.Decode(body) }, func(req any, e *rpc.Error) {
+	c.server.guard.Protect(&c.Info, func() (any, error) { return rpcstate.OfSpec(c.h.Spec).Request.Decode(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			c.server.release(&c.callContext, c.ticket, refused)
@@ -69,7 +70,7 @@ func (c *localCall) run() {
 	var body *[]byte
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
-			if c.req, err = c.h.Spec.Internal.Request.Decode(*c.buffer); err != nil {
+			if c.req, err = rpcstate.OfSpec(c.h.Spec).Request.Decode(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true
@@ -82,7 +83,7 @@ func (c *localCall) run() {
 		body, err = s.encodeLocalReply(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
-		c.Info.Internal.Complete()
+		rpcstate.OfInfo(&c.Info).Complete()
 		c.permit.Release()
 		if decoded {
 			timer.stop(e)
@@ -98,7 +99,7 @@ func (c *localCall) run() {
 		case c.waiter == nil && e != nil:
 			s.failedOneWay(&c.callContext, decoded, e)
 		case c.waiter == nil:
-		case e != nil && c.Info.Internal.Refused():
+		case e != nil && rpcstate.OfInfo(&c.Info).Refused():
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
 		case e != nil && !decoded:
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
@@ -107,7 +108,7 @@ func (c *localCall) run() {
 		case e != nil:
 			c.waiter.result <- LocalResult{Outcome: Executed, Err: copyError(e, s.codec.Limit)}
 		default:
-			c.waiter.result <- LocalResult{Outcome: Executed, Body: body, Consumed: c.Info.Internal.Consumed}
+			c.waiter.result <- LocalResult{Outcome: Executed, Body: body, Consumed: rpcstate.OfInfo(&c.Info).Consumed}
 		}
 	})
 }
@@ -124,7 +125,7 @@ func (c *localCall) finish() {
 // encodeLocalReply encodes a handler's reply into a pooled buffer for a local caller.
 func (s *Server) encodeLocalReply(h *handler, reply any) (*[]byte, error) {
 	buf := s.codec.Buffer()
-	b, err := h.Spec.Internal.Reply.Encode((*buf)[:0], reply, s.codec.EncodeLimit())
+	b, err := rpcstate.OfSpec(h.Spec).Reply.Encode((*buf)[:0], reply, s.codec.EncodeLimit())
 	switch {
 	case err != nil:
 		err = s.encodeFailure(h, err)

@@ -3,14 +3,14 @@ package server
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // queuedCall is the context of a call to a handler with per-key mailboxes, if the call holds an
-// ordering place or an admission ticket. It implements execution.Queued.
+// ordering place or an admission ticket. It implements rpcstate.Queued.
 //
 // Invariant: the call holds its admission slot except while it waits in a mailbox. Otherwise the
 // backlog of one key would exhaust the limit of the whole service.
@@ -33,13 +33,13 @@ func (s *Server) trackQueued(ctx *callContext, place *mesh.Place, t *ticket) {
 
 // Value implements context.Context.
 func (q *queuedCall) Value(key any) any {
-	if key == (execution.QueuedKey{}) {
+	if key == (rpcstate.QueuedKey{}) {
 		return q
 	}
 	return nil
 }
 
-// Waiting implements execution.Queued.
+// Waiting implements rpcstate.Queued.
 func (q *queuedCall) Waiting() {
 	if class := q.ticket.class; class != nil {
 		class.Release(q.server.router.Now(), 0, admission.Ignored)
@@ -48,7 +48,7 @@ func (q *queuedCall) Waiting() {
 	q.place.Release()
 }
 
-// Running implements execution.Queued.
+// Running implements rpcstate.Queued.
 func (q *queuedCall) Running() {
 	if class := q.paused; class != nil {
 		class.Resume()
@@ -57,7 +57,7 @@ func (q *queuedCall) Running() {
 	q.place.Release()
 }
 
-// Executing implements execution.Queued.
+// Executing implements rpcstate.Queued.
 func (q *queuedCall) Executing() { q.executed = true }
 
 // release frees the admission ticket and the ordering place of a completed or failed call.
@@ -71,7 +71,7 @@ func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
-	dropped := !decoded || ctx.Info.Internal.Refused() || ctx.Runs.Abandoned()
+	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || ctx.Runs.Abandoned()
 	if q, ok := ctx.Context.(*queuedCall); ok {
 		dropped = !q.executed
 	}
@@ -94,10 +94,10 @@ func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) 
 	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {
 		return nil, true
 	}
-	if q, ok := ctx.Value(execution.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
+	if q, ok := ctx.Value(rpcstate.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
 		return nil, true // called from a server interceptor, which could deadlock on its own place
 	}
-	place := s.localOrder.Join(call.Spec.Internal.Service, call.Dest.Key, call.OneWay)
+	place := s.localOrder.Join(rpcstate.OfSpec(call.Spec).Service, call.Dest.Key, call.OneWay)
 	if place.Ready() {
 		return place, true
 	}

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Inline implements mesh.Inliner. It reports whether the method is rpc.Inline and the call is not a
@@ -19,7 +19,7 @@ import (
 func (s *Server) Inline(in *mesh.Incoming) bool {
 	h := s.handlerOf(in)
 	// A fallback owner must probe the owner before it serves the call, which blocks.
-	return h != nil && h.Spec.Internal.Inline && in.Meta.Takeover == wire.ServedByOwner
+	return h != nil && rpcstate.OfSpec(h.Spec).Inline && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler cached in
@@ -94,10 +94,10 @@ func (s *Server) decodeRequest(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 			return nil, err
 		}
 	}
-	if spec.Internal.Request.Raw {
+	if rpcstate.OfSpec(spec).Request.Raw {
 		return &in.Body, nil
 	}
-	req, err := spec.Internal.Request.Decode(in.Body)
+	req, err := rpcstate.OfSpec(spec).Request.Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -117,7 +117,7 @@ func (s *Server) encodeFailure(h *handler, err error) *rpc.Error {
 // uncompressed reply omits the metadata if the call is inline, or is keyed and served by its owner,
 // unless the handler has consumed a message.
 func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte, consumed bool) {
-	compression := rpc.Compression(h.Spec.Internal.Compression)
+	compression := rpc.Compression(rpcstate.OfSpec(h.Spec).Compression)
 	if len(body) > in.MaxReply() {
 		compression = rpc.NoCompression // the transport will reject it as too large anyway
 	}
@@ -188,7 +188,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		opened := s.EnterPartition(v, h.Spec.Internal.ServiceID, key)
+		opened := s.EnterPartition(v, rpcstate.OfSpec(h.Spec).ServiceID, key)
 		if opened == nil {
 			if waitStart != 0 {
 				key.Waited = s.router.Now() - waitStart
@@ -225,7 +225,7 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.Of(spec.Internal.ServiceID).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
+	if owner := v.Of(rpcstate.OfSpec(spec).ServiceID).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil
@@ -289,7 +289,7 @@ func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	if key.Keyed {
 		refusal := s.refuseKeyed(v, in.Meta)
 		if refusal == nil {
-			if owner := v.Of(rpcspec.ServiceID(rpcspec.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
+			if owner := v.Of(wire.ServiceID(wire.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
 				refusal = s.notOwner(v, key.Partition, owner)
 			}
 		}
@@ -308,8 +308,8 @@ func (s *Server) unservedMessage(method string, key Key) string {
 		return fmt.Sprintf("node %s serves no method %.128q", s.cfg.Name, method)
 	}
 	s.stats.Add(stats.KeyedUnserved)
-	service := rpcspec.ServiceOf(method)
-	if s.router.View().Announced(rpcspec.ServiceID(service)).Len() == 0 {
+	service := wire.ServiceOf(method)
+	if s.router.View().Announced(wire.ServiceID(service)).Len() == 0 {
 		return fmt.Sprintf("no member serves %.128q, the service of %.128q", service, method)
 	}
 	if s.unserved.shouldLog(method) {

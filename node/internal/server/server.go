@@ -10,21 +10,21 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/codec/mprpc"
-	"github.com/meshnode/meshnode/internal/connlimit"
-	"github.com/meshnode/meshnode/internal/policy"
-	"github.com/meshnode/meshnode/internal/ratelog"
+	"github.com/meshnode/meshnode/internal/base/workerpool"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
-	"github.com/meshnode/meshnode/internal/workerpool"
+	"github.com/meshnode/meshnode/internal/transport/connlimit"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // Config configures a Server.

@@ -6,10 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // serverStream is the handler's side of a stream.
@@ -95,7 +96,7 @@ func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
 // policy no longer allows it.
 func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, abort func(*rpc.Error)) (unregister func()) {
 	unregisterMove := key.permit.OnClose(func() { abort(errStreamMoved(h.Spec.Name(), key.Partition)) })
-	if rpc.Role(h.Spec.Internal.Role) != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
+	if rpc.Role(rpcstate.OfSpec(h.Spec).Role) != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
 		return unregisterMove
 	}
 	stopWatch := s.Policy.Watch(info.Caller, info.Method, info.Key(), abort)

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
-	"github.com/meshnode/meshnode/transport/mesh"
 )
 
 // setRelayMeta fills m with the metadata for forwarding a call on behalf of its caller.
@@ -53,7 +54,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	placement := v.Of(spec.Internal.ServiceID)
+	placement := v.Of(rpcstate.OfSpec(spec).ServiceID)
 	owners := placement.Owners(partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = Key{Keyed: true, Partition: partition}
@@ -88,7 +89,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, p, nil
 	}
 	s.router.MarkDown(v, owners[:rank])
-	if !s.MayTakeOver(spec.Internal.ServiceID) {
+	if !s.MayTakeOver(rpcstate.OfSpec(spec).ServiceID) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
@@ -107,7 +108,7 @@ func NoTakeover(owner string) string {
 // idempotent and its service hands off no state. A handler may rely on running on the owner, so
 // this node must opt in too, through the method's policy or the node's default.
 func (s *Server) allowsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(spec.Internal.ServiceID) == nil
+	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(rpcstate.OfSpec(spec).ServiceID) == nil
 }
 
 // relay forwards a call to an owner that this node can reach but the caller cannot, and passes the

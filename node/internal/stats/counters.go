@@ -35,8 +35,8 @@ const (
 	HeldCalls                         // calls that waited for the state of their partition
 	PartitionsSent                    // partitions handed off to another node
 	PartitionsReceived                // partitions handed off to this node
-	HandoverFailures                  // exports and imports that failed
-	HandoverInterrupts                // partitions whose handoff waited long for in-flight calls
+	HandoffFailures                   // exports and imports that failed
+	HandoffInterrupts                 // partitions whose handoff waited long for in-flight calls
 	PartitionsOrphaned                // partitions opened empty, as their owner was declared dead
 	PartitionsMerged                  // copies that were merged into partitions of this node
 	MergeConflicts                    // keys that had changed in both copies
@@ -78,8 +78,8 @@ var counters = [counterCount]struct{ name, help string }{
 	HeldCalls:          {"held_calls", "Calls that waited for the state of their partition. An increase accompanies every join and leave."},
 	PartitionsSent:     {"partitions_sent", "Partitions that this node handed off to a new owner. An increase follows when members join or this node leaves."},
 	PartitionsReceived: {"partitions_received", "Partitions that their previous owner handed off to this node. An increase follows when members leave or this node starts."},
-	HandoverFailures:   {"handover_failures", "Failed exports and imports of partitions. They are retried while calls wait. Alert on any increase; the log has the error."},
-	HandoverInterrupts: {"handover_interrupts", "Partitions whose handoff waited for in-flight calls longer than InterruptAfter. An increase means slow handlers."},
+	HandoffFailures:    {"handoff_failures", "Failed exports and imports of partitions. They are retried while calls wait. Alert on any increase; the log has the error."},
+	HandoffInterrupts:  {"handoff_interrupts", "Partitions whose handoff waited for in-flight calls longer than InterruptAfter. An increase means slow handlers."},
 	PartitionsOrphaned: {"partitions_orphaned", "Partitions that this node opened without their state, because their owner was declared dead. Any increase means lost in-memory state, unless that owner returns."},
 	PartitionsMerged:   {"partitions_merged", "Second copies of partitions that this node merged into its own. An increase follows a false death or a network partition."},
 	MergeConflicts:     {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},

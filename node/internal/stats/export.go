@@ -2,7 +2,7 @@ package stats
 
 import (
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -20,12 +20,12 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/queuecmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/callid"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/dedup"
-	"github.com/meshnode/meshnode/internal/entityrpc"
-	"github.com/meshnode/meshnode/internal/forward"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -170,8 +170,8 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 		return nil, err
 	}
 	if !f.durable && cmd.Flags().Changed("id") {
-		if f.id == "" || len(f.id) > rpcspec.MaxID {
-			return nil, cli.Usagef("--id has %d bytes; want 1 to %d", len(f.id), rpcspec.MaxID)
+		if f.id == "" || len(f.id) > callid.MaxLength {
+			return nil, cli.Usagef("--id has %d bytes; want 1 to %d", len(f.id), callid.MaxLength)
 		}
 		req.ID = callid.Key(f.id).Text(false)
 	}
@@ -226,8 +226,8 @@ func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callF
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")
 	}
-	if len(f.id) > rpcspec.MaxID {
-		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), rpcspec.MaxID)
+	if len(f.id) > callid.MaxLength {
+		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
 	call := rpc.DurableCall{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire}
 	if f.delay > 0 {
@@ -239,7 +239,7 @@ func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callF
 // declaredTimeout returns the timeout that the entity method of a keyed request declares. It is 0 if
 // there is none, or if the key's owner does not answer in time.
 func declaredTimeout(ctx context.Context, c rpc.Caller, req *forward.Request) time.Duration {
-	service := rpcspec.ServiceOf(req.Method)
+	service := wire.ServiceOf(req.Method)
 	if !req.Keyed || entityrpc.CheckKind(service) != nil {
 		return 0
 	}

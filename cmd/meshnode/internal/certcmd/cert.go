@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
 )
 
 const certLong = `Creates the certificates for a cluster that uses TLS: first a certificate authority

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/version"
+	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/node"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/internal/duration"
+	"github.com/meshnode/meshnode/internal/base/duration"
 )
 
 // value is a pflag.Value with a custom parser, so that malformed input is rejected before the

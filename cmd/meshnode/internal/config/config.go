@@ -13,7 +13,7 @@ import (
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
 
-	"github.com/meshnode/meshnode/internal/policy"
+	"github.com/meshnode/meshnode/internal/call/policy"
 )
 
 // Setting is one entry of a mapping.

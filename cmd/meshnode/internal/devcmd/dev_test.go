@@ -22,11 +22,11 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 var meshnode = clitest.With(Commands, runcmd.Commands)
@@ -311,7 +311,7 @@ func TestDevKeepsStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if run == 0 {
-			_, err = admin.Echo.Enqueue(t.Context(), queue.New(c), nil, rpc.Key("k"), rpc.ID("kept"))
+			_, err = admin.Echo.Send(t.Context(), queue.New(c), nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
 		} else {
 			_, err = admin.Echo.Await(t.Context(), queue.New(c), "kept")
 		}

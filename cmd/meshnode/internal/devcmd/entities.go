@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
 // kinds returns the kinds of entities that the apps serve. It returns false if no node answers.

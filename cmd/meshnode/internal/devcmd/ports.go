@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // meshAddrs returns a currently unused mesh address for each node.

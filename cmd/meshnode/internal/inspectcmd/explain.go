@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/rpc"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
-	"github.com/meshnode/meshnode/internal/forward"
+	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -68,7 +68,7 @@ func TestRingShowsPendingHandoffs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = n.HandOver("rooms", node.Handover{
+		err = n.OnHandoff("rooms", node.Handoff{
 			Export: func(uint32, io.Writer) error { <-arrive; return nil },
 			Import: func(*node.Arrival) error { return nil },
 		})

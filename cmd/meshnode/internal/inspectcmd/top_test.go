@@ -8,7 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
-	"github.com/meshnode/meshnode/internal/overview"
+	"github.com/meshnode/meshnode/internal/observability/overview"
 )
 
 func testTop(t *testing.T, meshnode clitest.Program) {

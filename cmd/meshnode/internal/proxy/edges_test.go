@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/extension"
 )
 
 func TestInformationalResponsesComeFromTheApp(t *testing.T) {
@@ -125,7 +126,7 @@ func TestHotKeysRedactCredentials(t *testing.T) {
 		all[0].raw(t, "GET / HTTP/1.1\r\nHost: h\r\nCookie: s="+userOf(owner)+"\r\n\r\n")
 		var report string
 		testkit.Eventually(t, testTimeout, "a hot key", func() bool {
-			n := owner.node.Internal()
+			n := extension.Of(owner.node)
 			report = fmt.Sprint(n.HotKeys.Report(n.Now(), owner.name))
 			return report != "[]"
 		})

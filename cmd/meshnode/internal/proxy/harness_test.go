@@ -20,7 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
@@ -149,7 +149,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 	testkit.Eventually(t, testTimeout, "all share the keys", func() bool {
 		return !slices.ContainsFunc(all, func(s *testNode) bool {
 			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m membership.Member) bool {
-				_, healthy := m.Services.Has(rpcspec.ServiceID("web"))
+				_, healthy := m.Services.Has(wire.ServiceID("web"))
 				return !healthy
 			})
 		})

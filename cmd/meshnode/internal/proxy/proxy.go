@@ -19,8 +19,8 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -72,7 +72,7 @@ type Proxy struct {
 	service   uint64   // id of cfg.Service
 	routed    []string // the headers that the routes and the affinity read
 	methods   methods
-	epochs    plumbing.Epochs
+	epochs    extension.Epochs
 	hotKeys   *hotkeys.Sketch
 	exchanges sync.Pool
 
@@ -90,8 +90,8 @@ type Proxy struct {
 func New(cfg Config) *Proxy {
 	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
 	cfg.IdleTimeout, cfg.grpcGrace = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout), cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
-	p := &Proxy{cfg: cfg, service: rpcspec.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
-	p.epochs, p.hotKeys = cfg.Node.Internal().Epochs(p.service), cfg.Node.Internal().HotKeys.Of(cfg.Service)
+	p := &Proxy{cfg: cfg, service: wire.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
+	p.epochs, p.hotKeys = extension.Of(cfg.Node).Epochs(p.service), extension.Of(cfg.Node).HotKeys.Of(cfg.Service)
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
 	for _, route := range cfg.Routes {
@@ -104,12 +104,12 @@ func New(cfg Config) *Proxy {
 	p.methods.call.Handle(cfg.Node, p.serveCall)
 	p.methods.stream.Handle(cfg.Node, p.serveStream)
 	p.methods.fetch.Handle(cfg.Node, p.serveFetch)
-	cfg.Node.Internal().Metrics.Add(p.collect)
+	extension.Of(cfg.Node).Metrics.Add(p.collect)
 	return p
 }
 
 // table returns the current routing table of the proxied service.
-func (p *Proxy) table() *router.Table { return p.cfg.Node.Internal().TableOf(p.service) }
+func (p *Proxy) table() *router.Table { return extension.Of(p.cfg.Node).TableOf(p.service) }
 
 // stopping reports whether the node has begun to stop.
 func (p *Proxy) stopping() bool {
@@ -238,7 +238,7 @@ func (p *Proxy) prepare(x *exchange, peer netip.Addr) error {
 		p.stats.keyless.Add(1)
 	}
 	switch {
-	case len(x.key) > rpcspec.MaxKey:
+	case len(x.key) > wire.MaxKey:
 		x.key = ""
 		return rejected(http.StatusBadRequest, "the key of the request is too long")
 	case len(x.req.Fields) > maxFields:

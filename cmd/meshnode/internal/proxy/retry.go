@@ -13,7 +13,8 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/execution"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -42,7 +43,7 @@ type attempts struct {
 
 // Attempted implements rpc.AttemptObserver. It counts the node's attempts with an unknown outcome.
 func (a *attempts) Attempted(at rpc.Attempt) {
-	if at.Outcome == execution.AttemptUnknown {
+	if at.Outcome == rpcstate.AttemptUnknown {
 		a.executed++
 	}
 }
@@ -179,7 +180,7 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 		if x.key != "" {
 			p.setEpoch(x, p.table().Partition(x.key))
 			if p.hotKeys.Sampled(uint64(x.began.UnixNano())) { // the node counts only forwarded requests
-				defer func() { p.hotKeys.Add(p.cfg.Node.Internal().Now(), x.key, time.Since(x.began)) }()
+				defer func() { p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), x.key, time.Since(x.began)) }()
 			}
 		}
 		return p.callApp(ctx, x, x.upload.start)

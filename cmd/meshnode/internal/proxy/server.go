@@ -11,7 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/extension"
 )
 
 const (
@@ -61,7 +62,7 @@ func (s *server) init(p *Proxy) {
 func (p *Proxy) Start(l net.Listener) {
 	s := &p.server
 	s.listener, s.h2In = l, newConnListener(l.Addr())
-	p.cfg.Node.Internal().Budget.Add(s)
+	extension.Of(p.cfg.Node).Budget.Add(s)
 	s.accepting.Go(p.accept)
 	s.tasks.Go(func() { _ = s.h2.Serve(s.h2In) }) // fails only when it is closed
 	s.tasks.Go(p.maintain)
@@ -80,7 +81,7 @@ func (p *Proxy) accept() {
 			_ = conn.Close()
 		default:
 			p.startConn(conn)
-			p.cfg.Node.Internal().Budget.Enforce()
+			extension.Of(p.cfg.Node).Budget.Enforce()
 		}
 	}
 }

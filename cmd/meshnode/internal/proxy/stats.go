@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/metrics"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 )
 
 type stats struct {

@@ -19,7 +19,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
-	"github.com/meshnode/meshnode/internal/appproto"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -86,7 +86,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if _, err := admin.Ping.Call(t.Context(), a, &admin.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
-	id, err := admin.Echo.Enqueue(t.Context(), queue.New(a), nil, rpc.Key("k"))
+	id, err := admin.Echo.Send(t.Context(), queue.New(a), nil, rpc.Key("k"))
 	if err == nil {
 		_, err = admin.Echo.Await(t.Context(), queue.New(a), id)
 	}

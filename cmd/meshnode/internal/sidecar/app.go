@@ -19,13 +19,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/dispatch"
-	"github.com/meshnode/meshnode/internal/pause"
-	"github.com/meshnode/meshnode/internal/plumbing"
-	"github.com/meshnode/meshnode/internal/queuerpc"
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -47,7 +46,7 @@ type App struct {
 	cfg    Config
 	host   string // of the URL: "host:port"
 	h2c    bool
-	epochs map[string]plumbing.Epochs // by service; set by Register, before the node starts
+	epochs map[string]extension.Epochs // by service; set by Register, before the node starts
 	client http.Client
 	active atomic.Int64  // in-flight requests
 	failed chan struct{} // signaled when a connection is refused
@@ -94,9 +93,9 @@ func New(cfg Config) (*App, error) {
 
 // Register registers handlers on n that forward the app's services to it.
 func (a *App) Register(n *node.Node) error {
-	a.epochs = make(map[string]plumbing.Epochs)
+	a.epochs = make(map[string]extension.Epochs)
 	for _, service := range a.cfg.Services {
-		a.epochs[service] = n.Internal().Epochs(rpcspec.ServiceID(service))
+		a.epochs[service] = extension.Of(n).Epochs(wire.ServiceID(service))
 		if err := n.HandleService(service, a.call); err != nil {
 			return err
 		}

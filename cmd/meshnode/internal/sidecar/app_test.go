@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -274,10 +274,10 @@ func TestDurableCallHasItsIDAndNoInternalMetadata(t *testing.T) {
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
 	receipt := queuerpc.Receipt{ID: "order-17"}
-	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(execution.ReceiptKey, receipt.Encode())); err != nil {
+	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(rpcstate.ReceiptKey, receipt.Encode())); err != nil {
 		t.Fatal(err)
 	}
-	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+execution.ReceiptKey) != "" {
+	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+rpcstate.ReceiptKey) != "" {
 		t.Errorf("got the headers %v", h)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/appproto"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/node"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/meshnode/meshnode/internal/rpcspec"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,7 +14,7 @@ const EpochHeader = "Mesh-Ownership-Epoch"
 // setEpoch adds the ownership epoch to the request of a keyed call. Call done after the response.
 func (a *App) setEpoch(ctx context.Context, method string, h http.Header) (done func()) {
 	info, ok := rpc.InfoFrom(ctx)
-	epochs := a.epochs[rpcspec.ServiceOf(method)]
+	epochs := a.epochs[wire.ServiceOf(method)]
 	if !ok || !info.Keyed || epochs == nil {
 		return func() {}
 	}

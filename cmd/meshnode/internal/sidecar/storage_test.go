@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/appproto"
-	"github.com/meshnode/meshnode/internal/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 )

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/appproto"
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
 )
 
 const (

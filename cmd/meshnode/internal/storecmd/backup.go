@@ -14,7 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/backup"
+	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/execution"
-	"github.com/meshnode/meshnode/internal/pause"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -33,9 +33,9 @@ func (w *worker) injectBug(cfg *node.Config) error {
 	case "", earlyReceipt:
 	case noDedup:
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			if _, ok := info.Metadata[execution.ReceiptKey]; ok {
+			if _, ok := info.Metadata[rpcstate.ReceiptKey]; ok {
 				info.Metadata = maps.Clone(info.Metadata)
-				delete(info.Metadata, execution.ReceiptKey)
+				delete(info.Metadata, rpcstate.ReceiptKey)
 				defer pause.For(ctx, bugWindow)
 			}
 			return next(ctx, req)

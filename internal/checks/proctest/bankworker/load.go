@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/proctest/bankworker/bank"
 	"github.com/meshnode/meshnode/internal/checks/proctest/bankworker/check"
-	"github.com/meshnode/meshnode/internal/pause"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -55,7 +55,7 @@ func (w *worker) deposit(ctx context.Context) {
 	for i := range accounts {
 		all.Go(func() {
 			t := &bank.Transfer{ID: "deposit-" + account(i), To: account(i), Amount: funds}
-			_, err := bank.Credit.Call(ctx, w.n, t.To, t, rpc.ID(t.ID), rpc.Timeout(time.Minute))
+			_, err := bank.Credit.Call(ctx, w.n, t.To, t, rpc.IdempotencyKey(t.ID), rpc.Timeout(time.Minute))
 			recordOutcome(ctx, t, err)
 		})
 	}
@@ -80,7 +80,7 @@ func (w *worker) load(ctx, working context.Context) {
 						From: account(from), To: account(to), Amount: 1 + random.Int64N(funds/2),
 					}
 					if !durable {
-						_, err := bank.Debit.Call(ctx, w.n, t.From, t, rpc.ID(t.ID))
+						_, err := bank.Debit.Call(ctx, w.n, t.From, t, rpc.IdempotencyKey(t.ID))
 						recordOutcome(ctx, t, err)
 					} else if w.enqueue(ctx, t) && i == burst-1 { // Await polls, so only some are awaited
 						pending <- struct{}{}
@@ -103,7 +103,7 @@ func (w *worker) enqueue(ctx context.Context, t *bank.Transfer) bool {
 		record(t, check.Enqueued)
 		pause.For(ctx, bugWindow)
 	}
-	if _, err := bank.Debit.Enqueue(ctx, queue.New(w.n), t.From, t, rpc.ID(t.ID)); err != nil {
+	if _, err := bank.Debit.Send(ctx, queue.New(w.n), t.From, t, rpc.IdempotencyKey(t.ID)); err != nil {
 		fmt.Fprintf(os.Stderr, "bankworker: %s: %v\n", t.ID, err)
 		return false
 	}

@@ -26,8 +26,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/meshnode/meshnode/sim/runner"
-	"github.com/meshnode/meshnode/sim/scenario"
+	"github.com/meshnode/meshnode/internal/simulation/runner"
+	"github.com/meshnode/meshnode/internal/simulation/scenario"
 )
 
 func main() {

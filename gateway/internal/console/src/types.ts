@@ -1,0 +1,187 @@
+// What the endpoints under /v1 send. The types are those of internal/observability/overview, of package node and of package queue.
+
+export interface Member {
+  name: string
+  addr: string
+  state: string
+  serving: string
+  zone: string
+  weight: number
+  share: number
+  boot: string
+  age_s: number
+  answered: boolean
+  why?: string
+  app_unhealthy?: boolean
+  app?: { healthy: boolean; reason?: string; restarts: number }
+  version?: string
+  app_version?: string
+  calls_s: number
+  running: number
+}
+
+export interface HotKey {
+  service: string
+  key: string
+  node: string
+  calls_s: number
+  busy: number // seconds in handlers per second
+}
+
+export interface Rates {
+  calls_s: number
+  errors_s: number
+  codes?: Record<string, number>
+  p50_ms: number
+  p99_ms: number
+}
+
+export interface Traffic {
+  served: Rates
+  made: Rates
+}
+
+export interface Method extends Traffic {
+  name: string
+  own?: boolean
+}
+
+export interface Change {
+  at: string
+  owners: number
+  services?: string[]
+  joined?: string[]
+  left?: string[]
+  crashed?: string[]
+  changed?: string[]
+  moved: number
+}
+
+export interface MeshEvent {
+  id: string
+  at: string
+  kind: string
+  member?: string
+  count?: number
+  conflicts?: number
+  change?: Change
+  by?: string
+  seen: number
+}
+
+export interface Mesh {
+  hot_keys?: HotKey[]
+  at: string
+  node: string
+  cluster: string
+  agree: boolean
+  fingerprint: string
+  partitions: number
+  members: Member[]
+  silent: { node: string; error: string }[]
+  seconds: number
+  total: Traffic
+  methods: Method[]
+  services: { name: string; members: number }[]
+}
+
+export interface KeyOwners {
+  key: string
+  partition: number
+  owners: string[]
+  fingerprint: string
+}
+
+export interface Explanation {
+  key: string
+  agree: boolean
+  members: {
+    node: string
+    ready: boolean
+    why?: string
+    partition: number
+    owners: { name: string; zone?: string; passed?: boolean }[]
+    held: boolean
+    fingerprint: string
+    last_change?: Change
+    age_s: number
+  }[]
+  silent: { node: string; error: string }[]
+}
+
+export interface DurableCall {
+  id: string
+  method: string
+  key: string
+  timer?: string
+  state: string
+  due: string
+  blocked?: boolean
+  attempts: number
+  error?: string
+}
+
+export interface QueuePage {
+  calls: DurableCall[]
+  next?: number
+}
+
+export interface QueueStatus {
+  due: number
+  blocked: number
+  scheduled: number
+  dead: number
+}
+
+export interface StoreNode {
+  node: string
+  zone?: string
+  replica?: string
+  role: 'leader' | 'voter' | 'learner' | 'spare'
+  healthy: boolean
+  problem?: string
+  lag: number
+  bytes: number
+  free?: number
+}
+
+export interface StoreStatus {
+  id?: string
+  leader?: string
+  term: number
+  problem?: string
+  warnings?: string[]
+  skew_seconds: number
+  skew_of?: string
+  replicas: number // 0 unless the store is the built-in one
+  tolerates: number
+  nodes: StoreNode[]
+}
+
+export interface Kind {
+  name: string
+  durable: boolean
+  app: boolean
+  methods: { name: string; timeout_ns?: number }[] | null
+  active: number
+}
+
+export interface EntitySummary {
+  key: string
+  version: number
+  schema: number
+}
+
+export interface EntityPage {
+  entities: EntitySummary[] | null
+  next: string
+}
+
+export interface EntityTimer {
+  name: string
+  method: string
+  due: string
+  schedule?: string
+  error?: string
+  dead?: boolean
+}

@@ -1,0 +1,58 @@
+package dedup
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// The limits of the backoff between attempts through a contact node.
+const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
+
+// ThroughContact makes a client's call through its contact node. It assigns the call's id, and
+// retries a call with an id until the deadline if the contact node fails or stops.
+//
+// send makes one attempt, and marks the call as reached if it may have been executed. Otherwise its
+// error satisfies rpc.NotExecuted. call.Peer names the node that answered.
+func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline time.Time, send func() error) error {
+	if err := m.Assign(ctx, call, deadline, false); err != nil {
+		return err
+	}
+	var crashed uint64 // boot id of a contact node that may have crashed during the call
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		err := send()
+		if IsRefusal(err) {
+			if err = m.Refused(ctx, call, deadline, rpc.AsError(err)); err == nil {
+				continue
+			}
+		}
+		if err == nil || !rpcstate.OfCall(call).ID.Sent() {
+			return err
+		}
+		e := rpc.AsError(err)
+		again := rpcstate.OfError(e).Interrupted || call.Reached() && rpcstate.OfError(e).NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
+		if lost := rpcstate.OfError(e).LostBoot; lost != 0 {
+			if call.Crashes != nil || crashed != 0 && crashed != lost {
+				again, e = false, rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
+			}
+			crashed = lost
+		}
+		if wait := max(e.RetryAfter, 0) + jittered(backoff, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
+			continue
+		}
+		if call.Reached() && (call.Peer == "" || rpcstate.OfError(e).NotExecuted || again) {
+			return Unknown(call, e)
+		}
+		return e
+	}
+}
+
+// jittered returns a duration from half of backoff to backoff. The call's deadline seeds it.
+func jittered(backoff time.Duration, deadline time.Time) time.Duration {
+	random := rand.New(rand.NewPCG(uint64(deadline.UnixNano()), uint64(backoff)))
+	return backoff - time.Duration(random.Int64N(int64(backoff/2)))
+}

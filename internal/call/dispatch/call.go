@@ -1,0 +1,84 @@
+package dispatch
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// IsolatedCaller runs each call on its own goroutine. The library uses it for its own calls: they
+// pass through the application's client interceptors, and one that calls runtime.Goexit must cause
+// an error instead of terminating a library goroutine.
+type IsolatedCaller struct{ rpc.Caller }
+
+// Invoke implements rpc.Caller.
+func (c IsolatedCaller) Invoke(ctx context.Context, call *rpc.Call) error {
+	done := make(chan error, 1)
+	go GuardTo(
+		func() (any, error) { return nil, c.Caller.Invoke(ctx, call) },
+		func(_ any, err error) { done <- err },
+	)
+	return <-done
+}
+
+// Open implements rpc.StreamCaller. Nodes and clients also open streams through Invoke.
+func (c IsolatedCaller) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
+
+// SetPeer records the name of the node that answered a call, also for the option rpc.Answered.
+func SetPeer(call *rpc.Call, peer string) {
+	call.Peer = peer
+	if out := rpcstate.OfCall(call).PeerOut; out != nil {
+		*out = peer
+	}
+}
+
+// UntypedStream is rpc.Untyped for a stream.
+func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
+	s, err := rpc.Untyped(name, opts...)
+	if err == nil {
+		rpcstate.OfSpec(s).Stream = true
+	}
+	return s, err
+}
+
+// Policies returns the balancing policies that rpc.Any accepts.
+func Policies() []rpc.Policy {
+	return []rpc.Policy{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
+}
+
+// AppPrefix starts the caller name of a member's app, as in "app@node-1".
+const AppPrefix = "app@"
+
+// Principal returns the name under which a caller owns its idempotency keys and the ids of its durable calls.
+// All members and their apps share the empty name, and so do all callers if there are no credentials.
+func Principal(caller rpc.Identity) string {
+	if caller.Member || strings.HasPrefix(caller.Name, AppPrefix) || caller.Name == "" && caller.Role == rpc.RoleAdmin {
+		return ""
+	}
+	return "client " + caller.Name
+}
+
+// ParseRole returns the role named "read", "call" or "admin". On error it returns zero.
+func ParseRole(name string) (rpc.Role, error) {
+	for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
+		if name == role.String() {
+			return role, nil
+		}
+	}
+	return 0, fmt.Errorf("want the role %s, %s or %s", rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin)
+}
+
+// EffectiveRole returns the role that r grants to a caller: RoleCall for zero, RoleRead for an
+// undefined value, and otherwise r.
+func EffectiveRole(r rpc.Role) rpc.Role {
+	switch {
+	case r == 0:
+		return rpc.RoleCall
+	case r > rpc.RoleAdmin:
+		return rpc.RoleRead
+	}
+	return r
+}

@@ -1,0 +1,32 @@
+// Package rpcstate is the unexported state of rpc.Spec, rpc.Call, rpc.Error and rpc.Info. Nodes and
+// clients need it, and other modules must not reach it. It is below package rpc; helpers that need
+// rpc's types are in package dispatch.
+//
+// Each of those types embeds a holder from this package under an unexported name. The holder's only
+// method is unexported too, so only the functions below can call it. They compile to a field access.
+package rpcstate
+
+// The holders that the types of package rpc embed.
+type (
+	SpecHolder  struct{ state Descriptor }
+	CallHolder  struct{ state CallState }
+	ErrorHolder struct{ state ErrorState }
+	InfoHolder  struct{ state HandlerState }
+)
+
+func (h *SpecHolder) ofSpec() *Descriptor   { return &h.state }
+func (h *CallHolder) ofCall() *CallState    { return &h.state }
+func (h *ErrorHolder) ofError() *ErrorState { return &h.state }
+func (h *InfoHolder) ofInfo() *HandlerState { return &h.state }
+
+// OfSpec returns the state of an *rpc.Spec.
+func OfSpec(spec interface{ ofSpec() *Descriptor }) *Descriptor { return spec.ofSpec() }
+
+// OfCall returns the state of an *rpc.Call.
+func OfCall(call interface{ ofCall() *CallState }) *CallState { return call.ofCall() }
+
+// OfError returns the state of an *rpc.Error.
+func OfError(err interface{ ofError() *ErrorState }) *ErrorState { return err.ofError() }
+
+// OfInfo returns the state of an *rpc.Info.
+func OfInfo(info interface{ ofInfo() *HandlerState }) *HandlerState { return info.ofInfo() }

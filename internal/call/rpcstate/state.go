@@ -1,0 +1,158 @@
+package rpcstate
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+)
+
+// CallState is the client-side state of an rpc.Call. It records whether the call may have been
+// executed, including through copies of the rpc.Call that client interceptors make.
+type CallState struct {
+	PeerOut *string          // receives the name of the node that answers; may be nil
+	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
+	// Consumed is the HandlerState.Consumed of a successful call.
+	Consumed bool
+
+	reached    bool   // an attempt with this copy may have been executed
+	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
+	shared     *sharedState
+}
+
+// sharedState is shared by a CallState and its copies.
+//
+// Invariant: word is the owner's latest generation shifted left by one, plus a bit that is set if
+// any copy may have been executed. A copy that outlives its call cannot affect the next generation.
+type sharedState struct {
+	owner *CallState
+	word  atomic.Uint64
+}
+
+// MarkReached records that an attempt may have been executed.
+func (c *CallState) MarkReached() {
+	c.reached = true
+	if g := c.generation; g != 0 {
+		c.shared.word.CompareAndSwap(g<<1, g<<1|1)
+	}
+}
+
+// Reached reports whether MarkReached was called on c or on a tracked copy.
+func (c *CallState) Reached() bool {
+	return c.reached || c.generation != 0 && c.shared.word.Load() == c.generation<<1|1
+}
+
+// TrackCopies makes Reached cover copies of c. Call it before the client interceptors run.
+func (c *CallState) TrackCopies() {
+	if c.shared == nil || c.shared.owner != c {
+		c.shared = &sharedState{owner: c}
+	}
+	c.generation = c.shared.word.Load()>>1 + 1
+	c.shared.word.Store(c.generation << 1)
+}
+
+// Recycled returns the state for the next use of a pooled call. It retains the allocation of
+// TrackCopies.
+func (c *CallState) Recycled() CallState {
+	if c.shared == nil || c.shared.owner != c {
+		return CallState{}
+	}
+	return CallState{shared: c.shared}
+}
+
+// The values of rpc.Attempt.Outcome, which documents them.
+const (
+	AttemptAnswered   = "answered"
+	AttemptRedirected = "redirected"
+	AttemptRefused    = "refused"
+	AttemptUnsent     = "unsent"
+	AttemptUnknown    = "unknown"
+	AttemptTakenOver  = "taken over"
+	AttemptRelayed    = "relayed"
+	AttemptSpilled    = "spilled"
+	AttemptWaited     = "waited"
+)
+
+// ErrorState holds the fields of an rpc.Error that a handler does not pass on to its caller.
+type ErrorState struct {
+	NotExecuted bool // no handler started the call
+	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
+	// Interrupted means that a node stopped while it made or served the call, or that a client lost
+	// its contact node. A client retries such a call if it has an id.
+	Interrupted bool
+	LostBoot    uint64 // boot id of the contact node, if it may have crashed during the call
+	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta
+}
+
+// HandlerState is the server-side state of a call, stored in its rpc.Info.
+type HandlerState struct {
+	Transaction TransactionStats
+	// Consumed means that the handler has completed the stored message that the call delivers.
+	Consumed bool
+
+	key         string
+	completer   Completer
+	keyBorrowed bool // key points into a buffer that is reused after the call
+	refused     bool
+}
+
+// TransactionStats describes a call to a durable entity, for traces. It is zero for other calls.
+// Only the call's goroutine writes it, so an interceptor can read it once the handler has returned.
+type TransactionStats struct {
+	LoadWait     time.Duration // for reads from the store, including their retries
+	CommitWait   time.Duration // for commits, including the backoff after a failed one
+	Runs         int32         // of the handler
+	Deduplicated bool          // the store showed that the call had been applied
+}
+
+// Completer is notified when a call completes. A panic in CallCompleted crashes the process.
+type Completer interface{ CallCompleted() }
+
+// OnComplete registers c to be notified once the reply is encoded or the call has failed, even by a
+// panic. The reply must not change until then. Call it before the handler returns. It replaces any
+// earlier Completer.
+func (s *HandlerState) OnComplete(c Completer) { s.completer = c }
+
+// HasCompleter reports whether a Completer is waiting for Complete.
+func (s *HandlerState) HasCompleter() bool { return s.completer != nil }
+
+// Complete notifies and unregisters the Completer, if there is one.
+func (s *HandlerState) Complete() {
+	if c := s.completer; c != nil {
+		s.completer = nil
+		c.CallCompleted()
+	}
+}
+
+// Key returns the call's key. It copies a borrowed key.
+func (s *HandlerState) Key() string {
+	if s.keyBorrowed {
+		return strings.Clone(s.key)
+	}
+	return s.key
+}
+
+// SetKey sets the call's key.
+func (s *HandlerState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
+
+// BorrowKey sets the call's key without copying it. key must not change until the handler returns.
+func (s *HandlerState) BorrowKey(key []byte) {
+	s.key, s.keyBorrowed = unsafe.String(unsafe.SliceData(key), len(key)), true
+}
+
+// SetRefused implements rpc.Info.SetRefused.
+func (s *HandlerState) SetRefused() { s.refused = true }
+
+// Refused reports whether SetRefused was called.
+func (s *HandlerState) Refused() bool { return s.refused }
+
+// CancelCall cancels the call that ctx belongs to, as if its caller had. It does nothing if ctx is
+// not derived from a handler's context.
+func CancelCall(ctx context.Context) {
+	if call, ok := ctx.Value(CallKey{}).(interface{ End(why error) }); ok {
+		call.End(context.Canceled)
+	}
+}

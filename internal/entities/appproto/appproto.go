@@ -1,0 +1,146 @@
+// Package appproto is the JSON protocol between a node and an app that serves entities, as
+// specified in docs/reference/app-protocol.md. It also declares the interfaces between the entity runtime
+// and the sidecar, which carries the protocol over HTTP. Its parsers accept untrusted input.
+package appproto
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// ManifestPath is where an app announces its kinds.
+const ManifestPath = "/.well-known/meshnode-entities"
+
+// Host is the entity runtime, as seen by the sidecar.
+type Host interface {
+	// Serve serves a kind through an app. A later call for the same kind only updates its options.
+	// It fails if the name is invalid, the node has other handlers for it, or its storage has changed.
+	Serve(kind Kind, app App) error
+}
+
+// App runs the handlers of a kind.
+type App interface {
+	// Invoke runs a handler once. Its error is ErrRetry, a *Fault, the error of Request.Chunk or of
+	// ctx, or the *rpc.Error with which the app has answered.
+	Invoke(ctx context.Context, req *Request) (*Response, error)
+	// Refresh reads the app's manifest again, and passes its kinds to Host.Serve.
+	Refresh(ctx context.Context)
+}
+
+// ErrRetry means that the app is not running, or has exited during the call.
+var ErrRetry = errors.New("the app is not running")
+
+// Cause classifies a Fault. It is a metric label.
+type Cause string
+
+// The causes of faults.
+const (
+	Invalid Cause = "invalid" // the response violates the protocol or a limit
+	Timeout Cause = "timeout" // there was no response in time
+	Crash   Cause = "crash"   // the call keeps crashing the app
+)
+
+// Fault is a misbehaviour of the app during one call.
+type Fault struct {
+	Cause   Cause
+	Message string
+}
+
+// Error implements error.
+func (f *Fault) Error() string { return f.Message }
+
+// Invalidf returns the Fault of an invalid member, such as "timers[0].cron".
+func Invalidf(member, format string, args ...any) error {
+	return &Fault{Invalid, member + ": " + fmt.Sprintf(format, args...)}
+}
+
+// Request is one run of a handler.
+type Request struct {
+	Method  string // such as "cart.Add"
+	Key     string // valid UTF-8
+	CallID  string
+	Version uint64
+	Schema  uint32
+	State   json.RawMessage
+	Request json.RawMessage
+	// Chunk receives each chunk of a streamed reply, as MessagePack.
+	Chunk func(chunk []byte) error
+}
+
+// Body returns the body of the HTTP request. It contains State unchanged.
+func (r *Request) Body() []byte {
+	key, _ := json.Marshal(r.Key) // strings always encode
+	id, _ := json.Marshal(r.CallID)
+	b := make([]byte, 0, 100+len(key)+len(id)+len(r.State)+len(r.Request))
+	b = append(append(b, `{"key":`...), key...)
+	b = append(append(b, `,"call_id":`...), id...)
+	b = strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
+	b = strconv.AppendUint(append(b, `,"schema":`...), uint64(r.Schema), 10)
+	b = append(append(b, `,"state":`...), r.State...)
+	return append(append(append(b, `,"request":`...), r.Request...), '}')
+}
+
+// Kind is an app's declaration of a kind.
+type Kind struct {
+	Name    string
+	Memory  bool               // in memory, even on a node with a store; otherwise durable
+	Expire  time.Duration      // 0: never
+	Methods []entityrpc.Method // sorted by name; empty if unknown
+}
+
+// maxTimeout is the longest timeout of a method.
+const maxTimeout = time.Hour
+
+// ErrNoManifest means that a document is not a manifest at all.
+var ErrNoManifest = errors.New(`want a JSON object with the member "kinds"`)
+
+// ParseManifest returns the kinds of a manifest. Its error is ErrNoManifest, or names the member.
+func ParseManifest(text []byte) (kinds []Kind, err error) {
+	var p parser
+	top := p.object("", text)
+	if top.members["kinds"] == nil {
+		return nil, ErrNoManifest
+	}
+	for o := range top.objects("kinds") {
+		k := Kind{Name: o.text("name", true), Expire: o.duration("expire")}
+		if err := entityrpc.CheckKind(k.Name); err != nil {
+			o.fail("name", "%s", rpc.AsError(err).Message)
+		} else if slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name }) {
+			o.fail("name", "%q occurs twice", k.Name)
+		}
+		k.Memory = o.choice("storage", "durable", "memory") == "memory"
+		for m := range o.objects("methods") {
+			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
+			if err := CheckMethod(k.Name, method.Name); err != nil {
+				m.fail("name", "%v", err)
+			} else if method.Timeout > maxTimeout {
+				m.fail("timeout", "want at most %v", maxTimeout)
+			}
+			k.Methods = append(k.Methods, method)
+		}
+		slices.SortFunc(k.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
+		kinds = append(kinds, k)
+	}
+	top.finish()
+	return kinds, p.err
+}
+
+// CheckMethod returns an error unless an app's kind can have a method with the name, such as "Add".
+func CheckMethod(kind, name string) error {
+	if _, err := rpc.Untyped(kind + "." + name); err != nil || name == "" || strings.Contains(name, ".") {
+		return fmt.Errorf("bad method name %.128q: want printable ASCII without spaces or dots, at most 128 characters with its kind", name)
+	}
+	if entityrpc.Reserved(name) {
+		return fmt.Errorf("the method name %s is reserved", name)
+	}
+	return nil
+}

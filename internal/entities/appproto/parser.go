@@ -1,0 +1,192 @@
+package appproto
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/meshnode/meshnode/internal/base/duration"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+)
+
+// maxElements limits the length of each array of the protocol.
+const maxElements = 1000
+
+// parser reads JSON strictly, and keeps the first error with the path of its member. After an
+// error, its results are meaningless. encoding/json alone would ignore the case of names, and omit
+// array indexes from its errors.
+type parser struct{ err error }
+
+func (p *parser) failAt(path, format string, args ...any) {
+	if p.err == nil {
+		p.err = Invalidf(cmp.Or(path, "the body"), format, args...)
+	}
+}
+
+// decode unmarshals raw into v. want describes a valid value.
+func (p *parser) decode(path string, raw []byte, v any, want string) {
+	err := json.Unmarshal(raw, v)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		p.failAt(path, "not JSON: %v (after byte %d)", err, syntax.Offset)
+	} else if err != nil || isNull(raw) {
+		p.failAt(path, "%.64s; want %s", raw, want)
+	}
+}
+
+// pack converts a value to MessagePack.
+func (p *parser) pack(path string, raw []byte) []byte {
+	packed, err := jsonpack.FromJSON(raw)
+	if err != nil {
+		p.failAt(path, "%.200s", err)
+	}
+	return packed
+}
+
+func isNull(raw []byte) bool { return raw == nil || string(raw) == "null" }
+
+// object is a JSON object that is being read.
+//
+// Invariant: members holds those that have not been read, and known the names that were asked for.
+type object struct {
+	*parser
+	path    string // empty for the whole document
+	members map[string]json.RawMessage
+	known   []string
+}
+
+func (p *parser) object(path string, raw []byte) *object {
+	o := &object{parser: p, path: path, known: make([]string, 0, 8)}
+	if path == "" && !utf8.Valid(raw) {
+		p.failAt(path, "not UTF-8")
+	}
+	p.decode(path, raw, &o.members, "an object")
+	return o
+}
+
+func (o *object) pathOf(name string) string {
+	if o.path == "" {
+		return name
+	}
+	return o.path + "." + name
+}
+
+func (o *object) fail(name, format string, args ...any) { o.failAt(o.pathOf(name), format, args...) }
+
+// take returns a member, or nil if it is absent.
+func (o *object) take(name string) json.RawMessage {
+	raw := o.members[name]
+	delete(o.members, name)
+	o.known = append(o.known, name)
+	return raw
+}
+
+// optional is take for a member whose null means that it is absent.
+func (o *object) optional(name string) json.RawMessage {
+	if raw := o.take(name); !isNull(raw) {
+		return raw
+	}
+	return nil
+}
+
+// finish fails if a member was not read.
+func (o *object) finish() {
+	if len(o.members) > 0 {
+		name := slices.Min(slices.Collect(maps.Keys(o.members)))
+		o.fail(fmt.Sprintf("%.64s", name), "unknown member; there are %s", strings.Join(o.known, ", "))
+	}
+}
+
+// value returns a member as MessagePack. An absent one is nil in MessagePack.
+func (o *object) value(name string) []byte {
+	if raw := o.optional(name); raw != nil {
+		return o.pack(o.pathOf(name), raw)
+	}
+	return []byte{0xc0}
+}
+
+func (o *object) text(name string, required bool) (text string) {
+	if raw := o.optional(name); raw != nil {
+		o.decode(o.pathOf(name), raw, &text, "a string")
+	}
+	if required && text == "" {
+		o.fail(name, "missing or empty")
+	}
+	return text
+}
+
+// choice returns a member that is one of two strings, or the first of them if it is absent.
+func (o *object) choice(name, first, second string) string {
+	raw, text := o.optional(name), ""
+	if raw == nil {
+		return first
+	}
+	if _ = json.Unmarshal(raw, &text); text != first && text != second { // text stays empty for another type
+		o.fail(name, "%.64s; want %q or %q", raw, first, second)
+	}
+	return text
+}
+
+// duration returns a member that is not negative, or 0 if it is absent.
+func (o *object) duration(name string) time.Duration {
+	raw, text := o.optional(name), ""
+	if raw == nil {
+		return 0
+	}
+	_ = json.Unmarshal(raw, &text) // text stays empty for another type
+	d, err := duration.Parse(text)
+	if err != nil || d < 0 {
+		o.fail(name, `%.64s; want a duration such as "500ms", "90s" or "7d"`, raw)
+	}
+	return d
+}
+
+// count returns an optional positive integer, or 0.
+func (o *object) count(name string) (n int) {
+	if raw := o.optional(name); raw != nil && (json.Unmarshal(raw, &n) != nil || n < 1) {
+		o.fail(name, "%.64s; want an integer from 1", raw)
+	}
+	return n
+}
+
+// elements iterates over the paths and values of an optional array.
+func (o *object) elements(name string) iter.Seq2[string, json.RawMessage] {
+	return func(yield func(string, json.RawMessage) bool) {
+		raw := o.optional(name)
+		if raw == nil {
+			return
+		}
+		in := json.NewDecoder(bytes.NewReader(raw)) // raw is valid JSON
+		if start, _ := in.Token(); start != json.Delim('[') {
+			o.fail(name, "%.64s; want an array", raw)
+		}
+		for i := 0; o.err == nil && in.More(); i++ {
+			var element json.RawMessage
+			if _ = in.Decode(&element); i == maxElements {
+				o.fail(name, "want at most %d elements", maxElements)
+			} else if !yield(fmt.Sprintf("%s[%d]", o.pathOf(name), i), element) {
+				return
+			}
+		}
+	}
+}
+
+// objects iterates over an optional array of objects, and calls finish on each afterwards.
+func (o *object) objects(name string) iter.Seq[*object] {
+	return func(yield func(*object) bool) {
+		for path, raw := range o.elements(name) {
+			element := o.object(path, raw)
+			if !yield(element) {
+				return
+			}
+			element.finish()
+		}
+	}
+}

@@ -1,0 +1,212 @@
+// Package chunks carries the chunks of a streamed reply. The call itself stays an ordinary unary
+// call, with its id and retries. Its metadata names a sink on the calling node, and the
+// handler opens a stream to that sink.
+//
+// Invariant: a sink receives the chunks of at most one run of the handler. That run commits only
+// after the sink has acknowledged the end of its chunks, so the reply never overtakes a chunk.
+package chunks
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// metadata is the metadata key of a sink: its id, a space, and the name of its node.
+const metadata = "mesh-chunks"
+
+// relay delivers MessagePack chunks to the sink in its metadata. The sink sends one empty message
+// when it accepts the stream.
+var relay = rpc.NewStream[[]byte, []byte]("mesh.Chunks", rpc.Requires(rpc.RoleAdmin))
+
+// Node is the part of a node that this package uses.
+type Node interface {
+	rpc.Caller
+	rpc.Registrar
+	Name() string
+	Members() *membership.Snapshot
+	TableOf(service string) *router.Table
+	Changed() <-chan struct{}
+}
+
+// Sinks holds the sinks of one node's calls. It is safe for concurrent use.
+type Sinks struct {
+	node Node
+	all  sync.Map // id → *sink
+}
+
+// The states of a sink. It goes from unused to streaming, and from there to one of the others.
+const (
+	unused = iota
+	streaming
+	completed // the run may commit
+	aborted   // no run may commit
+)
+
+// sink receives the chunks of one call.
+type sink struct {
+	state  atomic.Int32
+	chunks chan []byte
+	ctx    context.Context // of the call
+}
+
+// Register makes n serve the sinks of its calls.
+func Register(n Node) *Sinks {
+	s := &Sinks{node: n}
+	relay.Handle(n, s.serve)
+	return s
+}
+
+// Collect runs invoke, which must make one call with the given metadata, and passes the chunks of
+// its reply to the callback each, on the calling goroutine. If the callback fails, Collect cancels
+// the call and returns that error.
+//
+// The call must be rpc.OwnerOnly unless the owner of the key is already silent, as ownerOnly says. A
+// failover would abort the reply whenever the owner stalls briefly.
+func (s *Sinks) Collect(ctx context.Context, service, key string, invoke func(ctx context.Context, name, value string, ownerOnly bool) error, each func(chunk []byte) error) error {
+	_, owner := s.node.TableOf(service).Lookup(key)
+	ownerOnly := !isSilent(ctx, s.node, owner)
+	ctx, cancel := context.WithCancel(ctx)
+	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
+	s.all.Store(id, k)
+	var result error
+	finished := make(chan struct{})
+	defer func() {
+		cancel()
+		<-finished
+		s.all.Delete(id)
+	}()
+	go dispatch.GuardTo(func() (any, error) { return nil, invoke(ctx, metadata, id+" "+s.node.Name(), ownerOnly) }, func(_ any, err error) {
+		result = err
+		close(finished)
+	})
+	for {
+		select {
+		case chunk := <-k.chunks:
+			if err := each(chunk); err != nil {
+				return err
+			}
+		case <-finished:
+			return result
+		}
+	}
+}
+
+func errAborted(why string) error {
+	return rpc.Errorf(rpc.Aborted, "%s; nothing was committed", why).After(rpc.NeverRetry)
+}
+
+func (s *Sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {
+	info, _ := rpc.InfoFrom(ctx)
+	found, ok := s.all.Load(info.Metadata[metadata])
+	if !ok {
+		return errAborted("the caller has disconnected")
+	}
+	k := found.(*sink)
+	if k.state.Load() != unused {
+		return k.rejectRerun()
+	}
+	defer context.AfterFunc(k.ctx, func() { rpcstate.CancelCall(ctx) })() // the handler's node may be frozen
+	if err := stream.Send(nil); err != nil {
+		return err
+	}
+	owner := false
+	for chunk, err := range stream.All() {
+		if err != nil {
+			return err
+		}
+		if owner = owner || k.state.CompareAndSwap(unused, streaming); !owner {
+			return k.rejectRerun()
+		}
+		select {
+		case k.chunks <- *chunk:
+		case <-k.ctx.Done():
+			return errAborted("the caller has disconnected")
+		}
+	}
+	if owner && !k.state.CompareAndSwap(streaming, completed) {
+		return errAborted("the call was retried on another node")
+	}
+	return nil
+}
+
+// rejectRerun returns the error for a second run of a handler whose first run has sent chunks. It
+// also aborts the first run, unless that may be committing already.
+func (k *sink) rejectRerun() error {
+	if k.state.CompareAndSwap(streaming, aborted); k.state.Load() == aborted {
+		return errAborted("the entity's node failed during the streamed reply")
+	}
+	return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "the entity's node failed after the last chunk; the outcome is unknown"))
+}
+
+// Wanted reports whether the caller of a call receives chunks.
+func Wanted(info *rpc.Info) bool { return len(info.Metadata) > 0 && info.Metadata[metadata] != "" }
+
+// Writer sends the chunks of one run of a handler. It is for one goroutine.
+type Writer struct {
+	stream *rpc.ClientStream[[]byte, []byte]
+	used   bool
+}
+
+// Open connects to the sink of a call for which Wanted is true. It fails if the handler must not
+// run, because an earlier run has sent chunks. The stream closes when ctx is done.
+func Open(ctx context.Context, c rpc.Caller, info *rpc.Info) (*Writer, error) {
+	id, node, _ := strings.Cut(info.Metadata[metadata], " ")
+	stream, err := relay.Open(ctx, dispatch.IsolatedCaller{Caller: c}, rpc.Peer(node), rpc.WithMetadata(metadata, id))
+	if err != nil {
+		return nil, streamError(err)
+	}
+	if _, err := stream.Recv(); err != nil {
+		stream.Close()
+		return nil, streamError(err)
+	}
+	return &Writer{stream: stream}, nil
+}
+
+// streamError converts the error of the stream into one for the call.
+func streamError(err error) error {
+	e := rpc.AsError(err)
+	if e.RetryAfter == rpc.NeverRetry && (e.Code == rpc.Aborted || e.Code == rpc.Unavailable) { // the sink has rejected this run
+		return e
+	}
+	return errAborted("cannot stream the reply to the caller: " + e.Message)
+}
+
+// Used reports whether Send was called, even if it failed. w may be nil.
+func (w *Writer) Used() bool { return w != nil && w.used }
+
+// Send sends a chunk. It blocks while the caller is too far behind.
+func (w *Writer) Send(chunk []byte) error {
+	w.used = true
+	err := w.stream.Send(&chunk)
+	if errors.Is(err, io.EOF) {
+		_, err = w.stream.Recv()
+	}
+	if err != nil {
+		return streamError(err)
+	}
+	return nil
+}
+
+// Close waits until the caller has received all chunks. If it fails, the run must not commit.
+func (w *Writer) Close() error {
+	defer w.stream.Close()
+	if !w.used {
+		return nil
+	}
+	_ = w.stream.CloseSend() // Recv reports a failure
+	if _, err := w.stream.Recv(); err != nil && !errors.Is(err, io.EOF) {
+		return streamError(err)
+	}
+	return nil
+}

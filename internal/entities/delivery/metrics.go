@@ -1,0 +1,104 @@
+package delivery
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/store"
+)
+
+// outcome is an index into outcomes.
+type outcome int
+
+const (
+	outcomeDelivered outcome = iota
+	outcomeFailed
+	outcomePostponed
+	outcomeDead
+	outcomePoison
+	outcomeSkipped
+)
+
+var outcomes = [...]string{"delivered", "failed", "postponed", "dead", "poison", "skipped"}
+
+type stats struct {
+	outcomes [len(outcomes)]metrics.Counter
+	lateness metrics.Histogram
+}
+
+func (s *stats) collect(sink *metrics.Sink) {
+	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a durable call or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
+	for i, name := range outcomes {
+		sink.Counter(s.outcomes[i].Load(), name)
+	}
+	sink.Family("meshnode_queue_lateness_seconds", "Time from when a durable call or timer was due to its first attempt, including the wait for earlier calls to its key.")
+	sink.Histogram(&s.lateness)
+}
+
+const (
+	// backlogTTL limits the queries that scrapes cause.
+	backlogTTL = 5 * time.Second
+	// backlogWait is how long a scrape waits for a query before it reports the previous result.
+	backlogWait = 250 * time.Millisecond
+)
+
+// backlogGauges reports the store's backlog. It queries the store only when it is scraped.
+type backlogGauges struct {
+	ctx    context.Context
+	store  *storeclient.Client
+	latest atomic.Pointer[store.Backlog] // nil if the latest query failed
+
+	mu   sync.Mutex
+	next time.Time // the earliest time of the next query
+}
+
+func (g *backlogGauges) refresh() {
+	g.mu.Lock()
+	stale := !time.Now().Before(g.next)
+	if stale {
+		g.next = time.Now().Add(backlogTTL)
+	}
+	g.mu.Unlock()
+	if !stale {
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if backlog, err := g.store.Backlog(g.ctx); err == nil {
+			g.latest.Store(&backlog)
+		} else {
+			g.latest.Store(nil)
+		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(backlogWait):
+	}
+}
+
+func (g *backlogGauges) collect(s *metrics.Sink) {
+	g.refresh()
+	b := g.latest.Load()
+	if b == nil {
+		return
+	}
+	s.Family("meshnode_queue_due_messages", "Durable calls and timers in the store that are ready and that no node has claimed, up to 10,000. All nodes report the same store, so aggregate with max. Absent while the store is down.")
+	s.Gauge(float64(b.Due))
+	s.Family("meshnode_queue_blocked_messages", "Durable calls that wait behind an earlier call to their key, up to 10,000. Growth means that a key's handler fails or is too slow.")
+	s.Gauge(float64(b.Blocked))
+	s.Family("meshnode_queue_scheduled_messages", "Durable calls and timers that wait for their time or a retry, or are being delivered, up to 10,000.")
+	s.Gauge(float64(b.Scheduled))
+	s.Family("meshnode_queue_oldest_due_seconds", "How long the oldest ready durable call or timer has waited for a node to claim it. Steady growth means that delivery cannot keep up.")
+	if b.Oldest.IsZero() {
+		s.Gauge(0)
+	} else {
+		s.Gauge(b.Now.Sub(b.Oldest).Seconds())
+	}
+	s.Family("meshnode_queue_dead_letters", "Dead letters in the store, up to 10,000. Each stays until you retry or drop it.")
+	s.Gauge(float64(b.Dead))
+}

@@ -1,0 +1,111 @@
+package delivery
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	minBackoff, maxBackoff = 100 * time.Millisecond, time.Minute
+	// defaultAttempts gives up on a handler's own errors after about two minutes.
+	defaultAttempts = 12
+	// defaultTimeout is the default of Header.Timeout.
+	defaultTimeout = 24 * time.Hour
+	// rolloutTimeout is how long a call is retried while no node serves its method. It is also how
+	// long any call is still retried after an outage.
+	rolloutTimeout = 10 * time.Minute
+)
+
+// failure is a failed attempt to deliver a message. Times are on the store's clock.
+type failure struct {
+	message *store.Message // as claimed
+	header  *Header
+	policy  entityrpc.Method
+	err     *rpc.Error
+	ran     bool // the handler has returned err, or has run until the deadline
+	now     time.Time
+	// upSince is the time of the node's first successful claim since it started or a claim failed.
+	upSince time.Time
+}
+
+// history is what a pending message keeps of its failures, in store.Progress.Reply.
+type history struct {
+	Since    time.Time `msgpack:"s"`           // the first failure
+	Unserved time.Time `msgpack:"u,omitempty"` // the first of the latest run of Unimplemented
+	Failures int       `msgpack:"f"`           // those that were the handler's fault
+}
+
+// update returns the update that schedules a retry or makes the message a dead letter. It is pure.
+func (f *failure) update() store.Update {
+	m, h := f.message, history{Since: f.now}
+	_ = rpc.Decode(m.Reply, &h) // empty at the first failure
+	u := store.Update{ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: backoff(m, minBackoff, m.Attempts)}
+	u.Code, u.Error = uint64(f.err.Code), f.err.Message
+	if f.isHandlersFault() {
+		h.Failures++
+		u.Delay = backoff(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
+	}
+	since, timeout := h.Since, cmp.Or(f.header.Timeout, defaultTimeout)
+	if m.Timer == "" && f.err.Code == rpc.Unimplemented {
+		if m.Code != u.Code {
+			h.Unserved = f.now
+		} else if unserved := cmp.Or(h.Unserved, since); unserved.Add(rolloutTimeout).Before(since.Add(timeout)) {
+			since, timeout = unserved, rolloutTimeout
+		}
+	}
+	// The second term keeps an outage of the store or the cluster from using up the timeout.
+	left := max(since.Add(timeout).Sub(f.now), f.upSince.Add(min(timeout, rolloutTimeout)).Sub(f.now))
+	switch {
+	case isPermanent(f.err):
+	case h.Failures >= cmp.Or(f.policy.Attempts, defaultAttempts):
+		u.Error = fmt.Sprintf("attempt %d has failed: %s", h.Failures, u.Error)
+	case left <= 0:
+		u.Error = fmt.Sprintf("still failing after %v: %s", timeout, u.Error)
+	default:
+		u.Delay, u.Error = min(max(u.Delay, min(f.err.RetryAfter, maxBackoff)), left), panics.Truncate(u.Error)
+		u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
+		return u
+	}
+	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, panics.Truncate(u.Error), f.err.Detail
+	return u
+}
+
+// isHandlersFault reports whether the failure counts against the method's attempts. It does not if
+// waiting may resolve it.
+func (f *failure) isHandlersFault() bool {
+	switch f.err.Code {
+	case rpc.Unavailable, rpc.NotOwner, rpc.Canceled, rpc.Aborted, rpc.Unimplemented:
+		return false
+	}
+	return f.ran && f.err.RetryAfter <= 0
+}
+
+// isPermanent reports whether a retry would fail in the same way.
+func isPermanent(err *rpc.Error) bool {
+	switch err.Code {
+	case rpc.InvalidArgument, rpc.NotFound, rpc.AlreadyExists, rpc.PermissionDenied, rpc.Unauthenticated:
+		return true
+	case rpc.FailedPrecondition: // a node that is starting or stopping rejects calls with it
+		return !rpc.NotExecuted(err)
+	}
+	return dispatch.TooLarge(err) || err.RetryAfter == rpc.NeverRetry && !rpcstate.OfError(err).Unanswered
+}
+
+// backoff returns the delay after the given number of attempts: 50 to 100 % of a limit that starts at first,
+// and doubles with each. The jitter is a hash, so that simulations repeat.
+func backoff(m *store.Message, first time.Duration, attempts int) time.Duration {
+	first = min(max(first, time.Millisecond), defaultTimeout)
+	limit := min(first<<min(max(attempts-1, 0), 16), max(maxBackoff, 64*first))
+	h := fnv.New64a()
+	_, _ = fmt.Fprint(h, m.Seq, m.Attempts, m.Target) // never fails
+	return limit/2 + time.Duration(h.Sum64()%uint64(limit/2))
+}

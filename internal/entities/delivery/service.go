@@ -1,0 +1,250 @@
+package delivery
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+var methods = queuerpc.Declare[queue.Call, queue.Query, queue.Page, queue.Status]()
+
+// states maps a store.Status to its public name.
+var states = [...]queue.State{store.Pending: queue.Pending, store.Done: queue.Done, store.Dead: queue.Dead}
+
+// The limits of a queue.Page. They keep it below the default limit on replies.
+const (
+	defaultPage, maxPage = 100, 1000
+	maxListedError       = 512
+)
+
+// service serves the methods of package queue. All its state is in the store.
+type service struct {
+	store     *storeclient.Client
+	retention time.Duration
+	policy    *policy.Enforcer
+	audit     zerolog.Logger
+}
+
+func (s *service) register(r rpc.Registrar) {
+	methods.Add.Handle(r, s.add)
+	methods.Show.Handle(r, s.show)
+	methods.List.Handle(r, s.list)
+	methods.Status.Handle(r, s.status)
+	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: "the call was canceled"}
+	methods.Cancel.Handle(r, s.updater(store.Update{To: store.Dead, Progress: canceled}))
+	methods.Retry.Handle(r, s.updater(store.Update{To: store.Pending}))
+	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done}))
+}
+
+// storeError converts an error of the store, or of one transaction, for a caller.
+func storeError(err error) error {
+	code := rpc.Unavailable
+	switch {
+	case errors.Is(err, store.ErrInvalid):
+		code = rpc.InvalidArgument
+	case errors.Is(err, store.ErrFull), errors.Is(err, store.ErrTooLarge):
+		code = rpc.ResourceExhausted
+	case errors.Is(err, context.DeadlineExceeded):
+		return rpc.Errorf(rpc.DeadlineExceeded, "the store has not answered in time")
+	}
+	return rpc.Errorf(code, "%v", err)
+}
+
+func (s *service) add(ctx context.Context, req *queuerpc.AddRequest) (*struct{}, error) {
+	if req.ID == "" {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a durable call needs an id")
+	}
+	call := rpc.DurableCall{ID: req.ID, Method: req.Method, Key: req.Key, Body: req.Body, Timeout: req.Timeout, Metadata: req.Metadata}
+	if req.Delay > 0 {
+		call.NotBefore = time.Now().Add(req.Delay)
+	}
+	if info, ok := rpc.InfoFrom(ctx); ok {
+		caller := info.Caller
+		call.For = &caller
+		ContinueTrace(&call, info.Metadata)
+	}
+	m, err := NewMessage(call, s.retention)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.policy.CheckCaller(ctx, req.Method, req.Key); err != nil {
+		return nil, err
+	}
+	outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{m}})
+	if err = cmp.Or(err, outcome.Err); err != nil {
+		return nil, storeError(err)
+	}
+	if outcome.Skipped == 0 {
+		return &struct{}{}, nil
+	}
+	old, err := s.load(ctx, m.ID)
+	switch {
+	case errors.Is(err, rpc.NotFound):
+		return nil, rpc.Errorf(rpc.Unavailable, "an earlier call with the id %q has just been deleted; try again", m.ID)
+	case err != nil:
+		return nil, err
+	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, call.For):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another caller, method, key or request", m.ID)
+	}
+	return &struct{}{}, nil
+}
+
+// isSentBy reports whether caller has enqueued m. nil stands for a member.
+func isSentBy(m *store.Message, caller *rpc.Identity) bool {
+	header, _ := headerOf(m) // a malformed one is a member's
+	member := &rpc.Identity{Member: true}
+	a, b := *cmp.Or(header.Caller, member), *cmp.Or(caller, member)
+	// A node that has just joined has its name, but may not count as a member yet.
+	return dispatch.Principal(a) == dispatch.Principal(b) || a.Name != "" && a.Name == b.Name
+}
+
+func (s *service) load(ctx context.Context, id string) (*store.Message, error) {
+	if id != "" && len(id) <= store.MaxName {
+		value, err := s.store.Load(ctx, store.Read{Message: id})
+		if err != nil {
+			return nil, storeError(err)
+		}
+		if value.Message != nil {
+			return value.Message, nil
+		}
+	}
+	return nil, rpc.Errorf(rpc.NotFound, "no durable call has the id %.128q", id)
+}
+
+// isVisible reports whether the access policy would let the handler's caller enqueue m.
+func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
+	info, ok := rpc.InfoFrom(ctx)
+	return ok && s.policy.Allows(info.Caller, m.Method, m.Target.Key)
+}
+
+// describe returns the public form of m, without its request and reply.
+func (s *service) describe(m *store.Message) *queue.Call {
+	call := &queue.Call{
+		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
+		Enqueued: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
+	}
+	if m.Status == store.Pending {
+		if call.Blocked = m.Blocked; !m.Blocked {
+			call.NextAttempt = s.store.ToWall(m.NextAttempt)
+		}
+	}
+	if header, err := headerOf(m); err == nil && header.Caller != nil {
+		call.Caller = header.Caller.String()
+	}
+	return call
+}
+
+func (s *service) show(ctx context.Context, req *queuerpc.CallRequest) (*queue.Call, error) {
+	m, err := s.load(ctx, req.ID)
+	if err != nil {
+		return nil, err
+	}
+	if !s.isVisible(ctx, m) {
+		return nil, rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow the method and key of the durable call %q", m.ID)
+	}
+	call := s.describe(m)
+	if m.Status != store.Pending {
+		call.Reply = m.Reply
+	}
+	if !req.OmitRequest {
+		call.Request = m.Body
+	}
+	return call, nil
+}
+
+func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, error) {
+	limit := min(cmp.Or(req.Limit, defaultPage), maxPage)
+	query := store.MessageQuery{After: req.After, Limit: limit + 1} // one more, to detect the last page
+	for status, state := range states {
+		if state == req.State {
+			query.Status = store.Status(status)
+		}
+	}
+	switch {
+	case states[query.Status] != req.State:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "unknown state %.32q; want pending, done or dead", req.State)
+	case limit < 0:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a negative limit")
+	case req.Service == "" && req.Key != "":
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a key needs its service")
+	case req.Key != "":
+		query.Target = &store.EntityID{Kind: req.Service, Key: req.Key}
+	}
+	messages, err := s.store.Messages(ctx, query)
+	if err != nil {
+		return nil, storeError(err)
+	}
+	page := &queue.Page{Calls: []queue.Call{}}
+	if len(messages) > limit {
+		messages, page.Next = messages[:limit], messages[limit-1].Seq
+	}
+	for i := range messages {
+		m := &messages[i]
+		if req.Service != "" && m.Target.Kind != req.Service || req.Method != "" && m.Method != req.Method || !s.isVisible(ctx, m) {
+			continue
+		}
+		call := s.describe(m)
+		call.Error = strings.ToValidUTF8(call.Error[:min(len(call.Error), maxListedError)], "")
+		page.Calls = append(page.Calls, *call)
+	}
+	return page, nil
+}
+
+func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error) {
+	b, err := s.store.Backlog(ctx)
+	if err != nil {
+		return nil, storeError(err)
+	}
+	return &queue.Status{Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead, Now: s.store.ToWall(b.Now)}, nil
+}
+
+// updater returns a handler that applies change to a message, unless it is done or already has the
+// status change.To.
+func (s *service) updater(change store.Update) func(context.Context, *queuerpc.CallRequest) (*queue.Call, error) {
+	return func(ctx context.Context, req *queuerpc.CallRequest) (*queue.Call, error) {
+		for {
+			m, err := s.load(ctx, req.ID)
+			if err != nil {
+				return nil, err
+			}
+			if m.Status == store.Done || m.Status == change.To {
+				return nil, rpc.Errorf(rpc.FailedPrecondition, "the durable call %q is already %s", m.ID, states[m.Status])
+			}
+			u := change
+			u.ID, u.Seq, u.From = m.ID, m.Seq, m.Status
+			outcome, err := s.store.Commit(ctx, store.Txn{Updates: []store.Update{u}})
+			if errors.Is(outcome.Err, store.ErrConflict) {
+				continue
+			}
+			if err = cmp.Or(err, outcome.Err); err != nil {
+				return nil, storeError(err)
+			}
+			if info, ok := rpc.InfoFrom(ctx); ok {
+				s.audit.Info().Str("action", info.Method).Str("caller", info.Caller.Name).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
+					Msg("admin changed a durable call")
+			}
+			// A node may have claimed the message since the load, so its Attempts may be stale.
+			if m.Status, m.Progress = u.To, u.Progress; u.To == store.Dead {
+				if current, err := s.load(ctx, m.ID); err == nil {
+					m.Attempts = current.Attempts
+				} else {
+					m.Attempts++
+				}
+			}
+			return s.describe(m), nil
+		}
+	}
+}

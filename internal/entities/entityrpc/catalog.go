@@ -1,0 +1,194 @@
+package entityrpc
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Service is served by the nodes that host a kind.
+const Service = "mesh.entity"
+
+// Kinds returns the kinds that one node hosts, sorted by name. Call it with rpc.Peer, on a member of
+// the table of Service. Other nodes answer Unimplemented.
+var Kinds = rpc.NewMethod[struct{}, []Kind](Service+".Kinds", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+
+// Kind describes a kind on one node.
+type Kind struct {
+	Name    string   `json:"name"`
+	Durable bool     `json:"durable"`
+	App     bool     `json:"app"`     // an app serves it over HTTP, rather than Go handlers
+	Methods []Method `json:"methods"` // sorted; empty if an app has not announced them
+	Active  int64    `json:"active"`  // entities in memory
+}
+
+// Method describes a method of a kind.
+type Method struct {
+	Name    string        `json:"name"`                 // without the kind, such as "Add"
+	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
+	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
+	Attempts int           `json:"attempts,omitempty"`
+	Backoff  time.Duration `json:"backoff_ns,omitempty"`
+}
+
+// Find returns the method with a full name such as "cart.Add". k may be nil.
+func (k *Kind) Find(method string) (Method, bool) {
+	if k != nil && len(method) > len(k.Name) {
+		name := method[len(k.Name)+1:]
+		if i, ok := slices.BinarySearchFunc(k.Methods, name, func(m Method, name string) int { return cmp.Compare(m.Name, name) }); ok {
+			return k.Methods[i], true
+		}
+	}
+	return Method{}, false
+}
+
+// Node is the part of a node that a Catalog uses.
+type Node interface {
+	rpc.Caller
+	rpc.Registrar
+	TableOf(service string) *router.Table
+}
+
+const (
+	remoteTTL     = 5 * time.Second // how long a Catalog caches another node's answer
+	remoteTimeout = time.Second
+)
+
+// Catalog knows the kinds that a node hosts, and caches those of other nodes. It lets the callers
+// that lack a method's declaration, such as the gateway, apply its timeout. It is safe for
+// concurrent use.
+//
+// Invariant: remote has entries only for services that a host has announced, so callers cannot make
+// it grow.
+type Catalog struct {
+	node   Node
+	serve  func() error
+	local  sync.Map // kind name → func() Kind
+	remote sync.Map // service → *lookup
+}
+
+// lookup is a request for another node's kind. kind is valid once done is closed.
+type lookup struct {
+	started time.Time
+	done    chan struct{}
+	kind    *Kind // nil if the service is not a kind
+}
+
+// NewCatalog returns the empty catalog of n.
+func NewCatalog(n Node) *Catalog {
+	c := &Catalog{node: n}
+	c.serve = sync.OnceValue(func() error {
+		return n.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: func(context.Context, any) (any, error) {
+			all := []Kind{}
+			for _, describe := range c.local.Range {
+				all = append(all, describe.(func() Kind)())
+			}
+			slices.SortFunc(all, func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) })
+			return &all, nil
+		}})
+	})
+	return c
+}
+
+// Add adds a kind that the node hosts. The first call makes the node serve Kinds.
+func (c *Catalog) Add(name string, describe func() Kind) error {
+	c.local.Store(name, describe)
+	return c.serve()
+}
+
+// KindOf returns the kind of a method such as "cart.Add". It returns nil if the method's service is
+// not a kind, or if no host has answered in time. The caller must not modify the result.
+func (c *Catalog) KindOf(ctx context.Context, method string) *Kind {
+	service := wire.ServiceOf(method)
+	if describe, ok := c.local.Load(service); ok {
+		return new(describe.(func() Kind)())
+	}
+	hosts := c.node.TableOf(Service)
+	if hosts.Len() == 0 {
+		return nil
+	}
+	var l *lookup
+	if cached, ok := c.remote.Load(service); ok {
+		l = cached.(*lookup)
+	}
+	if l == nil || time.Since(l.started) > remoteTTL {
+		if l = c.refresh(service, hosts, l); l == nil {
+			return nil
+		}
+	}
+	select {
+	case <-l.done:
+		return l.kind
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// refresh asks the hosts of a service for its kind, and returns the lookup to use: old, if there is
+// one, so that only the first call waits. If no host serves the service, it returns old, which may be
+// nil.
+func (c *Catalog) refresh(service string, hosts *router.Table, old *lookup) *lookup {
+	var peers []string
+	for _, m := range c.node.TableOf(service).Members() {
+		if _, ok := hosts.Member(m.Name); ok {
+			peers = append(peers, m.Name)
+		}
+	}
+	if len(peers) == 0 {
+		return old
+	}
+	next := &lookup{started: time.Now(), done: make(chan struct{})}
+	if old == nil {
+		if first, lost := c.remote.LoadOrStore(service, next); lost {
+			return first.(*lookup)
+		}
+	} else if !c.remote.CompareAndSwap(service, old, &lookup{started: next.started, done: old.done, kind: old.kind}) {
+		return old
+	}
+	go func() {
+		defer close(next.done)
+		for _, peer := range peers[:min(len(peers), 3)] {
+			kinds, err := Kinds.Call(context.Background(), dispatch.IsolatedCaller{Caller: c.node}, nil, rpc.Peer(peer), rpc.Timeout(remoteTimeout))
+			if err != nil {
+				continue
+			}
+			if i := slices.IndexFunc(*kinds, func(k Kind) bool { return k.Name == service }); i >= 0 {
+				next.kind = &(*kinds)[i]
+			}
+			c.remote.Store(service, next)
+			return
+		}
+	}()
+	return cmp.Or(old, next)
+}
+
+// ListKinds returns the kinds of all hosts that answer, sorted by name, with the sum of their
+// Active. It fails only if there are hosts and none answers.
+func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
+	results, err := Kinds.Gather(ctx, c, nil, rpc.Timeout(2*remoteTimeout))
+	merged := map[string]Kind{}
+	for _, r := range results {
+		if r.Err != nil {
+			if rpc.CodeOf(r.Err) != rpc.Unimplemented {
+				err = r.Err
+			}
+			continue
+		}
+		for _, k := range *r.Reply {
+			k.Active += merged[k.Name].Active
+			merged[k.Name] = k
+		}
+	}
+	if len(merged) == 0 {
+		return []Kind{}, err
+	}
+	return slices.SortedFunc(maps.Values(merged), func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) }), nil
+}

@@ -1,0 +1,54 @@
+package queuerpc
+
+import (
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
+// message in the transaction that applies it, and then sets rpcstate.HandlerState.Consumed.
+type Receipt struct {
+	ID        string        `msgpack:"i"`
+	Seq       uint64        `msgpack:"q"`
+	Timer     string        `msgpack:"n,omitempty"`
+	Due       time.Time     `msgpack:"d"`
+	Retention time.Duration `msgpack:"r,omitempty"`
+	Schedule  string        `msgpack:"s,omitempty"`
+	Nonce     []byte        `msgpack:"o,omitempty"` // see delivery.Header
+	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
+}
+
+// Encode returns the value for rpcstate.ReceiptKey.
+func (r *Receipt) Encode() string {
+	b, _ := rpc.Encode(nil, r) // all its fields can be encoded
+	return string(b)
+}
+
+// ReceiptOf returns the receipt in a call's metadata, or nil if the call delivers no message.
+func ReceiptOf(metadata rpc.Metadata) (*Receipt, error) {
+	text, ok := metadata[rpcstate.ReceiptKey]
+	if !ok {
+		return nil, nil
+	}
+	r := new(Receipt)
+	if err := rpc.Decode([]byte(text), r); err != nil {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "malformed metadata %s: %v", rpcstate.ReceiptKey, err)
+	}
+	return r, nil
+}
+
+// CallID returns the value that handlers see. Each tick of a timer has another Nonce.
+func (r *Receipt) CallID() string { return callid.Digest("message", r.ID, string(r.Nonce)) }
+
+// Complete returns the update that marks the message as delivered.
+func (r *Receipt) Complete(reply []byte) store.Update {
+	u := store.Update{ID: r.ID, Seq: r.Seq, From: store.Pending, To: store.Done, Delay: r.Retention}
+	if r.Retention > 0 {
+		u.Reply = reply
+	}
+	return u
+}

@@ -1,0 +1,121 @@
+// Package schedule computes the ticks of periodic timers. A schedule is text, because it is stored
+// with its timer: "@every DURATION", or "CRON_TZ=ZONE EXPRESSION".
+package schedule
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // all nodes must know a timer's zone, even in an image without a zone database
+
+	cron "github.com/netresearch/go-cron"
+
+	"github.com/meshnode/meshnode/internal/base/duration"
+)
+
+// minPeriod is the shortest period of a timer.
+const minPeriod = time.Millisecond
+
+const everyPrefix = "@every "
+
+const cronPrefix = "CRON_TZ="
+
+// IsCron reports whether a schedule is a cron expression, whose ticks are in wall time.
+func IsCron(schedule string) bool { return strings.HasPrefix(schedule, cronPrefix) }
+
+// Every returns the schedule that ticks at a fixed rate.
+func Every(period time.Duration) (string, error) {
+	if period < minPeriod {
+		return "", fmt.Errorf("a period of %v; want at least %v", period, minPeriod)
+	}
+	return everyPrefix + period.String(), nil
+}
+
+// Cron returns the schedule of a cron expression in an IANA time zone. An empty zone means UTC.
+func Cron(expression, zone string) (string, error) {
+	location, err := time.LoadLocation(zone)
+	switch {
+	case err != nil || zone == "Local": // nodes may disagree on their local zone
+		return "", fmt.Errorf("unknown time zone %.64q; want an IANA name such as Europe/Berlin", zone)
+	case strings.Contains(expression, "TZ="):
+		return "", fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
+	}
+	if text, ok := strings.CutPrefix(expression, everyPrefix); ok {
+		if period, err := duration.Parse(text); err == nil { // the library knows no days
+			expression = everyPrefix + period.String()
+		}
+	}
+	return cronPrefix + location.String() + " " + expression, nil
+}
+
+// errNoTick means that a cron expression matches no time in the next five years.
+var errNoTick = errors.New("it never matches")
+
+// Next returns the first tick after both previous and now, so missed ticks are skipped. A fixed
+// rate keeps the phase of previous.
+func Next(schedule string, previous, now time.Time) (time.Time, error) {
+	if now.Before(previous) {
+		now = previous
+	}
+	if text, ok := strings.CutPrefix(schedule, everyPrefix); ok {
+		period, err := time.ParseDuration(text)
+		if err != nil || period < minPeriod {
+			return time.Time{}, fmt.Errorf("invalid schedule %.128q", schedule)
+		}
+		return now.Add(period - now.Sub(previous)%period), nil
+	}
+	_, expression, _ := strings.Cut(schedule, " ")
+	parsed, err := cron.ParseStandard(schedule)
+	if err == nil {
+		var next time.Time
+		if spec, ok := parsed.(*cron.SpecSchedule); ok {
+			next = nextTick(*spec, expression, now)
+		} else {
+			next = parsed.Next(now)
+		}
+		if !next.IsZero() {
+			return next, nil
+		}
+		err = errNoTick
+	}
+	return time.Time{}, fmt.Errorf("cron expression %.128q: %w", expression, err)
+}
+
+// nextTick returns the first tick after now, or the zero time. It follows cron(8): a day matches if either
+// of its fields does, unless one starts with "*". A time that the clocks skip is late by that much, and one
+// that they repeat ticks once, unless the schedule runs in every hour.
+//
+// The library mishandles some changes of the offset, so it only matches local times, which are written as UTC.
+func nextTick(spec cron.SpecSchedule, expression string, now time.Time) (first time.Time) {
+	const allHours = 1<<24 - 1
+	zone, fields := spec.Location, strings.Fields(expression)
+	spec.Location = time.UTC
+	spec.DowOrDom = len(fields) == 5 && !strings.ContainsAny(fields[2][:1]+fields[4][:1], "*?")
+	offsetAt := func(t time.Time) time.Duration {
+		_, seconds := t.In(zone).Zone()
+		return time.Duration(seconds) * time.Second
+	}
+	// Each round covers a period with one offset. A time that the previous one has skipped may still be ahead.
+	for t := now.Add(-24 * time.Hour); first.IsZero() || t.Before(first); {
+		start, end := t.In(zone).ZoneBounds()
+		if !end.IsZero() && !end.After(t) { // package time ends a leap year a day early
+			end = t.Add(24 * time.Hour)
+		}
+		offset, from, until := offsetAt(t), start, end
+		if spec.Hour&allHours != allHours {
+			from, until = start.Add(max(offsetAt(start.Add(-time.Second))-offset, 0)), end.Add(max(offsetAt(end)-offset, 0))
+		}
+		if from = from.Add(-time.Second); from.Before(now) {
+			from = now
+		}
+		local := spec.Next(from.Add(offset).UTC())
+		if tick := local.Add(-offset); !local.IsZero() && (end.IsZero() || tick.Before(until)) && (first.IsZero() || tick.Before(first)) {
+			first = tick
+		}
+		if t = end; local.IsZero() || end.IsZero() {
+			break
+		}
+	}
+	return first
+}

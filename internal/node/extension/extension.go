@@ -1,0 +1,75 @@
+// Package extension declares the extension points of a node that only this module may use.
+package extension
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/internal/transport/connlimit"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Holder is embedded, under an unexported name, by node.Node and client.Client.
+type Holder struct{ node Node }
+
+func (h *Holder) extensionPoints() *Node { return &h.node }
+
+// Extensible is a type that embeds a Holder.
+type Extensible interface{ extensionPoints() *Node }
+
+// Of returns the extension points of a node or a client.
+func Of(e Extensible) *Node { return e.extensionPoints() }
+
+// Node holds the extension points of a node. A client has only Routing and Metrics.
+type Node struct {
+	Routing
+	Storage Storage
+	Metrics *metrics.Registry
+	Hooks   *simhook.Hooks // nil outside the simulator
+	MaxBody int            // the limit on a request or reply, in bytes
+	Zone    string         // node.Config.Zone
+	Timeout time.Duration  // of a call for which neither the caller nor the method sets one
+	// Lifetime is done when the node closes: at the end of Stop, or at once on Close.
+	Lifetime context.Context
+	// OnStop adds a function like node.Node.OnDrain does. Its error makes Stop fail.
+	OnStop func(func(context.Context) error)
+	// OnCordon adds a function that admin.Drain runs after the handoff. Its error makes the drain fail.
+	OnCordon func(func(context.Context) error)
+	// Epochs returns the ownership epochs of a service, given by its wire.ServiceID. Call it before
+	// the node starts.
+	Epochs func(service uint64) Epochs
+	// HandleService serves the methods of a service that have no handler of their own. create
+	// returns the handler for a new untyped spec.
+	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
+	Kinds         *entityrpc.Catalog
+	Chunks        *chunks.Sinks
+	Streamed      *chunks.Running
+	Policy        *policy.Enforcer
+	Budget        *connlimit.Budget
+	HotKeys       *hotkeys.Set // its times are those of Routing.Now
+}
+
+// Routing is a node's knowledge of the cluster.
+type Routing interface {
+	// TableOf returns a service's table, or an empty one. service is an wire.ServiceID.
+	TableOf(service uint64) *router.Table
+	// AwaitRoutable waits while a keyed call to the service would wait for the node to become ready.
+	// It fails with Unavailable after timeout.
+	AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error
+	// History returns the latest table changes, oldest first.
+	History() []admin.TableChange
+	// HasExited reports whether a process has exited or is no longer a member. It may probe it.
+	HasExited(ctx context.Context, name string, boot uint64) bool
+	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.
+	DampedUntil() time.Time
+	// Now returns the time since the node was created.
+	Now() time.Duration
+}

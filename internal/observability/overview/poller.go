@@ -1,0 +1,184 @@
+package overview
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// MemberTimeout is the timeout of each call of a poll, and of the gateway's calls to all
+	// members.
+	MemberTimeout = 900 * time.Millisecond
+	// maxConcurrent is how many members are queried concurrently.
+	maxConcurrent = 64
+	// window is the number of polls over which rates are averaged. A larger window lags, and a
+	// smaller one is noisy.
+	window = 5
+)
+
+// Config configures a Poller.
+type Config struct {
+	Caller rpc.Caller
+	// Node names the node that supplies the member list. If empty, the query goes to rpc.Any, which
+	// for a client is its contact node.
+	Node string
+	// Options are added to every call.
+	Options []rpc.CallOption
+}
+
+// Poller takes successive snapshots of a cluster, and keeps the history needed to compute rates.
+type Poller struct {
+	cfg      Config
+	byMember map[string]history
+	events   timeline
+}
+
+// history holds a member's recent replies.
+type history struct {
+	replies []*admin.ActivityReply // from one boot, oldest first; at most window
+	seq     uint64                 // sequence number of the last event received
+}
+
+// forBoot returns the history if it belongs to the given boot id, or an empty one if the member has
+// restarted.
+func (h history) forBoot(boot string) history {
+	if len(h.replies) == 0 || h.replies[0].Boot != boot {
+		return history{}
+	}
+	return h
+}
+
+// with returns a copy of the history with r appended, dropping replies beyond the window.
+func (h history) with(r *admin.ActivityReply) history {
+	next := history{append(h.replies[max(len(h.replies)-window+1, 0):len(h.replies):len(h.replies)], r), h.seq}
+	if n := len(r.Events); n > 0 {
+		next.seq = r.Events[n-1].Seq
+	}
+	return next
+}
+
+// New returns a Poller. It starts no goroutines and needs no cleanup.
+func New(cfg Config) *Poller {
+	cfg.Caller = dispatch.IsolatedCaller{Caller: cfg.Caller}
+	return &Poller{cfg: cfg, events: newTimeline()}
+}
+
+// Interval returns the polling interval for a cluster of the given size, from 1 s to 10 s.
+func Interval(members int) time.Duration {
+	return min(max(time.Duration(members)*10*time.Millisecond, time.Second), 10*time.Second)
+}
+
+// Poll queries the live members and returns a snapshot. It fails only if the member list is
+// unavailable or ctx is done.
+func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
+	contact := rpc.Any("")
+	if p.cfg.Node != "" {
+		contact = rpc.Peer(p.cfg.Node)
+	}
+	known, err := admin.Members.Call(ctx, p.cfg.Caller, &admin.MembersRequest{}, p.options(contact)...)
+	if err != nil {
+		return nil, err
+	}
+	m := &Mesh{At: time.Now(), Node: p.cfg.Node, First: p.byMember == nil, Members: make([]Member, len(known.Members)), Silent: []Silent{}}
+	for i := range known.Members {
+		m.Members[i].MemberInfo = known.Members[i]
+	}
+	p.aggregate(m, p.queryAll(ctx, m))
+	p.events.addJoins(m)
+	m.Events = p.events.sorted()
+	return m, ctx.Err()
+}
+
+func (p *Poller) options(to rpc.CallOption) []rpc.CallOption {
+	return append([]rpc.CallOption{to, rpc.Timeout(MemberTimeout)}, p.cfg.Options...)
+}
+
+// result is a member's reply or error. Both are nil if the member was not queried.
+type result struct {
+	reply *admin.ActivityReply
+	err   error
+}
+
+// queryAll queries the live members concurrently. The results are indexed like m.Members.
+func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
+	results, next := make([]result, len(m.Members)), make(chan int)
+	var workers sync.WaitGroup
+	for range min(maxConcurrent, len(m.Members)) {
+		workers.Go(func() {
+			for i := range next {
+				a, name := &results[i], m.Members[i].Name
+				req := admin.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+				a.reply, a.err = admin.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
+				if a.err == nil && !validReply(a.reply, name) {
+					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
+				}
+			}
+		})
+	}
+	for i := range m.Members {
+		if m.Members[i].Live() {
+			next <- i
+		}
+	}
+	close(next)
+	workers.Wait()
+	return results
+}
+
+// validReply reports whether a reply is safe to aggregate and to encode as JSON. The member may be
+// faulty or run another version.
+func validReply(r *admin.ActivityReply, name string) bool {
+	year := func(at time.Time) bool { return at.Year() >= 1970 && at.Year() < 10_000 }
+	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // also rejects NaN
+		!slices.ContainsFunc(r.Events, func(e admin.Event) bool {
+			return !year(e.At) || (e.Kind == admin.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
+		})
+}
+
+// aggregate fills in m from the results, and updates each member's history.
+func (p *Poller) aggregate(m *Mesh, results []result) {
+	var sum trafficSum
+	next := make(map[string]history, len(results))
+	var first *admin.ActivityReply
+	for i, a := range results {
+		member := &m.Members[i]
+		switch {
+		case a.err != nil:
+			m.Silent = append(m.Silent, Silent{Node: member.Name, Error: rpc.AsError(a.err).Message})
+			next[member.Name] = p.byMember[member.Name]
+			continue
+		case a.reply == nil: // departed members are not queried
+			continue
+		}
+		now := a.reply
+		if first == nil {
+			first, m.Agree = now, true
+			m.Cluster, m.Fingerprint, m.Partitions = now.Cluster, now.Fingerprint, now.Partitions
+		}
+		m.Agree = m.Agree && now.Ready && now.Fingerprint == first.Fingerprint && now.MembersDigest == first.MembersDigest
+		p.events.add(now)
+		sum.addServices(now.Services)
+		member.Answered, member.Running, member.Why = true, now.Serving, now.Why
+		member.Versions, m.HotKeys = now.Versions, append(m.HotKeys, now.HotKeys...)
+		if member.App = now.App; now.App != nil { // more recent than gossip
+			member.AppUnhealthy = !now.App.Healthy
+		}
+		before := p.byMember[member.Name].forBoot(now.Boot)
+		if len(before.replies) > 0 {
+			m.Seconds = max(m.Seconds, now.AgeSeconds-before.replies[0].AgeSeconds)
+			member.Calls = sum.add(now, before.replies[0])
+		}
+		next[member.Name] = before.with(now)
+	}
+	m.Agree = m.Agree && len(m.Silent) == 0
+	p.byMember, m.HotKeys = next, hotkeys.Merge(m.HotKeys)
+	m.Total, m.Methods, m.Services = sum.totals(), sum.list(), sum.services()
+}

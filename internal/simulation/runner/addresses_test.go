@@ -1,0 +1,30 @@
+package runner
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/internal/simulation/scenario"
+)
+
+// An address change exempts only nodes that have lost each other's addresses from the convergence
+// check.
+func TestAddressChangeStillRequiresConvergence(t *testing.T) {
+	s, err := scenario.Parse(strings.NewReader(`
+name: moved
+nodes: 4
+profile: local
+duration: 5s
+partitions: 256
+timeline:
+  - {at: 1s, do: move, nodes: 1}
+  - {at: 4s, do: crash, nodes: last}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Plant = []string{"stale-table"}
+	if r, err := Run(s, Options{}); err != nil || !r.Violated(invAgreement) {
+		t.Errorf("the planted bug is not found: %v", err)
+	}
+}

@@ -1,0 +1,289 @@
+package runner
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// tables tracks the previous routing table of each node, and counts partition moves.
+type tables struct {
+	run *run
+
+	mu     sync.Mutex
+	nodes  map[int]*nodeTables
+	agreed *router.Table // the latest table that all live nodes had
+
+	falsePositives int
+	changes        int
+	moved          uint64
+	required       uint64
+	seen           int // partitions moved in the tables of all nodes since the last sample, summed
+	interval       int // partitions moved between agreed tables since the last sample
+}
+
+type nodeTables struct {
+	before   *router.Table
+	services map[string]*router.Table // previous table of each service; nil with only one service
+	at       time.Time
+}
+
+func newTables(r *run) *tables { return &tables{run: r, nodes: map[int]*nodeTables{}} }
+
+// onChange records and checks a table change. It runs before node i starts to route by next.
+func (t *tables) onChange(i int, old, next *router.Table) {
+	former := t.run.serviceTables(t.run.cluster.Node(i))
+	t.mu.Lock()
+	t.nodes[i] = &nodeTables{before: old, services: former, at: time.Now()}
+	t.mu.Unlock()
+	t.run.checkNoFlapping(i, time.Now())
+	t.run.trace.note("table", t.run.cluster.Member(i).Name, next.Fingerprint().String())
+	t.run.checkFirstTable(i, old, next)
+	if next.Len() <= old.Len() {
+		t.countFalsePositives(i, old, next)
+	}
+	if t.run.cluster.Len() > maxPerNodeMoves || old.Len() == 0 {
+		return
+	}
+	if moves, err := next.Diff(old); err == nil {
+		t.mu.Lock()
+		t.seen += len(moves)
+		t.mu.Unlock()
+	}
+}
+
+// maxPerNodeMoves is the largest cluster in which moves are counted in each node's table. In larger
+// clusters, only moves between converged tables are counted.
+const maxPerNodeMoves = 24
+
+// takeMoved returns the number of partitions moved since its last call: the average over the nodes'
+// tables or, above maxPerNodeMoves nodes, the number between converged tables.
+func (t *tables) takeMoved(live int) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	seen, agreed := t.seen, t.interval
+	t.seen, t.interval = 0, 0
+	if t.run.cluster.Len() > maxPerNodeMoves {
+		return agreed
+	}
+	return seen / max(live, 1)
+}
+
+// countFalsePositives counts the members that node i has removed from its table without cause.
+func (t *tables) countFalsePositives(i int, old, next *router.Table) {
+	now := time.Now()
+	for _, m := range old.Members() {
+		if next.Has(m.Name) {
+			continue
+		}
+		j, ok := t.run.index(m.Name)
+		if !ok || t.run.removalJustified(i, j, now) {
+			continue
+		}
+		t.mu.Lock()
+		t.falsePositives++
+		t.mu.Unlock()
+		t.run.trace.note("false-positive", t.run.cluster.Member(i).Name, m.Name)
+	}
+}
+
+// owned reports whether node i, called name, owns a partition in the table now, or did within
+// tableSlack (failoverSlack after a process fault). A handler may start just after a change.
+func (t *tables) owned(i int, service string, partition uint32, now *router.Table, name string) bool {
+	if now.Owner(partition) == name {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	nt := t.nodes[i]
+	slack := tableSlack
+	if t.run.truth.halted(i, tableSlack, time.Now()) {
+		slack = failoverSlack // a slow or paused process starts the handler long after admitting the call
+	}
+	if nt == nil || nt.before == nil || time.Since(nt.at) > slack {
+		return false
+	}
+	return nt.previous(service).Owner(partition) == name
+}
+
+// previous returns the table of a service before the last change.
+func (nt *nodeTables) previous(service string) *router.Table {
+	return cmp.Or(nt.services[service], nt.before)
+}
+
+// tableSlack is how long a node may still execute a call after its table has moved the partition
+// away.
+const tableSlack = 10 * time.Millisecond
+
+// checkOwner checks that node i is allowed to execute a keyed call: as the owner, or in a justified
+// failover.
+func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
+	if !info.Keyed {
+		r.check.fail(invOwnership, "%s got a call for key %q that is not marked as keyed", n.Name(), key)
+		return
+	}
+	service := wire.ServiceOf(info.Method)
+	table := n.TableOf(service)
+	if !info.Failover {
+		owned := r.tables.owned(i, service, info.Partition, table, n.Name())
+		if owned {
+			r.check.pass(invOwnership)
+		} else {
+			r.check.fail(invOwnership, "%s executed a call for key %q of partition %d, which its table gives to %s (called by %s)",
+				n.Name(), key, info.Partition, table.Owner(info.Partition), info.Peer)
+		}
+		return
+	}
+	r.check.pass(invOwnership)
+	r.checkFailover(i, n, table, info, key)
+}
+
+// failoverSlack is how long after a fault or a join a node may be bypassed, since callers do not
+// retry it at once, and how long a replaced table may justify a failover or a delayed handler.
+const failoverSlack = 3 * time.Second
+
+// checkFailover checks a call that node i served as a fallback owner. Unless node i may look faulty
+// itself, it must not have bypassed a healthy owner in both its current and its recent table.
+func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.Info, key string) {
+	now := time.Now()
+	if r.truth.mayLookFaulty(i, failoverSlack, now) {
+		r.check.pass(invFailover)
+		return
+	}
+	caller, _ := r.index(info.Peer)
+	healthy := r.bypassedOwner(i, caller, n.Name(), table, info.Partition, now)
+	if before := r.tables.before(i, wire.ServiceOf(info.Method), now); healthy != "" && before != nil {
+		healthy = r.bypassedOwner(i, caller, n.Name(), before, info.Partition, now)
+	}
+	r.check.check(invFailover, healthy == "", "%s served key %q instead of %s, which is healthy (called by %s)",
+		n.Name(), key, healthy, info.Peer)
+}
+
+// bypassedOwner returns an owner that precedes node i, called name, in the failover order although
+// it is healthy and both i and caller know its current process. It returns "" if there is none.
+func (r *run) bypassedOwner(i, caller int, name string, table *router.Table, partition uint32, now time.Time) string {
+	for _, owner := range table.Owners(partition, failoverOwners, nil) {
+		if owner == name {
+			return ""
+		}
+		if j, ok := r.index(owner); ok && r.healthy(i, j, now) && r.knows(i, j) && r.knows(caller, j) {
+			return owner
+		}
+	}
+	return ""
+}
+
+// knows reports whether node i has the current boot ID and address of node j. They are stale until
+// it learns of a restart or an address change.
+func (r *run) knows(i, j int) bool {
+	n, other := r.cluster.Node(i), r.cluster.Node(j)
+	if n == nil || other == nil {
+		return false
+	}
+	seen, ok := n.Members().Find(other.Name())
+	own, joined := other.Members().Find(other.Name())
+	return ok && joined && seen.Addr == own.Addr && seen.Boot == own.Boot
+}
+
+// before returns the table that node i replaced within failoverSlack, or nil. A call may have been
+// admitted under that table and then waited for a probe.
+func (t *tables) before(i int, service string, now time.Time) *router.Table {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	nt := t.nodes[i]
+	if nt == nil || now.Sub(nt.at) > failoverSlack {
+		return nil
+	}
+	return nt.previous(service)
+}
+
+// healthy reports whether node i has no reason to bypass node j: j has been ready and free of
+// faults for failoverSlack, and the two can reach each other.
+func (r *run) healthy(i, j int, now time.Time) bool {
+	ready, since := r.control.Ready(j)
+	return ready && now.Sub(since) > failoverSlack && !r.truth.mayLookFaulty(j, failoverSlack, now) && r.reachable(i, j)
+}
+
+// failoverOwners is how many owners of a partition may serve it, including the primary.
+const failoverOwners = 3
+
+// index returns the index of a node by its name, and whether it exists.
+func (r *run) index(name string) (int, bool) {
+	for i := range r.cluster.Len() {
+		if r.cluster.Member(i).Name == name {
+			return i, true
+		}
+	}
+	return 0, false
+}
+
+// reachable reports whether two nodes are running and reach each other.
+func (r *run) reachable(i, j int) bool {
+	a, b := r.cluster.Member(i), r.cluster.Member(j)
+	return r.alive(i) && r.alive(j) && !a.Paused() && !b.Paused() && r.control.Reaches(i, j) && r.control.Reaches(j, i)
+}
+
+// removalJustified reports whether node i has a reason to remove j from its table: a recent fault
+// affected either node, they cannot reach each other, or j is not ready or has only just joined.
+func (r *run) removalJustified(i, j int, now time.Time) bool {
+	within := r.scenario.Profile.DetectionTime(r.cluster.Len())
+	ready, since := r.control.Ready(j)
+	return !ready || now.Sub(since) < within || r.truth.affected(i, within, now) || r.truth.affected(j, within, now) || !r.reachable(i, j)
+}
+
+// onConverged records the table that all live nodes share, and checks that not many more partitions
+// moved than necessary since the previous such table.
+func (t *tables) onConverged(now *router.Table) {
+	t.mu.Lock()
+	old := t.agreed
+	t.agreed = now
+	t.mu.Unlock()
+	if old == nil || old.Fingerprint() == now.Fingerprint() {
+		return
+	}
+	moves, err := now.Diff(old)
+	if err != nil {
+		t.run.check.fail(invMoves, "tables cannot be compared: %v", err)
+		return
+	}
+	required := 0
+	for _, m := range moves {
+		if !now.Has(m.From) || !old.Has(m.To) {
+			required++
+		}
+	}
+	t.mu.Lock()
+	t.changes++
+	t.moved += uint64(len(moves))
+	t.required += uint64(required)
+	t.interval += len(moves)
+	t.mu.Unlock()
+	partitions := int(now.Params().Partitions)
+	limit := required + required*6/10 + partitions*3/100
+	t.run.check.check(invMoves, len(moves) <= limit, "%d partitions moved where %d had to (%d owners before, %d after)",
+		len(moves), required, old.Len(), now.Len())
+}
+
+// checkDeterministic checks that the converged table equals one built from scratch from its
+// members.
+func (t *tables) checkDeterministic() {
+	t.mu.Lock()
+	table := t.agreed
+	t.mu.Unlock()
+	if table == nil {
+		return
+	}
+	fresh, err := router.New(table.Members(), table.Params())
+	if err != nil {
+		t.run.check.fail(invMoves, "cannot build a table from the members: %v", err)
+		return
+	}
+	moves, err := table.Diff(fresh)
+	t.run.check.check(invMoves, err == nil && len(moves) == 0 && fresh.Fingerprint() == table.Fingerprint(),
+		"the table differs from one made of its members in %d partitions (%v)", len(moves), err)
+}

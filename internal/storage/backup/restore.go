@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// storeTimeout limits one load or commit.
+const storeTimeout = time.Minute
+
+// Report describes a completed restore.
+type Report struct {
+	Summary
+	Resumed bool `json:"resumed"` // it has completed an interrupted restore
+	// Overwritten counts the entities that a call wrote during the restore. Those writes are lost.
+	Overwritten int `json:"overwritten"`
+}
+
+// replaceSuffix follows the checksum in the marker if a repeat must also empty the store first.
+const replaceSuffix = " replace"
+
+func marker() store.EntityID { return store.EntityID{Kind: storeclient.RestoreKind} }
+
+func errIncomplete() error {
+	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or restore another with --force")
+}
+
+// restorer copies items into a store. It loads each batch and commits the missing items, so it can
+// repeat any part of an earlier restore.
+//
+// Invariant: it writes records only while the marker (see storeclient.RestoreKind) holds the
+// backup's checksum and has this restorer's version. The marker keeps nodes from using the store.
+// A later restore rewrites it, which stops this one.
+type restorer struct {
+	store    store.Store
+	version  store.Version
+	report   Report
+	replace  bool          // it first deletes what the store holds
+	shift    time.Duration // from the store time of the backup to that of the store
+	advanced bool          // it has moved store time forward
+
+	batch []store.Item // all of one type
+	size  int          // of batch, in bytes
+	// large holds the versions of the entities with a large state. Recording a result needs its
+	// entity's version, and a batch must not load many such states for that.
+	large map[store.EntityID]store.Version
+}
+
+// Restore copies the backup in r to s. want is the result of an earlier Read of the same backup. s
+// must be empty, or hold an incomplete restore of this backup; otherwise Restore fails with
+// FailedPrecondition, unless replace is set. After any other failure, nodes may reject calls until a Restore succeeds.
+//
+// Entities get new, greater versions. Messages get a new Created, and their Attempts become 0.
+// Expired results and replies are skipped.
+func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, replace bool) (Report, error) {
+	re := &restorer{store: s, replace: replace, report: Report{Summary: want}, large: make(map[store.EntityID]store.Version)}
+	if err := re.begin(ctx); err != nil {
+		return Report{}, err
+	}
+	if err := re.prepare(ctx); err != nil {
+		return Report{}, err
+	}
+	got, err := Read(r, func(item store.Item) error { return re.add(ctx, re.shifted(item)) })
+	if err == nil && got != want {
+		err = fmt.Errorf("%w: it has changed since it was verified", ErrDamaged)
+	}
+	if err == nil {
+		err = re.flush(ctx)
+	}
+	if err == nil && re.advanced {
+		err = re.announceClock(ctx)
+	}
+	if err != nil {
+		return Report{}, err
+	}
+	pause.For(ctx, expiryMargin) // until the skipped results have expired
+	if err := re.setMarker(ctx, store.Delete); err != nil {
+		return Report{}, fmt.Errorf("the last commit has failed (if a repeat finds the store not empty, the restore is complete): %w", err)
+	}
+	return re.report, nil
+}
+
+// begin writes the marker, and waits until the nodes have seen it.
+func (re *restorer) begin(ctx context.Context) error {
+	values, err := re.load(ctx, nil)
+	if err != nil {
+		return err
+	}
+	old := values[0].Record
+	re.version, re.report.Resumed = old.Version, old.Version != 0
+	checksum, wasReplacing := strings.CutSuffix(string(old.State), replaceSuffix)
+	if re.report.Resumed && checksum != re.report.Checksum && !re.replace {
+		return errIncomplete()
+	}
+	re.replace = re.replace || wasReplacing
+	if err := re.requireEmpty(ctx); err != nil {
+		return err
+	}
+	if values, err = re.load(ctx, nil); err != nil {
+		return err
+	}
+	// The store rejects a transaction with an expired store.Result. Attach one as a deadline, so that a
+	// delayed commit cannot recreate the marker after a later restore has completed.
+	now := values[0].Now
+	deadline := store.Result{Call: fmt.Sprint(re.version, now.UnixMicro()), Expires: now.Add(storeclient.RestoreGrace)}
+	if err := re.setMarker(ctx, store.Put, deadline); err != nil {
+		return err
+	}
+	if !pause.For(ctx, storeclient.RestoreGrace) {
+		err = ctx.Err()
+	} else {
+		err = re.requireEmpty(ctx) // a call may have preceded the marker
+	}
+	if err != nil && !re.report.Resumed { // nothing is restored yet, so the store can serve again
+		_ = re.setMarker(context.WithoutCancel(ctx), store.Delete)
+	}
+	return err
+}
+
+func (re *restorer) requireEmpty(ctx context.Context) error {
+	if re.report.Resumed || re.replace {
+		return nil
+	}
+	return re.store.Export(ctx, func(item store.Item) error {
+		if !isData(&item) {
+			return nil
+		}
+		return rpc.Errorf(rpc.FailedPrecondition, "the store is not empty: it has a record of %s %.64q; to discard all that it holds, restore with --force", item.Entity.Kind, item.Entity.Key)
+	})
+}
+
+func (re *restorer) setMarker(ctx context.Context, op store.Op, results ...store.Result) error {
+	change := store.Change{Entity: marker(), Version: re.version, Op: op, State: []byte(re.report.Checksum), Results: results}
+	if re.replace {
+		change.State = append(change.State, replaceSuffix...)
+	}
+	outcomes, err := re.commit(ctx, []store.Txn{{Changes: []store.Change{change}}})
+	if err != nil {
+		return err
+	}
+	re.version = outcomes[0].Version
+	if outcomes[0].Err != nil {
+		return rpc.Errorf(rpc.Unavailable, "another restore has started, or the store is too slow")
+	}
+	return nil
+}
+
+// load returns the values of reads, and then the marker. It fails if another restore has taken over.
+func (re *restorer) load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	values, err := re.store.Load(ctx, append(reads, store.Read{Entity: marker()}))
+	if err == nil && re.version != 0 && values[len(reads)].Record.Version != re.version {
+		err = rpc.Errorf(rpc.FailedPrecondition, "another restore has started on this store")
+	}
+	return values, err
+}
+
+// commit fails if a transaction fails for another reason than a conflict.
+func (re *restorer) commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	outcomes, err := re.store.Commit(ctx, txns)
+	for _, o := range outcomes {
+		if !errors.Is(o.Err, store.ErrConflict) {
+			err = cmp.Or(err, o.Err)
+		}
+	}
+	return outcomes, err
+}

@@ -1,0 +1,72 @@
+package mesh
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/meshnode/meshnode/internal/transport/connerr"
+)
+
+// Errors of calls, streams and connections. Package transport has those of the handshake.
+var (
+	// ErrClosed means that the connection, peer or endpoint is closed.
+	ErrClosed = errors.New("transport: closed")
+	// ErrStopped means that Drain or Retire gave up waiting for a call or stream to complete.
+	ErrStopped = errors.New("transport: this side stopped first")
+	// ErrBackoff means that the last dial failed and its backoff has not elapsed.
+	ErrBackoff = errors.New("transport: waiting before the next dial")
+	// ErrWriteQueueFull means that the peer reads more slowly than this side writes.
+	ErrWriteQueueFull = errors.New("transport: write queue full")
+	// ErrTooManyCalls means that the connection has reached the MaxCalls of one of the sides.
+	ErrTooManyCalls = errors.New("transport: too many calls in flight")
+	// ErrTooManyServed means that the peer has reached MaxServed.
+	ErrTooManyServed = errors.New("transport: too many calls in flight at the node that was called")
+	// ErrTooManyBytes means that the peer has reached MaxIncomplete, or this connection's share.
+	ErrTooManyBytes = errors.New("transport: too many bytes of requests in flight at the node that was called")
+	// ErrBodyTooLarge means that a request, reply or message exceeds the limit of one of the sides.
+	ErrBodyTooLarge = errors.New("transport: body too large")
+	// ErrStreamEnded means that the stream has completed or was closed.
+	ErrStreamEnded = errors.New("transport: stream closed")
+	// ErrSendClosed means that a message was sent after CloseSend.
+	ErrSendClosed = errors.New("transport: no more can be sent on this stream")
+	// ErrStalled means that the other side accepted no data for StallTimeout.
+	ErrStalled = errors.New("transport: stream stalled: the peer is not reading")
+	// ErrUnresponsive means that the peer did not answer a liveness probe.
+	ErrUnresponsive = errors.New("transport: peer is unresponsive")
+	// ErrKeepalive means that the peer did not answer a ping in time.
+	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
+	// errDuplicateID means that a call's ID is not greater than that of the previous call.
+	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
+	// errWrongSide means that a call's ID has the parity that its receiver uses.
+	errWrongSide = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
+	// errBodyLength means that a body's length differs from the declared one.
+	errBodyLength = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
+	// errUnexpectedFrame means that a frame of this kind is not allowed at this point.
+	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
+)
+
+// CallError says why a call got no reply.
+type CallError struct {
+	Unsent bool // the peer cannot have executed the call
+	Err    error
+}
+
+// Error implements error.
+func (e *CallError) Error() string {
+	if e.Unsent {
+		return e.Err.Error() + " (not sent)"
+	}
+	return e.Err.Error() + " (outcome unknown)"
+}
+
+// Unwrap returns the cause.
+func (e *CallError) Unwrap() error { return e.Err }
+
+// IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call
+// again, even elsewhere, is then safe for every method.
+func IsUnsent(err error) bool {
+	var ce *CallError
+	return errors.As(err, &ce) && ce.Unsent
+}
+
+func unsent(err error) error { return &CallError{Unsent: true, Err: err} }
