@@ -65,9 +65,6 @@ func (t *durableCall) runOnce() (outcome, error) {
 	if wasIdle {
 		r.host.store.Submit(d)
 	}
-	if r.bugs.ReplyBeforeCommit {
-		return out, nil
-	}
 	if t.queued != nil {
 		t.queued.Waiting()
 	}
@@ -116,7 +113,7 @@ func (t *durableCall) runLatest() (*store.Txn, outcome, error) {
 		txn, e.state, t.events = store.Txn{Changes: []store.Change{{Entity: t.target}}}, nil, nil
 		t.record(&txn, &out)
 	}
-	if isReadOnly(&txn) && (fresh || r.bugs.UncheckedReads) {
+	if isReadOnly(&txn) && fresh {
 		return nil, out, nil
 	}
 	return &txn, out, nil

@@ -101,7 +101,7 @@ func (h *Host) registryOf(k *kind) *registry {
 
 func (h *Host) newRegistry(k *kind) *registry {
 	hooks := extension.Of(h.node).Hooks
-	r := &registry{kind: k, host: h, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now(), bugs: hooks.Planted()}
+	r := &registry{kind: k, host: h, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now()}
 	r.stampID = stamp(wire.ServiceID(h.node.Name()) % stampTick)
 	r.log = ratelog.Limit(h.node.Logger(), 5)
 	r.chainIDs.Store(wire.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))

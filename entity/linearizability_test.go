@@ -15,8 +15,6 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -43,7 +41,7 @@ func checkSeeds(t *testing.T, newStores func(*simulation) simulatedStores) {
 	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed+1), func(t *testing.T) {
 			t.Parallel()
-			r := simulate(t, seed+1, faultinject.Bugs{}, newStores)
+			r := simulate(t, seed+1, newStores)
 			t.Logf("%d acknowledged, %d other calls, %d ticks, %d messages", r.acked, r.failed, r.ticks, r.messages)
 			if err := r.Err(); err != nil {
 				t.Error(err)
@@ -54,36 +52,6 @@ func checkSeeds(t *testing.T, newStores func(*simulation) simulatedStores) {
 			if r.acked < 100 || r.ticks == 0 || r.messages == 0 {
 				t.Error("too few calls, ticks or messages have succeeded for a meaningful check")
 			}
-		})
-	}
-}
-
-func TestLinearizabilityFindsPlantedBugs(t *testing.T) {
-	findBugs(t, newMemoryStores, map[string]plantedBug{
-		"ReplyBeforeCommit": {faultinject.Bugs{ReplyBeforeCommit: true}, func(r linearize.Report) []string { return r.Lost }},
-		"UncheckedReads":    {faultinject.Bugs{UncheckedReads: true}, func(r linearize.Report) []string { return r.Violations }},
-		"NoDeduplication":   {faultinject.Bugs{NoDeduplication: true}, func(r linearize.Report) []string { return r.Doubled }},
-	})
-}
-
-type plantedBug struct {
-	bugs     faultinject.Bugs
-	evidence func(linearize.Report) []string
-}
-
-// findBugs tries seeds until it has evidence of each bug.
-func findBugs(t *testing.T, newStores func(*simulation) simulatedStores, bugs map[string]plantedBug) {
-	t.Parallel()
-	for name, c := range bugs {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			for seed := range uint64(40) {
-				if evidence := c.evidence(simulate(t, seed+1, c.bugs, newStores).Report); len(evidence) > 0 {
-					t.Logf("seed %d has %d findings, such as %s", seed+1, len(evidence), evidence[0])
-					return
-				}
-			}
-			t.Error("no seed has found the bug")
 		})
 	}
 }
@@ -132,7 +100,7 @@ type simulationResult struct {
 	acked, failed, ticks, messages int
 }
 
-func simulate(t *testing.T, seed uint64, bugs faultinject.Bugs, newStores func(*simulation) simulatedStores) simulationResult {
+func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedStores) simulationResult {
 	s := &simulation{seed: seed, kind: newJournalKind()}
 	openStores := sync.OnceFunc(func() { s.stores = newStores(s) }) // in virtual time
 	cfg := sim.Config{
@@ -140,7 +108,6 @@ func simulate(t *testing.T, seed uint64, bugs faultinject.Bugs, newStores func(*
 		Profile: []membership.Profile{membership.Local, membership.LAN}[seed%2],
 		Setup: func(i int, n *node.Node) {
 			openStores()
-			extension.Of(n).Hooks.Bugs = bugs
 			s.kind.serve(entity.NewHost(n, entity.WithStore(s.stores.open(i, n))), n)
 		},
 	}

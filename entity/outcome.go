@@ -100,7 +100,7 @@ func (t *durableCall) effectsOf(reply, state []byte, head storedState, before *d
 // records it in any case, or else an earlier attempt could still commit, unless it is repeatable.
 func (t *durableCall) record(txn *store.Txn, out *outcome) {
 	r := t.registry
-	if t.unrecorded = false; t.receipt != nil || r.bugs.NoDeduplication {
+	if t.unrecorded = false; t.receipt != nil {
 		return
 	}
 	if isReadOnly(txn) && (!t.mayBeDuplicate() || t.isRepeatable(out)) {

@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -30,7 +29,6 @@ type registry struct {
 	stampID stamp          // the low bits of this node's stamps
 	log     zerolog.Logger // rate-limited, for messages that calls can trigger
 	checked bool           // states are checked after every call; see CheckState
-	bugs    faultinject.Bugs
 
 	app       *appKind // nil unless an app serves the kind
 	declared  atomic.Pointer[declaration]

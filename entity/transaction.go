@@ -251,9 +251,6 @@ func (t *durableCall) lookUp() (out outcome, found bool, err error) {
 		m := v.Message
 		return outcome{}, err == nil && (m == nil || m.Seq != t.receipt.Seq || m.Status != store.Pending), err
 	}
-	if t.registry.bugs.NoDeduplication {
-		return outcome{}, false, nil
-	}
 	v, err := t.read(store.Read{Entity: t.target, Call: t.id.Stored()})
 	if err != nil || v.Result == nil {
 		return outcome{}, false, err

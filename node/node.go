@@ -139,13 +139,13 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	}
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
-		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Hooks: hooks, Log: n.log,
+		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		GatewayLimits: mprpc.Limits{MaxMessage: limits.Transport.MaxBody, MaxCalls: min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls)},
 	})
 	n.caller = caller.New(n.ctx, n.router, caller.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Calls: cfg.Calls, ProbeTimeout: limits.ProbeTimeout,
 		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip,
-		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Hooks: hooks, Log: n.log,
+		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Log: n.log,
 	})
 	n.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,

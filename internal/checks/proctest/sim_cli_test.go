@@ -75,28 +75,24 @@ func TestSimExactTraceDependsOnlyOnSeed(t *testing.T) {
 	}
 }
 
-// The fuzzer must find each injected bug and shrink the scenario to at most five faults.
-func TestSimFuzzFindsInjectedBugs(t *testing.T) {
-	bugs := []string{"stale-table", "serve-foreign", "retry-ambiguous", "no-refutation", "let-in-unreachable", "found-alone"}
-	for _, bug := range testkit.Size(bugs[:1], bugs) {
-		t.Run(bug, func(t *testing.T) {
-			file := filepath.Join(t.TempDir(), "found.yaml")
-			r := execute(t, simTimeout, daemon, "sim", "fuzz", "--plant", bug, "--out", file, "-o", "json")
-			found := decodeJSON[struct{ Runs, Faults, Again int }](t, r.stdout)
-			t.Logf("%-18s found after %d scenarios, shrunk to %d faults, reproduced in %d of 5 runs", bug, found.Runs, found.Faults, found.Again)
-			scenario, err := os.ReadFile(file)
-			if r.status != 1 || found.Faults > 5 || len(scenario) == 0 {
-				t.Fatalf("want exit status 1 and a scenario with at most 5 faults, got status %d, %v\n%s%s", r.status, err, r.stderr, scenario)
-			}
-			// Simultaneous events can be reordered between runs, so one run may miss the bug.
-			for range 5 {
-				if execute(t, simTimeout, daemon, "sim", file).status != 0 {
-					return
-				}
-			}
-			t.Errorf("the saved scenario passed five times:\n%s", scenario)
-		})
+// No crash is detected within a millisecond. The fuzzer must find a scenario that shows it, and shrink
+// it to at most five faults.
+func TestSimFuzzShrinksAFailure(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "found.yaml")
+	r := execute(t, simTimeout, daemon, "sim", "fuzz", "--set", "expect.detect=1ms", "--out", file, "-o", "json")
+	found := decodeJSON[struct{ Runs, Faults, Again int }](t, r.stdout)
+	t.Logf("found after %d scenarios, shrunk to %d faults, reproduced in %d of 5 runs", found.Runs, found.Faults, found.Again)
+	scenario, err := os.ReadFile(file)
+	if r.status != 1 || found.Faults > 5 || len(scenario) == 0 {
+		t.Fatalf("want exit status 1 and a scenario with at most 5 faults, got status %d, %v\n%s%s", r.status, err, r.stderr, scenario)
 	}
+	// Simultaneous events can be reordered between runs, so one run may pass.
+	for range 5 {
+		if execute(t, simTimeout, daemon, "sim", file).status != 0 {
+			return
+		}
+	}
+	t.Errorf("the saved scenario passed five times:\n%s", scenario)
 }
 
 // SIM_FUZZ overrides the number of scenarios.

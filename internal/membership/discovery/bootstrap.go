@@ -23,8 +23,6 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 	c := d.c
 	alone := errors.Is(err, errAlone)
 	switch {
-	case c.cfg.Planted.FoundAlone && alone:
-		return "planted bug", 0
 	case c.cfg.Join.Bootstrap && len(c.join.known) == 0 && allUnanswered(err):
 		return "requested by --bootstrap", 0
 	case !alone:
@@ -114,7 +112,7 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 // FreePort, or with Bootstrap and no known peers.
 func (d *search) listenForCluster(ctx context.Context) {
 	c := d.c
-	if c.cfg.Join.Bootstrap && len(c.join.known) == 0 || c.cfg.Join.FreePort || c.cfg.Planted.FoundAlone {
+	if c.cfg.Join.Bootstrap && len(c.join.known) == 0 || c.cfg.Join.FreePort {
 		return
 	}
 	c.join.setError(nil)

@@ -77,7 +77,7 @@ func (c *Controller) AddCandidate(addr netip.AddrPort, boot uint64) {
 	if m, ok := c.roster.At(addr); boot == c.cfg.Meta.Boot || ok && m.Boot == boot {
 		return
 	}
-	if c.cfg.Planted.FoundAlone || !endpoint.ValidAddr(addr) || !c.candidates.recent.Allow(addr.String(), time.Now()) {
+	if !endpoint.ValidAddr(addr) || !c.candidates.recent.Allow(addr.String(), time.Now()) {
 		return
 	}
 	select {

@@ -26,7 +26,6 @@ import (
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/internal/membership/throttle"
 	"github.com/meshnode/meshnode/internal/membership/timing"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -48,7 +47,6 @@ type Config struct {
 	Timing    *timing.Config
 	Logger    zerolog.Logger
 	Rand      *rand.Rand // owned by the Controller
-	Planted   faultinject.Bugs
 
 	List       *swim.List
 	Roster     *roster.Roster

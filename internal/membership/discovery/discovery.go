@@ -90,9 +90,6 @@ func (d *search) step(ctx context.Context) time.Duration {
 func (d *search) healInterval() time.Duration {
 	d.failures = 0
 	wait := d.c.tune.HealInterval
-	if d.c.cfg.Planted.HealRarely {
-		wait *= 30
-	}
 	if d.announce > 0 {
 		wait = min(wait, 4*d.c.tune.ProbeInterval)
 	}

@@ -34,11 +34,6 @@ func (d *search) heal(ctx context.Context, limit int) {
 	defer cancel()
 	seeds := d.missingSeeds(ctx)
 	recent, rest := d.missingMembers()
-	if c.cfg.Planted.HealOne {
-		all := slices.Concat(seeds, recent, rest)
-		d.rnd.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-		seeds, recent, rest = all[:min(len(all), 1)], nil, nil
-	}
 	limit -= len(seeds) + len(recent)
 	if !d.healAll(ctx, seeds, nil) || !d.healAll(ctx, recent, nil) || limit <= 0 {
 		return

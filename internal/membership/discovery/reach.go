@@ -102,7 +102,7 @@ func (c *Controller) answersPing(ctx context.Context, name string, addr netip.Ad
 // would look for that member on their own hosts. Errors: ErrUnreachable, ErrLoopback, errReachBusy,
 // and that of the request.
 func (c *Controller) checkReach(ctx context.Context, p peer) error {
-	if c.cfg.Reach == nil || c.cfg.Planted.LetInUnreachable {
+	if c.cfg.Reach == nil {
 		return nil
 	}
 	if p.advertised.Addr().IsLoopback() && !c.cfg.Advertise.Addr().IsLoopback() {

@@ -71,9 +71,6 @@ func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
 			failed = append(failed, &seedError{seed: s.String(), err: err})
 			continue
 		}
-		if c.cfg.Planted.FoundAlone && slices.Contains(addrs, c.cfg.Advertise) {
-			continue
-		}
 		for _, a := range addrs {
 			if seen[a] {
 				continue // this node, or a seed that is named twice

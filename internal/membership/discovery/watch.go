@@ -30,7 +30,7 @@ func (c *Controller) watchInterval() time.Duration { return 2 * c.tune.ProbeInte
 // Live members get beacons too. A quick restart goes undetected, and SWIM's probes are random, so
 // the new process might otherwise receive nothing while it listens.
 func (c *Controller) watchRestarts() {
-	if !c.Joined() || c.cfg.Planted.FoundAlone || c.hooks.HasLeft() || c.cfg.Planted.HealRarely || c.cfg.Planted.HealOne {
+	if !c.Joined() || c.hooks.HasLeft() {
 		return
 	}
 	c.probeAbsent()

@@ -19,8 +19,6 @@ import (
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/internal/membership/throttle"
 	"github.com/meshnode/meshnode/internal/membership/timing"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -56,8 +54,6 @@ type Cluster struct {
 	cfg  Config
 	tune timing.Config
 	log  *throttle.Logger
-
-	planted faultinject.Bugs // zero outside the simulator's own tests
 
 	list      *swim.List
 	discovery *discovery.Controller
@@ -102,14 +98,11 @@ const (
 // New validates cfg and returns a Cluster that has not started. If Start succeeds, the caller must
 // call Stop. Errors: ErrConfig, ErrSeed, ErrKey, ErrBadMeta and ErrMetaTooLarge.
 func New(cfg Config) (*Cluster, error) {
-	var sim simhook.Network
-	sim, cfg.Network = simhook.Unwrap(cfg.Network)
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	c := &Cluster{
 		cfg: cfg, tune: timing.Of(cfg.Profile.String()), log: throttle.NewLogger(cfg.Logger),
-		planted:    sim.Hooks.Planted(),
 		own:        ownMeta{updating: make(chan struct{}, 1)},
 		roster:     roster.New(),
 		publish:    publisher{changes: make(chan struct{}, 1), flushes: make(chan chan<- struct{})},

@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -14,9 +13,6 @@ import (
 // delegate implements swim.Delegate, which documents its methods. Most of them run under
 // memberlist's locks, so they only update state and wake a goroutine.
 type delegate struct{ c *Cluster }
-
-// errRefutationIgnored is returned by the planted bug that makes a node ignore refutations.
-var errRefutationIgnored = errors.New("membership: refutation ignored (planted bug)")
 
 func (d delegate) Meta() []byte { return d.c.own.bytes() }
 
@@ -40,9 +36,6 @@ func (d delegate) Admit(n swim.Node) error {
 	meta, err := d.c.discovery.CheckCompatible(n.Name, n.Meta)
 	if err == nil && d.c.tombstoned(n.Name, meta.Boot, meta.State) {
 		return swim.ErrTombstone // the sender missed the leave and will learn of it
-	}
-	if d.c.planted.NoRefutation && err == nil && d.c.roster.KnowsState(n.Name, meta) {
-		err = errRefutationIgnored
 	}
 	if err != nil && d.c.log.Allow("alive", time.Now()) {
 		d.c.log.Warn().Err(err).Stringer("addr", n.Addr).Msg("rejected a member")

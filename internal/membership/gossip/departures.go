@@ -61,11 +61,7 @@ func (c *Cluster) resolveDepartures(ctx context.Context) {
 	for _, s := range states {
 		health[s.Name] = s.Health
 	}
-	left := c.roster.ResolveDepartures(health)
-	if c.planted.ForgetLeft {
-		return
-	}
-	for _, m := range left {
+	for _, m := range c.roster.ResolveDepartures(health) {
 		c.tombstones.Add(time.Now(), m.Since, m.Boot)
 	}
 }

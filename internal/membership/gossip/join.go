@@ -13,7 +13,7 @@ func (c *Cluster) discoveryConfig() discovery.Config {
 	return discovery.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Advertise: cfg.Advertise, Meta: cfg.Meta, Join: cfg.Join,
 		Network: cfg.Network, Identify: cfg.Identify, Reach: cfg.Reach,
-		Timing: &c.tune, Logger: cfg.Logger, Rand: c.random(forDiscovery), Planted: c.planted,
+		Timing: &c.tune, Logger: cfg.Logger, Rand: c.random(forDiscovery),
 		List: c.list, Roster: c.roster, Tombstones: &c.tombstones, Damper: c.damping,
 		Hooks: discovery.Hooks{
 			HasLeft: c.hasLeft, UDPBlocked: c.udpBlocked, PushPull: c.pushPullNode,

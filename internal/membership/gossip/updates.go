@@ -256,7 +256,7 @@ func (c *Cluster) pushPullRandom(limit int, rnd *rand.Rand) <-chan struct{} {
 // pushPullNode runs a push/pull with a member and reports whether it succeeded. A failure needs no
 // handling, because probes detect an unreachable member.
 func (c *Cluster) pushPullNode(m membership.Member) bool {
-	if !c.running() || c.planted.PacketsOnly {
+	if !c.running() {
 		return false
 	}
 	if err := c.list.PushPull(m.Name, m.Addr); err != nil {

@@ -133,13 +133,6 @@ func (r *Roster) latest(name string) membership.Member {
 	return r.departed[name].Member
 }
 
-// KnowsState reports whether the roster has a member, live or departed, with this name and with the
-// boot id and state in meta.
-func (r *Roster) KnowsState(name string, meta membership.Meta) bool {
-	m := r.latest(name)
-	return m.Boot == meta.Boot && m.State == meta.State
-}
-
 // Others returns the number of live members other than self.
 func (r *Roster) Others(self string) int {
 	r.mu.Lock()

@@ -1,14 +1,11 @@
 // Package control gives the scenario runner access to the parts of a sim.Cluster that are not
-// public: injected bugs, misconfigured nodes and ground truth about the network.
+// public: misconfigured nodes and ground truth about the network.
 package control
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -18,8 +15,6 @@ var Attach func(cluster any, opts Options) Cluster //nolint:gochecknoglobals // 
 
 // Options are hooks into every node of a cluster.
 type Options struct {
-	// Bugs are injected into the nodes, to verify that the invariant checks detect them.
-	Bugs faultinject.Bugs
 	// OnTableChange is called before node i starts to route by a new table. It must not use the
 	// node. May be nil.
 	OnTableChange func(i int, old, next *router.Table)
@@ -40,47 +35,4 @@ type Cluster interface {
 	// i is negative, an unused one. The node tries to join until ctx is done and is then closed.
 	// The error is the reason why it was rejected, or nil if it was admitted.
 	StartUnreachable(ctx context.Context, i int) (name string, err error)
-}
-
-// bugFlags returns the name of each bug in scenario files and its flag in b, in the same order.
-func bugFlags(b *faultinject.Bugs) (names []string, flags []*bool) {
-	for _, bug := range []struct {
-		name string
-		flag *bool
-	}{
-		{"stale-table", &b.StaleTable},
-		{"serve-foreign", &b.ServeForeign},
-		{"retry-ambiguous", &b.RetryAmbiguous},
-		{"no-refutation", &b.NoRefutation},
-		{"let-in-unreachable", &b.LetInUnreachable},
-		{"found-alone", &b.FoundAlone},
-		{"forget-left", &b.ForgetLeft},
-		{"trust-gossip", &b.TrustGossip},
-		{"heal-rarely", &b.HealRarely},
-		{"heal-one", &b.HealOne},
-		{"packets-only", &b.PacketsOnly},
-		{"one-table", &b.OneTable},
-	} {
-		names, flags = append(names, bug.name), append(flags, bug.flag)
-	}
-	return names, flags
-}
-
-// BugNames returns the names that ParseBugs accepts.
-func BugNames() []string {
-	names, _ := bugFlags(&faultinject.Bugs{})
-	return names
-}
-
-// ParseBugs returns the set of the named bugs.
-func ParseBugs(names []string) (b faultinject.Bugs, err error) {
-	known, flags := bugFlags(&b)
-	for _, name := range names {
-		i := slices.Index(known, name)
-		if i < 0 {
-			return b, fmt.Errorf("plant: %q; want one of %v", name, known)
-		}
-		*flags[i] = true
-	}
-	return b, nil
 }

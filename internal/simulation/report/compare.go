@@ -46,7 +46,6 @@ func differences(a, b *scenario.Result) []string {
 	add("profile", a.Profile, b.Profile)
 	add("virtual time", clock(a.VirtualS), clock(b.VirtualS))
 	add("partitions", a.Summary.Partitions, b.Summary.Partitions)
-	add("planted bugs", fmt.Sprint(a.Planted), fmt.Sprint(b.Planted))
 	add("Go", a.Go, b.Go)
 	if a.Exact && b.Exact && len(all) == 0 {
 		add("program", a.Module, b.Module)

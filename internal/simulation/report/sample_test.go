@@ -119,12 +119,11 @@ func fillSeries(s *scenario.Series, random *rand.Rand) {
 	}
 }
 
-// brokenSplitBrain returns the run of splitBrain with a planted bug.
+// brokenSplitBrain returns the run of splitBrain with broken invariants.
 func brokenSplitBrain() *scenario.Result {
 	r := splitBrain()
 	r.Seed, r.Exact, r.Module = 43, true, "c0ffee12"
 	r.Replay = "meshnode sim split-brain --nodes 10 --seed 43 --duration 2m0s --exact"
-	r.Planted = []string{"stale-table: n4 keeps the table that it had before the heal"}
 	r.Summary.Availability -= 708 / float64(r.Summary.Calls)
 	r.Summary.ByCode["OK"] -= 708
 	r.Summary.ByCode["Unavailable"] += 568
@@ -164,7 +163,6 @@ func hostile() *scenario.Result {
 	const evil = "<script>alert(1)</script>\"'><img src=x onerror=alert(1)>\x1b[31m\u202e</title></style>{{.}}&lt;"
 	r := short(splitBrain())
 	r.Scenario, r.Story, r.Profile, r.TraceHash, r.Go, r.Module, r.Replay = evil, evil, evil, evil, evil, evil, evil
-	r.Planted = []string{evil}
 	r.Broken = []scenario.Violation{{Invariant: evil, Detail: evil, AtS: 2}}
 	r.Checked = []scenario.CheckCount{{Invariant: evil, Meaning: evil}}
 	r.Faults = []scenario.FaultRecord{{Do: evil, Nodes: []string{evil}, Detail: evil, AtS: 1, UntilS: 2}, {Do: evil, AtS: 3}}

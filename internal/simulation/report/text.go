@@ -41,9 +41,6 @@ func (s *textWriter) header(r *scenario.Result) {
 	}
 	s.line("")
 	s.wrapped("", runLine(r))
-	for _, bug := range r.Planted {
-		s.wrapped("planted bug: ", OneLine(bug))
-	}
 	s.line("")
 }
 

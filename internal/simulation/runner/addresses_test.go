@@ -19,12 +19,12 @@ partitions: 256
 timeline:
   - {at: 1s, do: move, nodes: 1}
   - {at: 4s, do: crash, nodes: last}
+expect: {converge: 100ms} # less than it takes to detect the crash
 `))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Plant = []string{"stale-table"}
 	if r, err := Run(s, Options{}); err != nil || !r.Violated(invAgreement) {
-		t.Errorf("the planted bug is not found: %v", err)
+		t.Errorf("the late convergence is not reported: %v", err)
 	}
 }

@@ -102,9 +102,8 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	if err != nil {
 		return nil, err
 	}
-	bugs, _ := control.ParseBugs(s.Plant) // Plan has checked them
 	r.cluster = cluster
-	r.control = control.Attach(cluster, control.Options{Bugs: bugs, OnTableChange: r.tables.onChange})
+	r.control = control.Attach(cluster, control.Options{OnTableChange: r.tables.onChange})
 	r.sampler = newSampler(r)
 	if err := r.play(ctx); err != nil {
 		r.cluster.Close()

@@ -11,7 +11,6 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/meshnode/meshnode/internal/simulation/control"
 	"github.com/meshnode/meshnode/sim"
 )
 
@@ -120,9 +119,6 @@ func (s *Scenario) checkFields() error {
 			return bad("%v", err)
 		}
 	}
-	if _, err := control.ParseBugs(s.Plant); err != nil {
-		return bad("%v", err)
-	}
 	return nil
 }
 
@@ -152,9 +148,6 @@ func (l *Link) Apply(to *sim.Link) {
 	to.NoPackets = to.NoPackets || l.NoUDP
 	to.NoStreams = to.NoStreams || l.NoTCP
 }
-
-// Bugs returns the names that Scenario.Plant accepts.
-func Bugs() []string { return control.BugNames() }
 
 // ParseWith is Parse with overrides. Each entry of set is KEY=VALUE, where KEY is a path such as
 // nodes, workload.rate or timeline.0.at, and VALUE is YAML. The file must be valid both with and

@@ -36,7 +36,6 @@ func TestParseErrors(t *testing.T) {
 		{good + "timeline: [{at: 1s, do: slow, nodes: 1}]\n", "work"},
 		{good + "timeline: [{at: 1s, do: add}]\n", "count"},
 		{good + "timeline: [{at: 1s, do: crash, nodes: 1, times: 3}]\n", "every"},
-		{good + "plant: [fleas]\n", "fleas"},
 	} {
 		_, err := Parse(strings.NewReader(c.text))
 		if !errors.Is(err, ErrScenario) || !strings.Contains(err.Error(), c.want) {

@@ -20,7 +20,6 @@ type Result struct {
 	Faults  []FaultRecord `json:"faults"`
 	Summary Summary       `json:"summary"`
 	Series  Series        `json:"series"`
-	Planted []string      `json:"planted,omitempty"` // bugs planted on purpose
 }
 
 // Provenance holds the data needed to reproduce a run and to compare it with another.

@@ -11,7 +11,7 @@ import (
 // TestResultKeys checks the names in a result's JSON form, which saved results and other programs
 // rely on. Embedded structs add no level.
 func TestResultKeys(t *testing.T) {
-	text, err := json.Marshal(&Result{Provenance: Provenance{Module: "m"}, Story: "s", Planted: []string{"p"}})
+	text, err := json.Marshal(&Result{Provenance: Provenance{Module: "m"}, Story: "s"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestResultKeys(t *testing.T) {
 	}{
 		{
 			slices.Sorted(maps.Keys(result)),
-			"broken checked exact faults go module nodes planted profile ratio replay scenario seed series story summary " +
+			"broken checked exact faults go module nodes profile ratio replay scenario seed series story summary " +
 				"trace_events trace_hash virtual_s wall_s",
 		},
 		{

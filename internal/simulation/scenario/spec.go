@@ -49,9 +49,6 @@ type Scenario struct {
 	Timeline []Fault `yaml:"timeline,omitempty"`
 	// Expect sets limits that the run must meet in addition to the invariants.
 	Expect Expect `yaml:"expect,omitempty"`
-	// Plant injects known bugs into the nodes, to verify that the invariants detect them. See Bugs
-	// for the names.
-	Plant []string `yaml:"plant,omitempty"`
 }
 
 // Link describes one direction between two hosts.

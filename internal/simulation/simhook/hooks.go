@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/transport"
@@ -18,8 +17,6 @@ type Hooks struct {
 	// Published, if not nil, is called with each change of the node's table before the node uses
 	// the new one. It must not use the node.
 	Published func(old, next *router.Table)
-	// Bugs are the injected bugs.
-	Bugs faultinject.Bugs
 	// Disk, if not nil, replaces the operating system's file system for the built-in store.
 	Disk disk.FS
 	// Skew, if not nil, returns how far the node's wall clock is ahead. Monotonic time is not affected.
@@ -44,14 +41,6 @@ func (h *Hooks) TestFailer() func(error) {
 		return nil
 	}
 	return h.FailTest
-}
-
-// Planted returns h.Bugs, or no bugs if h is nil.
-func (h *Hooks) Planted() faultinject.Bugs {
-	if h == nil {
-		return faultinject.Bugs{}
-	}
-	return h.Bugs
 }
 
 // With returns the same table as old.With(members), possibly a shared one.
@@ -81,7 +70,7 @@ func (h *Hooks) Diff(old, next *router.Table) (router.Moves, error) {
 }
 
 // Network is the transport.Network of a simulated node. It carries the simulator's settings to the
-// node, so that they need no place in the public node.Config and gossip.Config.
+// node, so that they need no place in the public node.Config.
 type Network struct {
 	transport.Network
 	Seed  uint64 // of the node's random sources; 0: the current time

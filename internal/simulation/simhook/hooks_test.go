@@ -6,7 +6,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -56,7 +55,7 @@ func TestNoHooks(t *testing.T) {
 			t.Errorf("%v, %v; want %v", moves, err, want)
 		}
 		h.Publish(old, next)
-		if !h.Accounts() || h.Planted() != (faultinject.Bugs{}) {
+		if !h.Accounts() {
 			t.Error("something is set")
 		}
 	}
@@ -64,11 +63,11 @@ func TestNoHooks(t *testing.T) {
 
 func TestHooksAreCalled(t *testing.T) {
 	var got []*router.Table
-	h := &Hooks{Published: func(old, next *router.Table) { got = append(got, old, next) }, Bugs: faultinject.Bugs{StaleTable: true}}
+	h := &Hooks{Published: func(old, next *router.Table) { got = append(got, old, next) }}
 	a, b := newTable(t, members(0, 3)), newTable(t, members(0, 4))
 	h.Publish(a, a) // no change
 	h.Publish(a, b)
-	if !slices.Equal(got, []*router.Table{a, b}) || !h.Planted().StaleTable {
+	if !slices.Equal(got, []*router.Table{a, b}) {
 		t.Errorf("told of %d tables", len(got))
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -45,7 +44,6 @@ type Config struct {
 	Guard  *guard.Guard
 	Stats  *stats.Stats
 	Seed   uint64
-	Hooks  *simhook.Hooks // nil outside the simulator
 	Log    zerolog.Logger
 }
 

@@ -71,7 +71,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 	owner := table.Owner(partition)
 	if owner == self {
 		key := server.Key{Keyed: true, Partition: partition}
-		again := cc.caller.server.EnterPartition(v, rpcstate.OfSpec(cc.call.Spec).ServiceID, &key)
+		again := cc.caller.server.EnterPartition(rpcstate.OfSpec(cc.call.Spec).ServiceID, &key)
 		if again != nil && !cc.caller.server.EnterNested(ctx, v, rpcstate.OfSpec(cc.call.Spec).ServiceID, &key) {
 			return cc.awaitPartition(ctx, v, again)
 		}

@@ -71,7 +71,6 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		return do, nil
 	}
 	cc.fillRetryPolicy(&e)
-	e.idempotent = e.idempotent || cc.caller.cfg.Hooks.Planted().RetryAmbiguous
 	if e.idempotent || e.identified {
 		if poison := cc.checkPoison(ctx, cause); poison != nil {
 			return giveUp, poison

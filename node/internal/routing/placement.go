@@ -182,14 +182,14 @@ func (r *Router) servingGroups(service uint64, kinds []membership.Services) []by
 	up, all, any := make([]byte, len(kinds)), make([]byte, len(kinds)), false
 	for k, kind := range kinds {
 		there, can := kind.Has(service)
-		if there || r.cfg.Hooks.Planted().OneTable {
+		if there {
 			all[k] = 1
 		}
 		if can {
 			up[k], any = 1, true
 		}
 	}
-	if any && !r.cfg.Hooks.Planted().OneTable {
+	if any {
 		return up
 	}
 	return all

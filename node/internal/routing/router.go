@@ -156,7 +156,6 @@ func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	if r.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(r.cfg.TLS, cfg.Network)
 	}
-	cfg.Network = simhook.Network{Network: cfg.Network, Hooks: r.cfg.Hooks} // outermost, for gossip to unwrap
 	cluster, err := gossip.New(cfg)
 	if err != nil {
 		return nil, err

@@ -100,10 +100,7 @@ func (r *Router) reachability(ctx context.Context, v *View, members []membership
 		if p == nil || p.boot != m.Boot || m.Health != membership.HealthAlive && m.Health != membership.HealthSuspect {
 			continue
 		}
-		if found[i] = r.callStateOf(p); r.cfg.Hooks.Planted().TrustGossip {
-			found[i] = callsSucceed
-			continue
-		}
+		found[i] = r.callStateOf(p)
 		if !check || asked == maxChecked || r.cfg.ProbeTimeout <= 0 {
 			continue
 		}

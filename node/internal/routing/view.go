@@ -75,7 +75,7 @@ func (r *Router) replaceLocked(old *View, s *membership.Snapshot, peers map[stri
 		Ready: old.Joined, Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s),
 	}
 	next.Ready = next.Ready && r.mayServe()
-	if owners := r.servingMembers(next); r.wantsTable(next, owners) && !r.injectStaleTable(old, len(owners)) {
+	if owners := r.servingMembers(next); r.wantsTable(next, owners) {
 		next.placements = r.place(cmp.Or(r.draft.Swap(nil), &old.placements), owners)
 		r.placeAbsent(next)
 		r.recordChangesLocked(next, old)
@@ -105,12 +105,6 @@ func (r *Router) wantsTable(v *View, owners []serviceMember) bool {
 	}
 	self, _ := v.Members.Find(r.cfg.Name)
 	return self.State != membership.StateJoining && len(owners) >= r.expectedOwners(self.State) && !r.partlyVerified(v)
-}
-
-// injectStaleTable reports whether the simulator's StaleTable fault keeps a removed owner in the
-// table.
-func (r *Router) injectStaleTable(old *View, owners int) bool {
-	return r.cfg.Hooks.Planted().StaleTable && old.Ready && owners < old.Table.Len()
 }
 
 // servingMembers returns the members that own partitions: those that are serving and verified.

@@ -14,12 +14,9 @@ import (
 
 // EnterPartition stores a permit for key's partition in key, if the service hands off state. If the
 // partition is not open, it returns a channel that is closed when it opens. It checks no ownership.
-func (s *Server) EnterPartition(v *routing.View, service uint64, key *Key) (opened <-chan struct{}) {
+func (s *Server) EnterPartition(service uint64, key *Key) (opened <-chan struct{}) {
 	if h := s.cfg.Handoffs.Of(service); h != nil {
 		key.permit, opened = h.Gate().Enter(key.Partition)
-	}
-	if opened != nil && s.cfg.Hooks.Planted().ServeForeign && v.Of(service).Table.Owner(key.Partition) != s.cfg.Name {
-		return nil // a planted bug that the simulator must detect
 	}
 	return opened
 }

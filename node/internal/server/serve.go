@@ -188,7 +188,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		opened := s.EnterPartition(v, rpcstate.OfSpec(h.Spec).ServiceID, key)
+		opened := s.EnterPartition(rpcstate.OfSpec(h.Spec).ServiceID, key)
 		if opened == nil {
 			if waitStart != 0 {
 				key.Waited = s.router.Now() - waitStart
@@ -225,7 +225,7 @@ func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.Of(rpcstate.OfSpec(spec).ServiceID).Table.Owner(partition); owner != s.cfg.Name && !s.cfg.Hooks.Planted().ServeForeign {
+	if owner := v.Of(rpcstate.OfSpec(spec).ServiceID).Table.Owner(partition); owner != s.cfg.Name {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil

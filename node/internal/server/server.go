@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
@@ -43,7 +42,6 @@ type Config struct {
 	Codec *rpcwire.Codec
 	Guard *guard.Guard
 	Stats *stats.Stats
-	Hooks *simhook.Hooks // nil outside the simulator
 	Log   zerolog.Logger
 }
 

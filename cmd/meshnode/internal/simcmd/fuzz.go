@@ -41,13 +41,11 @@ type fuzzFlags struct {
 	out     string
 	workers int
 	set     []string
-	plant   []string
 }
 
-// generate returns the random scenario for seed, with --set and --plant applied.
+// generate returns the random scenario for seed, with --set applied.
 func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
 	s := scenario.Random(seed)
-	s.Plant = f.plant
 	if len(f.set) == 0 {
 		return s, nil
 	}
@@ -81,8 +79,6 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.out, "out", "", "write the minimized failing scenario to `file`; defaults to sim-fuzz-SEED.yaml")
 	flags.IntVar(&f.workers, "workers", 0, "number of worker `processes`; 0 uses one per CPU")
 	flags.StringArrayVar(&f.set, "set", nil, "override a setting of every scenario as `path=value`; repeatable")
-	flags.StringArrayVar(&f.plant, "plant", nil, "inject a `bug` into the nodes")
-	_ = flags.MarkHidden("plant") // only for testing the simulator
 	a.OutputFlag(cmd)
 	return cmd
 }

@@ -87,9 +87,6 @@ func replayCommand(name string, s *scenario.Scenario, f *simFlags) string {
 	for _, one := range f.set {
 		command += " --set " + render.ShellQuote(one)
 	}
-	for _, bug := range f.plant {
-		command += " --plant " + bug
-	}
 	if f.exact {
 		command += " --exact"
 	}

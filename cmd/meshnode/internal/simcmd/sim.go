@@ -46,7 +46,6 @@ type simFlags struct {
 	trace    string
 	log      string
 	exact    bool
-	plant    []string
 }
 
 // Commands returns the sim command.
@@ -76,8 +75,6 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.StringVar(&f.trace, "trace", "", "write the event trace to `file`, one event per line")
 	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
 	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace")
-	flags.StringArrayVar(&f.plant, "plant", nil, "inject a `bug` that the invariants should detect: "+strings.Join(scenario.Bugs(), ", "))
-	_ = flags.MarkHidden("plant") // only for testing the simulator
 	a.OutputFlag(cmd)
 	cmd.AddCommand(newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
 	return []*cobra.Command{cmd}
@@ -98,9 +95,6 @@ func loadScenario(name string, f *simFlags) (*scenario.Scenario, error) {
 	}
 	if f.duration != "" {
 		set = append(set, "duration="+f.duration)
-	}
-	if len(f.plant) > 0 {
-		set = append(set, "plant=["+strings.Join(f.plant, ", ")+"]")
 	}
 	s, err := scenario.ParseWith(text, set)
 	if err != nil {

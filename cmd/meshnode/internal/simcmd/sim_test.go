@@ -66,13 +66,13 @@ func TestSimJSON(t *testing.T) {
 // The output names a broken invariant and the command to run the scenario again. The exit status is
 // 1.
 func TestSimReportsBrokenInvariant(t *testing.T) {
-	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--plant", "retry-ambiguous", "--set", "workload={rate: 40, writes: 1, work: 1s, timeout: 5s}"}
+	args := []string{"sim", "crash-one", "--nodes", "4", "--duration", "15s", "--set", "profile=local", "--set", "expect.detect=1ms", "--set", "workload={rate: 40, writes: 1, work: 1s, timeout: 5s}"}
 	r := meshnode.Run(t, "", args...)
-	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, "BROKEN once") || !strings.Contains(r.Stdout, "--plant retry-ambiguous") {
+	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, "BROKEN expectation") || !strings.Contains(r.Stdout, "expect.detect=1ms") {
 		t.Errorf("status %d\n%s%s", r.Status, r.Stdout, r.Stderr)
 	}
 	r = meshnode.Run(t, "", append(args, "-o", "json")...)
-	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, `"invariant": "once"`) || !strings.Contains(r.Stderr, "error") {
+	if r.Status != cli.ExitFailure || !strings.Contains(r.Stdout, `"invariant": "expectation"`) || !strings.Contains(r.Stderr, "error") {
 		t.Errorf("status %d\n%s", r.Status, r.Stderr)
 	}
 }
@@ -110,7 +110,6 @@ func TestSimUsage(t *testing.T) {
 		{[]string{"sim", bad}, cli.ExitFailure, `line 4, column 1: unknown field "noodles"`},
 		{[]string{"sim", "steady", "--set", "workload.rate=fast"}, cli.ExitFailure, "workload"},
 		{[]string{"sim", "steady", "--nodes", "-1"}, cli.ExitFailure, "nodes: -1"},
-		{[]string{"sim", "steady", "--plant", "fleas"}, cli.ExitFailure, "stale-table"},
 		{[]string{"sim", "fuzz", "--runs", "0"}, cli.ExitUsage, "above 0"},
 		{[]string{"sim", "fuzz", "--workers", "1", "--set", "workload.rat=0"}, cli.ExitUsage, `unknown field "rat"`},
 	} {

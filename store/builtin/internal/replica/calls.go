@@ -197,7 +197,8 @@ func (r *Replica) dispatch() error {
 			r.calls.proposed = r.calls.proposed[:oldProposed]
 		}
 	}
-	return r.requestReadIndex(r.calls.reads[oldReads:])
+	r.requestReadIndex(r.calls.reads[oldReads:])
+	return nil
 }
 
 func (r *Replica) now() int64 {
@@ -209,20 +210,16 @@ func (r *Replica) isWritable() bool {
 	return r.applied.Writable || r.applied.Config.Voters() >= r.cfg.Replicas && !r.applied.Config.Joint()
 }
 
-func (r *Replica) requestReadIndex(reads []*call) error {
+func (r *Replica) requestReadIndex(reads []*call) {
 	if len(reads) == 0 {
-		return nil
+		return
 	}
 	r.calls.number++
 	for _, c := range reads {
 		c.number, c.index = r.calls.number, 0
 	}
 	id := binary.LittleEndian.AppendUint64(nil, r.calls.number)
-	if r.cfg.Bugs.ReadWithoutQuorum {
-		return r.answerReads([]raft.ReadState{{Index: r.applied.Applied, RequestCtx: id}})
-	}
 	r.node.ReadIndex(id)
-	return nil
 }
 
 // answerReads records new read indexes, and answers the reads whose index is applied.

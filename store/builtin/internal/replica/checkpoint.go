@@ -141,7 +141,7 @@ func (r *Replica) truncateLog() error {
 	_ = r.log.Close() // it is synced, and Windows cannot replace an open file
 	log, err := createLog(r.cfg, logHead{Identity: r.id, Base: r.saved}, r.hard, r.entries(r.saved+1, r.lastIndex()))
 	if err == nil {
-		r.log, r.unsynced = log, nil
+		r.log = log
 	}
 	return err
 }

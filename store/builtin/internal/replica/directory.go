@@ -129,8 +129,6 @@ func load(cfg *Config) (*contents, error) {
 	}
 	c.dropApplied()
 	switch {
-	case cfg.Bugs.TrustDamagedLog:
-		return c, nil
 	case logErr == nil && c.head.Node != cfg.Node:
 		logErr = fmt.Errorf("%w: it belongs to the node %s", ErrCopied, c.head.Node)
 	case log.Copied:

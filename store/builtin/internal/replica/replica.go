@@ -21,14 +21,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/simulation/faultinject"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 	"github.com/meshnode/meshnode/store/builtin/internal/redo"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
-// Config is the environment of a replica. All fields but Bugs are required.
+// Config is the environment of a replica. All fields are required.
 type Config struct {
 	FS         disk.FS
 	Dir        string // exists, and is locked
@@ -43,7 +42,6 @@ type Config struct {
 	Changed func(*Status)
 	Stats   *Stats
 	Log     zerolog.Logger
-	Bugs    faultinject.Bugs
 }
 
 // Stats are the metrics of all replicas that have run in a directory.
@@ -93,7 +91,6 @@ type Replica struct {
 	checkpointDone chan checkpointResult // nil unless a checkpoint is running
 	abortReceive   context.CancelFunc    // aborts the snapshot that is being received; nil if there is none
 	received       *kv.DB                // the snapshot that Raft is about to accept or ignore
-	unsynced       [][]byte              // only with Bugs.AckBeforeSync
 }
 
 // Open recovers the replica in a directory. The caller must then call Run. After an error, status
@@ -236,11 +233,6 @@ func (r *Replica) tick() error {
 		return err
 	}
 	r.publish()
-	for ; len(r.unsynced) > 0; r.unsynced = r.unsynced[1:] {
-		if err := r.log.Append(r.unsynced[0]); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 
@@ -308,9 +300,7 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 func (r *Replica) persist(entries []*raftpb.Entry) error {
 	began, record := time.Now(), logRecord(r.hard, entries)
 	r.makeRoom(int64(len(record)))
-	if r.cfg.Bugs.AckBeforeSync {
-		r.unsynced = append(r.unsynced, record)
-	} else if err := r.log.Append(record); err != nil {
+	if err := r.log.Append(record); err != nil {
 		return err
 	}
 	r.cfg.Stats.Syncs.Observe(time.Since(began))
