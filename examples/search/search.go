@@ -11,7 +11,7 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,9 +20,9 @@ const (
 	k1, b      = 1.2, 0.75 // the parameters of BM25
 )
 
-// Shard indexes the documents whose id modulo shardCount is the entity's key.
+// Shard indexes the documents whose id modulo shardCount is its key. It is immutable.
 type Shard struct {
-	Postings    map[string][]Posting // by term; nil until the shard is built
+	Postings    map[string][]Posting // by term
 	Docs, Words int
 }
 
@@ -46,20 +46,21 @@ type Hit struct {
 	Score float64
 }
 
-// Any node can rebuild a shard, so shards stay in memory and a fallback owner may take over at once.
-// CheckState is off because the simulator would otherwise copy the whole index after every call.
+const service = "shard"
+
 var (
-	shards = entity.New[Shard]("shard", entity.Takeovers(), entity.CheckState(false))
-	count  = entity.NewMethod[Query, Stats](shards, "Count", rpc.Idempotent())
-	rank   = entity.NewMethod[Query, []Hit](shards, "Rank", rpc.Idempotent())
+	count = rpc.NewMethod[Query, Stats](service+".Count", rpc.Idempotent())
+	rank  = rpc.NewMethod[Query, []Hit](service+".Rank", rpc.Idempotent())
 )
 
 // corpus reads all documents. It must return the same list on every node.
 type corpus func() ([]string, error)
 
-func (read corpus) serve(host *entity.Host) {
-	count.Handle(host, func(ctx *entity.Context, s *Shard, q *Query) (*Stats, error) {
-		if err := s.ensureBuilt(ctx.Key(), read); err != nil {
+func (read corpus) serve(n *node.Node) error {
+	x := &index{read: read, partitions: map[uint32]shards{}}
+	count.Handle(n, func(ctx context.Context, q *Query) (*Stats, error) {
+		s, err := x.shard(ctx)
+		if err != nil {
 			return nil, err
 		}
 		stats := &Stats{Docs: s.Docs, Words: s.Words, Matches: map[string]int{}}
@@ -68,28 +69,27 @@ func (read corpus) serve(host *entity.Host) {
 		}
 		return stats, nil
 	})
-	rank.Handle(host, func(ctx *entity.Context, s *Shard, q *Query) (*[]Hit, error) {
-		if err := s.ensureBuilt(ctx.Key(), read); err != nil {
+	rank.Handle(n, func(ctx context.Context, q *Query) (*[]Hit, error) {
+		s, err := x.shard(ctx)
+		if err != nil {
 			return nil, err
 		}
 		return new(best(s.score(q), q.Limit)), nil
 	})
+	// Any node can rebuild a shard, so a fallback owner may take over at once.
+	return n.OnHandoff(service, node.Handoff{Export: x.export, Import: x.install, Drop: x.drop, Takeovers: true})
 }
 
-// ensureBuilt indexes the documents of a shard that is new, or was lost in a crash.
-func (s *Shard) ensureBuilt(key string, read corpus) error {
-	if s.Postings != nil {
-		return nil
-	}
+func buildShard(key string, read corpus) (*Shard, error) {
 	first, err := strconv.Atoi(key)
 	if err != nil || first < 0 || first >= shardCount {
-		return rpc.Errorf(rpc.InvalidArgument, "no shard %q", key)
+		return nil, rpc.Errorf(rpc.InvalidArgument, "no shard %q", key)
 	}
 	docs, err := read()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	s.Postings = map[string][]Posting{}
+	s := &Shard{Postings: map[string][]Posting{}}
 	for id := first; id < len(docs); id += shardCount {
 		words, counts := tokenize(docs[id]), map[string]int{}
 		for _, word := range words {
@@ -101,7 +101,7 @@ func (s *Shard) ensureBuilt(key string, read corpus) error {
 		s.Docs++
 		s.Words += len(words)
 	}
-	return nil
+	return s, nil
 }
 
 func (s *Shard) score(q *Query) (hits []Hit) {
@@ -143,12 +143,12 @@ func search(ctx context.Context, c rpc.Caller, text string, limit int) ([]Hit, e
 }
 
 // scatter calls keys rather than nodes, so each shard answers exactly once, even while it moves.
-func scatter[R any](ctx context.Context, c rpc.Caller, m entity.Method[Shard, Query, R], q *Query) ([]R, error) {
+func scatter[R any](ctx context.Context, c rpc.Caller, m rpc.Method[Query, R], q *Query) ([]R, error) {
 	replies, errs := make([]R, shardCount), make([]error, shardCount)
 	var wg sync.WaitGroup
 	for i := range shardCount {
 		wg.Go(func() {
-			reply, err := m.Call(ctx, c, strconv.Itoa(i), q)
+			reply, err := m.Call(ctx, c, q, rpc.Key(strconv.Itoa(i)))
 			if errs[i] = err; err == nil {
 				replies[i] = *reply
 			}

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
 )
@@ -75,8 +74,12 @@ func TestResultsEqualSingleProcessDuringJoinAndCrash(t *testing.T) {
 		return docs, nil
 	})
 	cfg := sim.Config{
-		Link:  sim.Link{Latency: sim.Uniform(time.Millisecond, 5*time.Millisecond)},
-		Setup: func(_ int, n *node.Node) { read.serve(entity.NewHost(n)) },
+		Link: sim.Link{Latency: sim.Uniform(time.Millisecond, 5*time.Millisecond)},
+		Setup: func(_ int, n *node.Node) {
+			if err := read.serve(n); err != nil {
+				t.Error(err)
+			}
+		},
 	}
 	sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 		check := func(phase string) {
@@ -93,7 +96,7 @@ func TestResultsEqualSingleProcessDuringJoinAndCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Eventually(t, time.Minute, func() error {
-			owners := c.Node(0).TableOf(shards.Name()).Len()
+			owners := c.Node(0).TableOf(service).Len()
 			check("during the join")
 			if owners != 4 {
 				return fmt.Errorf("%d owners", owners)

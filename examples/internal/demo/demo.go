@@ -1,5 +1,5 @@
 // Package demo runs the nodes of a Go example as child processes, so that one command can start a
-// cluster and kill a node. In your own service, you only need the code in runNode.
+// cluster and kill a node. In your own service, you only need the code in Main and runNode.
 package demo
 
 import (
@@ -34,6 +34,21 @@ type Cluster struct {
 // Main starts size copies of this executable, which call serve to register their handlers. It then
 // calls run, stops the nodes and deletes their data. It exits with status 1 on an error.
 func Main(size int, serve func(*entity.Host), run func(context.Context, *Cluster) error) {
+	start(size, func(n *node.Node, store *builtin.Store) error {
+		serve(entity.NewHost(n, entity.WithStore(store)))
+		return nil
+	}, run)
+}
+
+// MainService is Main for a service without entities.
+func MainService(size int, serve func(*node.Node) error, run func(context.Context, *Cluster) error) {
+	start(size, func(n *node.Node, _ *builtin.Store) error { return serve(n) }, run)
+}
+
+// setup registers the handlers of a node.
+type setup func(*node.Node, *builtin.Store) error
+
+func start(size int, serve setup, run func(context.Context, *Cluster) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
@@ -47,7 +62,7 @@ func Main(size int, serve func(*entity.Host), run func(context.Context, *Cluster
 	}
 }
 
-func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve func(*entity.Host)) error {
+func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve setup) error {
 	n, err := node.New(node.Config{Name: filepath.Base(storage.Dir), Seeds: seeds, Profile: membership.Local})
 	if err != nil {
 		return err
@@ -57,7 +72,9 @@ func runNode(ctx context.Context, storage builtin.Config, seeds []string, serve 
 		return err
 	}
 	defer store.Close()
-	serve(entity.NewHost(n, entity.WithStore(store)))
+	if err := serve(n, store); err != nil {
+		return err
+	}
 	if err := n.Start(ctx); err != nil {
 		return err
 	}
