@@ -1,5 +1,5 @@
-// Package admin declares the methods that every node serves, with their requests and replies. The
-// meshnode commands, the HTTP gateway and the console are built on them.
+// Package admin declares the methods with which a program operates a cluster: it can list, drain and
+// evict members, and create and check the store.
 //
 //	reply, err := admin.Members.Call(ctx, n, &admin.MembersRequest{})
 //

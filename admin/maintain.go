@@ -3,7 +3,6 @@ package admin
 import (
 	"time"
 
-	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -24,13 +23,3 @@ var (
 // save it as a peer. It may still join again. Call any member. The error is FailedPrecondition if a
 // member considers it alive, and NotFound if none knows it.
 var Evict = rpc.NewMethod[string, struct{}]("mesh.Evict", rpc.Requires(rpc.RoleAdmin))
-
-// HotKey is the estimated load of a key during the last 5 to 10 s. It has the fields Service, Key (at
-// most 256 bytes), Node, Calls (per second) and Busy (seconds in handlers per second).
-type HotKey = hotkeys.Key
-
-// Versions names the software of a member. Either field may be empty.
-type Versions struct {
-	Version    string `json:"version,omitempty"`     // of meshnode
-	AppVersion string `json:"app_version,omitempty"` // see node.Config.AppVersion
-}

@@ -13,13 +13,6 @@ var (
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
 	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.DefaultTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
-	// StoreRecover restarts the built-in store from its most recent surviving copy, after a majority of its
-	// voters is lost for good. It fails with FailedPrecondition while a majority is reachable, unless an
-	// earlier recovery has left two histories.
-	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.DefaultTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
-	// StoreCompact makes each replica of the built-in store rewrite its database without the free space.
-	// It returns when all are done. Calls continue meanwhile.
-	StoreCompact = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreCompact", rpc.DefaultTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (
@@ -54,20 +47,5 @@ type (
 		Lag     uint64 `json:"lag"`               // log entries behind the leader, or without one, the longest log
 		Bytes   int64  `json:"bytes"`             // of its database and log
 		Free    int64  `json:"free,omitempty"`    // bytes on its volume
-	}
-
-	// StoreRecoverRequest asks for a recovery. Without Force, the reply only describes it.
-	StoreRecoverRequest struct {
-		Force bool `json:"force"`
-		// Keep decides between two histories: it names a node with a copy of the one that survives.
-		Keep string `json:"keep,omitempty"`
-	}
-	// StoreRecoverReply describes a recovery. Writes after LastWrite that only the Lost voters had
-	// stored are missing from the recovered store, even if they were acknowledged.
-	StoreRecoverReply struct {
-		Node      string    `json:"node"`       // its copy is the source
-		Index     uint64    `json:"index"`      // of that copy's last log entry
-		LastWrite time.Time `json:"last_write"` // the time of its last write; zero if unknown
-		Lost      []string  `json:"lost"`       // the nodes of the voters that are given up
 	}
 )

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -52,7 +52,7 @@ func awaitMerged(t *testing.T, nodes ...*node.Node) {
 	t.Helper()
 	testkit.Eventually(t, timeout, "the copies are merged", func() bool {
 		return !slices.ContainsFunc(nodes, func(n *node.Node) bool {
-			ring, err := admin.Ring.Call(t.Context(), n, &admin.RingRequest{}, rpc.Peer(n.Name()))
+			ring, err := adminrpc.Ring.Call(t.Context(), n, &adminrpc.RingRequest{}, rpc.Peer(n.Name()))
 			return err != nil || len(ring.Waiting) > 0
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -39,12 +40,12 @@ func (g *Gateway) setWeight(w http.ResponseWriter, r *http.Request, q url.Values
 
 // hotKeyList is the response of /v1/hotkeys.
 type hotKeyList struct {
-	Keys   []admin.HotKey `json:"keys"`
-	Silent []memberError  `json:"silent"` // members that did not respond
+	Keys   []adminrpc.HotKey `json:"keys"`
+	Silent []memberError     `json:"silent"` // members that did not respond
 }
 
 func (g *Gateway) hotKeys(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	all, err := callAll(g, r, admin.Activity, &admin.ActivityRequest{})
+	all, err := callAll(g, r, adminrpc.Activity, &adminrpc.ActivityRequest{})
 	if err != nil {
 		return err
 	}
@@ -56,6 +57,6 @@ func (g *Gateway) hotKeys(w http.ResponseWriter, r *http.Request, q url.Values) 
 			list.Keys = append(list.Keys, one.Reply.HotKeys...)
 		}
 	}
-	list.Keys = slices.DeleteFunc(hotkeys.Merge(list.Keys), func(k admin.HotKey) bool { return q.Has("service") && k.Service != q.Get("service") })
+	list.Keys = slices.DeleteFunc(hotkeys.Merge(list.Keys), func(k adminrpc.HotKey) bool { return q.Has("service") && k.Service != q.Get("service") })
 	return writeJSON(w, list)
 }

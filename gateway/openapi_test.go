@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -29,9 +30,9 @@ var update = flag.Bool("update", false, "rewrite schemas.json")
 func deriveSchemas(t *testing.T) string {
 	types := map[string]any{
 		"Accepted": acceptedCall{}, "Counters": map[string]uint64{},
-		"Explanation": explanation{}, "KeyOwner": admin.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
+		"Explanation": explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
 		"Mesh": overview.Mesh{}, "Problem": problem{}, "Rates": overview.Rates{},
-		"Ring": admin.RingReply{}, "TableChange": admin.TableChange{}, "Ticket": ticketReply{},
+		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{}, "Ticket": ticketReply{},
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Call{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
@@ -149,7 +150,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			return &admin.StoreStatusReply{Nodes: []admin.StoreNode{{Node: "a", Role: "spare"}}}, nil
 		})
 		for _, id := range []string{"q", "q2"} {
-			if _, err := admin.Echo.Send(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.IdempotencyKey(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
+			if _, err := adminrpc.Echo.Send(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.IdempotencyKey(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
 				t.Fatal(err)
 			}
 		}

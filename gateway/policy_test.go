@@ -14,12 +14,12 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -252,7 +252,7 @@ func TestHotKeysEndpoint(t *testing.T) {
 			}
 		}
 		_, _ = hangMethod.Call(t.Context(), l.nodes[0], nil, rpc.Key("slow"), rpc.Timeout(2*time.Second))
-		mustGet(admin.Echo.Call(t.Context(), l.nodes[0], nil, rpc.Key("other service")))
+		mustGet(adminrpc.Echo.Call(t.Context(), l.nodes[0], nil, rpc.Key("other service")))
 		var keys []string
 		for _, k := range decoded[hotKeyList](t, l.send("GET", l.urls[0]+"/v1/hotkeys?service=cart", "")).Keys {
 			if _, owner := l.nodes[0].TableOf("cart").Lookup(k.Key); k.Node == owner {

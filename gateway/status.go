@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -31,7 +32,7 @@ func callAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Repl
 }
 
 func (g *Gateway) ring(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	reply, err := callLocal(g, r, admin.Ring, &admin.RingRequest{Service: q.Get("service")})
+	reply, err := callLocal(g, r, adminrpc.Ring, &adminrpc.RingRequest{Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
@@ -47,7 +48,7 @@ func (g *Gateway) members(w http.ResponseWriter, r *http.Request, _ url.Values) 
 }
 
 func (g *Gateway) counters(w http.ResponseWriter, r *http.Request, _ url.Values) error {
-	reply, err := callLocal(g, r, admin.Stats, &admin.StatsRequest{})
+	reply, err := callLocal(g, r, adminrpc.Stats, &adminrpc.StatsRequest{})
 	if err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (g *Gateway) counters(w http.ResponseWriter, r *http.Request, _ url.Values)
 }
 
 func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) error {
-	req := admin.OwnerRequest{Keys: q["key"], Service: q.Get("service")}
+	req := adminrpc.OwnerRequest{Keys: q["key"], Service: q.Get("service")}
 	if len(req.Keys) == 0 {
 		return badRequest("no key; add ?key=KEY, several times for several keys")
 	}
@@ -66,7 +67,7 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 		}
 		req.N = n
 	}
-	reply, err := callLocal(g, r, admin.Owner, &req)
+	reply, err := callLocal(g, r, adminrpc.Owner, &req)
 	if err != nil {
 		return err
 	}
@@ -79,10 +80,10 @@ func (g *Gateway) owners(w http.ResponseWriter, r *http.Request, q url.Values) e
 type (
 	// explanation is the response of /v1/explain: how each member routes one key.
 	explanation struct {
-		Key     string               `json:"key"`
-		Agree   bool                 `json:"agree"` // all responded, are ready, and have the same table and members
-		Members []admin.ExplainReply `json:"members"`
-		Silent  []memberError        `json:"silent"` // members that did not respond
+		Key     string                  `json:"key"`
+		Agree   bool                    `json:"agree"` // all responded, are ready, and have the same table and members
+		Members []adminrpc.ExplainReply `json:"members"`
+		Silent  []memberError           `json:"silent"` // members that did not respond
 	}
 	memberError struct {
 		Node  string `json:"node"`
@@ -95,14 +96,14 @@ func (g *Gateway) explain(w http.ResponseWriter, r *http.Request, q url.Values) 
 		return badRequest("no key; add ?key=KEY")
 	}
 	key := q.Get("key")
-	all, err := callAll(g, r, admin.Explain, &admin.ExplainRequest{Key: key, Service: q.Get("service")})
+	all, err := callAll(g, r, adminrpc.Explain, &adminrpc.ExplainRequest{Key: key, Service: q.Get("service")})
 	if err != nil {
 		return err
 	}
-	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[admin.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(one rpc.Result[adminrpc.ExplainReply]) bool { return rpc.CodeOf(one.Err) != rpc.NotFound }) {
 		return &callError{rpc.AsError(all[0].Err)} // no member knows the service
 	}
-	x := explanation{Key: key, Agree: true, Members: []admin.ExplainReply{}, Silent: []memberError{}}
+	x := explanation{Key: key, Agree: true, Members: []adminrpc.ExplainReply{}, Silent: []memberError{}}
 	for _, one := range all {
 		if one.Err != nil {
 			x.Agree, x.Silent = false, append(x.Silent, memberError{one.Peer, one.Err.Error()})

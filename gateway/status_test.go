@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -18,12 +19,12 @@ func TestStatusEndpoints(t *testing.T) {
 		if len(members) != 3 || members[2].Name != "c" || members[2].Serving != "serving" || len(members[2].Boot) != 16 {
 			t.Errorf("members %+v", members)
 		}
-		owners := decoded[[]admin.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
+		owners := decoded[[]adminrpc.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
 		_, want := l.nodes[0].Table().Lookup("bob")
 		if len(owners) != 2 || len(owners[1].Owners) != 2 || owners[1].Owners[0] != want || owners[1].Key != "bob" {
 			t.Errorf("owners %+v; want %s for bob", owners, want)
 		}
-		if ring := decoded[admin.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
+		if ring := decoded[adminrpc.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
 			t.Errorf("ring %+v", ring)
 		}
 		x := decoded[explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))

@@ -12,8 +12,8 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -215,7 +215,7 @@ func TestEvents(t *testing.T) {
 		until := func(all ...string) func(event) bool {
 			return func(e event) bool {
 				var m memberEvent
-				var c admin.TableChange
+				var c adminrpc.TableChange
 				switch e.name {
 				case "member":
 					if err := json.Unmarshal([]byte(e.data), &m); err != nil {

@@ -1,22 +1,19 @@
 package membership
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/base64"
-	"encoding/binary"
 	"fmt"
 	"strings"
 )
 
-// KeySize is the length in bytes of a generated gossip key (AES-256).
-const KeySize = 32
+// keySize is the length in bytes of a generated gossip key (AES-256).
+const keySize = 32
 
-// GenerateKey returns a new random gossip key of KeySize bytes from the operating system's source.
+// GenerateKey returns a new random gossip key of 32 bytes from the operating system's source.
 // FormatKey converts it to text.
 func GenerateKey() (gossipKey []byte) {
-	gossipKey = make([]byte, KeySize)
+	gossipKey = make([]byte, keySize)
 	rand.Read(gossipKey) // never fails
 	return gossipKey
 }
@@ -44,16 +41,4 @@ func ParseKey(text string) (gossipKey []byte, err error) {
 		return nil, fmt.Errorf("%w: it has %d bytes, want 16, 24 or 32", ErrKey, n)
 	}
 	return key, nil
-}
-
-// KeyID returns a number by which two processes can compare their gossip keys without revealing
-// them. It is the first 8 bytes, big endian, of an HMAC-SHA256 under the key. It is 0 without a
-// key, and never 0 with one.
-func KeyID(gossipKey []byte) uint64 {
-	if len(gossipKey) == 0 {
-		return 0
-	}
-	mac := hmac.New(sha256.New, gossipKey)
-	mac.Write([]byte("meshnode gossip key id v1"))
-	return max(binary.BigEndian.Uint64(mac.Sum(nil)), 1)
 }

@@ -34,20 +34,10 @@ func TestParseKey(t *testing.T) {
 		}
 	}
 	key := GenerateKey()
-	if got, err := ParseKey(FormatKey(key)); err != nil || !slices.Equal(got, key) || len(key) != KeySize {
+	if got, err := ParseKey(FormatKey(key)); err != nil || !slices.Equal(got, key) || len(key) != keySize {
 		t.Errorf("generated key: %x, %v", got, err)
 	}
 	if slices.Equal(key, GenerateKey()) {
 		t.Error("two generated keys are the same")
-	}
-}
-
-func TestKeyID(t *testing.T) {
-	// This value is part of the protocol: HMAC-SHA256 of the text under the key.
-	if id := KeyID([]byte("0123456789abcdef")); id != 0xe7c27b63af009b69 {
-		t.Errorf("got %#x", id)
-	}
-	if KeyID(nil) != 0 || KeyID([]byte("0123456789abcdef")) == KeyID([]byte("0123456789abcdeg")) {
-		t.Error("ids do not tell keys apart")
 	}
 }

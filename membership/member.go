@@ -5,32 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 )
-
-// Health is a member's state according to the failure detector.
-type Health uint8
-
-// The values match memberlist's wire format.
-const (
-	HealthAlive   Health = iota // answers probes
-	HealthSuspect               // failed a probe and has not refuted the suspicion yet
-	HealthDead                  // did not refute the suspicion in time
-	HealthLeft                  // announced that it is leaving
-)
-
-var healthNames = [...]string{"alive", "suspect", "dead", "left"}
-
-// String returns "alive", "suspect", "dead" or "left".
-func (h Health) String() string {
-	if int(h) < len(healthNames) {
-		return healthNames[h]
-	}
-	return fmt.Sprintf("health(%d)", uint8(h))
-}
-
-// MarshalText implements encoding.TextMarshaler.
-func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
 // Member is one process of the cluster as this node knows it.
 type Member struct {
@@ -40,42 +15,18 @@ type Member struct {
 	Weight float64
 	State  State  // as published by the member
 	Boot   uint64 // a different boot id under the same name means a different process
-	// Health is always HealthAlive in a Snapshot, even for a suspect member. gossip.Cluster.Members
-	// reports the exact value.
-	Health Health
-	// Incarnation counts the refutations and updates of this process. It is 0 in a Snapshot.
-	Incarnation uint32
-	Protocol    uint16
-	Params      TableParams
-	// Services are the member's registered services, excluding the built-in ones.
-	Services Services
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
-	Storage      Storage
-	// Since is when this node first saw the process or, for a member that is dead or left, when it
-	// learned of the departure. It is zero if unknown.
-	Since time.Time
-	// UDPBlocked means that UDP packets from the reporting node do not reach this member, while
-	// TCP works. It is false in a Snapshot.
-	UDPBlocked bool
 }
 
 // Snapshot is the set of live members at one moment. It includes this node until it has left. It is
 // shared and must not be modified.
 type Snapshot struct {
-	// Version numbers the snapshots of one Cluster, starting at 1. It is 0 before Start.
-	Version uint64
-	// Self is this node's name.
-	Self string
-	// Members are sorted by name, without duplicates.
-	Members []Member
-	// Digest is a hash of the members and all that they publish except AppUnhealthy and Storage,
-	// including boot ids and addresses. Equal members have equal digests on every node, whatever the order in
-	// which the node learned of them. Different members have equal digests with a probability of
-	// about 2^-64.
-	//
-	// A table's fingerprint does not include boot ids. So a restart changes Digest but not the
-	// fingerprint.
+	Version uint64   // numbers the snapshots of one node, from 1; 0 before it starts
+	Self    string   // this node's name
+	Members []Member // sorted by name
+	// Digest is equal on nodes that know the same processes, with the same addresses, zones, weights,
+	// states and services.
 	Digest uint64
 }
 
@@ -97,4 +48,41 @@ func (s *Snapshot) Names() []string {
 		names[i] = m.Name
 	}
 	return names
+}
+
+// State is a member's role in serving calls, as published by the member itself.
+type State uint8
+
+// The states, as sent on the wire. Newer versions may send other values.
+const (
+	// StateServing: the member owns its share of partitions.
+	StateServing State = iota
+	// StateDraining: the member is finishing in-flight work before it leaves, and owns no keys. If
+	// it is declared dead in this state, it can return only in the same state.
+	StateDraining
+	// StateJoining: the member has not found its cluster yet, and owns no keys.
+	StateJoining
+	// StateStandby: the member gossips and routes calls, but owns no keys and serves no calls to
+	// rpc.Any, because its app reported that it is temporarily unable to serve.
+	StateStandby
+	// StateObserver: like StateStandby, but permanently, as the member is not meant to serve.
+	StateObserver
+	// StateCordoned: like StateStandby, but at the request of an operator.
+	StateCordoned
+)
+
+var stateNames = [...]string{"serving", "draining", "joining", "standby", "observer", "cordoned"}
+
+// String returns the lowercase name of the state.
+func (s State) String() string {
+	if int(s) < len(stateNames) {
+		return stateNames[s]
+	}
+	return fmt.Sprintf("state(%d)", uint8(s))
+}
+
+// KnownPeer is a member saved by a previous run of this node.
+type KnownPeer struct {
+	Name string
+	Addr netip.AddrPort // UDP and TCP
 }

@@ -25,7 +25,7 @@ func TestProfileText(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), `"moon", want lan, wan or local`) {
 		t.Errorf("got %v", err)
 	}
-	for _, v := range []fmt.Stringer{Profile(9), State(9), Health(9), StateServing, HealthLeft} {
+	for _, v := range []fmt.Stringer{Profile(9), State(9), StateServing} {
 		if v.String() == "" {
 			t.Errorf("%#v has no text", v)
 		}

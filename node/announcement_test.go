@@ -10,6 +10,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -19,11 +21,11 @@ import (
 var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
 
 // awaitState waits until every node sees a member in the given state.
-func awaitState(t *testing.T, nodes []*Node, name string, want func(membership.Member) bool) {
+func awaitState(t *testing.T, nodes []*Node, name string, want func(member.Info) bool) {
 	t.Helper()
 	eventually(t, "the news of "+name, func() error {
 		for _, n := range nodes {
-			if m, ok := n.Members().Find(name); !ok || !want(m) {
+			if m, ok := extension.Of(n).Members().Find(name); !ok || !want(m) {
 				return fmt.Errorf("%s sees %+v", n.Name(), m)
 			}
 		}
@@ -40,7 +42,7 @@ func TestSetServing(t *testing.T) {
 		if err := b.SetServing(false); err != nil {
 			t.Fatal(err)
 		}
-		awaitState(t, nodes, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		awaitState(t, nodes, "b", func(m member.Info) bool { return m.State == membership.StateStandby })
 		eventually(t, "tables without b", func() error {
 			for _, n := range nodes {
 				if n.Table().Has("b") || n.Table().Fingerprint() != nodes[0].Table().Fingerprint() {
@@ -71,7 +73,7 @@ func TestSetServing(t *testing.T) {
 }
 
 // canServe reports whether a member announces a service as available.
-func canServe(m membership.Member, service string) bool {
+func canServe(m member.Info, service string) bool {
 	_, can := m.Services.Has(wire.ServiceID(service))
 	return can
 }
@@ -85,8 +87,8 @@ func TestSetServiceServing(t *testing.T) {
 			otherWork.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
 		}
 		agree(t, nodes...)
-		down := func(yes bool) func(membership.Member) bool {
-			return func(m membership.Member) bool { return canServe(m, "lab") != yes }
+		down := func(yes bool) func(member.Info) bool {
+			return func(m member.Info) bool { return canServe(m, "lab") != yes }
 		}
 		if err := nodes[1].SetServiceServing("lab", false); err != nil {
 			t.Fatal(err)
@@ -214,7 +216,7 @@ func TestSetServiceServingErrors(t *testing.T) {
 		if served < 55 {
 			t.Errorf("%d services are too many", served)
 		}
-		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool { return m.Services.Len() >= 55 })
+		awaitState(t, []*Node{a}, "a", func(m member.Info) bool { return m.Services.Len() >= 55 })
 	})
 }
 
@@ -230,7 +232,7 @@ func TestSetServingBeforeStart(t *testing.T) {
 		if err := b.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		awaitState(t, []*Node{a, b}, "b", func(m membership.Member) bool { return m.State == membership.StateStandby })
+		awaitState(t, []*Node{a, b}, "b", func(m member.Info) bool { return m.State == membership.StateStandby })
 		if a.Table().Has("b") {
 			t.Error("b owns keys")
 		}
@@ -251,7 +253,7 @@ func TestServiceWithDots(t *testing.T) {
 		if err := nodes[1].SetServiceServing(service, false); err != nil {
 			t.Fatal(err)
 		}
-		awaitState(t, nodes, "b", func(m membership.Member) bool { return !canServe(m, service) })
+		awaitState(t, nodes, "b", func(m member.Info) bool { return !canServe(m, service) })
 		for _, n := range nodes {
 			key := keysOf(n, "b", 1)[0]
 			if got, err := get.Call(t.Context(), n, &job{Key: key}, rpc.Key(key)); err != nil || got.Node != "a" {
@@ -266,7 +268,7 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		cfg := l.config("a")
-		cfg.Zone = strings.Repeat("z", membership.MaxZone)
+		cfg.Zone = strings.Repeat("z", member.MaxZone)
 		a := l.launch(cfg)
 		var service string
 		for i := range 55 - 1 { // and that of the harness
@@ -278,12 +280,12 @@ func TestLongestZoneFitsWithServices(t *testing.T) {
 		if err := a.SetServiceServing(service, false); err != nil {
 			t.Fatal(err)
 		}
-		awaitState(t, []*Node{a}, "a", func(m membership.Member) bool {
+		awaitState(t, []*Node{a}, "a", func(m member.Info) bool {
 			there, can := m.Services.Has(wire.ServiceID(service))
 			return m.Services.Len() == 55 && there && !can
 		})
 		cfg = l.config("b")
-		cfg.Zone = strings.Repeat("z", membership.MaxZone+1)
+		cfg.Zone = strings.Repeat("z", member.MaxZone+1)
 		if _, err := New(cfg); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "129 bytes; the limit is 128") {
 			t.Errorf("a longer zone: %v", err)
 		}
@@ -304,14 +306,14 @@ func TestCallsFailWithoutServers(t *testing.T) {
 			}
 		}
 		for _, n := range nodes[:2] {
-			awaitState(t, nodes, n.Name(), func(m membership.Member) bool { return m.State == membership.StateStandby })
+			awaitState(t, nodes, n.Name(), func(m member.Info) bool { return m.State == membership.StateStandby })
 		}
 		late := l.config("late") // is not ready, and knows as well as the others
 		late.Observer = true
 		unready := l.build(late)
 		go func() { _ = unready.Start(t.Context()) }()
 		eventually(t, "an observer that is not ready", func() error {
-			if m, _ := unready.Members().Find("late"); m.State != membership.StateObserver {
+			if m, _ := extension.Of(unready).Members().Find("late"); m.State != membership.StateObserver {
 				return fmt.Errorf("it is %v", m.State)
 			}
 			return nil
@@ -330,7 +332,7 @@ func TestCallsFailWithoutServers(t *testing.T) {
 		if err := nodes[0].SetServing(true); err != nil {
 			t.Fatal(err)
 		}
-		awaitState(t, nodes, "a", func(m membership.Member) bool { return m.State == membership.StateServing })
+		awaitState(t, nodes, "a", func(m member.Info) bool { return m.State == membership.StateServing })
 		for _, n := range nodes {
 			if got, err := work.Call(ctx, n, &job{}, rpc.Key("k")); err != nil || got.Node != "a" {
 				t.Errorf("from %s: %+v, %v; want a", n.Name(), got, err)
@@ -358,9 +360,9 @@ func TestCallsWaitForStartingServers(t *testing.T) {
 		{[]membership.State{standby}, true},
 		{[]membership.State{standby, observer, standby}, true},
 	} {
-		s := &membership.Snapshot{}
+		s := &member.Snapshot{}
 		for _, state := range tt.states {
-			s.Members = append(s.Members, membership.Member{State: state})
+			s.Members = append(s.Members, member.Info{State: state})
 		}
 		if err := (&routing.View{Members: s}).CheckServed(wire.ServiceID("lab")); (err != nil) != tt.fails {
 			t.Errorf("%v: %v", tt.states, err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -19,14 +20,14 @@ func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
 			if ready, why := b.Readiness(); ready != status.Healthy || why != status.Reason {
 				t.Errorf("%+v: Readiness is %v, %q", status, ready, why)
 			}
-			if ping, err := admin.Ping.Call(t.Context(), a, nil, rpc.Peer("b")); err != nil || !ping.Ready || *ping.App != status {
+			if ping, err := adminrpc.Ping.Call(t.Context(), a, nil, rpc.Peer("b")); err != nil || !ping.Ready || *ping.App != status {
 				t.Errorf("%+v: ping is %+v, %v", status, ping, err)
 			}
 			reply, err := admin.Members.Call(t.Context(), a, nil, rpc.Peer("a"))
 			if err != nil || reply.Members[0].AppUnhealthy || reply.Members[1].AppUnhealthy == status.Healthy {
 				t.Errorf("%+v: a lists %+v, %v", status, reply, err)
 			}
-			if echo, err := admin.Echo.Call(t.Context(), b, nil, rpc.Key(keysOf(b, "a", 1)[0])); err != nil || echo.Node != "a" {
+			if echo, err := adminrpc.Echo.Call(t.Context(), b, nil, rpc.Key(keysOf(b, "a", 1)[0])); err != nil || echo.Node != "a" {
 				t.Errorf("%+v: a call from b returned %+v, %v", status, echo, err)
 			}
 			var text strings.Builder

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -197,7 +197,7 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 			nc := tls.Client(connect(t, l.a), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
 			f := newMsgpackRPCClient(t, nc)
 			call, _ := f.ask(who.Name(), m{}, m{"peer": "b"})
-			leave, _ := f.ask(admin.Leave.Name(), m{}, m{"peer": "c"})
+			leave, _ := f.ask(adminrpc.Leave.Name(), m{}, m{"peer": "c"})
 			if call != c.call || leave != c.leave {
 				t.Errorf("call %s, leave %s; want %+v", call, leave, c)
 			}
@@ -229,7 +229,7 @@ func TestAdminRequiresMembership(t *testing.T) {
 		if l.pki != nil {
 			wantCode(t, errOf(m.plain.Call(t.Context(), l.client(t, l.a, "b"), nil)), rpc.PermissionDenied)
 			for _, name := range []string{"x", "b"} {
-				for _, method := range []string{m.plain.Name(), m.inline.Name(), admin.Leave.Name(), "mesh.HandoffConfirm"} {
+				for _, method := range []string{m.plain.Name(), m.inline.Name(), adminrpc.Leave.Name(), "mesh.HandoffConfirm"} {
 					if code := call(l.rawPeer(t, name, 7, l.a), method); code != rpc.NotOwner {
 						t.Errorf("%s by a non-member named %s: %v", method, name, code)
 					}

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -22,8 +23,8 @@ func TestPing(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b")
-		for _, r := range gatherAll(t, admin.Ping, nodes[0], &admin.PingRequest{}) {
-			want := admin.PingReply{
+		for _, r := range gatherAll(t, adminrpc.Ping, nodes[0], &adminrpc.PingRequest{}) {
+			want := adminrpc.PingReply{
 				Node: r.Peer, Cluster: l.name, Ready: true, Members: 2, Owners: 2, PeakOwners: 2, Versions: admin.Versions{Version: "(devel)"},
 				Fingerprint: nodes[0].Table().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
@@ -40,7 +41,7 @@ func TestPing(t *testing.T) {
 func TestExplainIdentifiesProcesses(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := newHarness(t).cluster("a", "b")
-		for _, r := range gatherAll(t, admin.Explain, nodes[0], &admin.ExplainRequest{Key: "k"}) {
+		for _, r := range gatherAll(t, adminrpc.Explain, nodes[0], &adminrpc.ExplainRequest{Key: "k"}) {
 			if want := fmt.Sprintf("%016x", nodes[0].Members().Digest); r.Reply.MembersDigest != want || !r.Reply.Ready {
 				t.Errorf("%s knows the processes %s (ready %v); want %s", r.Peer, r.Reply.MembersDigest, r.Reply.Ready, want)
 			}
@@ -54,14 +55,14 @@ func TestEcho(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		for _, size := range []int{0, 1, 100_000} {
 			data := make([]byte, size)
-			for _, r := range gatherAll(t, admin.Echo, nodes[0], &admin.EchoRequest{Data: data}) {
+			for _, r := range gatherAll(t, adminrpc.Echo, nodes[0], &adminrpc.EchoRequest{Data: data}) {
 				if got, _ := r.Reply.Data.([]byte); r.Reply.Node != r.Peer || !slices.Equal(got, data) {
 					t.Errorf("%s returns %d of %d bytes as %s", r.Peer, len(got), size, r.Reply.Node)
 				}
 			}
 		}
 		// Requests of other shapes come back whole.
-		other := rpc.NewMethod[any, admin.EchoReply](admin.Echo.Name())
+		other := rpc.NewMethod[any, adminrpc.EchoReply](adminrpc.Echo.Name())
 		for _, c := range []struct{ send, want any }{
 			{"hi", "hi"},
 			{nil, nil},
@@ -132,7 +133,7 @@ func TestOwner(t *testing.T) {
 		table := nodes[0].Table()
 		keys := []string{"x", "", "y"}
 		for n, want := range map[int]int{0: 3, -1: 3, 1: 1, 4: 4, 100: 4} {
-			for _, r := range gatherAll(t, admin.Owner, nodes[0], &admin.OwnerRequest{Keys: keys, N: n}) {
+			for _, r := range gatherAll(t, adminrpc.Owner, nodes[0], &adminrpc.OwnerRequest{Keys: keys, N: n}) {
 				for i, key := range keys {
 					got, p := r.Reply.Owners[i], table.Partition(key)
 					if got.Key != key || got.Partition != p || !slices.Equal(got.Owners, table.Owners(p, want, nil)) ||
@@ -142,9 +143,9 @@ func TestOwner(t *testing.T) {
 				}
 			}
 		}
-		_, err := admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: make([]string, 10_000+1)})
+		_, err := adminrpc.Owner.Call(t.Context(), nodes[0], &adminrpc.OwnerRequest{Keys: make([]string, 10_000+1)})
 		wantCode(t, err, rpc.InvalidArgument)
-		if got, err := admin.Owner.Call(t.Context(), nodes[0], nil); err != nil || len(got.Owners) != 0 {
+		if got, err := adminrpc.Owner.Call(t.Context(), nodes[0], nil); err != nil || len(got.Owners) != 0 {
 			t.Errorf("no keys: %+v, %v", got, err)
 		}
 	})
@@ -177,7 +178,7 @@ func TestStats(t *testing.T) {
 				}
 			}
 		}
-		reply, err := admin.Stats.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
+		reply, err := adminrpc.Stats.Call(t.Context(), nodes[0], nil, rpc.Peer("b"))
 		if err != nil || reply.Counters["panics"] != 1 || len(reply.Counters) != len(nodes[1].Stats()) {
 			t.Errorf("mesh.Stats gives %+v, %v", reply, err)
 		}

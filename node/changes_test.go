@@ -5,16 +5,16 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // eachChange finds every difference between two lists of members, at the beginning and the end as
 // well.
 func TestEachChange(t *testing.T) {
-	list := func(names ...string) (members []membership.Member) {
+	list := func(names ...string) (members []member.Info) {
 		for _, name := range names {
-			m := membership.Member{Name: name[:1], Boot: 1}
+			m := member.Info{Name: name[:1], Boot: 1}
 			if len(name) > 1 {
 				m.Boot = 2
 			}
@@ -33,7 +33,7 @@ func TestEachChange(t *testing.T) {
 		{[]string{"a"}, []string{"a2"}, []string{"=a"}},
 	} {
 		var got []string
-		routing.DiffMembers(list(c.old...), list(c.next...), func(was, now *membership.Member) {
+		routing.DiffMembers(list(c.old...), list(c.next...), func(was, now *member.Info) {
 			switch {
 			case was == nil:
 				got = append(got, "+"+now.Name)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/caller"
@@ -62,7 +63,7 @@ type Config struct {
 	// Observer makes a node that routes calls and tracks the members, but owns no keys and serves
 	// no calls to rpc.Any. It is meant for gateways and load generators.
 	Observer bool
-	// Zone names the failure domain of this node: at most membership.MaxZone bytes of printable
+	// Zone names the failure domain of this node: at most 128 bytes of printable
 	// text. May be empty.
 	Zone string
 	// Weight is this node's share relative to others, 0.1 to 100. 0 means 1.
@@ -183,7 +184,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, bad("node name %q; want printable ASCII without spaces and slashes", c.Name)
 	}
 	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
-	if err := membership.CheckZone(c.Zone); err != nil {
+	if err := member.CheckZone(c.Zone); err != nil {
 		return c, bad("%w", err)
 	}
 	c.Bind = cmp.Or(c.Bind, DefaultBind)
@@ -254,9 +255,9 @@ type KnownPeer = membership.KnownPeer
 type PeerStore interface {
 	// Load returns the stored peers. Start or Run calls it once, and waits until its context is done
 	// or the node is stopped. The node does not modify the slice. It ignores invalid peers, and those
-	// beyond membership.MaxKnownPeers.
+	// beyond 256.
 	Load() []KnownPeer
-	// Save replaces the stored peers: at most membership.MaxKnownPeers, the longest-lived first. It
+	// Save replaces the stored peers: at most 256, the longest-lived first. It
 	// may keep the slice. Calls never overlap: at most one a second when the peers change, again after
 	// an error, and one at shutdown if changes are unsaved. Save may block. Stop waits for it until
 	// its context is done or the drain timeout expires, but at least for a second.

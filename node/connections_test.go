@@ -3,8 +3,8 @@ package node
 import (
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,7 +20,7 @@ func TestSeveralConnectionsWithTLS(t *testing.T) {
 		}
 		a := h.cluster("a", "b")[0]
 		for _, key := range keysOf(a, "b", 100) {
-			if echo, err := admin.Echo.Call(t.Context(), a, nil, rpc.Key(key)); err != nil || echo.Node != "b" {
+			if echo, err := adminrpc.Echo.Call(t.Context(), a, nil, rpc.Key(key)); err != nil || echo.Node != "b" {
 				t.Fatalf("key %s: %+v, %v", key, echo, err)
 			}
 		}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,7 +23,7 @@ func TestShutdownOrder(t *testing.T) {
 	const delay, work = 3 * time.Second, 4 * time.Second
 	triggers := map[string]func(a, b *Node){
 		"Stop":       func(_, b *Node) { _ = b.Stop(context.Background()) },
-		"mesh.Leave": func(a, _ *Node) { _, _ = admin.Leave.Call(context.Background(), a, nil, rpc.Peer("b")) },
+		"mesh.Leave": func(a, _ *Node) { _, _ = adminrpc.Leave.Call(context.Background(), a, nil, rpc.Peer("b")) },
 	}
 	for name, trigger := range triggers {
 		t.Run(name, func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestShutdownOrder(t *testing.T) {
 				a, b := startPair(t, Limits{ShutdownDelay: delay, DrainTimeout: work + time.Second})
 				key := keysOf(a, "b", 1)[0]
 				wantServedBy := func(ctx context.Context, from *Node, want string) {
-					if reply, err := admin.Echo.Call(ctx, from, nil, rpc.Key(key)); err != nil || reply.Node != want {
+					if reply, err := adminrpc.Echo.Call(ctx, from, nil, rpc.Key(key)); err != nil || reply.Node != want {
 						t.Errorf("call from %s: %+v, %v; want a reply from %s", from.Name(), reply, err, want)
 					}
 				}
@@ -67,7 +67,7 @@ func TestStopReportsUnfinishedDrain(t *testing.T) {
 		l := newHarness(t)
 		c := l.build(l.config("c"))
 		c.OnDrain(func(ctx context.Context) { <-ctx.Done() })
-		time.AfterFunc(time.Minute, func() { _, _ = admin.Leave.Call(t.Context(), c, nil, rpc.Peer("c")) })
+		time.AfterFunc(time.Minute, func() { _, _ = adminrpc.Leave.Call(t.Context(), c, nil, rpc.Peer("c")) })
 		if err := c.Run(t.Context()); err == nil {
 			t.Error("Run returned nil although the drain after mesh.Leave timed out")
 		}

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -161,7 +161,7 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 		}
 		var recorded uint64
 		for _, e := range a.router.Events(0) {
-			if e.Kind == admin.EventTakeover {
+			if e.Kind == adminrpc.EventTakeover {
 				recorded += uint64(e.Count)
 			}
 		}

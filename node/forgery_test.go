@@ -8,11 +8,11 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -153,7 +153,7 @@ func TestForwardDoesNotAmplify(t *testing.T) {
 			}
 			return &forward.Request{Method: forward.Method.Name(), Body: body, All: all}
 		}
-		ping := &forward.Request{Method: admin.Ping.Name(), All: true}
+		ping := &forward.Request{Method: adminrpc.Ping.Name(), All: true}
 		deepest := wrap(wrap(wrap(ping, false), false), false)
 		for req, want := range map[*forward.Request]rpc.Code{
 			deepest: rpc.OK, wrap(wrap(ping, true), false): rpc.InvalidArgument, wrap(deepest, false): rpc.InvalidArgument,

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -117,7 +117,7 @@ func wantCounts(t *testing.T, n *Node, want int) {
 func awaitWaiting(t *testing.T, n *Node, want string) {
 	t.Helper()
 	eventually(t, "the handoff waits", func() error {
-		reply, err := admin.Ring.Call(t.Context(), n, &admin.RingRequest{}, rpc.Peer(n.Name()))
+		reply, err := adminrpc.Ring.Call(t.Context(), n, &adminrpc.RingRequest{}, rpc.Peer(n.Name()))
 		if err == nil && !strings.Contains(fmt.Sprint(reply.Waiting), want) {
 			err = fmt.Errorf("%s has %v; want %q", n.Name(), reply.Waiting, want)
 		}

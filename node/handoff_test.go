@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -221,7 +221,7 @@ func TestRawImportReportsMerge(t *testing.T) {
 		l.Agree()
 		time.Sleep(2 * time.Second)
 		wantCounts(t, a, 3)
-		events := slices.DeleteFunc(c.router.Events(0), func(e admin.Event) bool { return e.Kind != admin.EventMerged })
+		events := slices.DeleteFunc(c.router.Events(0), func(e adminrpc.Event) bool { return e.Kind != adminrpc.EventMerged })
 		var shown, counted int
 		for _, n := range l.Nodes() {
 			counted += int(n.Stats()["merge_conflicts"])

@@ -13,6 +13,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -163,8 +165,8 @@ func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		eventually(t, n.Name()+" announces its services", func() error {
-			services := membership.NewServices(n.router.Services()...)
-			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
+			services := member.NewServices(n.router.Services()...)
+			if m, _ := extension.Of(n).Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}
 			return nil

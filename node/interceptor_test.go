@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -107,7 +107,7 @@ func TestInterceptorRunsHandlerOnOtherGoroutine(t *testing.T) {
 			began <- struct{}{}
 			<-ctx.Done()
 			for range 10 { // an answer that did not wait would be there by now
-				_, _ = admin.Ping.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b"))
+				_, _ = adminrpc.Ping.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b"))
 			}
 			return nil, ctx.Err()
 		}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -50,8 +50,8 @@ func wantRouted(t *testing.T, n *Node, members ...*Node) {
 		if _, err := safe.Call(t.Context(), n, &job{Do: "call back"}, rpc.Peer(m.Name())); err != nil {
 			t.Errorf("%s cannot call %s back: %v", m.Name(), n.Name(), err)
 		}
-		results, err := admin.Ping.Gather(t.Context(), m, &admin.PingRequest{})
-		if err != nil || !slices.ContainsFunc(results, func(r rpc.Result[admin.PingReply]) bool { return r.Peer == n.Name() && r.Err == nil }) {
+		results, err := adminrpc.Ping.Gather(t.Context(), m, &adminrpc.PingRequest{})
+		if err != nil || !slices.ContainsFunc(results, func(r rpc.Result[adminrpc.PingReply]) bool { return r.Peer == n.Name() && r.Err == nil }) {
 			t.Errorf("Gather from %s misses %s: %+v, %v", m.Name(), n.Name(), results, err)
 		}
 	}

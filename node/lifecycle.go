@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 )
@@ -118,7 +118,7 @@ func (n *Node) abortStart(ctx context.Context, err error) error {
 	return n.life.reason(err)
 }
 
-// Run starts the node and serves until ctx is done, admin.Leave is called, or the cluster rejects
+// Run starts the node and serves until ctx is done, mesh.Leave is called, or the cluster rejects
 // the node. Unlike Start, it retries its seeds indefinitely. Meanwhile the node reports that it is
 // not ready. When ctx is done, the node leaves gracefully, as Stop describes. Run returns nil if the
 // drain completes in time.
@@ -204,8 +204,8 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
 	cfg := gossip.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
-		Meta: membership.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
-		Join: membership.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
+		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
+		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
 	}
 	var knownAt string
 	if store := n.cfg.Join.PeerStore; store != nil {

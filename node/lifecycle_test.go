@@ -13,6 +13,8 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -165,7 +167,7 @@ func TestLeaveOnRequest(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- b.Run(t.Context()) }()
 		agree(t, a, b)
-		reply, err := admin.Leave.Call(t.Context(), a, nil, rpc.Peer("b"))
+		reply, err := adminrpc.Leave.Call(t.Context(), a, nil, rpc.Peer("b"))
 		if err != nil || reply.Node != "b" {
 			t.Fatalf("%+v, %v", reply, err)
 		}
@@ -182,7 +184,7 @@ func TestLeaveOnRequest(t *testing.T) {
 
 // A fatal membership error stops the node, however it was started.
 func TestFatalMembershipErrorStopsNode(t *testing.T) {
-	taken := &membership.NameTakenError{Name: "a"}
+	taken := &member.NameTakenError{Name: "a"}
 	failed := make(chan error, 1)
 	failed <- taken
 	t.Run("Start", func(t *testing.T) {

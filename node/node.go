@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/turn"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -86,7 +87,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
-	n.boot = membership.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
+	n.boot = member.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
 	n.life.leaving, n.life.stopped = make(chan struct{}), make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
@@ -102,7 +103,7 @@ func New(cfg Config) (*Node, error) {
 		Epochs: n.epochs.Track, Storage: n.router, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
-		HandleService: n.server.HandleAll, Kinds: entityrpc.NewCatalog(n), Chunks: chunks.Register(n), Streamed: chunks.NewRunning(n),
+		HandleService: n.server.HandleAll, Kinds: entityrpc.NewCatalog(n), Chunks: chunks.Register(n), Streamed: chunks.NewRunning(n, n.router.Members),
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys,
 	}
 	builtin.Register(n.ctx, builtin.Config{
@@ -203,7 +204,7 @@ func (n *Node) TableOf(service string) *router.Table {
 }
 
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.
-func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }
+func (n *Node) Members() *membership.Snapshot { return n.router.View().Public() }
 
 // Changed returns a channel that is closed at the next change of Members, a table or Ready, except
 // when Ready turns false because of Stopping. To miss no change, get the channel before you read.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -84,7 +84,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 					}
 					return nil
 				})
-				if pong, err := admin.Ping.Call(t.Context(), eye, nil); err != nil || pong.Node != "eye" {
+				if pong, err := adminrpc.Ping.Call(t.Context(), eye, nil); err != nil || pong.Node != "eye" {
 					t.Errorf("what every node serves: %+v, %v", pong, err)
 				}
 				b := l.build(l.config("b"))

@@ -10,8 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -45,23 +46,23 @@ func TestProtocolIsPinned(t *testing.T) {
 func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
 	params := n.Table().Params()
-	both := membership.NewServices("cart", "example.v1.Orders")
-	event := admin.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
-	for i, meta := range []membership.Meta{
+	both := member.NewServices("cart", "example.v1.Orders")
+	event := adminrpc.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
+	for i, meta := range []member.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
-		{Zone: "z1", Weight: 2.5, Services: both, Storage: membership.Storage{Store: 7, Usable: true, Classes: "\x02\x01"}},
+		{Zone: "z1", Weight: 2.5, Services: both, Storage: member.Storage{Store: 7, Usable: true, Classes: "\x02\x01"}},
 		{Zone: "z2", Weight: 1, Services: both.WithDown("cart")},
-		{Zone: "z2", Weight: 0.5, Services: membership.NewServices("cart")},
-		{Zone: "z3", Weight: 1, Services: membership.NewServices("cart")},
+		{Zone: "z2", Weight: 0.5, Services: member.NewServices("cart")},
+		{Zone: "z3", Weight: 1, Services: member.NewServices("cart")},
 		{Weight: 1},
 	} {
 		meta.Boot, meta.Protocol = 1<<60+uint64(i), Protocol
-		meta.Params = membership.TableParams{Partitions: params.Partitions, SlackPermille: uint16(params.SlackPermille)}
+		meta.Params = member.TableParams{Partitions: params.Partitions, SlackPermille: uint16(params.SlackPermille)}
 		encoded, err := meta.Encode()
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := admin.WatchMember{Name: fmt.Sprint("node-", i), Addr: "10.0.0.1:1", State: "serving", Zone: meta.Zone, Weight: meta.Weight, Services: []byte(meta.Services)}
+		m := adminrpc.WatchMember{Name: fmt.Sprint("node-", i), Addr: "10.0.0.1:1", State: "serving", Zone: meta.Zone, Weight: meta.Weight, Services: []byte(meta.Services)}
 		event.Changed = append(event.Changed, m)
 		add("metadata %s %x", m.Name, encoded)
 	}
@@ -108,7 +109,7 @@ func methodFacts(n *Node) (facts []string) {
 		}
 	}
 	for name, messages := range map[string][2]any{
-		admin.Ping.Name():      {admin.PingRequest{}, admin.PingReply{}},
+		adminrpc.Ping.Name():   {adminrpc.PingRequest{}, adminrpc.PingReply{}},
 		routing.Reach.Name():   {routing.ReachRequest{}, routing.ReachReply{}},
 		handoff.Confirm.Name(): {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Name():    {handoff.PushRequest{}, handoff.PushReply{}},

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -26,17 +27,17 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			name, caller string // caller is empty for a client
 			req          routing.ReachRequest
 			code         rpc.Code
-			reached      membership.Reachability
+			reached      member.Reachability
 		}{
 			{"a client", "", routing.ReachRequest{Node: "", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
 			{"a client that says it is a node", "", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
 			{"a node about another", "x", routing.ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
 			{"no address", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
 			{"an address that is none", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
-			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, membership.ReachWrongProcess},
-			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, membership.ReachNoAnswer},
-			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, membership.ReachNoAnswer},
-			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, membership.ReachNoAnswer},
+			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, member.ReachWrongProcess},
+			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, member.ReachNoAnswer},
+			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, member.ReachNoAnswer},
+			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, member.ReachNoAnswer},
 		} {
 			conn := l.rawPeer(t, c.caller, 7, l.b)
 			body, err := rpcstate.OfSpec(routing.Reach.Spec()).Request.Encode(nil, &c.req, 0)

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -39,7 +39,7 @@ func TestHandleService(t *testing.T) {
 		if got, err := add.Call(t.Context(), a, &job{}, rpc.Peer("b")); err != nil || got.Node != "its own" {
 			t.Errorf("by its own handler: %+v, %v", got, err)
 		}
-		methods, err := admin.Methods.Call(t.Context(), a, &admin.MethodsRequest{}, rpc.Peer("b"))
+		methods, err := adminrpc.Methods.Call(t.Context(), a, &adminrpc.MethodsRequest{}, rpc.Peer("b"))
 		if err != nil || !slices.Contains(methods.Methods, "cart.*") || !slices.Contains(methods.Methods, "cart.Add") {
 			t.Errorf("%+v, %v", methods, err)
 		}

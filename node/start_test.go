@@ -10,8 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
@@ -42,7 +43,7 @@ func TestRunRetriesUnreachableSeed(t *testing.T) {
 			t.Errorf("its own call to any, which it can serve: %+v, %v", got, err)
 		}
 		c := dial(t, b, client.Config{})
-		pong, err := admin.Ping.Call(t.Context(), c, nil)
+		pong, err := adminrpc.Ping.Call(t.Context(), c, nil)
 		if err != nil || pong.Ready || !strings.Contains(pong.Why, "seed") || pong.Owners != 0 || pong.Members != 1 {
 			t.Errorf("ping says %+v, %v", pong, err)
 		}
@@ -229,7 +230,7 @@ func TestBadConfigs(t *testing.T) {
 		"bind port":           {func(c *Config) { c.Bind = "127.0.0.1:70000" }, []string{"bind", "70000"}, nil},
 		"advertise":           {func(c *Config) { c.Advertise = "host:1" }, []string{"advertise", "host:1"}, ErrConfig},
 		"advertise any":       {func(c *Config) { c.Advertise = "0.0.0.0:1" }, []string{"advertise", "0.0.0.0:1"}, ErrConfig},
-		"seed":                {func(c *Config) { c.Seeds = []string{"nowhere"} }, []string{"seed", "nowhere"}, membership.ErrSeed},
+		"seed":                {func(c *Config) { c.Seeds = []string{"nowhere"} }, []string{"seed", "nowhere"}, member.ErrSeed},
 		"expect":              {func(c *Config) { c.Join.MinMembers = -1 }, []string{"expect", "-1"}, ErrConfig},
 		"zone":                {func(c *Config) { c.Zone = "\n" }, []string{"zone"}, ErrConfig},
 		"light weight":        {func(c *Config) { c.Weight = 0.01 }, []string{"weight", "0.01", "0.1"}, ErrConfig},
@@ -284,7 +285,7 @@ func TestZeroConfig(t *testing.T) {
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	got, err := admin.Echo.Call(t.Context(), n, &admin.EchoRequest{Data: "x"}, rpc.Key("k"))
+	got, err := adminrpc.Echo.Call(t.Context(), n, &adminrpc.EchoRequest{Data: "x"}, rpc.Key("k"))
 	if err != nil || got.Node != n.Name() || got.Data != "x" || n.Name() == "" {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -29,7 +29,7 @@ import (
 // returns an error. Calls then fail because their connection is closed, and both ends of a stream
 // get Unavailable. Stop returns at most a second or two after the drain timeout. Further calls of
 // Stop return the result of the first one. A handler that calls Stop waits for itself until the
-// drain timeout; call admin.Leave instead.
+// drain timeout; call it on a new goroutine instead.
 func (n *Node) Stop(ctx context.Context) error {
 	first, running := n.beginStop()
 	if !first {
@@ -319,7 +319,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 
 // askFingerprints reports whether all reachable, ready members have this node's cluster-wide table.
 func (n *Node) askFingerprints(ctx context.Context) bool {
-	results, err := admin.Ping.Gather(ctx, n, &admin.PingRequest{}, rpc.Timeout(agreePingTimeout))
+	results, err := adminrpc.Ping.Gather(ctx, n, &adminrpc.PingRequest{}, rpc.Timeout(agreePingTimeout))
 	if err != nil {
 		return false
 	}

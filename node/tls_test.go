@@ -307,7 +307,7 @@ func TestTLSConfig(t *testing.T) {
 
 // identityAt returns the result of n's identity check of a member.
 func identityAt(t *testing.T, n *Node, name string) string {
-	reply, err := n.router.Members(t.Context(), &admin.MembersRequest{})
+	reply, err := n.router.DescribeMembers(t.Context(), &admin.MembersRequest{})
 	if err != nil {
 		return err.Error()
 	}

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -124,7 +124,7 @@ func TestTableLookupByService(t *testing.T) {
 		eventually(t, "each knows whose the keys are", func() error {
 			for _, asked := range []string{"a", "b"} {
 				for service, owners := range map[string]string{"one": "a", "two": "b,c", "two.*": "b,c", "": "a,b,c", "mesh": "a,b,c"} {
-					ring, err := admin.Ring.Call(t.Context(), nodes[0], &admin.RingRequest{Service: service}, rpc.Peer(asked))
+					ring, err := adminrpc.Ring.Call(t.Context(), nodes[0], &adminrpc.RingRequest{Service: service}, rpc.Peer(asked))
 					if err != nil {
 						return err
 					}
@@ -145,9 +145,9 @@ func TestTableLookupByService(t *testing.T) {
 		})
 		none := "nosuch"
 		for what, err := range map[string]error{
-			"ring":    errOf(admin.Ring.Call(t.Context(), nodes[0], &admin.RingRequest{Service: none})),
-			"owner":   errOf(admin.Owner.Call(t.Context(), nodes[0], &admin.OwnerRequest{Keys: []string{"k"}, Service: none})),
-			"explain": errOf(admin.Explain.Call(t.Context(), nodes[0], &admin.ExplainRequest{Key: "k", Service: none})),
+			"ring":    errOf(adminrpc.Ring.Call(t.Context(), nodes[0], &adminrpc.RingRequest{Service: none})),
+			"owner":   errOf(adminrpc.Owner.Call(t.Context(), nodes[0], &adminrpc.OwnerRequest{Keys: []string{"k"}, Service: none})),
+			"explain": errOf(adminrpc.Explain.Call(t.Context(), nodes[0], &adminrpc.ExplainRequest{Key: "k", Service: none})),
 		} {
 			if e := wantCode(t, err, rpc.NotFound); !strings.Contains(e.Message, `no member serves "nosuch"`) {
 				t.Errorf("%s: %v", what, e)

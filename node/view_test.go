@@ -8,17 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // injectMemberB gives n a snapshot in which b is in another state or missing.
-func injectMemberB(n *Node, b func(*membership.Member) (stays bool)) {
-	old := n.Members()
-	next := &membership.Snapshot{Version: old.Version + 1, Self: old.Self}
+func injectMemberB(n *Node, b func(*member.Info) (stays bool)) {
+	old := extension.Of(n).Members()
+	next := &member.Snapshot{Version: old.Version + 1, Self: old.Self}
 	for _, m := range old.Members {
 		if m.Name != "b" || b(&m) {
 			next.Members = append(next.Members, m)
@@ -27,7 +29,7 @@ func injectMemberB(n *Node, b func(*membership.Member) (stays bool)) {
 	n.router.InjectMembers(next)
 }
 
-func removed(*membership.Member) bool { return false }
+func removed(*member.Info) bool { return false }
 
 // startBlockedCall makes a call from a to b whose handler waits until release.
 func startBlockedCall(t *testing.T) (a *Node, release chan struct{}, answered chan error) {
@@ -69,7 +71,7 @@ func TestMemberDeathFailsCalls(t *testing.T) {
 func TestLeavingMemberFinishesCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, release, answered := startBlockedCall(t)
-		injectMemberB(a, func(m *membership.Member) bool { m.State = membership.StateDraining; return true })
+		injectMemberB(a, func(m *member.Info) bool { m.State = membership.StateDraining; return true })
 		if a.Table().Has("b") || a.router.View().Peers["b"] == nil {
 			t.Error("who drains owns keys still, or cannot be called")
 		}
@@ -94,14 +96,14 @@ func TestRestartedMemberGetsNewConnection(t *testing.T) {
 		a := l.cluster("a", "b")[0]
 		peer := func() *routing.Peer { return a.router.View().Peers["b"] }
 		first := peer().Peer
-		injectMemberB(a, func(m *membership.Member) bool { m.Weight = 3; return true })
+		injectMemberB(a, func(m *member.Info) bool { m.Weight = 3; return true })
 		if peer().Peer != first {
 			t.Error("a new weight made a new connection")
 		}
 		if m, _ := a.Table().Member("b"); m.Weight != 3 {
 			t.Errorf("the table has the weight %v", m.Weight)
 		}
-		injectMemberB(a, func(m *membership.Member) bool { m.Boot++; return true })
+		injectMemberB(a, func(m *member.Info) bool { m.Boot++; return true })
 		if peer().Peer == first || peer().Addr() != first.Addr() {
 			t.Error("a new life has the old connection")
 		}
@@ -124,7 +126,7 @@ func TestStopWaitsForPeersToUpdateTables(t *testing.T) {
 			}
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, _ *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 				reply, err := next(ctx, req)
-				if pong, ok := reply.(*admin.PingReply); ok && old.Load() {
+				if pong, ok := reply.(*adminrpc.PingReply); ok && old.Load() {
 					pong.Fingerprint = "old"
 				}
 				return reply, err

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -19,13 +19,13 @@ import (
 type lossyWatch struct{ rpc.RawStream }
 
 func (f lossyWatch) Send(msg []byte) error {
-	event, err := rpcstate.OfSpec(admin.Watch.Spec()).Reply.Decode(msg)
+	event, err := rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Decode(msg)
 	if err != nil {
 		return err
 	}
-	if e := event.(*admin.WatchEvent); !e.All {
+	if e := event.(*adminrpc.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = rpcstate.OfSpec(admin.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
+		if msg, err = rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
 			return err
 		}
 	}
@@ -38,7 +38,7 @@ func TestWatchResyncsOnFingerprintMismatch(t *testing.T) {
 		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-				if about.Method == admin.Watch.Name() {
+				if about.Method == adminrpc.Watch.Name() {
 					req = lossyWatch{req.(rpc.RawStream)}
 				}
 				return next(ctx, req)
@@ -87,9 +87,9 @@ func TestSlowWatcherBlocksNobody(t *testing.T) {
 		}
 		nodes := l.cluster("patient", "hasty", "changing")
 		small := client.Config{Limits: transport.Limits{Window: 1 << 10}} // a few events fill it
-		var sleepers []*rpc.ClientStream[admin.WatchRequest, admin.WatchEvent]
+		var sleepers []*rpc.ClientStream[adminrpc.WatchRequest, adminrpc.WatchEvent]
 		for _, n := range nodes[:2] {
-			s, err := admin.Watch.Open(t.Context(), dial(t, n, small))
+			s, err := adminrpc.Watch.Open(t.Context(), dial(t, n, small))
 			if err != nil {
 				t.Fatal(err)
 			}

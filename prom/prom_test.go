@@ -17,8 +17,8 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership"
@@ -229,7 +229,7 @@ func TestMetricsMethodSurvivesDuplicateCollector(t *testing.T) {
 		twice := gauge("twice", nil, seven)
 		prom.Add(n, twice)
 		prom.Add(n, twice)
-		reply, err := admin.Metrics.Call(t.Context(), n, &admin.MetricsRequest{})
+		reply, err := adminrpc.Metrics.Call(t.Context(), n, &adminrpc.MetricsRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}

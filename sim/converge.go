@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -52,7 +53,7 @@ func (c *Cluster) divergence() string {
 		}
 		last = n.Table()
 		tables[last.Fingerprint()] = append(tables[last.Fingerprint()], m.Name)
-		digest := n.Members().Digest
+		digest := extension.Of(n).Members().Digest
 		digests[digest] = append(digests[digest], m.Name)
 	}
 	switch {

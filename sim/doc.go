@@ -11,6 +11,10 @@
 //		})
 //	}
 //
+// [TestEntities] does the same for entities. Its nodes run the built-in store, which is ready for writes:
+//
+//	sim.TestEntities(t, sim.Config{}, serve, func(t *testing.T, c *sim.Cluster) { ... })
+//
 // # Model
 //
 // The simulator replaces the network: it provides the transport.Network of each node. Packets and

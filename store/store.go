@@ -8,8 +8,8 @@
 //   - the results of calls, by call id, so that a retry returns the first result;
 //   - messages: durable calls and timers, each with a target and a due time.
 //
-// Apps only open a store and pass it to entity.WithStore. The rest of this package is for those who
-// implement one.
+// Apps only open a store and pass it to entity.WithStore. The rest of this package is meant for those
+// who implement one, and is not yet stable: any minor version may add methods to Store or change its types.
 package store
 
 import (

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -71,7 +71,7 @@ func (h *candidates) resolve(ctx context.Context, network transport.Network) (er
 
 // untried returns the distinct addresses that have not failed, in this order: the contact node, the
 // resolved target, the members. It drops failed addresses that are no longer among these.
-func (h *candidates) untried(contact string, members []membership.Member) (list []string) {
+func (h *candidates) untried(contact string, members []member.Info) (list []string) {
 	all := append([]string{contact}, h.addrs...)
 	for _, m := range members {
 		all = append(all, m.Addr.String())

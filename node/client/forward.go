@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -33,7 +34,7 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	case rpc.ToAll:
 		return c.liveMembers(ctx)
 	case rpc.ToOwners:
-		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
+		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
 		if errors.Is(err, rpc.NotFound) { // no member currently serves the service
 			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
 		}

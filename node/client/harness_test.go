@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -114,7 +114,7 @@ func (l *harness) dial(addr string, cfg client.Config) *client.Client {
 func awaitClientView(t testing.TB, c *client.Client, members int) {
 	t.Helper()
 	eventually(t, "the client knows the members", func() error {
-		if _, err := admin.Ping.Call(t.Context(), c, &admin.PingRequest{}, rpc.Key("k")); err != nil {
+		if _, err := adminrpc.Ping.Call(t.Context(), c, &adminrpc.PingRequest{}, rpc.Key("k")); err != nil {
 			return err
 		}
 		if known := extension.Of(c).TableOf(routing.MeshService()).Len(); known != members {

@@ -5,8 +5,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -26,7 +26,7 @@ const clientName = "a client"
 // watch applies the contact node's membership events to the router until the stream closes or an
 // event is invalid. It returns nil if the contact node closed the stream because it is leaving.
 func (c *Client) watch(ctx context.Context) error {
-	s, err := admin.Watch.Open(ctx, dispatch.IsolatedCaller{Caller: c})
+	s, err := adminrpc.Watch.Open(ctx, dispatch.IsolatedCaller{Caller: c})
 	if err != nil {
 		return err
 	}

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -122,14 +122,14 @@ func TestContactOnly(t *testing.T) {
 func TestFollowWithoutWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.deny(admin.Watch.Name())
+		l.deny(adminrpc.Watch.Name())
 		c := l.dial(l.Start("a").Addr().String(), client.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var last error
 		for _, last = range feed.Follow(ctx, c, "k", func(*int) *int { return nil }) {
 		}
-		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, admin.Watch.Name()) {
+		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, adminrpc.Watch.Name()) {
 			t.Error(e)
 		}
 	})

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -71,7 +71,7 @@ func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 			return rpc.Errorf(rpc.Unavailable, "%s: the client is closed", call.Spec.Name())
 		}
 		if refused := context.Cause(c.watchCtx); refused != nil {
-			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), admin.Watch.Name(), call.Dest.Kind, refused)
+			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), adminrpc.Watch.Name(), call.Dest.Kind, refused)
 		}
 		if ctx.Err() != nil {
 			return contextError(ctx, call)

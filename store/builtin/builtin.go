@@ -26,6 +26,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
@@ -175,8 +176,8 @@ func (s *Store) register() {
 	handleStreamForMembers(s, exportStream, s.serveExport)
 	admin.StoreStatus.Handle(s.node, s.serveStatus)
 	admin.StoreInit.Handle(s.node, s.serveInit)
-	admin.StoreRecover.Handle(s.node, s.serveRecover)
-	admin.StoreCompact.Handle(s.node, s.serveCompact)
+	adminrpc.StoreRecover.Handle(s.node, s.serveRecover)
+	adminrpc.StoreCompact.Handle(s.node, s.serveCompact)
 }
 
 func (s *Store) replicaChanged(status *replica.Status) {

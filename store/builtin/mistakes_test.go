@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -158,7 +159,7 @@ func TestRecoveryDoesNotReplaceLiveMajority(t *testing.T) {
 				keep = stale
 				delete(c.acked, "only the majority has it")
 			}
-			if _, err := admin.StoreRecover.Call(t.Context(), c.Node("x"), &admin.StoreRecoverRequest{Force: true, Keep: keep}, rpc.Peer("x")); err != nil {
+			if _, err := adminrpc.StoreRecover.Call(t.Context(), c.Node("x"), &adminrpc.StoreRecoverRequest{Force: true, Keep: keep}, rpc.Peer("x")); err != nil {
 				t.Fatal(err)
 			}
 			c.awaitHealthy()

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -67,14 +67,14 @@ func (s *Store) serveRetire(_ context.Context, _ string, group *replica.Group) (
 	return nil, nil
 }
 
-func (s *Store) serveRecover(ctx context.Context, req *admin.StoreRecoverRequest) (*admin.StoreRecoverReply, error) {
+func (s *Store) serveRecover(ctx context.Context, req *adminrpc.StoreRecoverRequest) (*adminrpc.StoreRecoverReply, error) {
 	v := s.surveyAll(ctx)
 	name, err := v.recoverySource(req.Keep)
 	if err != nil {
 		return nil, err
 	}
 	source := v.reports[name].Status
-	reply := &admin.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
+	reply := &adminrpc.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
 	if now, exact := s.clock.Now(); exact && source.LastWrite != 0 { // only then is its age known
 		reply.LastWrite = time.UnixMicro(extension.Of(s.node).Hooks.Wall().UnixMicro() - (now - source.LastWrite)).UTC()
 	}

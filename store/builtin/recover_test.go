@@ -9,15 +9,16 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
-func (c *cluster) recover(via string, force bool) (*admin.StoreRecoverReply, error) {
-	return admin.StoreRecover.Call(c.t.Context(), c.Node(via), &admin.StoreRecoverRequest{Force: force}, rpc.Peer(via), rpc.Timeout(10*time.Second))
+func (c *cluster) recover(via string, force bool) (*adminrpc.StoreRecoverReply, error) {
+	return adminrpc.StoreRecover.Call(c.t.Context(), c.Node(via), &adminrpc.StoreRecoverRequest{Force: force}, rpc.Peer(via), rpc.Timeout(10*time.Second))
 }
 
-func (c *cluster) mustRecover(via string) *admin.StoreRecoverReply {
+func (c *cluster) mustRecover(via string) *adminrpc.StoreRecoverReply {
 	c.t.Helper()
 	time.Sleep(3 * time.Second) // until the survivors miss their leader
 	reply, err := c.recover(via, true)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -143,7 +144,7 @@ func TestCompactionInterruptedAtEachStep(t *testing.T) {
 		}
 		stop := c.writer("x", 20*time.Millisecond)
 		failed := c.failAt("a", 3*step, func(op faulty.Op) bool { return strings.Contains(op.Name, "compact.db") })
-		_, err := admin.StoreCompact.Call(t.Context(), c.Node("x"), nil, rpc.Peer("x"), rpc.Timeout(2*time.Second))
+		_, err := adminrpc.StoreCompact.Call(t.Context(), c.Node("x"), nil, rpc.Peer("x"), rpc.Timeout(2*time.Second))
 		interrupted := failed.Load()
 		if !interrupted && err != nil {
 			t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
@@ -152,8 +152,8 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 // announce as usable, so that it does not follow an old machine to an earlier store.
 func (s *Store) learn(r route) {
 	if known, _ := s.locator.known(); known.Store == 0 {
-		members := s.node.Members().Members
-		if i := slices.IndexFunc(members, func(m membership.Member) bool { return m.Storage.Usable }); i >= 0 {
+		members := extension.Of(s.node).Members().Members
+		if i := slices.IndexFunc(members, func(m member.Info) bool { return m.Storage.Usable }); i >= 0 {
 			s.locator.prefer(members[i].Storage.Store)
 		}
 	}

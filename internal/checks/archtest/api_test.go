@@ -7,6 +7,7 @@ import (
 	"go/types"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,18 @@ const apiHeader = "# The exported API. Regenerate with: go test ./internal/check
 
 // TestAPIListing keeps api.txt current, so that every change to the public API shows in review.
 func TestAPIListing(t *testing.T) {
+	checkGenerated(t, "api.txt", func(string) string { return apiListing(t) })
+}
+
+// Other modules could use such a member. Packages extension and rpcstate show the alternative.
+func TestNoPublicTypeHasAnInternalMember(t *testing.T) {
+	for _, line := range regexp.MustCompile(`(?m)^\S+ (field \w+\.|method \S+ )Internal\b.*`).FindAllString(apiListing(t), -1) {
+		t.Error(line)
+	}
+}
+
+func apiListing(t *testing.T) string {
+	t.Helper()
 	var public []string
 	for _, p := range productPackages(t) {
 		if p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/") {
@@ -39,7 +52,7 @@ func TestAPIListing(t *testing.T) {
 			listing += strings.TrimPrefix(path, module) + ": " + line + "\n"
 		}
 	}
-	checkGenerated(t, "api.txt", func(string) string { return listing })
+	return listing
 }
 
 // api formats the exported names of a package.

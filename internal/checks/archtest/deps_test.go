@@ -21,3 +21,14 @@ func TestCoreHasNoHeavyDependencies(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeKnowsNothingOfEntities(t *testing.T) {
+	entities := regexp.MustCompile(`^` + module + `(entity$|internal/entities/)`)
+	for _, p := range goList(t, "-deps", "./node") {
+		for _, imported := range p.Imports {
+			if entities.MatchString(imported) && !entities.MatchString(p.ImportPath) {
+				t.Errorf("%s imports %s", p.ImportPath, imported)
+			}
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/gateway/internal/console"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -79,7 +80,7 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 				send("mesh", manyMembers(n))
 			}
 			if takeovers > 0 {
-				send("events", []overview.Event{{ID: fmt.Sprint(i), At: time.Now(), Kind: admin.EventTakeover, Member: nameOf(rand.N(n)), Count: 3, By: "node-7", Seen: 1}})
+				send("events", []overview.Event{{ID: fmt.Sprint(i), At: time.Now(), Kind: adminrpc.EventTakeover, Member: nameOf(rand.N(n)), Count: 3, By: "node-7", Seen: 1}})
 			}
 			<-ticker.C
 		}
@@ -92,9 +93,9 @@ func manyHandler(t *testing.T, n, takeovers int) http.Handler {
 		_ = json.NewEncoder(w).Encode([]any{map[string]any{"key": r.FormValue("key"), "partition": 4711, "owners": names}})
 	})
 	mux.HandleFunc("/v1/explain", func(w http.ResponseWriter, r *http.Request) {
-		members, frozenMember := []admin.ExplainReply{}, manyMembers(n).Silent
+		members, frozenMember := []adminrpc.ExplainReply{}, manyMembers(n).Silent
 		for i := range n - len(frozenMember) {
-			members = append(members, admin.ExplainReply{Node: nameOf(i), Ready: true, Owners: []admin.OwnerInfo{{Name: names[0]}}})
+			members = append(members, adminrpc.ExplainReply{Node: nameOf(i), Ready: true, Owners: []adminrpc.OwnerInfo{{Name: names[0]}}})
 		}
 		_ = json.NewEncoder(w).Encode(map[string]any{"key": r.FormValue("key"), "agree": len(frozenMember) == 0, "members": members, "silent": frozenMember})
 	})
@@ -121,11 +122,11 @@ func writeStore(w http.ResponseWriter, _ *http.Request) {
 
 // pastEvents returns an event of each kind for some members, the oldest first.
 func pastEvents(n int) (events []overview.Event) {
-	kinds := []string{"joined", admin.EventSuspected, admin.EventCrashed, admin.EventReturned, admin.EventTakeover, admin.EventMoved, admin.EventLeft}
+	kinds := []string{"joined", adminrpc.EventSuspected, adminrpc.EventCrashed, adminrpc.EventReturned, adminrpc.EventTakeover, adminrpc.EventMoved, adminrpc.EventLeft}
 	for i := range 7 * min(n, 20) {
 		e := overview.Event{ID: fmt.Sprint("past-", i), Kind: kinds[i%7], At: time.Now().Add(time.Duration(i-200) * time.Minute), Member: nameOf(i / 7), Count: i, By: "node-1", Seen: n - 1}
-		if e.Kind == admin.EventMoved {
-			e.Change = &admin.TableChange{At: e.At, Owners: n, Left: []string{e.Member}, Moved: 16384 / n}
+		if e.Kind == adminrpc.EventMoved {
+			e.Change = &adminrpc.TableChange{At: e.At, Owners: n, Left: []string{e.Member}, Moved: 16384 / n}
 		}
 		events = append(events, e)
 	}

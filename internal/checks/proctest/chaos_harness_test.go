@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // chaosNodes is the number of members in a chaos test.
@@ -52,8 +52,8 @@ type chaos struct {
 	started []*process
 	loaders []*loader
 
-	enter func(name string) []string               // command prefix that enters the process's network namespace; may be nil
-	ask   func(*process) (*admin.PingReply, error) // pings a member; nil uses process.ping
+	enter func(name string) []string                  // command prefix that enters the process's network namespace; may be nil
+	ask   func(*process) (*adminrpc.PingReply, error) // pings a member; nil uses process.ping
 }
 
 // loader is a load generator process.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -35,7 +35,7 @@ func TestEntityClients(t *testing.T) {
 					return
 				}
 				clients[i] = cl
-				if _, err := admin.Echo.Call(t.Context(), cl, &admin.EchoRequest{}, rpc.Key("x")); err != nil {
+				if _, err := adminrpc.Echo.Call(t.Context(), cl, &adminrpc.EchoRequest{}, rpc.Key("x")); err != nil {
 					t.Error(err)
 					return
 				}

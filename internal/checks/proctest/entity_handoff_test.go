@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -92,7 +92,7 @@ func (c *handoffCluster) wantCounters(when string) {
 func (c *handoffCluster) awaitOwners(want int) {
 	c.t.Helper()
 	eventually(c.t, 30*time.Second, func() bool {
-		reply, err := admin.Ping.Call(c.t.Context(), c.first, &admin.PingRequest{})
+		reply, err := adminrpc.Ping.Call(c.t.Context(), c.first, &adminrpc.PingRequest{})
 		return err == nil && reply.Owners == want
 	}, func() string { return fmt.Sprintf("the first member does not have %d owners", want) })
 }

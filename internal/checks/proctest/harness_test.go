@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -232,7 +232,7 @@ func (c *cluster) divergence(n int) string {
 	return strings.Join(said, "; ")
 }
 
-func (p *process) ping() (*admin.PingReply, error) {
+func (p *process) ping() (*adminrpc.PingReply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	c, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
@@ -240,7 +240,7 @@ func (p *process) ping() (*admin.PingReply, error) {
 		return nil, err
 	}
 	defer c.Close()
-	return admin.Ping.Call(ctx, c, &admin.PingRequest{})
+	return adminrpc.Ping.Call(ctx, c, &adminrpc.PingRequest{})
 }
 
 // client returns a connection to p that is closed when the test finishes.
@@ -259,7 +259,7 @@ func (c *cluster) client(p *process) *client.Client {
 // owners returns the owner of each key, according to the node that cl is connected to.
 func owners(t *testing.T, cl *client.Client, keys []string) map[string]string {
 	t.Helper()
-	reply, err := admin.Owner.Call(context.Background(), cl, &admin.OwnerRequest{Keys: keys, N: 1})
+	reply, err := adminrpc.Owner.Call(context.Background(), cl, &adminrpc.OwnerRequest{Keys: keys, N: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +272,7 @@ func owners(t *testing.T, cl *client.Client, keys []string) map[string]string {
 
 // echo makes one keyed call and returns the name of the node that served it.
 func echo(ctx context.Context, cl *client.Client, key string) (string, error) {
-	reply, err := admin.Echo.Call(ctx, cl, &admin.EchoRequest{Data: key}, rpc.Key(key))
+	reply, err := adminrpc.Echo.Call(ctx, cl, &adminrpc.EchoRequest{Data: key}, rpc.Key(key))
 	if err != nil {
 		return "", err
 	}

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -37,10 +37,10 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 		}
 	}
 	table, _ := router.New(nil, router.Params{})
-	body, _ := rpc.Encode(nil, &admin.EchoRequest{Data: "piled up"})
-	forwarded, _ := rpc.Encode(nil, &forward.Request{Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key})
+	body, _ := rpc.Encode(nil, &adminrpc.EchoRequest{Data: "piled up"})
+	forwarded, _ := rpc.Encode(nil, &forward.Request{Method: adminrpc.Echo.Name(), Body: body, Keyed: true, Key: key})
 	requests := []mesh.Request{
-		{Method: admin.Echo.Name(), Body: body, Meta: wire.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
+		{Method: adminrpc.Echo.Name(), Body: body, Meta: wire.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
 		{Method: forward.Method.Name(), Body: forwarded, Meta: wire.Meta{Partition: wire.NoPartition}},
 	}
 	ep, err := mesh.NewEndpoint(mesh.Config{})

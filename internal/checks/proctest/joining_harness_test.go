@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // netCluster runs one node per host of a virtualNetwork, with the profile lan. CLI commands run in
@@ -62,9 +62,9 @@ func (l *netCluster) query(p *process, reply any, args ...string) error {
 	return json.Unmarshal(out, reply)
 }
 
-func (l *netCluster) ping(p *process) (*admin.PingReply, error) {
+func (l *netCluster) ping(p *process) (*adminrpc.PingReply, error) {
 	var said struct {
-		Reply admin.PingReply `json:"reply"`
+		Reply adminrpc.PingReply `json:"reply"`
 	}
 	err := l.query(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err
@@ -85,7 +85,7 @@ func (l *netCluster) waitConverged(timeout time.Duration, members ...*process) t
 
 // disagreement describes why the members do not share one table that contains all of them, or
 // returns "" if they do.
-func disagreement(ping func(*process) (*admin.PingReply, error), members []*process) string {
+func disagreement(ping func(*process) (*adminrpc.PingReply, error), members []*process) string {
 	var said []string
 	tables := map[string]bool{}
 	for _, p := range members {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -130,7 +131,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 	l.block("udp", nil, l.hosts...)
 	began := time.Now()
 	eventually(t, time.Minute, func() bool {
-		return l.members(all[1])["node-1"].Reach == admin.ReachTCP
+		return l.members(all[1])["node-1"].Reach == adminrpc.ReachTCP
 	}, func() string { return fmt.Sprint(l.members(all[1])) })
 	checkDuration(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
 	last := l.daemon(l.hosts[4], "node-5", "--join", l.hosts[0].addr())
@@ -155,17 +156,17 @@ func TestJoiningUDPOnly(t *testing.T) {
 	l.block("tcp", l.hosts[1], l.hosts[0])
 	began := time.Now()
 	reach := func() bool {
-		return l.members(all[0])["node-2"].Reach == admin.ReachUDP && l.members(all[1])["node-1"].Reach == admin.ReachUDP
+		return l.members(all[0])["node-2"].Reach == adminrpc.ReachUDP && l.members(all[1])["node-1"].Reach == adminrpc.ReachUDP
 	}
 	eventually(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 	checkDuration(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
-	if r := l.members(all[2])["node-1"].Reach; r != admin.ReachOK {
+	if r := l.members(all[2])["node-1"].Reach; r != adminrpc.ReachOK {
 		t.Errorf("the third reaches the first: %q", r)
 	}
 	l.heal(l.hosts)
 	l.waitConverged(time.Minute, all...)
 	eventually(t, time.Minute, func() bool {
-		return l.members(all[0])["node-2"].Reach == admin.ReachOK && l.members(all[1])["node-1"].Reach == admin.ReachOK
+		return l.members(all[0])["node-2"].Reach == adminrpc.ReachOK && l.members(all[1])["node-1"].Reach == adminrpc.ReachOK
 	}, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -36,7 +37,7 @@ func TestLifecycle(t *testing.T) {
 func (c *cluster) crash(victim *process, cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	bound := membership.Local.DetectionTime(5)
-	load := startLoad(t, []*client.Client{cl, c.client(c.members[1])}, admin.Echo)
+	load := startLoad(t, []*client.Client{cl, c.client(c.members[1])}, adminrpc.Echo)
 	victim.kill()
 	c.drop(victim)
 	began := time.Now()
@@ -160,7 +161,7 @@ func (c *cluster) stateOf(cl *client.Client, name string) string {
 }
 
 // once is Echo declared as non-idempotent.
-var once = rpc.NewMethod[admin.EchoRequest, admin.EchoReply](admin.Echo.Name())
+var once = rpc.NewMethod[adminrpc.EchoRequest, adminrpc.EchoReply](adminrpc.Echo.Name())
 
 // load routes keys until it is stopped.
 type load struct {
@@ -169,7 +170,7 @@ type load struct {
 	wg            sync.WaitGroup
 }
 
-func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[admin.EchoRequest, admin.EchoReply]) *load {
+func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[adminrpc.EchoRequest, adminrpc.EchoReply]) *load {
 	l := &load{quit: make(chan struct{})}
 	keys := keysOf(1000)
 	for i := range 16 {
@@ -182,7 +183,7 @@ func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[admin.E
 				default:
 				}
 				key := keys[n*7%len(keys)]
-				_, err := method.Call(context.Background(), cl, &admin.EchoRequest{}, rpc.Key(key))
+				_, err := method.Call(context.Background(), cl, &adminrpc.EchoRequest{}, rpc.Key(key))
 				l.calls.Add(1)
 				if err != nil && l.failed.Add(1) <= 5 {
 					t.Errorf("key %s: %v", key, err)

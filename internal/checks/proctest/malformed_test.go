@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 )
 
@@ -71,7 +71,7 @@ func isTimeout(err error) bool {
 
 func counters(t *testing.T, cl *client.Client) map[string]uint64 {
 	t.Helper()
-	reply, err := admin.Stats.Call(context.Background(), cl, &admin.StatsRequest{})
+	reply, err := adminrpc.Stats.Call(context.Background(), cl, &adminrpc.StatsRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // virtualNetwork is an isolated network for one test: a bridge in one network namespace, and one
@@ -143,9 +143,9 @@ func (is *partitionCluster) queryMember(p *process, reply any, args ...string) e
 }
 
 // ping asks a member for its state.
-func (is *partitionCluster) ping(p *process) (*admin.PingReply, error) {
+func (is *partitionCluster) ping(p *process) (*adminrpc.PingReply, error) {
 	var said struct {
-		Reply admin.PingReply `json:"reply"`
+		Reply adminrpc.PingReply `json:"reply"`
 	}
 	err := is.queryMember(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
 	return &said.Reply, err

@@ -20,9 +20,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
@@ -187,7 +187,7 @@ func (o *operated) load(rate int) (stop func()) {
 					o.plainCalls.Add(1)
 					_, err = plainMethod.Call(ctx, o.shop, nil, key)
 				default:
-					_, err = admin.Echo.Call(ctx, o.shop, nil, key)
+					_, err = adminrpc.Echo.Call(ctx, o.shop, nil, key)
 				}
 				if err != nil && o.failed.Add(1) <= 10 {
 					o.t.Errorf("%s: call %d of 40: %v", time.Now().Format(time.StampMilli), n%40, err)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/transport"
@@ -201,7 +201,7 @@ func (c *cluster) reloads(p *process) uint64 {
 		return 0
 	}
 	defer cl.Close()
-	reply, err := admin.Stats.Call(ctx, cl, &admin.StatsRequest{})
+	reply, err := adminrpc.Stats.Call(ctx, cl, &adminrpc.StatsRequest{})
 	if err != nil {
 		c.t.Errorf("%s: %v", p.name, err)
 		return 0

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -30,7 +30,7 @@ func start(t *testing.T, names ...string) *testcluster.Cluster[node.Config, *nod
 func echo(from *node.Node, to string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
-	_, err := admin.Echo.Call(ctx, from, nil, rpc.Peer(to))
+	_, err := adminrpc.Echo.Call(ctx, from, nil, rpc.Peer(to))
 	return err
 }
 

@@ -17,7 +17,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -34,7 +33,6 @@ type Node interface {
 	rpc.Caller
 	rpc.Registrar
 	Name() string
-	Members() *membership.Snapshot
 	TableOf(service string) *router.Table
 	Changed() <-chan struct{}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -54,7 +55,8 @@ var ErrMoved = errors.New("the key has moved")
 //
 // Invariant: a call is added to the calls map only while this node owns its key.
 type Running struct {
-	node Node
+	members func() *member.Snapshot
+	node    Node
 
 	mu      sync.Mutex
 	calls   map[serviceKey]*runningKey
@@ -74,8 +76,8 @@ type survey struct {
 }
 
 // NewRunning returns a tracker for n's streamed calls, and registers its RPC handlers on n.
-func NewRunning(n Node) *Running {
-	r := &Running{node: n, calls: map[serviceKey]*runningKey{}, surveys: map[string]*survey{}}
+func NewRunning(n Node, members func() *member.Snapshot) *Running {
+	r := &Running{node: n, members: members, calls: map[serviceKey]*runningKey{}, surveys: map[string]*survey{}}
 	listMoved.Handle(n, r.listMoved)
 	awaitKey.Handle(n, r.awaitKey)
 	return r
@@ -143,7 +145,7 @@ func (r *Running) surveyOf(service string) *survey {
 func (r *Running) askMembers(service string, s *survey) {
 	defer close(s.done)
 	var wg sync.WaitGroup
-	for _, m := range r.node.Members().Members {
+	for _, m := range r.members().Members {
 		if serves, _ := m.Services.Has(wire.ServiceID(service)); !serves || m.Name == r.node.Name() || m.State == membership.StateJoining {
 			continue
 		}

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -46,7 +46,7 @@ func (p *policies) of(ctx context.Context, method, key string) (m entityrpc.Meth
 	if owner == "" || time.Now().Before(cached.expires) {
 		return cached.Method, known
 	}
-	reply, err := admin.Methods.Call(ctx, dispatch.IsolatedCaller{Caller: p.node}, &admin.MethodsRequest{Describe: method}, rpc.Peer(owner), rpc.Timeout(policyTimeout))
+	reply, err := adminrpc.Methods.Call(ctx, dispatch.IsolatedCaller{Caller: p.node}, &adminrpc.MethodsRequest{Describe: method}, rpc.Peer(owner), rpc.Timeout(policyTimeout))
 	if err != nil {
 		return cached.Method, known || isPermanent(rpc.AsError(err))
 	}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/internal/membership/timing"
 	"github.com/meshnode/meshnode/membership"
@@ -69,7 +70,7 @@ const defaultMaxWait = 5 * time.Minute
 // RecordFailure records that m has failed. replaced means that a new process has taken its name.
 // liveBefore is the number of live members before the failure. A process is replaced only once, so
 // a second failure of the same process is ignored if either is a replacement.
-func (d *Damper) RecordFailure(m *membership.Member, replaced bool, liveBefore int, now time.Time) {
+func (d *Damper) RecordFailure(m *member.Info, replaced bool, liveBefore int, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.addLocked(failure{name: m.Name, boot: m.Boot, replaced: replaced, joining: m.State == membership.StateJoining, liveBefore: liveBefore, at: now})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/internal/membership/timing"
 	"github.com/meshnode/meshnode/membership"
@@ -16,7 +17,7 @@ import (
 func rosterOf(names ...string) *roster.Roster {
 	r := roster.New()
 	for i, name := range names {
-		r.Set(membership.Member{Name: name, Boot: uint64(i + 1)}, time.Unix(1, 0))
+		r.Set(member.Info{Name: name, Boot: uint64(i + 1)}, time.Unix(1, 0))
 	}
 	return r
 }
@@ -30,7 +31,7 @@ func TestDampingGrows(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var waits []time.Duration
 	for i := range 9 {
-		f.RecordFailure(&membership.Member{Name: "x", Boot: 4}, false, 4, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: 4}, false, 4, now)
 		now = now.Add(20 * time.Second)
 		wait := f.RecordJoin("x", 4, r, now)
 		waits = append(waits, wait)
@@ -47,7 +48,7 @@ func TestDampingGrows(t *testing.T) {
 		t.Errorf("another member waits %v", wait)
 	}
 	now = now.Add(f.stablePeriod())
-	f.RecordFailure(&membership.Member{Name: "x", Boot: 4}, false, 4, now)
+	f.RecordFailure(&member.Info{Name: "x", Boot: 4}, false, 4, now)
 	if wait := f.RecordJoin("x", 4, r, now); wait != 0 {
 		t.Errorf("after a calm: %v", wait)
 	}
@@ -71,9 +72,9 @@ func TestDampingOfRestarts(t *testing.T) {
 				t.Errorf("restart %d: %v; want %v", i+1, got, want)
 			}
 		}
-		f.RecordFailure(&membership.Member{Name: "x", Boot: old}, i%2 == 0, 2, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: old}, i%2 == 0, 2, now)
 		f.RecordReturn("x", 99, now)
-		r.Set(membership.Member{Name: "x", Boot: boot}, now)
+		r.Set(member.Info{Name: "x", Boot: boot}, now)
 		now = now.Add(time.Minute)
 	}
 }
@@ -122,8 +123,8 @@ func TestNoDampingAfterPacketGap(t *testing.T) {
 		{[]string{"a", "b"}, 8 * time.Second, true},
 	} {
 		f, r, now := New(&tune, 0), rosterOf(tt.names...), time.Unix(1000, 0)
-		f.RecordFailure(&membership.Member{Name: "x", Boot: 9}, true, 4, now)
-		f.RecordFailure(&membership.Member{Name: "x", Boot: 10}, true, 4, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: 9}, true, 4, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: 10}, true, 4, now)
 		f.RecordPacket(r, "a", now)
 		now = now.Add(tt.silent)
 		f.RecordPacket(r, "a", now)
@@ -144,7 +145,7 @@ func TestNoDampingAfterPartition(t *testing.T) {
 		now := time.Unix(1000, 0)
 		for range 3 {
 			for i := range c.lost {
-				f.RecordFailure(&membership.Member{Name: fmt.Sprint("n", i), Boot: uint64(i + 1)}, false, c.of-i, now.Add(time.Duration(i)*3*time.Second))
+				f.RecordFailure(&member.Info{Name: fmt.Sprint("n", i), Boot: uint64(i + 1)}, false, c.of-i, now.Add(time.Duration(i)*3*time.Second))
 			}
 			now = now.Add(2 * time.Minute)
 		}
@@ -161,13 +162,13 @@ func TestDampingIsBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for i := range testkit.Size(2, 5) * maxFailures {
 		name := fmt.Sprint("n", i)
-		f.RecordFailure(&membership.Member{Name: name, Boot: 1}, i%2 == 0, 5000, now)
+		f.RecordFailure(&member.Info{Name: name, Boot: 1}, i%2 == 0, 5000, now)
 		f.RecordReturn(name, 99, now)
 	}
 	if len(f.failures) > maxFailures || len(f.returnedAt) > maxFailures {
 		t.Errorf("%d ends and %d returns are remembered", len(f.failures), len(f.returnedAt))
 	}
-	f.RecordFailure(&membership.Member{Name: "x", Boot: 1}, false, 3, now.Add(time.Hour))
+	f.RecordFailure(&member.Info{Name: "x", Boot: 1}, false, 3, now.Add(time.Hour))
 	if len(f.failures) != 1 {
 		t.Errorf("an hour later %d ends are remembered", len(f.failures))
 	}
@@ -187,9 +188,9 @@ func TestLateDeadMessage(t *testing.T) {
 	} {
 		tune, now := timing.Of(membership.LAN.String()), time.Unix(1000, 0)
 		f := New(&tune, 0)
-		f.RecordFailure(&membership.Member{Name: "x", Boot: 4}, false, 4, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: 4}, false, 4, now)
 		f.RecordReturn("x", 5, now)
-		f.RecordFailure(&membership.Member{Name: "x", Boot: 5, State: tt.state}, false, 4, now)
+		f.RecordFailure(&member.Info{Name: "x", Boot: 5, State: tt.state}, false, 4, now)
 		if wait := f.RecordReturn("x", tt.back, now); wait > 0 != tt.waits {
 			t.Errorf("%s: it waits %v", name, wait)
 		}
@@ -200,11 +201,11 @@ func TestLateDeadMessage(t *testing.T) {
 func TestPartitionWithJoiningMember(t *testing.T) {
 	tune, now := timing.Of(membership.LAN.String()), time.Unix(1000, 0)
 	f := New(&tune, 0)
-	x, y, joiner := &membership.Member{Name: "x", Boot: 1}, &membership.Member{Name: "y", Boot: 2}, &membership.Member{Name: "z", Boot: 3, State: membership.StateJoining}
+	x, y, joiner := &member.Info{Name: "x", Boot: 1}, &member.Info{Name: "y", Boot: 2}, &member.Info{Name: "z", Boot: 3, State: membership.StateJoining}
 	f.RecordFailure(x, false, 6, now)
 	f.RecordReturn(x.Name, x.Boot, now)
 	now = now.Add(2 * time.Minute)
-	for i, m := range []*membership.Member{x, y, joiner} {
+	for i, m := range []*member.Info{x, y, joiner} {
 		f.RecordFailure(m, false, 6-i, now)
 	}
 	f.RecordReturn(joiner.Name, joiner.Boot, now)

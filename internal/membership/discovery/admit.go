@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -35,8 +36,8 @@ func (c *Controller) CheckMerge(states []swim.Node) error {
 
 // CheckCompatible decodes a member's metadata and checks that its protocol version and table
 // parameters match this node's. Errors: ErrBadMeta, ErrProtocolMismatch, ErrParamsMismatch.
-func (c *Controller) CheckCompatible(name string, encoded []byte) (membership.Meta, error) {
-	meta, err := membership.DecodeMeta(encoded)
+func (c *Controller) CheckCompatible(name string, encoded []byte) (member.Meta, error) {
+	meta, err := member.DecodeMeta(encoded)
 	// The version comes first, because another version may define the rest differently.
 	if own := c.cfg.Meta.Protocol; meta.Protocol != own && (err == nil || meta.Protocol != 0) {
 		return meta, fmt.Errorf("%w: member %q speaks protocol %d, this node protocol %d; run the same release on all nodes",
@@ -52,7 +53,7 @@ func (c *Controller) CheckCompatible(name string, encoded []byte) (membership.Me
 }
 
 // paramsDiff describes how p differs from this node's parameters.
-func paramsDiff(p, own membership.TableParams) string {
+func paramsDiff(p, own member.TableParams) string {
 	var parts []string
 	if p.Partitions != own.Partitions {
 		parts = append(parts, fmt.Sprintf("%d partitions, this node %d", p.Partitions, own.Partitions))

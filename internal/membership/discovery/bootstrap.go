@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -56,7 +57,7 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 // cluster.
 func (d *search) bootstrap(reason string) {
 	d.bootstrapped = true
-	isName := func(s membership.Seed) bool { _, err := netip.ParseAddr(s.Host); return err != nil }
+	isName := func(s member.Seed) bool { _, err := netip.ParseAddr(s.Host); return err != nil }
 	if join := &d.c.cfg.Join; join.Bootstrap || join.FreePort || slices.ContainsFunc(d.c.join.seeds, isName) {
 		d.c.log.Info().Str("reason", reason).Msg("bootstrapping a new cluster")
 		return
@@ -81,7 +82,7 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 	for _, addr := range c.candidates.hints() {
 		p, err := c.inspect(ctx, target{}, addr)
 		if err != nil {
-			if !errors.Is(err, membership.ErrNameTaken) && !errors.Is(err, membership.ErrNameNotReleased) {
+			if !errors.Is(err, membership.ErrNameTaken) && !errors.Is(err, member.ErrNameNotReleased) {
 				c.candidates.dropHint(addr)
 				continue
 			}
@@ -120,7 +121,7 @@ func (d *search) listenForCluster(ctx context.Context) {
 	until := time.Now().Add(c.watchInterval() * 9 / 8)
 	for waited, drained := false, false; ; waited = true {
 		members := c.roster.Members()
-		if i := slices.IndexFunc(members, func(m membership.Member) bool { return m.State != membership.StateJoining }); i >= 0 {
+		if i := slices.IndexFunc(members, func(m member.Info) bool { return m.State != membership.StateJoining }); i >= 0 {
 			if waited { // it may know members that gossip has not delivered yet
 				c.hooks.PushPull(members[i])
 			}

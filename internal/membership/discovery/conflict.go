@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -64,7 +65,7 @@ func (c *Controller) resolveName(x conflict) {
 		return
 	}
 	err := c.checkNameAt(c.ctx, x.other)
-	var taken *membership.NameTakenError
+	var taken *member.NameTakenError
 	switch {
 	case !errors.As(err, &taken):
 		c.log.Debug().Stringer("other", x.other).Err(err).Msg("this node's name was seen at an address where it is not in use")
@@ -107,12 +108,12 @@ func (c *Controller) replaceMember(x conflict) {
 		if m, ok := c.roster.Get(x.name); ok && m.Boot != old.Boot {
 			return
 		}
-		c.hooks.PushPull(membership.Member{Name: x.name, Addr: x.other})
+		c.hooks.PushPull(member.Info{Name: x.name, Addr: x.other})
 	}
 }
 
 // Identify asks the process at addr for its identity, within ContactTimeout.
-func (c *Controller) Identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
+func (c *Controller) Identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	return c.cfg.Identify(ctx, addr)
@@ -125,25 +126,25 @@ func (c *Controller) checkNameAt(ctx context.Context, addr netip.AddrPort) error
 	id, err := c.Identify(ctx, addr)
 	switch {
 	case err == nil && id.Name == c.cfg.Name && id.Boot != c.cfg.Meta.Boot:
-		return &membership.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: id.Boot}
+		return &member.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: id.Boot}
 	case err == nil:
 		return fmt.Errorf("%w: waiting for the cluster to detect that the previous %q at %v is dead (%q answers there)",
-			membership.ErrNameNotReleased, c.cfg.Name, addr, id.Name)
+			member.ErrNameNotReleased, c.cfg.Name, addr, id.Name)
 	}
 	return fmt.Errorf("%w: waiting for the cluster to detect that the previous %q at %v is dead (no answer there)",
-		membership.ErrNameNotReleased, c.cfg.Name, addr)
+		member.ErrNameNotReleased, c.cfg.Name, addr)
 }
 
 // checkDuplicateName returns the join error when a peer lists a live process with this node's name
 // at addr, with meta. If this node has already joined, the two are on different sides of a
 // partition that must heal, so it returns nil and leaves the conflict to conflictLoop.
-func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta membership.Meta) error {
+func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort, meta member.Meta) error {
 	if c.Joined() {
 		c.ReportConflict(c.cfg.Name, c.cfg.Advertise, addr)
 		return nil
 	}
 	err := c.checkNameAt(ctx, addr)
-	if taken, ok := errors.AsType[*membership.NameTakenError](err); ok {
+	if taken, ok := errors.AsType[*member.NameTakenError](err); ok {
 		return c.duplicateName(taken.Boot, addr, meta.State)
 	}
 	return err
@@ -153,16 +154,16 @@ func (c *Controller) checkDuplicateName(ctx context.Context, addr netip.AddrPort
 // that has joined keeps the name. If both are still joining, the older one keeps it and waits for
 // the younger one to stop.
 func (c *Controller) duplicateName(boot uint64, addr netip.AddrPort, state membership.State) error {
-	taken := &membership.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: boot}
+	taken := &member.NameTakenError{Name: c.cfg.Name, Addr: addr, Boot: boot}
 	if state == membership.StateJoining && !c.younger(taken) {
-		return fmt.Errorf("%w: waiting for a younger %q at %v to stop", membership.ErrNameNotReleased, c.cfg.Name, addr)
+		return fmt.Errorf("%w: waiting for a younger %q at %v to stop", member.ErrNameNotReleased, c.cfg.Name, addr)
 	}
 	return taken
 }
 
 // younger reports whether this process started after the other one. Of two that started at once,
 // the one with the larger address counts as younger.
-func (c *Controller) younger(other *membership.NameTakenError) bool {
+func (c *Controller) younger(other *member.NameTakenError) bool {
 	if own := c.cfg.Meta.Boot; own != other.Boot {
 		return own > other.Boot
 	}
@@ -184,7 +185,7 @@ type votes struct {
 //
 // If both are listed, as after a partition with one on each side, or if no member answers, the
 // younger one loses. Both processes ask members from both sides, so they reach the same result.
-func (c *Controller) losesName(ctx context.Context, other *membership.NameTakenError) bool {
+func (c *Controller) losesName(ctx context.Context, other *member.NameTakenError) bool {
 	v := c.countVotes(ctx, other.Addr)
 	switch {
 	case v.mine > 0 && v.theirs == 0:
@@ -249,7 +250,7 @@ func (c *Controller) listsNameAt(states []swim.Node, addr netip.AddrPort) bool {
 
 // selfStatus is one member's view of this process.
 type selfStatus struct {
-	member    membership.Member
+	member    member.Info
 	listed    bool
 	successor netip.AddrPort // where it lists another process of this name, if valid
 	err       error
@@ -259,7 +260,7 @@ type selfStatus struct {
 // process has won its name, it calls Hooks.Fail and returns true. If the members that answer
 // consider this process dead, it rejoins through one of them. If none answers, the node continues,
 // because they may be the ones that failed.
-func (c *Controller) Replaced(members []membership.Member) bool {
+func (c *Controller) Replaced(members []member.Info) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -269,7 +270,7 @@ func (c *Controller) Replaced(members []membership.Member) bool {
 	for _, m := range members {
 		wg.Go(func() { answers <- c.selfStatusAt(ctx, m) })
 	}
-	var unaware []membership.Member
+	var unaware []member.Info
 	for range members {
 		switch s := <-answers; {
 		case s.err != nil:
@@ -277,7 +278,7 @@ func (c *Controller) Replaced(members []membership.Member) bool {
 			c.log.Info().Str("member", s.member.Name).Msg("still a member after the pause")
 			return false
 		case s.successor.IsValid():
-			var taken *membership.NameTakenError
+			var taken *member.NameTakenError
 			if err := c.checkNameAt(ctx, s.successor); errors.As(err, &taken) && c.losesName(c.ctx, taken) {
 				c.hooks.Fail(err)
 				return true
@@ -296,7 +297,7 @@ func (c *Controller) Replaced(members []membership.Member) bool {
 
 // rejoinAt joins the process at a member's address, and reports whether that worked. The address
 // may have been reassigned to another cluster during the pause.
-func (c *Controller) rejoinAt(m membership.Member) bool {
+func (c *Controller) rejoinAt(m member.Info) bool {
 	t := memberTarget(m)
 	p, err := c.inspect(c.ctx, t, m.Addr)
 	if errors.Is(err, ErrForeignCluster) {
@@ -309,7 +310,7 @@ func (c *Controller) rejoinAt(m membership.Member) bool {
 	return true
 }
 
-func (c *Controller) selfStatusAt(ctx context.Context, m membership.Member) selfStatus {
+func (c *Controller) selfStatusAt(ctx context.Context, m member.Info) selfStatus {
 	states, err := c.list.RemoteState(ctx, m.Addr)
 	s := selfStatus{member: m, err: err, listed: c.listsSelf(states)}
 	for _, st := range states {

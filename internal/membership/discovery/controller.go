@@ -22,11 +22,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/membership/damping"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/internal/membership/throttle"
 	"github.com/meshnode/meshnode/internal/membership/timing"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -39,11 +39,11 @@ type Config struct {
 	Name      string
 	Cluster   string
 	Advertise netip.AddrPort
-	Meta      membership.Meta // only Boot, Protocol and Params are used
-	Join      membership.JoinConfig
+	Meta      member.Meta // only Boot, Protocol and Params are used
+	Join      member.JoinConfig
 	Network   transport.Network
-	Identify  func(context.Context, netip.AddrPort) (membership.Identity, error)
-	Reach     func(context.Context, netip.AddrPort, membership.ReachRequest) (membership.ReachReply, error)
+	Identify  func(context.Context, netip.AddrPort) (member.Identity, error)
+	Reach     func(context.Context, netip.AddrPort, member.ReachRequest) (member.ReachReply, error)
 	Timing    *timing.Config
 	Logger    zerolog.Logger
 	Rand      *rand.Rand // owned by the Controller
@@ -57,18 +57,18 @@ type Config struct {
 
 // Hooks connect a Controller to its owner. All but OnRejoin are required.
 type Hooks struct {
-	HasLeft    func() bool                  // reports whether this node has started to leave
-	UDPBlocked func() bool                  // reports whether any member is reachable only by TCP
-	PushPull   func(membership.Member) bool // exchanges state with a member and reports success
-	Announce   func()                       // gossips this node's metadata with a new incarnation
-	Sync       func(context.Context) error  // publishes a snapshot of the roster
-	Damp       func(time.Duration)          // applies a hold-down that a peer has requested
-	Fail       func(error)                  // reports an error for which this node must stop
+	HasLeft    func() bool                 // reports whether this node has started to leave
+	UDPBlocked func() bool                 // reports whether any member is reachable only by TCP
+	PushPull   func(member.Info) bool      // exchanges state with a member and reports success
+	Announce   func()                      // gossips this node's metadata with a new incarnation
+	Sync       func(context.Context) error // publishes a snapshot of the roster
+	Damp       func(time.Duration)         // applies a hold-down that a peer has requested
+	Fail       func(error)                 // reports an error for which this node must stop
 	// ResolveDepartures records in the roster which departed members died and which left.
 	ResolveDepartures func(context.Context)
 
-	OnJoined func(contact membership.Identity) // called after each join through a peer
-	OnRejoin func()                            // see gossip.Events.OnRejoin
+	OnJoined func(contact member.Identity) // called after each join through a peer
+	OnRejoin func()                        // see gossip.Events.OnRejoin
 }
 
 // Controller runs discovery for one node. Its methods are safe for concurrent use.
@@ -108,7 +108,7 @@ func New(ctx context.Context, cfg Config) (*Controller, error) {
 		reachLimit: newReachLimiter(),
 	}
 	for _, text := range cfg.Join.Seeds {
-		seed, err := membership.ParseSeed(text)
+		seed, err := member.ParseSeed(text)
 		if err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -107,7 +108,7 @@ func (d *search) backoff(err error) time.Duration {
 	t := d.c.tune
 	wait := min(t.BackoffMin<<min(d.failures, 16), t.BackoffMax)
 	d.failures++
-	if errors.Is(err, membership.ErrNameNotReleased) || errors.Is(err, errNotAccepted) || errors.Is(err, errLoopsBack) || errors.Is(err, errIsolated) {
+	if errors.Is(err, member.ErrNameNotReleased) || errors.Is(err, errNotAccepted) || errors.Is(err, errLoopsBack) || errors.Is(err, errIsolated) {
 		wait = min(wait, 2*t.ProbeInterval) // this reason may go away soon
 	}
 	return d.jitter(wait)
@@ -203,7 +204,7 @@ func (d *search) rejoin(ctx context.Context) time.Duration {
 		return d.healInterval()
 	}
 	d.logRefusals(err)
-	if taken, ok := errors.AsType[*membership.NameTakenError](err); ok && c.younger(taken) {
+	if taken, ok := errors.AsType[*member.NameTakenError](err); ok && c.younger(taken) {
 		c.hooks.Fail(err)
 	} else {
 		d.logRetry(err)

@@ -14,13 +14,14 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/membership"
 )
 
 // A member of another version is refused for its version, whatever else its metadata holds.
 func TestProtocolMismatchTakesPrecedence(t *testing.T) {
-	c := &Controller{cfg: Config{Meta: membership.Meta{Protocol: 2}}}
+	c := &Controller{cfg: Config{Meta: member.Meta{Protocol: 2}}}
 	var buf bytes.Buffer
 	enc := msgpack.NewEncoder(&buf)
 	enc.UseCompactInts(true)
@@ -40,7 +41,7 @@ func TestUsablePeers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		texts := []string{"10.0.0.1:7101", "10.0.0.2:7101", "[::ffff:10.0.0.2]:7101", "10.0.0.3:0", "0.0.0.0:7", "[::1]:7", "224.0.0.1:7"}
 		cfg := Config{Name: "a", Advertise: own}
-		n := rapid.IntRange(0, 2*membership.MaxKnownPeers).Draw(t, "n")
+		n := rapid.IntRange(0, 2*member.MaxKnownPeers).Draw(t, "n")
 		for i := range n {
 			k := membership.KnownPeer{Name: rapid.SampledFrom([]string{"a", "b", "", "x/y", "c"}).Draw(t, "name")}
 			if text := rapid.SampledFrom(append(texts, "", "fresh")).Draw(t, "addr"); text == "fresh" {
@@ -54,7 +55,7 @@ func TestUsablePeers(t *testing.T) {
 		for _, k := range cfg.Join.KnownPeers {
 			addr := netip.AddrPortFrom(k.Addr.Addr().Unmap(), k.Addr.Port())
 			if (k.Name == "b" || k.Name == "c") && addr != own && k.Addr.Port() != 0 && k.Addr.IsValid() &&
-				!k.Addr.Addr().IsUnspecified() && !k.Addr.Addr().IsMulticast() && len(want) < membership.MaxKnownPeers {
+				!k.Addr.Addr().IsUnspecified() && !k.Addr.Addr().IsMulticast() && len(want) < member.MaxKnownPeers {
 				want[addr] = true
 			}
 		}
@@ -104,7 +105,7 @@ func TestHealRotation(t *testing.T) {
 	r := roster.New()
 	for i := range 100 {
 		name := fmt.Sprintf("crashed%03d", i)
-		r.Set(membership.Member{Name: name, Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 7101)}, time.Now())
+		r.Set(member.Info{Name: name, Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 7101)}, time.Now())
 		r.Remove(name, time.Now())
 	}
 	d := &search{c: &Controller{roster: r}, rnd: rand.New(rand.NewPCG(1, 1))}

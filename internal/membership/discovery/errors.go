@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -50,7 +51,7 @@ type seedError struct {
 
 // inCluster reports whether the error shows that the target is a process of this cluster.
 func (e *seedError) inCluster() bool {
-	return e.rejected || isAny(e.err, membership.ErrNameTaken, membership.ErrNameNotReleased, membership.ErrParamsMismatch, membership.ErrProtocolMismatch)
+	return e.rejected || isAny(e.err, membership.ErrNameTaken, member.ErrNameNotReleased, membership.ErrParamsMismatch, membership.ErrProtocolMismatch)
 }
 
 func (e *seedError) Error() string {
@@ -108,7 +109,7 @@ func (e seedErrors) permanent() bool {
 // permanent reports whether err is a rejection that retrying will not fix.
 func permanent(err error) bool {
 	return isAny(err, membership.ErrClusterMismatch, membership.ErrGossipKeyMismatch, membership.ErrParamsMismatch,
-		membership.ErrProtocolMismatch, membership.ErrLoopback, membership.ErrNameTaken)
+		membership.ErrProtocolMismatch, member.ErrLoopback, membership.ErrNameTaken)
 }
 
 func isAny(err error, targets ...error) bool {

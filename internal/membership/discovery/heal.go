@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -158,7 +159,7 @@ func (d *search) isMember(p peer) bool {
 }
 
 func (d *search) healFailed(missing target, err error) {
-	var taken *membership.NameTakenError
+	var taken *member.NameTakenError
 	switch {
 	case errors.Is(err, errSelf):
 	case errors.As(err, &taken):
@@ -195,23 +196,23 @@ const newProcessAge = 30 * time.Second
 
 // DetectMerge records a new member for the detection of cluster merges. Call it before adding the
 // member to the roster.
-func (c *Controller) DetectMerge(member *membership.Member, now time.Time) {
-	if member.Name == c.cfg.Name || !c.Joined() {
+func (c *Controller) DetectMerge(added *member.Info, now time.Time) {
+	if added.Name == c.cfg.Name || !c.Joined() {
 		return
 	}
 	m := &c.merges
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case c.roster.KnowsName(member.Name):
+	case c.roster.KnowsName(added.Name):
 		m.lastReturn = now
-	case member.State == membership.StateJoining || now.Sub(membership.BootTime(member.Boot)) < newProcessAge:
+	case added.State == membership.StateJoining || now.Sub(member.BootTime(added.Boot)) < newProcessAge:
 	default:
 		if len(m.theirs) == 0 {
 			m.first = now
 			m.ours, m.oldest = c.roster.Peers(c.cfg.Name, c.cfg.Meta.Boot)
 		}
-		m.theirs = append(m.theirs, member.Name)
+		m.theirs = append(m.theirs, added.Name)
 	}
 }
 

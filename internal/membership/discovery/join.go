@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
 
 // joiner is the state shared between callers of Join and discoveryLoop.
 type joiner struct {
-	seeds     []membership.Seed      // of JoinConfig.Seeds
+	seeds     []member.Seed          // of JoinConfig.Seeds
 	known     []membership.KnownPeer // the usable ones of JoinConfig.KnownPeers
 	wake      chan struct{}
 	forgotten sync.Map // set of the names in known that are no longer dialed
@@ -223,7 +224,7 @@ func (c *Controller) listsSelf(states []swim.Node) bool {
 		if s.Name != c.cfg.Name || s.Addr != c.cfg.Advertise || !s.Live() {
 			continue
 		}
-		meta, err := membership.DecodeMeta(s.Meta)
+		meta, err := member.DecodeMeta(s.Meta)
 		return err == nil && meta.Boot == c.cfg.Meta.Boot
 	}
 	return false

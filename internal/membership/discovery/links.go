@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // maxLinkChecks is how many members a joining node tests, however large the cluster is.
@@ -74,8 +74,8 @@ func (c *Controller) checkLinks(ctx context.Context, p peer) error {
 }
 
 // selfProbe returns the request that makes a member connect back to this node.
-func (c *Controller) selfProbe() membership.ReachRequest {
-	return membership.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Probe: c.cfg.Name}
+func (c *Controller) selfProbe() member.ReachRequest {
+	return member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Probe: c.cfg.Name}
 }
 
 // linkSample returns the members to test. The choice depends on the random bits of the boot ids, so
@@ -102,7 +102,7 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 	c.tasks.Go(func() {
 		defer close(done)
 		reply, err := c.cfg.Reach(ctx, m.addr, req)
-		if err == nil && (reply.Reached <= membership.ReachTCPOnly || reply.Reached == membership.ReachBusy) {
+		if err == nil && (reply.Reached <= member.ReachTCPOnly || reply.Reached == member.ReachBusy) {
 			direct = linkUp
 		}
 	})
@@ -114,8 +114,8 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 	case <-time.After(c.tune.ProbeTimeout / 5):
 	}
 	if !wasCut {
-		reply, err := c.cfg.Reach(ctx, seed.addr, membership.ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name})
-		if err == nil && reply.Reached == membership.ReachNoAnswer {
+		reply, err := c.cfg.Reach(ctx, seed.addr, member.ReachRequest{Name: req.Name, Boot: req.Boot, Probe: m.name})
+		if err == nil && reply.Reached == member.ReachNoAnswer {
 			return memberDown
 		}
 	}
@@ -125,15 +125,15 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 
 // probeMember is the seed's side of testLink: it returns ReachTCPOnly if the named member answers,
 // and otherwise ReachNoAnswer. It dials only live members, so it cannot be used to scan hosts.
-func (c *Controller) probeMember(ctx context.Context, name string) membership.Reachability {
+func (c *Controller) probeMember(ctx context.Context, name string) member.Reachability {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
 	defer cancel()
 	if m, live := c.roster.Get(name); live {
 		if id, err := c.cfg.Identify(ctx, m.Addr); err == nil && id.Name == name {
-			return membership.ReachTCPOnly
+			return member.ReachTCPOnly
 		}
 	}
-	return membership.ReachNoAnswer
+	return member.ReachNoAnswer
 }
 
 // replacePrevious announces this process to the seed if the seed still lists the previous process
@@ -142,7 +142,7 @@ func (c *Controller) probeMember(ctx context.Context, name string) membership.Re
 func (c *Controller) replacePrevious(seed peer) {
 	former := func(m listedMember) bool { return m.live && m.addr == c.cfg.Advertise && m.boot != c.cfg.Meta.Boot }
 	if slices.ContainsFunc(seed.listed, former) {
-		c.hooks.PushPull(membership.Member{Name: seed.id.Name, Addr: seed.addr})
+		c.hooks.PushPull(member.Info{Name: seed.id.Name, Addr: seed.addr})
 	}
 }
 

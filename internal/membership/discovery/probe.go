@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -27,7 +28,7 @@ const selfTries = 4
 
 // peer is the result of inspecting a process that this node may join.
 type peer struct {
-	id            membership.Identity
+	id            member.Identity
 	addr          netip.AddrPort
 	advertised    netip.AddrPort // the address that it advertises; not valid if it does not list itself
 	listsPrevious bool           // it lists this node's name at another address
@@ -52,7 +53,7 @@ type listedMember struct {
 func (p *peer) setMembers(states []swim.Node, self string) {
 	p.listed = make([]listedMember, len(states))
 	for i, s := range states {
-		meta, err := membership.DecodeMeta(s.Meta) // CheckCompatible reports the error later
+		meta, err := member.DecodeMeta(s.Meta) // CheckCompatible reports the error later
 		p.listed[i] = listedMember{name: s.Name, boot: meta.Boot, addr: s.Addr, live: s.Live(), draining: meta.State == membership.StateDraining}
 		p.clusterExists = p.clusterExists || s.Live() && s.Name != self && err == nil && meta.State != membership.StateJoining
 		if s.Name == p.id.Name && s.Live() {
@@ -140,7 +141,7 @@ func (c *Controller) inspect(ctx context.Context, t target, addr netip.AddrPort)
 // so came from another process.
 func (c *Controller) realAddr(ctx context.Context, p peer, states []swim.Node) (netip.AddrPort, error) {
 	for _, s := range states {
-		meta, err := membership.DecodeMeta(s.Meta)
+		meta, err := member.DecodeMeta(s.Meta)
 		if s.Name != p.id.Name || err != nil || meta.Boot != p.id.Boot {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -16,13 +17,13 @@ const reachPings = 3
 
 // AnswerReach handles a peer's reachability request within ContactTimeout. See
 // gossip.Cluster.AnswerReach.
-func (c *Controller) AnswerReach(ctx context.Context, req membership.ReachRequest) (membership.ReachReply, error) {
+func (c *Controller) AnswerReach(ctx context.Context, req member.ReachRequest) (member.ReachReply, error) {
 	req.Addr = endpoint.Unmap(req.Addr)
 	if !endpoint.ValidName(req.Name) || req.Addr.IsValid() && !endpoint.ValidAddr(req.Addr) {
-		return membership.ReachReply{}, fmt.Errorf("%w: name %q or address %v", membership.ErrBadMeta, req.Name, req.Addr)
+		return member.ReachReply{}, fmt.Errorf("%w: name %q or address %v", member.ErrBadMeta, req.Name, req.Addr)
 	}
 	if req.Probe != "" && req.Probe != req.Name {
-		return membership.ReachReply{Reached: c.probeMember(ctx, req.Probe)}, nil
+		return member.ReachReply{Reached: c.probeMember(ctx, req.Probe)}, nil
 	}
 	now := time.Now()
 	if req.Yours.IsValid() && c.log.Allow("yours "+req.Name, now) {
@@ -30,21 +31,21 @@ func (c *Controller) AnswerReach(ctx context.Context, req membership.ReachReques
 			Msg("a joining process cannot reach this node's advertised address; set --advertise to a reachable one")
 	}
 	if !req.Addr.IsValid() {
-		return membership.ReachReply{Reached: membership.ReachNoAnswer}, nil
+		return member.ReachReply{Reached: member.ReachNoAnswer}, nil
 	}
 	reached, tried := c.tryReach(ctx, req)
-	reply := membership.ReachReply{Reached: reached}
+	reply := member.ReachReply{Reached: reached}
 	switch {
-	case reached == membership.ReachBusy || reached == membership.ReachTCPOnly && req.Probe != "":
+	case reached == member.ReachBusy || reached == member.ReachTCPOnly && req.Probe != "":
 		return reply, nil
-	case reached == membership.ReachOK || reached == membership.ReachTCPOnly:
+	case reached == member.ReachOK || reached == member.ReachTCPOnly:
 		reply.Wait = c.damping.RecordJoin(req.Name, req.Boot, c.roster, time.Now())
 		if c.roster.KnowsName(req.Name) {
 			c.hooks.Damp(req.Wait)
 		}
 	}
-	if reached != membership.ReachOK && ctx.Err() != context.Canceled && c.log.Allow("reach "+req.Name+reached.String(), time.Now()) {
-		if reached == membership.ReachTCPOnly {
+	if reached != member.ReachOK && ctx.Err() != context.Canceled && c.log.Allow("reach "+req.Name+reached.String(), time.Now()) {
+		if reached == member.ReachTCPOnly {
 			c.log.Warn().Err(tried).Str("peer", req.Name).Stringer("addr", req.Addr).Stringer("outcome", reached).
 				Msg("admitting a process that is reachable only by TCP; failure detection will be slower")
 		} else {
@@ -57,15 +58,15 @@ func (c *Controller) AnswerReach(ctx context.Context, req membership.ReachReques
 
 // tryReach runs the test for AnswerReach. The error is for the log only and is not sent to the
 // peer.
-func (c *Controller) tryReach(ctx context.Context, req membership.ReachRequest) (membership.Reachability, error) {
+func (c *Controller) tryReach(ctx context.Context, req member.ReachRequest) (member.Reachability, error) {
 	if req.Addr.Addr().IsLoopback() && !c.cfg.Advertise.Addr().IsLoopback() {
-		return membership.ReachLoopback, nil
+		return member.ReachLoopback, nil
 	}
 	if !c.reachLimit.begin(req.Name, req.Addr.Addr(), time.Now()) {
-		return membership.ReachBusy, nil
+		return member.ReachBusy, nil
 	}
-	reached, err := membership.ReachNoAnswer, error(nil)
-	defer func() { c.reachLimit.end(req.Name, req.Addr.Addr(), reached > membership.ReachTCPOnly, time.Now()) }()
+	reached, err := member.ReachNoAnswer, error(nil)
+	defer func() { c.reachLimit.end(req.Name, req.Addr.Addr(), reached > member.ReachTCPOnly, time.Now()) }()
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	dialling, enough := context.WithTimeout(ctx, c.tune.ContactTimeout*2/3)
@@ -74,13 +75,13 @@ func (c *Controller) tryReach(ctx context.Context, req membership.ReachRequest) 
 	switch {
 	case err != nil:
 		return reached, err
-	case id != membership.Identity{Name: req.Name, Boot: req.Boot}:
-		reached = membership.ReachWrongProcess
+	case id != member.Identity{Name: req.Name, Boot: req.Boot}:
+		reached = member.ReachWrongProcess
 		return reached, fmt.Errorf("%q with boot id %016x answers there", id.Name, id.Boot)
 	}
-	reached = membership.ReachTCPOnly
+	reached = member.ReachTCPOnly
 	if req.Probe == "" && c.answersPing(ctx, req.Name, req.Addr) {
-		reached = membership.ReachOK
+		reached = member.ReachOK
 	}
 	return reached, nil
 }
@@ -107,9 +108,9 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 	}
 	if p.advertised.Addr().IsLoopback() && !c.cfg.Advertise.Addr().IsLoopback() {
 		return fmt.Errorf("%w: that of member %q, %v, but not this node's, %v; start the member with --bind or --advertise at an address that others reach, "+
-			"or, if all nodes are on this machine, this node with --bind 127.0.0.1:%d", membership.ErrLoopback, p.id.Name, p.advertised, c.cfg.Advertise, c.cfg.Advertise.Port())
+			"or, if all nodes are on this machine, this node with --bind 127.0.0.1:%d", member.ErrLoopback, p.id.Name, p.advertised, c.cfg.Advertise, c.cfg.Advertise.Port())
 	}
-	req := membership.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise}
+	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise}
 	if there := c.checkPeerAddr(ctx, p); there != nil {
 		req.Yours, req.Addr = p.advertised, netip.AddrPort{}
 		_ = c.requestReach(ctx, p, req) // so that the peer logs it
@@ -124,24 +125,24 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 }
 
 // requestReach sends a request about this node to a peer, and turns the reply into an error.
-func (c *Controller) requestReach(ctx context.Context, p peer, req membership.ReachRequest) error {
+func (c *Controller) requestReach(ctx context.Context, p peer, req member.ReachRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*c.tune.ContactTimeout)
 	defer cancel()
 	reply, err := c.cfg.Reach(ctx, p.addr, req)
 	switch {
 	case err != nil:
 		return fmt.Errorf("asking %q to reach this node at %v: %w", p.id.Name, c.cfg.Advertise, err)
-	case reply.Reached == membership.ReachOK:
-	case reply.Reached == membership.ReachTCPOnly:
+	case reply.Reached == member.ReachOK:
+	case reply.Reached == member.ReachTCPOnly:
 		if req.Probe == "" && c.log.Allow("udp "+p.id.Name, time.Now()) {
 			c.log.Warn().Str("peer", p.id.Name).Stringer("addr", c.cfg.Advertise).
 				Msg("UDP is blocked between this node and a member; gossip and failure detection will be slower; open the port for UDP")
 		}
-	case reply.Reached == membership.ReachBusy:
+	case reply.Reached == member.ReachBusy:
 		return fmt.Errorf("%w: %q", errReachBusy, p.id.Name)
-	case reply.Reached == membership.ReachLoopback:
+	case reply.Reached == member.ReachLoopback:
 		return fmt.Errorf("%w: this node advertises %v, member %q %v; set --bind or --advertise to an address that others reach",
-			membership.ErrLoopback, c.cfg.Advertise, p.id.Name, p.advertised)
+			member.ErrLoopback, c.cfg.Advertise, p.id.Name, p.advertised)
 	default:
 		return fmt.Errorf("%w: %q was asked to reach this node at %v, and %v; set --advertise to an address that others reach, with its port open for TCP and UDP",
 			membership.ErrUnreachable, p.id.Name, c.cfg.Advertise, reply.Reached)

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -36,7 +37,7 @@ func (t *target) failed(err error) *seedError {
 }
 
 // memberTarget returns an unverified target for a member's address, which may have been reassigned.
-func memberTarget(m membership.Member) target {
+func memberTarget(m member.Info) target {
 	return target{name: m.Addr.String(), addr: m.Addr, unverified: true, memberName: m.Name}
 }
 
@@ -52,7 +53,7 @@ func usablePeers(cfg *Config) []membership.KnownPeer {
 		}
 		seen[k.Addr] = true
 		usable = append(usable, k)
-		if len(usable) == membership.MaxKnownPeers {
+		if len(usable) == member.MaxKnownPeers {
 			break
 		}
 	}
@@ -87,7 +88,7 @@ func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
 }
 
 // lookup returns the addresses of a seed, those of this node's own IP family first.
-func (c *Controller) lookup(ctx context.Context, s membership.Seed) ([]netip.AddrPort, error) {
+func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPort, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
 	ips, err := c.cfg.Network.Resolve(ctx, s.Host)
@@ -101,7 +102,7 @@ func (c *Controller) lookup(ctx context.Context, s membership.Seed) ([]netip.Add
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%w %s: the name has no addresses", membership.ErrSeed, s)
+		return nil, fmt.Errorf("%w %s: the name has no addresses", member.ErrSeed, s)
 	}
 	own := c.cfg.Advertise.Addr().Is4()
 	slices.SortFunc(addrs, func(a, b netip.AddrPort) int {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -35,13 +36,13 @@ func (c *Controller) watchRestarts() {
 	}
 	c.probeAbsent()
 	departed := c.roster.WatchedDeparted(c.cfg.Name)
-	foreign := func(m membership.Member) bool { return c.candidates.foreignLog.Recently(m.Addr.String(), time.Now()) }
+	foreign := func(m member.Info) bool { return c.candidates.foreignLog.Recently(m.Addr.String(), time.Now()) }
 	watched := append(c.roster.WatchedLive(c.cfg.Name), slices.DeleteFunc(slices.Clone(departed), foreign)...)
 	for _, m := range watched[:min(len(watched), maxBeacons)] {
 		c.list.SendBeacon(m.Addr)
 	}
 	if !c.hooks.UDPBlocked() {
-		departed = slices.DeleteFunc(departed, func(m membership.Member) bool { return time.Since(m.Since) > restartWindow })
+		departed = slices.DeleteFunc(departed, func(m member.Info) bool { return time.Since(m.Since) > restartWindow })
 	}
 	if len(departed) == 0 || !c.candidates.probingDeparted.CompareAndSwap(false, true) {
 		return

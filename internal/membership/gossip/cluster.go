@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/membership/damping"
 	"github.com/meshnode/meshnode/internal/membership/discovery"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/internal/membership/throttle"
@@ -112,7 +113,7 @@ func New(cfg Config) (*Cluster, error) {
 		life:       lifecycle{failed: make(chan error, 1), stopped: make(chan struct{})},
 	}
 	c.damping = damping.New(&c.tune, cfg.Damping)
-	c.publish.snap.Store(&membership.Snapshot{Self: cfg.Name})
+	c.publish.snap.Store(&member.Snapshot{Self: cfg.Name})
 	c.ctx, c.life.cancel = context.WithCancel(context.Background())
 	var err error
 	c.list, err = swim.New(c.ctx, swim.Config{
@@ -284,7 +285,7 @@ func (c *Cluster) fail(err error) {
 // Members returns all members that gossip knows, sorted by name, including those that recently died
 // or left. It runs an in-memory push/pull, so use it for diagnostics and not per call. It fails
 // with ErrNotRunning or the error of ctx.
-func (c *Cluster) Members(ctx context.Context) ([]membership.Member, error) {
+func (c *Cluster) Members(ctx context.Context) ([]member.Info, error) {
 	if !c.running() {
 		return nil, ErrNotRunning
 	}
@@ -295,7 +296,7 @@ func (c *Cluster) Members(ctx context.Context) ([]membership.Member, error) {
 		}
 		return nil, err
 	}
-	members := make([]membership.Member, 0, len(states))
+	members := make([]member.Info, 0, len(states))
 	for _, s := range states {
 		m, err := newMember(s)
 		if err != nil || !s.Live() && s.Name != c.cfg.Name && c.roster.Since(s.Name).IsZero() { // invalid, or removed by Forget
@@ -326,8 +327,8 @@ func (c *Cluster) random(p purpose) *rand.Rand {
 	return rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(p)<<16|uint64(c.cfg.Advertise.Port())))
 }
 
-func sortMembers(members []membership.Member) {
-	slices.SortFunc(members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
+func sortMembers(members []member.Info) {
+	slices.SortFunc(members, func(a, b member.Info) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // Stats describes the gossip of a Cluster.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -61,7 +62,7 @@ func TestCrashIsDetected(t *testing.T) {
 		nodes[3].crash()
 		took := waitMembers(t, membership.Local.DetectionTime(4), nodes[:3], "a", "b", "c")
 		t.Logf("crash of one of 4 noticed by all after %v (bound %v)", took, membership.Local.DetectionTime(4))
-		if m, ok := a.health("d"); !ok || m.Health != membership.HealthDead || m.Since.IsZero() {
+		if m, ok := a.health("d"); !ok || m.Health != member.HealthDead || m.Since.IsZero() {
 			t.Errorf("a lists d as %+v", m)
 		}
 	})
@@ -86,7 +87,7 @@ func TestLeave(t *testing.T) {
 		}
 		waitMembers(t, 2*time.Second, []*testNode{a, b, c}, "a", "b")
 		t.Logf("leave seen by all after %v", time.Since(start))
-		if m, ok := a.health("c"); !ok || m.Health != membership.HealthLeft {
+		if m, ok := a.health("c"); !ok || m.Health != member.HealthLeft {
 			t.Errorf("a lists c as %+v", m)
 		}
 		if err := c.Leave(t.Context()); err != nil {
@@ -108,10 +109,10 @@ func TestUpdateMeta(t *testing.T) {
 		b := h.start("b", a.seed())
 		var wg sync.WaitGroup
 		for i := range 8 {
-			wg.Go(func() { _ = b.UpdateMeta(func(m *membership.Meta) { m.Weight = float64(i + 2) }) })
+			wg.Go(func() { _ = b.UpdateMeta(func(m *member.Meta) { m.Weight = float64(i + 2) }) })
 		}
 		wg.Wait()
-		err := b.UpdateMeta(func(m *membership.Meta) { m.Zone, m.Weight, m.Boot, m.Params.Partitions = "z2", 20, 7, 1 })
+		err := b.UpdateMeta(func(m *member.Meta) { m.Zone, m.Weight, m.Boot, m.Params.Partitions = "z2", 20, 7, 1 })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,10 +120,10 @@ func TestUpdateMeta(t *testing.T) {
 			m, _ := a.Snapshot().Find("b")
 			return m.Weight == 20 && m.Zone == "z2" && m.Boot == b.cfg.Meta.Boot && m.Params == b.cfg.Meta.Params
 		})
-		if err := b.UpdateMeta(func(m *membership.Meta) { m.Weight = -1 }); !errors.Is(err, membership.ErrBadMeta) {
+		if err := b.UpdateMeta(func(m *member.Meta) { m.Weight = -1 }); !errors.Is(err, member.ErrBadMeta) {
 			t.Errorf("negative weight: %v", err)
 		}
-		if err := b.UpdateMeta(func(m *membership.Meta) { m.Zone = strings.Repeat("z", 600) }); !errors.Is(err, membership.ErrMetaTooLarge) {
+		if err := b.UpdateMeta(func(m *member.Meta) { m.Zone = strings.Repeat("z", 600) }); !errors.Is(err, member.ErrMetaTooLarge) {
 			t.Errorf("huge zone: %v", err)
 		}
 	})
@@ -174,9 +175,9 @@ func TestSnapshotsAreOrderedAndComplete(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
 		var mu sync.Mutex
-		var seen []*membership.Snapshot
+		var seen []*member.Snapshot
 		cfg := h.config("a")
-		cfg.Events.OnChange = func(s *membership.Snapshot) {
+		cfg.Events.OnChange = func(s *member.Snapshot) {
 			mu.Lock()
 			defer mu.Unlock()
 			seen = append(seen, s)

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
@@ -25,7 +26,7 @@ type Config struct {
 	// and stream starts with it as memberlist's label (byte 244, length, name).
 	Cluster string
 	// Meta is this node's initial metadata. Boot is required.
-	Meta membership.Meta
+	Meta member.Meta
 
 	// Network dials connections and resolves names. Required.
 	Network transport.Network
@@ -37,17 +38,17 @@ type Config struct {
 	Advertise netip.AddrPort
 
 	// Join specifies how the node finds its cluster, and when it bootstraps one.
-	Join membership.JoinConfig
+	Join member.JoinConfig
 	// Identify asks the process at addr over the mesh protocol for its identity. If the peer
 	// refuses because of its cluster, gossip key or protocol version, the error wraps
 	// ErrClusterMismatch, ErrGossipKeyMismatch or ErrProtocolMismatch. It is called concurrently,
 	// and must return when ctx is done. Required.
-	Identify func(ctx context.Context, addr netip.AddrPort) (membership.Identity, error)
+	Identify func(ctx context.Context, addr netip.AddrPort) (member.Identity, error)
 	// Reach sends req over the mesh protocol to the member at addr, which handles it with
 	// AnswerReach. If the member does not support the request, Reach should report ReachOK. It is
 	// called concurrently, and must return when ctx is done. If it is nil, reachability is not
 	// tested and unreachable nodes can join.
-	Reach func(ctx context.Context, addr netip.AddrPort, req membership.ReachRequest) (membership.ReachReply, error)
+	Reach func(ctx context.Context, addr netip.AddrPort, req member.ReachRequest) (member.ReachReply, error)
 
 	// Profile is LAN if unset.
 	Profile membership.Profile
@@ -75,7 +76,7 @@ type Events struct {
 	// OnChange is called with each new snapshot, serially and in order. Changes are batched for 5
 	// to 25 ms, or longer above 50 members: 100 to 500 ms at 1,000. Intermediate states may be
 	// skipped, but never the latest.
-	OnChange func(*membership.Snapshot)
+	OnChange func(*member.Snapshot)
 	// OnSuspect is called with the name of a member that has failed one of this node's probes. It
 	// must not block.
 	OnSuspect func(name string)
@@ -101,7 +102,7 @@ func (cfg *Config) validate() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: "+format, append([]any{membership.ErrConfig}, args...)...)
 	}
-	if err := membership.CheckNames(cfg.Name, cfg.Cluster); err != nil {
+	if err := member.CheckNames(cfg.Name, cfg.Cluster); err != nil {
 		return err
 	}
 	switch {

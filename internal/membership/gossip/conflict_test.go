@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -22,7 +23,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 		for _, seed := range []*testNode{a, b} { // by another member, and by b itself
 			second := h.open(h.config("b", seed.seed()), netip.AddrPort{})
 			err := second.joinError(5 * time.Second)
-			var taken *membership.NameTakenError
+			var taken *member.NameTakenError
 			if !errors.As(err, &taken) || !errors.Is(err, membership.ErrNameTaken) {
 				t.Fatalf("got %v", err)
 			}
@@ -38,7 +39,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 		if after != before {
 			t.Errorf("the first b was disturbed: %+v, before %+v", after, before)
 		}
-		if m, _ := a.health("b"); m.Health != membership.HealthAlive || m.Addr != b.addr {
+		if m, _ := a.health("b"); m.Health != member.HealthAlive || m.Addr != b.addr {
 			t.Errorf("a sees b as %+v", m)
 		}
 		select {
@@ -57,7 +58,7 @@ func TestDuplicateNameWhileBothJoin(t *testing.T) {
 		y := h.open(younger, netip.AddrPort{})
 		older.Join.Seeds = []string{y.seed()}
 		o := h.open(older, netip.AddrPort{})
-		if err := o.joinError(300 * time.Millisecond); !errors.Is(err, membership.ErrNameNotReleased) || !errors.Is(err, context.DeadlineExceeded) {
+		if err := o.joinError(300 * time.Millisecond); !errors.Is(err, member.ErrNameNotReleased) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the older one got %v", err)
 		}
 		younger.Join.Seeds = []string{o.seed()}
@@ -121,7 +122,7 @@ func TestReplacedNodeStops(t *testing.T) {
 		healed := time.Now()
 		select {
 		case err := <-old.Failed():
-			var taken *membership.NameTakenError
+			var taken *member.NameTakenError
 			if !errors.As(err, &taken) || taken.Addr != next.addr {
 				t.Errorf("got %v", err)
 			}

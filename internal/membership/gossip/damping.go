@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // damp applies a hold-down that a peer has requested, unless it duplicates an earlier request.
@@ -32,7 +32,7 @@ const dampingNotifiers = 3
 
 // recordReturn records that m is live again, and queues it for dampLoop if it needs a hold-down. It
 // never blocks.
-func (c *Cluster) recordReturn(m *membership.Member, now time.Time) {
+func (c *Cluster) recordReturn(m *member.Info, now time.Time) {
 	if c.damping.RecordReturn(m.Name, m.Boot, now) <= 0 {
 		return
 	}
@@ -58,8 +58,8 @@ func (c *Cluster) dampLoop() {
 func (c *Cluster) sendDamping(name string) {
 	m, live := c.roster.Get(name)
 	members := c.roster.Members()
-	rank := slices.IndexFunc(members, func(o membership.Member) bool { return o.Name == c.cfg.Name })
-	if at := slices.IndexFunc(members, func(o membership.Member) bool { return o.Name == name }); at >= 0 && at < rank {
+	rank := slices.IndexFunc(members, func(o member.Info) bool { return o.Name == c.cfg.Name })
+	if at := slices.IndexFunc(members, func(o member.Info) bool { return o.Name == name }); at >= 0 && at < rank {
 		rank--
 	}
 	wait := c.damping.RecordJoin(name, m.Boot, c.roster, time.Now())
@@ -68,7 +68,7 @@ func (c *Cluster) sendDamping(name string) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
 	defer cancel()
-	req := membership.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Wait: wait}
+	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise, Wait: wait}
 	if _, err := c.cfg.Reach(ctx, m.Addr, req); err != nil {
 		c.log.Debug().Str("member", name).Err(err).Msg("failed to send a hold-down to a flapping member")
 	}

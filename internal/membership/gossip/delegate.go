@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -31,7 +32,7 @@ func (d delegate) Admit(n swim.Node) error {
 	case n.Name == d.c.cfg.Name:
 		return nil
 	case !endpoint.ValidName(n.Name) || !endpoint.ValidAddr(n.Addr):
-		return fmt.Errorf("%w: name %q or address %v", membership.ErrBadMeta, n.Name, n.Addr)
+		return fmt.Errorf("%w: name %q or address %v", member.ErrBadMeta, n.Name, n.Addr)
 	}
 	meta, err := d.c.discovery.CheckCompatible(n.Name, n.Meta)
 	if err == nil && d.c.tombstoned(n.Name, meta.Boot, meta.State) {
@@ -66,7 +67,7 @@ func (d delegate) OnUpdate(n swim.Node) {
 }
 
 // set records a new or changed live member.
-func (d delegate) set(m membership.Member) {
+func (d delegate) set(m member.Info) {
 	now := time.Now()
 	if old, live := d.c.roster.Get(m.Name); live && old.Boot != m.Boot && old.State != membership.StateDraining {
 		d.c.damping.RecordFailure(&old, true, 0, now)
@@ -136,9 +137,9 @@ func (d delegate) OnPacket(from netip.AddrPort, packet []byte, now time.Time) {
 func (d delegate) IsMemberHost(addr netip.Addr) bool { return d.c.roster.HasHost(addr) }
 
 // newMember decodes the metadata of n. The error is ErrBadMeta.
-func newMember(n swim.Node) (membership.Member, error) {
-	meta, err := membership.DecodeMeta(n.Meta)
-	return membership.Member{
+func newMember(n swim.Node) (member.Info, error) {
+	meta, err := member.DecodeMeta(n.Meta)
+	return member.Info{
 		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
 		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy, Storage: meta.Storage,
 	}, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/discovery"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -57,7 +58,7 @@ func (c *Cluster) resolveDepartures(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	health := make(map[string]membership.Health, len(states))
+	health := make(map[string]member.Health, len(states))
 	for _, s := range states {
 		health[s.Name] = s.Health
 	}
@@ -77,10 +78,10 @@ func (c *Cluster) offerRefutation(members []lostMember) {
 	states, _ := c.list.LocalState(c.ctx) // empty after an error
 	for _, m := range members {
 		at := slices.IndexFunc(states, func(s swim.Node) bool { return s.Name == m.Name && !s.Live() })
-		if at >= 0 && m.uncertain && states[at].Health == membership.HealthDead {
+		if at >= 0 && m.uncertain && states[at].Health == member.HealthDead {
 			c.list.BroadcastSuspect(states[at])
 		}
-		if at < 0 || states[at].Health != membership.HealthLeft {
+		if at < 0 || states[at].Health != member.HealthLeft {
 			c.roster.EndRefutation(m.Name, m.Boot)
 			continue
 		}
@@ -89,7 +90,7 @@ func (c *Cluster) offerRefutation(members []lostMember) {
 			// The member learns of the report in the first push/pull. If UDP is blocked, its
 			// refutation arrives in a later one.
 			for i := range discovery.MaxPushPullTries {
-				if !c.pushPullNode(m.Member) || !pause.For(c.ctx, c.tune.SettleDelay(i)) {
+				if !c.pushPullNode(m.Info) || !pause.For(c.ctx, c.tune.SettleDelay(i)) {
 					return
 				}
 				if _, live := c.roster.Get(m.Name); live {

@@ -6,11 +6,11 @@
 // immutable snapshots:
 //
 //	c, err := gossip.New(gossip.Config{
-//		Name: "a", Cluster: "prod", Meta: membership.Meta{Boot: boot, Zone: "eu-1"},
+//		Name: "a", Cluster: "prod", Meta: member.Meta{Boot: boot, Zone: "eu-1"},
 //		Network: transport.System(), Packets: udp, Advertise: addr,
-//		Join:     membership.JoinConfig{Seeds: []string{"mesh.internal:7101"}},
+//		Join:     member.JoinConfig{Seeds: []string{"mesh.internal:7101"}},
 //		Identify: whoIs, // asks the process at an address for its name
-//		Events:   gossip.Events{OnChange: func(s *membership.Snapshot) { rebuild(s) }},
+//		Events:   gossip.Events{OnChange: func(s *member.Snapshot) { rebuild(s) }},
 //	})
 //	err = c.Start()    // starts gossip as a single node
 //	err = c.Join(ctx)  // waits until this node has joined or bootstrapped a cluster

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -19,7 +20,7 @@ func Example() {
 	defer cancel()
 	network := transport.System()
 	rnd := rand.New(rand.NewPCG(1, 2))
-	who := map[netip.AddrPort]membership.Identity{} // takes the place of the mesh protocol
+	who := map[netip.AddrPort]member.Identity{} // takes the place of the mesh protocol
 	var seeds []string
 	for _, name := range []string{"alice", "bob"} {
 		streams, err := network.Listen(ctx, "127.0.0.1:0")
@@ -37,14 +38,14 @@ func Example() {
 
 		cfg := gossip.Config{
 			Name: name, Cluster: "example", Profile: membership.Local,
-			Join:    membership.JoinConfig{Seeds: seeds, Bootstrap: seeds == nil},
+			Join:    member.JoinConfig{Seeds: seeds, Bootstrap: seeds == nil},
 			Network: network, Packets: packets, Advertise: streams.Addr().(*net.TCPAddr).AddrPort(),
-			Meta: membership.Meta{Boot: membership.NewBootID(time.Now(), rnd)},
-			Identify: func(_ context.Context, addr netip.AddrPort) (membership.Identity, error) {
+			Meta: member.Meta{Boot: member.NewBootID(time.Now(), rnd)},
+			Identify: func(_ context.Context, addr netip.AddrPort) (member.Identity, error) {
 				return who[addr], nil
 			},
 		}
-		who[cfg.Advertise] = membership.Identity{Name: name, Boot: cfg.Meta.Boot}
+		who[cfg.Advertise] = member.Identity{Name: name, Boot: cfg.Meta.Boot}
 		c, err := gossip.New(cfg)
 		if err != nil {
 			fmt.Println(err)

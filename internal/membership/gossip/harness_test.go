@@ -20,6 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/timing"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
@@ -111,10 +112,10 @@ func (h *harness) config(name string, seeds ...string) Config {
 	h.boots++
 	return Config{
 		Name: name, Cluster: h.name, Profile: membership.Local, RandSeed: h.boots,
-		Join: membership.JoinConfig{Seeds: seeds, Bootstrap: len(seeds) == 0},
-		Meta: membership.Meta{
-			Boot: membership.NewBootID(time.Now(), rand.New(rand.NewPCG(h.boots, 1))) + h.boots<<20,
-			Zone: "z1", Weight: 1, Protocol: 1, Params: membership.TableParams{Partitions: 1 << 14, SlackPermille: 50},
+		Join: member.JoinConfig{Seeds: seeds, Bootstrap: len(seeds) == 0},
+		Meta: member.Meta{
+			Boot: member.NewBootID(time.Now(), rand.New(rand.NewPCG(h.boots, 1))) + h.boots<<20,
+			Zone: "z1", Weight: 1, Protocol: 1, Params: member.TableParams{Partitions: 1 << 14, SlackPermille: 50},
 		},
 	}
 }
@@ -208,28 +209,28 @@ func (h *harness) all() []*testNode {
 func (n *testNode) seed() string { return n.addr.String() }
 
 // identify takes the place of a request over the mesh protocol.
-func (n *testNode) identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
+func (n *testNode) identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
 	n.asked.Store(addr, true)
 	if addr = n.harness.route(n.addr, addr); !n.harness.reachable(n.addr, addr) {
-		return membership.Identity{}, errCut
+		return member.Identity{}, errCut
 	}
 	n.harness.mu.Lock()
 	other, blackhole := n.harness.nodes[addr], n.harness.blackhole
 	n.harness.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
-		return membership.Identity{}, ctx.Err()
+		return member.Identity{}, ctx.Err()
 	case other == nil && blackhole != nil && blackhole(addr):
 		<-ctx.Done()
-		return membership.Identity{}, ctx.Err()
+		return member.Identity{}, ctx.Err()
 	case other == nil:
-		return membership.Identity{}, errRefused
+		return member.Identity{}, errRefused
 	case other.cfg.Cluster != n.cfg.Cluster:
-		return membership.Identity{}, fmt.Errorf("%w: %q", membership.ErrClusterMismatch, other.cfg.Cluster)
-	case membership.KeyID(other.cfg.GossipKey) != membership.KeyID(n.cfg.GossipKey):
-		return membership.Identity{}, membership.ErrGossipKeyMismatch
+		return member.Identity{}, fmt.Errorf("%w: %q", membership.ErrClusterMismatch, other.cfg.Cluster)
+	case member.KeyID(other.cfg.GossipKey) != member.KeyID(n.cfg.GossipKey):
+		return member.Identity{}, membership.ErrGossipKeyMismatch
 	}
-	return membership.Identity{Name: other.cfg.Name, Boot: other.cfg.Meta.Boot}, nil
+	return member.Identity{Name: other.cfg.Name, Boot: other.cfg.Meta.Boot}, nil
 }
 
 // listen opens a TCP and a UDP socket on the same free loopback port.
@@ -275,14 +276,14 @@ func waitMembers(t testing.TB, timeout time.Duration, nodes []*testNode, names .
 }
 
 // health returns a member as a node's Members lists it.
-func (n *testNode) health(name string) (membership.Member, bool) {
+func (n *testNode) health(name string) (member.Info, bool) {
 	members, err := n.Members(n.harness.t.Context())
 	if err != nil {
 		n.harness.t.Fatal(err)
 	}
-	i := slices.IndexFunc(members, func(m membership.Member) bool { return m.Name == name })
+	i := slices.IndexFunc(members, func(m member.Info) bool { return m.Name == name })
 	if i < 0 {
-		return membership.Member{}, false
+		return member.Info{}, false
 	}
 	return members[i], true
 }

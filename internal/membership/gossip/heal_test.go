@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -32,13 +33,13 @@ func TestMembersShowSuspicion(t *testing.T) {
 				b := h.startConfig(config("b", a.seed()))
 				c := h.startConfig(config("c", a.seed()))
 				waitMembers(t, 3*time.Second, []*testNode{a, b, c}, "a", "b", "c")
-				if m, ok := a.health("c"); !ok || m.Health != membership.HealthAlive || m.Incarnation == 0 || m.Zone != "z1" || m.Addr != c.addr {
+				if m, ok := a.health("c"); !ok || m.Health != member.HealthAlive || m.Incarnation == 0 || m.Zone != "z1" || m.Addr != c.addr {
 					t.Errorf("a lists c as %+v", m)
 				}
 				h.cut(isolate(c))
 				eventually(t, 3*time.Second, "a suspects c", func() bool {
 					m, _ := a.health("c")
-					return m.Health == membership.HealthSuspect
+					return m.Health == member.HealthSuspect
 				})
 				if _, ok := a.Snapshot().Find("c"); !ok {
 					t.Error("a suspect is missing in the snapshot")
@@ -47,7 +48,7 @@ func TestMembersShowSuspicion(t *testing.T) {
 				h.cut(nil)
 				eventually(t, 3*time.Second, "c has refuted", func() bool {
 					m, _ := a.health("c")
-					return m.Health == membership.HealthAlive && m.Incarnation > before.Incarnation
+					return m.Health == member.HealthAlive && m.Incarnation > before.Incarnation
 				})
 			})
 		})
@@ -112,7 +113,7 @@ func (h *harness) addCrashed(nodes []*testNode, crashed int) {
 		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 7101)
 		for _, n := range nodes {
 			name := fmt.Sprintf("crashed%03d", i)
-			n.roster.Set(membership.Member{Name: name, Addr: addr, Boot: n.cfg.Meta.Boot}, time.Now())
+			n.roster.Set(member.Info{Name: name, Addr: addr, Boot: n.cfg.Meta.Boot}, time.Now())
 			n.roster.Remove(name, time.Now())
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/meshnode/meshnode/internal/membership/discovery"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 func (c *Cluster) discoveryConfig() discovery.Config {
@@ -24,7 +24,7 @@ func (c *Cluster) discoveryConfig() discovery.Config {
 }
 
 // Join blocks until a seed or known peer has accepted this node and the snapshot contains the
-// members found, or until this node has bootstrapped a cluster; see membership.JoinConfig. If all
+// members found, or until this node has bootstrapped a cluster; see member.JoinConfig. If all
 // members found are in StateJoining, it first listens for a running cluster for 2.25 probe
 // intervals. Retries continue in the background after ctx is done.
 //
@@ -74,9 +74,9 @@ func (c *Cluster) AddCandidate(addr netip.AddrPort, boot uint64) {
 // req.Name. req.Wait is honored only if the requester is or was a member and is reached.
 // AnswerReach takes at most 3 s (LAN), 10 s (WAN) or 1 s (Local). Errors: ErrNotRunning, and
 // ErrBadMeta for an invalid name or address.
-func (c *Cluster) AnswerReach(ctx context.Context, req membership.ReachRequest) (membership.ReachReply, error) {
+func (c *Cluster) AnswerReach(ctx context.Context, req member.ReachRequest) (member.ReachReply, error) {
 	if !c.running() {
-		return membership.ReachReply{}, ErrNotRunning
+		return member.ReachReply{}, ErrNotRunning
 	}
 	return c.discovery.AnswerReach(ctx, req)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -211,10 +212,10 @@ func TestNewValidatesConfig(t *testing.T) {
 		{"no boot", func(c *Config) { c.Meta.Boot = 0 }, membership.ErrConfig, "boot"},
 		{"profile", func(c *Config) { c.Profile = 9 }, membership.ErrConfig, "profile"},
 		{"key", func(c *Config) { c.GossipKey = []byte("short") }, membership.ErrKey, "5 bytes, want 16, 24 or 32"},
-		{"seed", func(c *Config) { c.Join.Seeds = []string{"a:1", "b"} }, membership.ErrSeed, `"b": missing port, want host:port`},
-		{"weight", func(c *Config) { c.Meta.Weight = 1e9 }, membership.ErrBadMeta, "weight"},
-		{"zone", func(c *Config) { c.Meta.Zone = "a\nb" }, membership.ErrBadMeta, "zone"},
-		{"large", func(c *Config) { c.Meta.Zone = strings.Repeat("z", 500) }, membership.ErrMetaTooLarge, "the zone is 500 bytes; the limit is 128"},
+		{"seed", func(c *Config) { c.Join.Seeds = []string{"a:1", "b"} }, member.ErrSeed, `"b": missing port, want host:port`},
+		{"weight", func(c *Config) { c.Meta.Weight = 1e9 }, member.ErrBadMeta, "weight"},
+		{"zone", func(c *Config) { c.Meta.Zone = "a\nb" }, member.ErrBadMeta, "zone"},
+		{"large", func(c *Config) { c.Meta.Zone = strings.Repeat("z", 500) }, member.ErrMetaTooLarge, "the zone is 500 bytes; the limit is 128"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cfg := good

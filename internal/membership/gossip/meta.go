@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -12,11 +13,11 @@ type ownMeta struct {
 	updating chan struct{} // semaphore of size 1, held while changing or gossiping the metadata
 
 	mu      sync.Mutex
-	meta    membership.Meta
+	meta    member.Meta
 	encoded []byte
 }
 
-func (o *ownMeta) set(meta membership.Meta) error {
+func (o *ownMeta) set(meta member.Meta) error {
 	encoded, err := meta.Encode()
 	if err != nil {
 		return err
@@ -27,7 +28,7 @@ func (o *ownMeta) set(meta membership.Meta) error {
 	return nil
 }
 
-func (o *ownMeta) get() membership.Meta {
+func (o *ownMeta) get() member.Meta {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.meta
@@ -43,13 +44,13 @@ func (o *ownMeta) bytes() []byte {
 // SetState changes the state that this node publishes, for example to StateDraining. See
 // UpdateMeta.
 func (c *Cluster) SetState(s membership.State) error {
-	return c.UpdateMeta(func(m *membership.Meta) { m.State = s })
+	return c.UpdateMeta(func(m *member.Meta) { m.State = s })
 }
 
 // UpdateMeta applies edit to this node's metadata and gossips the result, without waiting for it to
 // spread. Changes to Boot, Protocol and Params are ignored. Before Start, it changes the initial
 // metadata. Errors: ErrBadMeta, ErrMetaTooLarge, ErrLeft, and ErrNotRunning after Stop.
-func (c *Cluster) UpdateMeta(edit func(*membership.Meta)) error {
+func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	// Serialize updates, so that the last change is also the last one gossiped. This is a channel
 	// and not a mutex because memberlist blocks briefly while it is held.
 	c.own.updating <- struct{}{}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
@@ -39,7 +40,7 @@ func virtual(t *testing.T, test func(t *testing.T, h *harness)) {
 // waitDeadForgotten waits until memberlist no longer knows the dead members. Otherwise they could still
 // learn by gossip that they are believed dead.
 func (n *testNode) waitDeadForgotten() {
-	dead := func(m membership.Member) bool { return m.Health == membership.HealthDead }
+	dead := func(m member.Info) bool { return m.Health == member.HealthDead }
 	for range 1000 {
 		members, err := n.Members(n.harness.t.Context())
 		if err == nil && !slices.ContainsFunc(members, dead) {

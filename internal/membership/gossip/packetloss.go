@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
-	"github.com/meshnode/meshnode/membership"
 )
 
 const (
@@ -30,7 +30,7 @@ func (c *Cluster) pingMember(name string, boot uint64) bool {
 }
 
 // pingTwice reports whether m answers one of two pings, or the Cluster is not running.
-func (c *Cluster) pingTwice(m membership.Member) bool {
+func (c *Cluster) pingTwice(m member.Info) bool {
 	if !c.running() {
 		return true
 	}
@@ -93,7 +93,7 @@ type lossReport struct {
 
 // logPacketLoss warns once per reportEvery while UDP is blocked, and logs once when it recovers.
 // Brief losses are not logged.
-func (c *Cluster) logPacketLoss(report *lossReport, blocked []membership.Member) {
+func (c *Cluster) logPacketLoss(report *lossReport, blocked []member.Info) {
 	now := time.Now()
 	switch {
 	case len(blocked) == 0:
@@ -109,7 +109,7 @@ func (c *Cluster) logPacketLoss(report *lossReport, blocked []membership.Member)
 		return
 	}
 	report.at = now
-	slices.SortFunc(blocked, func(a, b membership.Member) int { return a.Since.Compare(b.Since) })
+	slices.SortFunc(blocked, func(a, b member.Info) int { return a.Since.Compare(b.Since) })
 	names := make([]string, 0, 5)
 	for _, m := range blocked[:min(len(blocked), cap(names))] {
 		names = append(names, m.Name)
@@ -146,10 +146,10 @@ func (p *packetLoss) clear(name string) {
 }
 
 // members returns the entries that are live, sorted by name, and removes the others.
-func (p *packetLoss) members(r *roster.Roster) []membership.Member {
+func (p *packetLoss) members(r *roster.Roster) []member.Info {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var live []membership.Member
+	var live []member.Info
 	for name, boot := range p.lost {
 		m, ok := r.Get(name)
 		if !ok || m.Boot != boot {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -88,7 +89,7 @@ func TestUDPRecovers(t *testing.T) {
 				return strings.Contains(n.logs.String(), "reachable by UDP again")
 			})
 			members, err := n.Members(t.Context())
-			if err != nil || slices.ContainsFunc(members, func(m membership.Member) bool { return m.UDPBlocked }) {
+			if err != nil || slices.ContainsFunc(members, func(m member.Info) bool { return m.UDPBlocked }) {
 				t.Errorf("%s: %v, %v", n.cfg.Name, members, err)
 			}
 		}

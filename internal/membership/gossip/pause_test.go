@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // Paused depends only on the clock, not on a goroutine having run.
@@ -32,7 +32,7 @@ func TestResumedNodeDoesNotJoinForeignCluster(t *testing.T) {
 		ours := startPair(h, "a", "b")
 		stale, _ := ours[0].Snapshot().Find("b")
 		theirs := startForeignCluster(t, h, ours[1], ours[:1])
-		if ours[0].discovery.Replaced([]membership.Member{stale}) {
+		if ours[0].discovery.Replaced([]member.Info{stale}) {
 			t.Error("it stops")
 		}
 		h.sleep(time.Second)

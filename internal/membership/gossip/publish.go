@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // Changes arrive in bursts, so a snapshot is published after publishQuiet without a change, or
@@ -28,7 +28,7 @@ func publishDelays(members int) (quiet, limit time.Duration) {
 
 // publisher holds the latest snapshot and the channels that wake publishLoop.
 type publisher struct {
-	snap    atomic.Pointer[membership.Snapshot]
+	snap    atomic.Pointer[member.Snapshot]
 	changes chan struct{}
 	flushes chan chan<- struct{}
 }
@@ -43,7 +43,7 @@ func (p *publisher) notify() {
 
 // Snapshot returns the latest view of the live members. It is never nil and costs one atomic load.
 // It is shared, so the caller must not modify it.
-func (c *Cluster) Snapshot() *membership.Snapshot { return c.publish.snap.Load() }
+func (c *Cluster) Snapshot() *member.Snapshot { return c.publish.snap.Load() }
 
 // Sync blocks until Snapshot reflects every change that this node has received so far. OnChange may
 // not have been called for it yet. It fails with ErrNotRunning after Stop, or the error of ctx.
@@ -109,13 +109,13 @@ func (c *Cluster) coalesce() chan<- struct{} {
 
 // publishSnapshot publishes the roster if it differs from the last snapshot. It returns the new
 // snapshot, or nil.
-func (c *Cluster) publishSnapshot() *membership.Snapshot {
+func (c *Cluster) publishSnapshot() *member.Snapshot {
 	old := c.publish.snap.Load()
 	members, digest := c.roster.Snapshot()
 	if old.Version > 0 && slices.Equal(old.Members, members) {
 		return nil
 	}
-	snap := &membership.Snapshot{Version: old.Version + 1, Self: c.cfg.Name, Members: members, Digest: digest}
+	snap := &member.Snapshot{Version: old.Version + 1, Self: c.cfg.Name, Members: members, Digest: digest}
 	c.publish.snap.Store(snap)
 	return snap
 }

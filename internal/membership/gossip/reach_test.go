@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -19,15 +20,15 @@ func (h *harness) oneWay(lost func(from, to netip.AddrPort) bool) {
 }
 
 // reach takes the place of mesh.Reach.
-func (n *testNode) reach(ctx context.Context, addr netip.AddrPort, req membership.ReachRequest) (membership.ReachReply, error) {
+func (n *testNode) reach(ctx context.Context, addr netip.AddrPort, req member.ReachRequest) (member.ReachReply, error) {
 	if _, err := n.identify(ctx, addr); err != nil {
-		return membership.ReachReply{}, err
+		return member.ReachReply{}, err
 	}
 	n.harness.mu.Lock()
 	other := n.harness.nodes[addr]
 	n.harness.mu.Unlock()
 	if other == nil {
-		return membership.ReachReply{}, errors.New("test: connection reset")
+		return member.ReachReply{}, errors.New("test: connection reset")
 	}
 	return other.AnswerReach(ctx, req)
 }
@@ -52,18 +53,18 @@ func TestUnreachableNodeIsRejected(t *testing.T) {
 		name  string
 		setup func(h *harness, seed *testNode) (at netip.AddrPort, advertise netip.AddrPort)
 		want  error
-		says  membership.Reachability
+		says  member.Reachability
 	}{
 		{"nobody there", func(*harness, *testNode) (at, adv netip.AddrPort) {
 			return at, netip.MustParseAddrPort("10.0.0.9:9")
-		}, membership.ErrUnreachable, membership.ReachNoAnswer},
+		}, membership.ErrUnreachable, member.ReachNoAnswer},
 		{"another process there", func(h *harness, seed *testNode) (at, adv netip.AddrPort) {
 			return at, h.open(h.config("other"), at).addr
-		}, membership.ErrUnreachable, membership.ReachWrongProcess},
+		}, membership.ErrUnreachable, member.ReachWrongProcess},
 		{"dials out and cannot be dialled", func(h *harness, seed *testNode) (at, adv netip.AddrPort) {
 			h.oneWay(func(from, to netip.AddrPort) bool { return from == seed.addr && to != seed.addr })
 			return at, adv
-		}, membership.ErrUnreachable, membership.ReachNoAnswer},
+		}, membership.ErrUnreachable, member.ReachNoAnswer},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -147,10 +148,10 @@ func TestLoopbackIsRefused(t *testing.T) {
 		b := h.open(cfg, netip.AddrPort{})
 		began := time.Now()
 		err := b.Join(t.Context())
-		if !errors.Is(err, membership.ErrLoopback) || time.Since(began) > 5*time.Second {
+		if !errors.Is(err, member.ErrLoopback) || time.Since(began) > 5*time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
-		if logs := a.logs.String(); !strings.Contains(logs, membership.ReachLoopback.String()) {
+		if logs := a.logs.String(); !strings.Contains(logs, member.ReachLoopback.String()) {
 			t.Errorf("the seed does not say why:\n%s", logs)
 		}
 	})
@@ -166,7 +167,7 @@ func TestSeedOnLoopback(t *testing.T) {
 		a.mustJoin()
 		b := h.open(h.config("b", a.seed()), netip.AddrPort{})
 		err := b.Join(t.Context())
-		if !errors.Is(err, membership.ErrLoopback) || !strings.Contains(err.Error(), `member "a", 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
+		if !errors.Is(err, member.ErrLoopback) || !strings.Contains(err.Error(), `member "a", 127.0.0.1:7101`) || !strings.Contains(err.Error(), "--bind") {
 			t.Errorf("got %v", err)
 		}
 		c := h.open(h.config("c", a.seed()), at(7102))

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
-	"github.com/meshnode/meshnode/membership"
 )
 
 // suspicionBacklog is the queue size of suspectLoop. Excess suspicions are dropped; probes detect
@@ -65,7 +65,7 @@ func (c *Cluster) suspectLoop() {
 // gossipSuspicion makes memberlist suspect m, and also sends the suspicion directly to a few random
 // healthy members. memberlist forwards only the latest message about each member, so when all nodes
 // suspect a silent host at once, gossip alone would lose most confirmations.
-func (c *Cluster) gossipSuspicion(m membership.Member, random *rand.Rand) {
+func (c *Cluster) gossipSuspicion(m member.Info, random *rand.Rand) {
 	suspect, states, ok := c.list.Lookup(m.Name, m.Boot)
 	if !ok {
 		return
@@ -73,7 +73,7 @@ func (c *Cluster) gossipSuspicion(m membership.Member, random *rand.Rand) {
 	c.list.InjectSuspect(suspect)
 	c.log.Info().Str("member", m.Name).Msg("suspecting an unresponsive member")
 	others := slices.DeleteFunc(states, func(n swim.Node) bool {
-		return n.Health != membership.HealthAlive || n.Name == c.cfg.Name || n.Name == m.Name
+		return n.Health != member.HealthAlive || n.Name == c.cfg.Name || n.Name == m.Name
 	})
 	random.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, other := range others[:min(len(others), suspicionFanout)] {
@@ -116,8 +116,8 @@ func (c *Cluster) sweepAfterLoss(s *sweepState, rnd *rand.Rand) {
 
 // sweep suspects those of others that answer neither by UDP nor by TCP. It tries both because a
 // network may pass only one.
-func (c *Cluster) sweep(others []membership.Member) {
-	next := make(chan membership.Member)
+func (c *Cluster) sweep(others []member.Info) {
+	next := make(chan member.Info)
 	var wg sync.WaitGroup
 	for range min(len(others), sweepConcurrency) {
 		wg.Go(func() {
@@ -139,7 +139,7 @@ func (c *Cluster) sweep(others []membership.Member) {
 }
 
 // answers reports whether m answers a UDP ping or, failing that, by TCP; then it marks m TCP-only.
-func (c *Cluster) answers(m membership.Member) bool {
+func (c *Cluster) answers(m member.Info) bool {
 	if c.pingTwice(m) {
 		return true
 	}

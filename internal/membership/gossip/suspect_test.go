@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -119,7 +120,7 @@ func TestUpdateSurvivesConcurrentRefutation(t *testing.T) {
 		// the node's incarnation, so that it is not ignored.
 		a.list.InjectSuspect(swim.Node{Name: "a", Incarnation: states[0].Incarnation + uint32(i)*1000})
 		weight := float64(i%2 + 2)
-		if err := a.UpdateMeta(func(m *membership.Meta) { m.Weight = weight }); err != nil {
+		if err := a.UpdateMeta(func(m *member.Meta) { m.Weight = weight }); err != nil {
 			t.Fatal(err)
 		}
 		if m, _ := a.roster.Get("a"); m.Weight != weight {
@@ -151,11 +152,11 @@ func TestSweep(t *testing.T) {
 		nodes, names := startMany(h, membership.LAN, 5)
 		nodes[4].crash()
 		others := nodes[0].roster.Members()
-		nodes[0].sweep(slices.DeleteFunc(others, func(m membership.Member) bool { return m.Name == names[0] }))
+		nodes[0].sweep(slices.DeleteFunc(others, func(m member.Info) bool { return m.Name == names[0] }))
 		eventually(t, time.Second, "the member that is gone is suspect, and only that one", func() bool {
 			states, err := nodes[0].list.LocalState(t.Context())
 			return err == nil && !slices.ContainsFunc(states, func(s swim.Node) bool {
-				return (s.Health == membership.HealthSuspect) != (s.Name == names[4])
+				return (s.Health == member.HealthSuspect) != (s.Name == names[4])
 			})
 		})
 	})

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/discovery"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
-	"github.com/meshnode/meshnode/membership"
 )
 
 // How many members get a push/pull when this node joins, changes or leaves: few if UDP works,
@@ -51,16 +51,16 @@ type updateQueue struct {
 // pendingUpdates is the work that waits for updateLoop.
 type pendingUpdates struct {
 	kinds    updateKind
-	contact  membership.Identity // the member that this node last joined through
-	returned []string            // departed processes that returned, at most maxPendingUpdates
-	lost     []lostMember        // at most maxPendingUpdates
+	contact  member.Identity // the member that this node last joined through
+	returned []string        // departed processes that returned, at most maxPendingUpdates
+	lost     []lostMember    // at most maxPendingUpdates
 }
 
 // lostMember is a member that departed without draining. Its death is uncertain if this node was
 // paused or partitioned and so may have missed a refutation. This node then gossips a suspicion
 // instead, because the others would act on a death before the member could refute it.
 type lostMember struct {
-	membership.Member
+	member.Info
 	uncertain bool
 }
 
@@ -76,7 +76,7 @@ func (q *updateQueue) add(kinds updateKind) {
 }
 
 // addJoin records that this node has joined through contact.
-func (q *updateQueue) addJoin(contact membership.Identity) {
+func (q *updateQueue) addJoin(contact member.Identity) {
 	q.mu.Lock()
 	q.pending.contact = contact
 	q.mu.Unlock()
@@ -172,13 +172,13 @@ func (c *Cluster) pushPullInterval() time.Duration {
 // Neighbors returns the members that UpdateMeta notifies directly, without waiting for gossip. In a
 // cluster of up to 64 these are all other live members. In a larger one it is the member that this
 // node last joined through, if that is still live.
-func (c *Cluster) Neighbors() []membership.Member {
+func (c *Cluster) Neighbors() []member.Info {
 	c.updates.mu.Lock()
 	contact := c.updates.pending.contact.Name
 	c.updates.mu.Unlock()
 	members := c.roster.Members()
 	large := len(members) > discovery.LargeCluster
-	return slices.DeleteFunc(members, func(m membership.Member) bool { return m.Name == c.cfg.Name || large && m.Name != contact })
+	return slices.DeleteFunc(members, func(m member.Info) bool { return m.Name == c.cfg.Name || large && m.Name != contact })
 }
 
 // sendMeta sends this node's metadata directly to its Neighbors. Keys that move are unavailable
@@ -203,7 +203,7 @@ func (c *Cluster) sendMeta() {
 
 // pushUpdates spreads a join by push/pull, and a metadata change only if UDP is blocked. After a
 // join it pings contact, the member joined through, and widens the fanout if that does not answer.
-func (c *Cluster) pushUpdates(kinds updateKind, contact membership.Identity, rnd *rand.Rand) {
+func (c *Cluster) pushUpdates(kinds updateKind, contact member.Identity, rnd *rand.Rand) {
 	if kinds&clusterJoined != 0 {
 		answers := make(chan bool, 1)
 		c.tasks.Go(func() { answers <- c.pingMember(contact.Name, contact.Boot) })
@@ -255,7 +255,7 @@ func (c *Cluster) pushPullRandom(limit int, rnd *rand.Rand) <-chan struct{} {
 
 // pushPullNode runs a push/pull with a member and reports whether it succeeded. A failure needs no
 // handling, because probes detect an unreachable member.
-func (c *Cluster) pushPullNode(m membership.Member) bool {
+func (c *Cluster) pushPullNode(m member.Info) bool {
 	if !c.running() {
 		return false
 	}

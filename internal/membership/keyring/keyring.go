@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -55,7 +55,7 @@ type Report struct {
 }
 
 // ID returns the id of a key: 16 hex digits that do not reveal it.
-func ID(key []byte) string { return fmt.Sprintf("%016x", membership.KeyID(key)) }
+func ID(key []byte) string { return fmt.Sprintf("%016x", member.KeyID(key)) }
 
 // State is one member's keyring. It is immutable.
 type State struct {

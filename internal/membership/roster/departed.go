@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -25,20 +26,20 @@ const watchers = 2
 
 // departure is a member that has died or left.
 type departure struct {
-	membership.Member      // Since is the time of the departure
-	resolved          bool // Health is final; memberlist's callback does not say whether it died or left
-	refutable         bool // it may still refute a report that it left; see AllowRefutation
+	member.Info      // Since is the time of the departure
+	resolved    bool // Health is final; memberlist's callback does not say whether it died or left
+	refutable   bool // it may still refute a report that it left; see AllowRefutation
 }
 
 // ResolveDepartures records which departed members died and which left. known holds memberlist's
 // health for each name; members that memberlist has already forgotten count as dead. It returns the
 // newly resolved members that left or were draining.
-func (r *Roster) ResolveDepartures(known map[string]membership.Health) (left []membership.Member) {
+func (r *Roster) ResolveDepartures(known map[string]member.Health) (left []member.Info) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, p := range r.departed {
 		h, ok := known[name]
-		if p.resolved || p.refutable || ok && h != membership.HealthDead && h != membership.HealthLeft {
+		if p.resolved || p.refutable || ok && h != member.HealthDead && h != member.HealthLeft {
 			continue
 		}
 		if ok {
@@ -46,8 +47,8 @@ func (r *Roster) ResolveDepartures(known map[string]membership.Health) (left []m
 		}
 		p.resolved = true
 		r.departed[name] = p
-		if p.Health == membership.HealthLeft || p.State == membership.StateDraining {
-			left = append(left, p.Member)
+		if p.Health == member.HealthLeft || p.State == membership.StateDraining {
+			left = append(left, p.Info)
 		}
 	}
 	return left
@@ -86,41 +87,41 @@ func (r *Roster) setRefutable(name string, boot uint64, refutable bool) {
 // as left.
 func (r *Roster) MayDrain(name string, boot uint64) bool {
 	p := r.latest(name)
-	return p.Boot == boot && p.Health != membership.HealthLeft
+	return p.Boot == boot && p.Health != member.HealthLeft
 }
 
 // HasLeft reports whether the process has left, or was draining when it departed. Such a process
 // may still answer requests for a while.
-func (r *Roster) HasLeft(id membership.Identity) bool {
+func (r *Roster) HasLeft(id member.Identity) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p, ok := r.departed[id.Name]
-	return ok && p.Boot == id.Boot && (p.Health == membership.HealthLeft || p.State == membership.StateDraining)
+	return ok && p.Boot == id.Boot && (p.Health == member.HealthLeft || p.State == membership.StateDraining)
 }
 
 // Lost returns the members that died without draining, most recent first.
-func (r *Roster) Lost() []membership.Member {
+func (r *Roster) Lost() []member.Info {
 	return r.departedWhere(func(p departure) bool {
-		return p.Health == membership.HealthDead && p.State != membership.StateDraining
+		return p.Health == member.HealthDead && p.State != membership.StateDraining
 	})
 }
 
 // WatchedDeparted returns the departed members that self watches for a restart, most recent first.
 // It omits those whose address now belongs to a live member.
-func (r *Roster) WatchedDeparted(self string) []membership.Member {
+func (r *Roster) WatchedDeparted(self string) []member.Info {
 	return r.departedWhere(func(p departure) bool { return r.addrOf[p.Addr] == nil && r.followsLocked(self, p.Name) })
 }
 
 // departedWhere returns the departed members that match, most recent first. match runs under r.mu.
-func (r *Roster) departedWhere(match func(departure) bool) (former []membership.Member) {
+func (r *Roster) departedWhere(match func(departure) bool) (former []member.Info) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.departed {
 		if match(p) {
-			former = append(former, p.Member)
+			former = append(former, p.Info)
 		}
 	}
-	slices.SortFunc(former, func(a, b membership.Member) int {
+	slices.SortFunc(former, func(a, b member.Info) int {
 		return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Name, b.Name))
 	})
 	return former
@@ -128,11 +129,11 @@ func (r *Roster) departedWhere(match func(departure) bool) (former []membership.
 
 // WatchedLive returns the live members that self watches for a restart: its predecessors in the
 // circular order of names.
-func (r *Roster) WatchedLive(self string) []membership.Member {
+func (r *Roster) WatchedLive(self string) []member.Info {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at, _ := r.findLocked(self)
-	var members []membership.Member
+	var members []member.Info
 	for i, n := 1, len(r.sorted); i <= min(watchers, n-1); i++ {
 		members = append(members, *r.sorted[(at-i+n)%n])
 	}
@@ -156,7 +157,7 @@ func (r *Roster) Prune(now time.Time) {
 	defer r.mu.Unlock()
 	for name, p := range r.departed {
 		keep := DeadRetention
-		if p.Health == membership.HealthLeft || p.State == membership.StateDraining {
+		if p.Health == member.HealthLeft || p.State == membership.StateDraining {
 			keep = leftRetention
 		}
 		if now.Sub(p.Since) > keep {

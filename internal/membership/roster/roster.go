@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // Roster mirrors memberlist's member list, and can be read without taking memberlist's locks.
@@ -21,20 +21,20 @@ import (
 // modified in place. digest is the sum of the digests of the live members.
 type Roster struct {
 	mu       sync.Mutex
-	live     map[string]*membership.Member
-	sorted   []*membership.Member
-	addrOf   map[netip.AddrPort]*membership.Member // the live members by address, the latest one if shared
+	live     map[string]*member.Info
+	sorted   []*member.Info
+	addrOf   map[netip.AddrPort]*member.Info // the live members by address, the latest one if shared
 	departed map[string]departure
 	digest   uint64
 }
 
 // New returns an empty Roster.
 func New() *Roster {
-	return &Roster{live: map[string]*membership.Member{}, addrOf: map[netip.AddrPort]*membership.Member{}, departed: map[string]departure{}}
+	return &Roster{live: map[string]*member.Info{}, addrOf: map[netip.AddrPort]*member.Info{}, departed: map[string]departure{}}
 }
 
 // Set adds or updates a live member. It reports whether this same process had departed before.
-func (r *Roster) Set(m membership.Member, now time.Time) (back bool) {
+func (r *Roster) Set(m member.Info, now time.Time) (back bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.Since = now
@@ -58,7 +58,7 @@ func (r *Roster) Set(m membership.Member, now time.Time) (back bool) {
 
 // findLocked returns the index of a name in sorted, or the index at which to insert it.
 func (r *Roster) findLocked(name string) (at int, ok bool) {
-	return slices.BinarySearchFunc(r.sorted, name, func(m *membership.Member, name string) int { return strings.Compare(m.Name, name) })
+	return slices.BinarySearchFunc(r.sorted, name, func(m *member.Info, name string) int { return strings.Compare(m.Name, name) })
 }
 
 // Remove moves a live member to the departed ones. It counts as dead until ResolveDepartures finds
@@ -75,32 +75,32 @@ func (r *Roster) Remove(name string, now time.Time) {
 	r.vacateLocked(r.sorted[at])
 	r.sorted = slices.Delete(r.sorted, at, at+1)
 	delete(r.live, name)
-	m.Since, m.Health = now, membership.HealthDead
-	r.departed[name] = departure{Member: m}
+	m.Since, m.Health = now, member.HealthDead
+	r.departed[name] = departure{Info: m}
 }
 
 // vacateLocked removes m from the address index, unless another member has taken the address.
-func (r *Roster) vacateLocked(m *membership.Member) {
+func (r *Roster) vacateLocked(m *member.Info) {
 	if r.addrOf[m.Addr] == m {
 		delete(r.addrOf, m.Addr)
 	}
 }
 
 // At returns the live member at an address.
-func (r *Roster) At(addr netip.AddrPort) (membership.Member, bool) {
+func (r *Roster) At(addr netip.AddrPort) (member.Info, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m := r.addrOf[addr]; m != nil {
 		return *m, true
 	}
-	return membership.Member{}, false
+	return member.Info{}, false
 }
 
 // Snapshot returns the live members sorted by name, and the value for Snapshot.Digest.
-func (r *Roster) Snapshot() (members []membership.Member, digest uint64) {
+func (r *Roster) Snapshot() (members []member.Info, digest uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	members = make([]membership.Member, len(r.sorted))
+	members = make([]member.Info, len(r.sorted))
 	for i, m := range r.sorted {
 		members[i] = *m
 	}
@@ -108,29 +108,29 @@ func (r *Roster) Snapshot() (members []membership.Member, digest uint64) {
 }
 
 // Members returns the live members sorted by name.
-func (r *Roster) Members() []membership.Member {
+func (r *Roster) Members() []member.Info {
 	members, _ := r.Snapshot()
 	return members
 }
 
 // Get returns the live member with this name.
-func (r *Roster) Get(name string) (membership.Member, bool) {
+func (r *Roster) Get(name string) (member.Info, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.live[name]; ok {
 		return *m, true
 	}
-	return membership.Member{}, false
+	return member.Info{}, false
 }
 
 // latest returns the latest member of this name, live or departed, or the zero Member.
-func (r *Roster) latest(name string) membership.Member {
+func (r *Roster) latest(name string) member.Info {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.live[name]; ok {
 		return *m
 	}
-	return r.departed[name].Member
+	return r.departed[name].Info
 }
 
 // Others returns the number of live members other than self.
@@ -163,7 +163,7 @@ func (r *Roster) Peers(self string, boot uint64) (others []string, oldest bool) 
 func (r *Roster) HasHost(addr netip.Addr) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(r.sorted, func(m *membership.Member) bool { return m.Addr.Addr() == addr })
+	return slices.ContainsFunc(r.sorted, func(m *member.Info) bool { return m.Addr.Addr() == addr })
 }
 
 // Addrs returns the addresses of the live members.
@@ -198,8 +198,8 @@ func (r *Roster) HadOthers(self string) bool {
 }
 
 // Sample returns up to n random live members other than self.
-func (r *Roster) Sample(rnd *rand.Rand, n int, self string) []membership.Member {
-	others := slices.DeleteFunc(r.Members(), func(m membership.Member) bool { return m.Name == self })
+func (r *Roster) Sample(rnd *rand.Rand, n int, self string) []member.Info {
+	others := slices.DeleteFunc(r.Members(), func(m member.Info) bool { return m.Name == self })
 	rnd.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	return others[:min(len(others), n)]
 }
@@ -212,7 +212,7 @@ const (
 
 // memberDigest hashes a member's name, address and metadata, except AppUnhealthy and Storage. It omits
 // fields that depend on the observer, such as Health.
-func memberDigest(m *membership.Member) uint64 {
+func memberDigest(m *member.Info) uint64 {
 	h := uint64(fnvOffset)
 	for _, text := range [...]string{m.Name, m.Zone, string(m.Services)} {
 		for i := range len(text) {

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -15,13 +16,13 @@ import (
 func TestRosterSorted(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r, now := New(), time.Now()
-		live := map[string]membership.Member{}
+		live := map[string]member.Info{}
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			name := rapid.StringMatching(`[a-e]{0,2}`).Draw(t, "name")
 			now = now.Add(time.Duration(rapid.IntRange(0, 3600*30).Draw(t, "pause")) * time.Second)
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
 			case 0, 1:
-				m := membership.Member{Name: name, Boot: uint64(rapid.Uint8().Draw(t, "boot"))}
+				m := member.Info{Name: name, Boot: uint64(rapid.Uint8().Draw(t, "boot"))}
 				r.Set(m, now)
 				live[name] = m
 			case 2:
@@ -37,7 +38,7 @@ func TestRosterSorted(t *testing.T) {
 	})
 }
 
-func checkRoster(t *rapid.T, r *Roster, live map[string]membership.Member) {
+func checkRoster(t *rapid.T, r *Roster, live map[string]member.Info) {
 	got := r.Members()
 	names := make([]string, len(got))
 	for i, m := range got {
@@ -64,7 +65,7 @@ func checkRoster(t *rapid.T, r *Roster, live map[string]membership.Member) {
 	}
 }
 
-func countOf(live map[string]membership.Member, name string) int {
+func countOf(live map[string]member.Info, name string) int {
 	if _, ok := live[name]; ok {
 		return 1
 	}
@@ -73,21 +74,21 @@ func countOf(live map[string]membership.Member, name string) int {
 
 // Digests differ if anything that a member publishes differs, above all its boot id.
 func TestDigest(t *testing.T) {
-	m := membership.Member{Name: "a", Zone: "b", Weight: 1, Boot: 1 << 40, Addr: netip.MustParseAddrPort("10.0.0.1:7101"), Protocol: 1}
+	m := member.Info{Name: "a", Zone: "b", Weight: 1, Boot: 1 << 40, Addr: netip.MustParseAddrPort("10.0.0.1:7101"), Protocol: 1}
 	seen := map[uint64]string{memberDigest(&m): "the member itself"}
-	for name, change := range map[string]func(*membership.Member){
-		"boot":          func(m *membership.Member) { m.Boot++ },
-		"boot's start":  func(m *membership.Member) { m.Boot += 1 << 20 },
-		"state":         func(m *membership.Member) { m.State = membership.StateJoining },
-		"name and zone": func(m *membership.Member) { m.Name, m.Zone = "ab", "" },
-		"zone":          func(m *membership.Member) { m.Zone = "" },
-		"weight":        func(m *membership.Member) { m.Weight = 2 },
-		"address":       func(m *membership.Member) { m.Addr = netip.MustParseAddrPort("10.0.0.2:7101") },
-		"port":          func(m *membership.Member) { m.Addr = netip.MustParseAddrPort("10.0.0.1:7102") },
-		"services":      func(m *membership.Member) { m.Services = membership.NewServices("greeter") },
-		"partitions":    func(m *membership.Member) { m.Params.Partitions = 1 << 14 },
-		"slack":         func(m *membership.Member) { m.Params.SlackPermille = 50 },
-		"protocol":      func(m *membership.Member) { m.Protocol = 2 },
+	for name, change := range map[string]func(*member.Info){
+		"boot":          func(m *member.Info) { m.Boot++ },
+		"boot's start":  func(m *member.Info) { m.Boot += 1 << 20 },
+		"state":         func(m *member.Info) { m.State = membership.StateJoining },
+		"name and zone": func(m *member.Info) { m.Name, m.Zone = "ab", "" },
+		"zone":          func(m *member.Info) { m.Zone = "" },
+		"weight":        func(m *member.Info) { m.Weight = 2 },
+		"address":       func(m *member.Info) { m.Addr = netip.MustParseAddrPort("10.0.0.2:7101") },
+		"port":          func(m *member.Info) { m.Addr = netip.MustParseAddrPort("10.0.0.1:7102") },
+		"services":      func(m *member.Info) { m.Services = member.NewServices("greeter") },
+		"partitions":    func(m *member.Info) { m.Params.Partitions = 1 << 14 },
+		"slack":         func(m *member.Info) { m.Params.SlackPermille = 50 },
+		"protocol":      func(m *member.Info) { m.Protocol = 2 },
 	} {
 		changed := m
 		change(&changed)
@@ -97,7 +98,7 @@ func TestDigest(t *testing.T) {
 		seen[memberDigest(&changed)] = name
 	}
 	observed := m
-	observed.Health, observed.Incarnation, observed.Since = membership.HealthSuspect, 7, time.Now()
+	observed.Health, observed.Incarnation, observed.Since = member.HealthSuspect, 7, time.Now()
 	if memberDigest(&observed) != memberDigest(&m) {
 		t.Error("the digest depends on what the node that asks thinks of the member")
 	}

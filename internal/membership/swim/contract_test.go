@@ -17,17 +17,17 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/timing"
 	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
-	"github.com/meshnode/meshnode/membership"
 )
 
 // The tests in this file check this package's assumptions about memberlist's internals against the
 // real library. If one fails after an upgrade, memberlist has changed and the adapter must follow.
 
-// member is a List on a simulated network. It is its own Delegate and records the events.
-type member struct {
+// testNode is a List on a simulated network. It is its own Delegate and records the events.
+type testNode struct {
 	*List
 	name    string
 	addr    netip.AddrPort
@@ -42,19 +42,19 @@ type member struct {
 	events map[string]int
 }
 
-func (m *member) record(kind, name string) {
+func (m *testNode) record(kind, name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.events[kind+" "+name]++
 }
 
-func (m *member) count(event string) int {
+func (m *testNode) count(event string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.events[event]
 }
 
-func (m *member) Admit(n Node) error {
+func (m *testNode) Admit(n Node) error {
 	m.record("alive", n.Name)
 	if m.reject.Load() && n.Name != m.name {
 		return ErrTombstone
@@ -62,21 +62,21 @@ func (m *member) Admit(n Node) error {
 	return nil
 }
 
-func (m *member) Meta() []byte                                { return m.meta }
-func (m *member) JoinState() []byte                           { return []byte(m.name) }
-func (m *member) MergeJoinState(b []byte)                     { m.record("state", string(b)) }
-func (m *member) AdmitMerge([]Node) error                     { return nil }
-func (m *member) OnJoin(n Node)                               { m.record("join", n.Name) }
-func (m *member) OnUpdate(n Node)                             { m.record("update", n.Name) }
-func (m *member) OnRemove(name string)                        { m.record("remove", name) }
-func (m *member) OnConflict(name string, _, _ netip.AddrPort) { m.record("conflict", name) }
-func (m *member) OnAck(name string)                           { m.record("ack", name) }
-func (m *member) OnTCPOnly(name string)                       { m.record("tcp", name) }
-func (m *member) OnRefute()                                   {}
-func (m *member) OnSuspect(name string)                       { m.record("suspect", name) }
-func (m *member) IsMemberHost(netip.Addr) bool                { return false }
+func (m *testNode) Meta() []byte                                { return m.meta }
+func (m *testNode) JoinState() []byte                           { return []byte(m.name) }
+func (m *testNode) MergeJoinState(b []byte)                     { m.record("state", string(b)) }
+func (m *testNode) AdmitMerge([]Node) error                     { return nil }
+func (m *testNode) OnJoin(n Node)                               { m.record("join", n.Name) }
+func (m *testNode) OnUpdate(n Node)                             { m.record("update", n.Name) }
+func (m *testNode) OnRemove(name string)                        { m.record("remove", name) }
+func (m *testNode) OnConflict(name string, _, _ netip.AddrPort) { m.record("conflict", name) }
+func (m *testNode) OnAck(name string)                           { m.record("ack", name) }
+func (m *testNode) OnTCPOnly(name string)                       { m.record("tcp", name) }
+func (m *testNode) OnRefute()                                   {}
+func (m *testNode) OnSuspect(name string)                       { m.record("suspect", name) }
+func (m *testNode) IsMemberHost(netip.Addr) bool                { return false }
 
-func (m *member) OnPacket(from netip.AddrPort, packet []byte, _ time.Time) {
+func (m *testNode) OnPacket(from netip.AddrPort, packet []byte, _ time.Time) {
 	m.record(fmt.Sprint("authentic=", m.Authentic(packet)), from.String())
 }
 
@@ -97,7 +97,7 @@ type testNet struct {
 	t       *testing.T
 	net     *simnet.Net
 	key     []byte
-	members []*member
+	members []*testNode
 }
 
 // contract runs a test in virtual time, with and without encryption.
@@ -126,16 +126,16 @@ func (n *testNet) must(err error) {
 }
 
 // start starts a member. beforeStart may be nil.
-func (n *testNet) start(name string, beforeStart func(*member)) *member {
+func (n *testNet) start(name string, beforeStart func(*testNode)) *testNode {
 	ip := netip.AddrFrom4([4]byte{10, 0, 0, byte(len(n.members) + 1)})
-	m := &member{name: name, addr: netip.AddrPortFrom(ip, 7101), events: map[string]int{}}
-	m.boot = membership.NewBootID(time.Now(), rand.New(rand.NewPCG(1, uint64(len(n.members)))))
+	m := &testNode{name: name, addr: netip.AddrPortFrom(ip, 7101), events: map[string]int{}}
+	m.boot = member.NewBootID(time.Now(), rand.New(rand.NewPCG(1, uint64(len(n.members)))))
 	stack, tune := n.net.Host(ip.String(), ip).Boot(), timing.Of("lan")
 	listener, err := stack.Listen(n.t.Context(), m.addr.String())
 	n.must(err)
 	packets, err := stack.ListenPacket(n.t.Context(), m.addr.String())
 	n.must(err)
-	m.meta, err = membership.Meta{Boot: m.boot}.Encode()
+	m.meta, err = member.Meta{Boot: m.boot}.Encode()
 	n.must(err)
 	m.List, err = New(n.t.Context(), Config{
 		Name: name, Cluster: "prod", Boot: m.boot, Advertise: m.addr, Key: n.key, Network: stack,
@@ -157,27 +157,27 @@ func (n *testNet) start(name string, beforeStart func(*member)) *member {
 }
 
 // pair starts two members and joins them.
-func (n *testNet) pair() (a, b *member) {
+func (n *testNet) pair() (a, b *testNode) {
 	a, b = n.start("a", nil), n.start("b", nil)
 	n.must(b.PushPull("a", a.addr))
 	n.wait(a, "join b")
 	return a, b
 }
 
-func (n *testNet) wait(m *member, event string) {
+func (n *testNet) wait(m *testNode, event string) {
 	n.t.Helper()
 	testkit.Eventually(n.t, 20*time.Second, m.name+": "+event, func() bool { return m.count(event) > 0 })
 }
 
 // waitLog waits for a log line with this level whose message starts with prefix.
-func (n *testNet) waitLog(m *member, level, prefix string) {
+func (n *testNet) waitLog(m *testNode, level, prefix string) {
 	n.t.Helper()
 	line := fmt.Sprintf(`"level":%q,"from":"gossip","message":"%s`, level, prefix)
 	testkit.Eventually(n.t, 20*time.Second, m.name+": "+line, func() bool { return strings.Contains(m.logs.String(), line) })
 }
 
 // state returns m's state for the member with this name.
-func (n *testNet) state(m *member, name string) Node {
+func (n *testNet) state(m *testNode, name string) Node {
 	n.t.Helper()
 	nodes, err := m.LocalState(n.t.Context())
 	n.must(err)
@@ -201,7 +201,7 @@ func TestContractUnexportedFields(t *testing.T) {
 }
 
 func TestContractMetaLimit(t *testing.T) {
-	_, err := membership.DecodeMeta(make([]byte, memberlist.MetaMaxSize+1))
+	_, err := member.DecodeMeta(make([]byte, memberlist.MetaMaxSize+1))
 	if want := fmt.Sprint("the limit is ", memberlist.MetaMaxSize); err == nil || !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
@@ -227,7 +227,7 @@ func TestContractPushPull(t *testing.T) {
 
 // memberlist accepts forged suspect and dead messages, and numbers its states as Health does.
 func TestContractForgedFaults(t *testing.T) {
-	for from, want := range map[string]membership.Health{"a": membership.HealthDead, "b": membership.HealthLeft} {
+	for from, want := range map[string]member.Health{"a": member.HealthDead, "b": member.HealthLeft} {
 		contract(t, func(t *testing.T, n *testNet) {
 			a, b := n.pair()
 			b.stop()
@@ -236,7 +236,7 @@ func TestContractForgedFaults(t *testing.T) {
 				t.Fatal("b is not live")
 			}
 			a.InjectSuspect(node)
-			if time.Sleep(time.Millisecond); n.state(a, "b").Health != membership.HealthSuspect {
+			if time.Sleep(time.Millisecond); n.state(a, "b").Health != member.HealthSuspect {
 				t.Errorf("after InjectSuspect: %+v", n.state(a, "b"))
 			}
 			a.InjectDead(node, from)
@@ -342,8 +342,8 @@ func TestContractRoutineLogLines(t *testing.T) {
 func TestContractPacketsBeforeStart(t *testing.T) {
 	contract(t, func(t *testing.T, n *testNet) {
 		for range 10 {
-			a := n.start("a", func(m *member) {
-				previous, err := membership.Meta{Boot: m.boot - 1}.Encode()
+			a := n.start("a", func(m *testNode) {
+				previous, err := member.Meta{Boot: m.boot - 1}.Encode()
 				n.must(err)
 				m.SendAlive(Node{Name: "a", Addr: m.addr, Meta: previous, Incarnation: 1000}, m.addr)
 				time.Sleep(time.Second)

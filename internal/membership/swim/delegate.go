@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // Delegate supplies this node's state to a List and receives its events. Its methods are called
@@ -95,7 +95,7 @@ func (c callbacks) NotifyPingComplete(other *memberlist.Node, _ time.Duration, _
 }
 
 func toNode(n *memberlist.Node) Node {
-	return Node{Name: n.Name, Addr: addrPort(n.Addr, n.Port), Meta: n.Meta, Health: membership.Health(n.State)}
+	return Node{Name: n.Name, Addr: addrPort(n.Addr, n.Port), Meta: n.Meta, Health: member.Health(n.State)}
 }
 
 // addrPort converts an address in memberlist's form. A malformed ip gives an invalid result.

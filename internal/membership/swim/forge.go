@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // memberlist has no API to suspect a member, to declare it dead, or to send a message to chosen
@@ -20,7 +20,7 @@ func (l *List) Lookup(name string, boot uint64) (n Node, all []Node, ok bool) {
 	all, _ = l.LocalState(l.transport.ctx) // empty after an error
 	for _, n := range all {
 		if n.Name == name && n.Live() {
-			meta, err := membership.DecodeMeta(n.Meta)
+			meta, err := member.DecodeMeta(n.Meta)
 			return n, all, err == nil && meta.Boot == boot
 		}
 	}

@@ -23,9 +23,9 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/timing"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -43,14 +43,14 @@ var (
 type Node struct {
 	Name        string
 	Addr        netip.AddrPort
-	Meta        []byte // see membership.DecodeMeta
+	Meta        []byte // see member.DecodeMeta
 	Incarnation uint32 // set only by LocalState, RemoteState and Lookup
-	Health      membership.Health
+	Health      member.Health
 }
 
 // Live reports whether the member is alive or suspect.
 func (n *Node) Live() bool {
-	return n.Health == membership.HealthAlive || n.Health == membership.HealthSuspect
+	return n.Health == member.HealthAlive || n.Health == member.HealthSuspect
 }
 
 // Config configures a List. Fields that gossip.Config also has mean the same here.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // broadcast is a message about a member in memberlist's queue.
@@ -77,7 +77,7 @@ const incarnationLimit = 1<<32 - 1<<24
 
 // firstIncarnation returns the incarnation at which a process starts. It is never 0.
 func firstIncarnation(boot uint64) uint32 {
-	return uint32(uint64(membership.BootTime(boot).UnixMilli())/incarnationStep%(incarnationLimit-1)) + 1
+	return uint32(uint64(member.BootTime(boot).UnixMilli())/incarnationStep%(incarnationLimit-1)) + 1
 }
 
 // RelativeIncarnation converts an incarnation of the process with this boot id to the number of

@@ -12,7 +12,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // Limits on the contents of a push/pull.
@@ -138,7 +138,7 @@ func (r *stateReader) state() Node {
 		case "Incarnation":
 			s.Incarnation = uint32(r.integer(1<<32 - 1))
 		case "State":
-			s.Health = membership.Health(r.integer(int64(membership.HealthLeft)))
+			s.Health = member.Health(r.integer(int64(member.HealthLeft)))
 		default:
 			return false
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 )
 
 // stateBytes returns a push/pull message as memberlist would write it.
@@ -47,7 +47,7 @@ func TestDecodeStates(t *testing.T) {
 	}
 	s := got[0]
 	if s.Name != "a" || s.Addr != netip.MustParseAddrPort("127.0.0.1:7101") || string(s.Meta) != "m" ||
-		s.Incarnation != 3 || s.Health != membership.HealthSuspect || !s.Live() {
+		s.Incarnation != 3 || s.Health != member.HealthSuspect || !s.Live() {
 		t.Errorf("got %+v", s)
 	}
 	edit := func(key string, value any) []byte {

@@ -5,10 +5,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
@@ -59,13 +60,15 @@ type Node struct {
 
 // Routing is a node's knowledge of the cluster.
 type Routing interface {
+	// Members returns the live members with all that they announce.
+	Members() *member.Snapshot
 	// TableOf returns a service's table, or an empty one. service is an wire.ServiceID.
 	TableOf(service uint64) *router.Table
 	// AwaitRoutable waits while a keyed call to the service would wait for the node to become ready.
 	// It fails with Unavailable after timeout.
 	AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error
 	// History returns the latest table changes, oldest first.
-	History() []admin.TableChange
+	History() []adminrpc.TableChange
 	// HasExited reports whether a process has exited or is no longer a member. It may probe it.
 	HasExited(ctx context.Context, name string, boot uint64) bool
 	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.

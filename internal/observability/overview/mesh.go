@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 type (
@@ -26,9 +27,9 @@ type (
 		Total   Traffic  `json:"total"`   // excludes built-in methods
 		Methods []Method `json:"methods"` // methods with traffic, sorted by name
 		// Services lists the services that members serve, sorted by name.
-		Services []Service      `json:"services"`
-		HotKeys  []admin.HotKey `json:"hot_keys"`         // by service, then by calls
-		Events   []Event        `json:"events,omitempty"` // recent events, oldest first
+		Services []Service         `json:"services"`
+		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls
+		Events   []Event           `json:"events,omitempty"` // recent events, oldest first
 	}
 	// Member is a member's gossiped state and the activity that it reported.
 	Member struct {
@@ -72,15 +73,15 @@ type (
 	}
 	// Event is a cluster event. Reports of the same event from several nodes are merged.
 	Event struct {
-		ID        string             `json:"id"`
-		At        time.Time          `json:"at"`
-		Kind      string             `json:"kind"` // "joined", or an admin.Event kind
-		Member    string             `json:"member,omitempty"`
-		Count     int                `json:"count,omitempty"`     // failover calls, or partitions merged
-		Conflicts int                `json:"conflicts,omitempty"` // keys that had changed in both merged copies
-		Change    *admin.TableChange `json:"change,omitempty"`    // the routing table change
-		By        string             `json:"by,omitempty"`        // the node that observed it first
-		Seen      int                `json:"seen"`                // number of nodes that reported it
+		ID        string                `json:"id"`
+		At        time.Time             `json:"at"`
+		Kind      string                `json:"kind"` // "joined", or an adminrpc.Event kind
+		Member    string                `json:"member,omitempty"`
+		Count     int                   `json:"count,omitempty"`     // failover calls, or partitions merged
+		Conflicts int                   `json:"conflicts,omitempty"` // keys that had changed in both merged copies
+		Change    *adminrpc.TableChange `json:"change,omitempty"`    // the routing table change
+		By        string                `json:"by,omitempty"`        // the node that observed it first
+		Seen      int                   `json:"seen"`                // number of nodes that reported it
 		// Version is the value of a per-Poller counter when the event was added or last changed.
 		Version uint64 `json:"-"`
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -43,8 +44,8 @@ type Poller struct {
 
 // history holds a member's recent replies.
 type history struct {
-	replies []*admin.ActivityReply // from one boot, oldest first; at most window
-	seq     uint64                 // sequence number of the last event received
+	replies []*adminrpc.ActivityReply // from one boot, oldest first; at most window
+	seq     uint64                    // sequence number of the last event received
 }
 
 // forBoot returns the history if it belongs to the given boot id, or an empty one if the member has
@@ -57,7 +58,7 @@ func (h history) forBoot(boot string) history {
 }
 
 // with returns a copy of the history with r appended, dropping replies beyond the window.
-func (h history) with(r *admin.ActivityReply) history {
+func (h history) with(r *adminrpc.ActivityReply) history {
 	next := history{append(h.replies[max(len(h.replies)-window+1, 0):len(h.replies):len(h.replies)], r), h.seq}
 	if n := len(r.Events); n > 0 {
 		next.seq = r.Events[n-1].Seq
@@ -103,7 +104,7 @@ func (p *Poller) options(to rpc.CallOption) []rpc.CallOption {
 
 // result is a member's reply or error. Both are nil if the member was not queried.
 type result struct {
-	reply *admin.ActivityReply
+	reply *adminrpc.ActivityReply
 	err   error
 }
 
@@ -115,8 +116,8 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 		workers.Go(func() {
 			for i := range next {
 				a, name := &results[i], m.Members[i].Name
-				req := admin.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
-				a.reply, a.err = admin.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
+				req := adminrpc.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+				a.reply, a.err = adminrpc.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
 				if a.err == nil && !validReply(a.reply, name) {
 					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")
 				}
@@ -135,11 +136,11 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 
 // validReply reports whether a reply is safe to aggregate and to encode as JSON. The member may be
 // faulty or run another version.
-func validReply(r *admin.ActivityReply, name string) bool {
+func validReply(r *adminrpc.ActivityReply, name string) bool {
 	year := func(at time.Time) bool { return at.Year() >= 1970 && at.Year() < 10_000 }
 	return r.Node == name && r.AgeSeconds >= 0 && r.AgeSeconds < math.MaxUint32 && // also rejects NaN
-		!slices.ContainsFunc(r.Events, func(e admin.Event) bool {
-			return !year(e.At) || (e.Kind == admin.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
+		!slices.ContainsFunc(r.Events, func(e adminrpc.Event) bool {
+			return !year(e.At) || (e.Kind == adminrpc.EventMoved) != (e.Change != nil) || e.Change != nil && !year(e.Change.At)
 		})
 }
 
@@ -147,7 +148,7 @@ func validReply(r *admin.ActivityReply, name string) bool {
 func (p *Poller) aggregate(m *Mesh, results []result) {
 	var sum trafficSum
 	next := make(map[string]history, len(results))
-	var first *admin.ActivityReply
+	var first *adminrpc.ActivityReply
 	for i, a := range results {
 		member := &m.Members[i]
 		switch {

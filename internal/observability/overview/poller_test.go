@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -98,7 +99,7 @@ func TestPoll(t *testing.T) {
 	testkit.Eventually(t, testTimeout, "the crash, seen by both others", func() bool {
 		m = poll()
 		return m.Members[2].State == "dead" && m.Agree && slices.ContainsFunc(m.Events, func(e Event) bool {
-			return e.Kind == admin.EventCrashed && e.Member == "c" && e.Seen == 2
+			return e.Kind == adminrpc.EventCrashed && e.Member == "c" && e.Seen == 2
 		})
 	})
 	if !slices.IsSortedFunc(m.Events, func(x, y Event) int { return x.At.Compare(y.At) }) {
@@ -110,13 +111,13 @@ func TestPoll(t *testing.T) {
 func TestTimeline(t *testing.T) {
 	t.Parallel()
 	line, now := newTimeline(), time.Now()
-	report := func(by string, events ...admin.Event) {
-		line.add(&admin.ActivityReply{Node: by, Boot: "1", Events: events})
+	report := func(by string, events ...adminrpc.Event) {
+		line.add(&adminrpc.ActivityReply{Node: by, Boot: "1", Events: events})
 	}
-	crash := admin.Event{ID: 1, At: now, Kind: admin.EventCrashed, Member: "x", Boot: "7"}
+	crash := adminrpc.Event{ID: 1, At: now, Kind: adminrpc.EventCrashed, Member: "x", Boot: "7"}
 	later := crash
 	later.At = now.Add(2 * mergeWindow)
-	over := admin.Event{ID: 2, At: now, Kind: admin.EventTakeover, Member: "x", Count: 1}
+	over := adminrpc.Event{ID: 2, At: now, Kind: adminrpc.EventTakeover, Member: "x", Count: 1}
 	report("a", crash, over)
 	report("b", crash, over)
 	version := line.version
@@ -127,10 +128,10 @@ func TestTimeline(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	for _, e := range got {
-		if want := map[string]int{"a": 9, "b": 1}[e.By]; e.Kind == admin.EventTakeover && e.Count != want {
+		if want := map[string]int{"a": 9, "b": 1}[e.By]; e.Kind == adminrpc.EventTakeover && e.Count != want {
 			t.Errorf("%+v; want %d calls", e, want)
 		}
-		if e.Kind == admin.EventCrashed && e.At == now && e.Seen != 2 {
+		if e.Kind == adminrpc.EventCrashed && e.At == now && e.Seen != 2 {
 			t.Errorf("%+v; want it seen by 2", e)
 		}
 	}
@@ -150,15 +151,15 @@ func TestValidReply(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	for name, c := range map[string]struct {
-		reply      admin.ActivityReply
+		reply      adminrpc.ActivityReply
 		validReply bool
 	}{
-		"good":              {admin.ActivityReply{Node: "a", AgeSeconds: 1, Events: []admin.Event{{At: now}, {At: now, Kind: admin.EventMoved, Change: &admin.TableChange{At: now}}}}, true},
-		"somebody else":     {admin.ActivityReply{Node: "b"}, false},
-		"no number":         {admin.ActivityReply{Node: "a", AgeSeconds: math.NaN()}, false},
-		"an endless age":    {admin.ActivityReply{Node: "a", AgeSeconds: math.Inf(1)}, false},
-		"no such year":      {admin.ActivityReply{Node: "a", Events: []admin.Event{{At: now.AddDate(20_000, 0, 0)}}}, false},
-		"a move of nothing": {admin.ActivityReply{Node: "a", Events: []admin.Event{{At: now, Kind: admin.EventMoved}}}, false},
+		"good":              {adminrpc.ActivityReply{Node: "a", AgeSeconds: 1, Events: []adminrpc.Event{{At: now}, {At: now, Kind: adminrpc.EventMoved, Change: &adminrpc.TableChange{At: now}}}}, true},
+		"somebody else":     {adminrpc.ActivityReply{Node: "b"}, false},
+		"no number":         {adminrpc.ActivityReply{Node: "a", AgeSeconds: math.NaN()}, false},
+		"an endless age":    {adminrpc.ActivityReply{Node: "a", AgeSeconds: math.Inf(1)}, false},
+		"no such year":      {adminrpc.ActivityReply{Node: "a", Events: []adminrpc.Event{{At: now.AddDate(20_000, 0, 0)}}}, false},
+		"a move of nothing": {adminrpc.ActivityReply{Node: "a", Events: []adminrpc.Event{{At: now, Kind: adminrpc.EventMoved}}}, false},
 	} {
 		if got := validReply(&c.reply, "a"); got != c.validReply {
 			t.Errorf("%s: %v", name, got)
@@ -177,10 +178,10 @@ func (s *fakeCaller) Invoke(_ context.Context, call *rpc.Call) error {
 		call.Reply = &admin.MembersReply{Members: []admin.MemberInfo{{Name: "a", State: "alive", Boot: "1"}, {Name: "b", State: "alive", Boot: "2"}}}
 		return nil
 	}
-	r := &admin.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.polls)}
+	r := &adminrpc.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.polls)}
 	if r.Node == "b" { // the smallest positive interval
 		r.Boot, r.AgeSeconds = "2", float64(s.polls-1)*5e-324
-		r.Methods = []admin.MethodActivity{{Method: "x.Y", Served: admin.CallCounts{Calls: uint64(s.polls)}}}
+		r.Methods = []adminrpc.MethodActivity{{Method: "x.Y", Served: adminrpc.CallCounts{Calls: uint64(s.polls)}}}
 	}
 	call.Reply = r
 	return nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 const (
@@ -39,7 +39,7 @@ type entry struct {
 func newTimeline() timeline { return timeline{latest: map[string]*entry{}} }
 
 // add merges the events of a member's reply into the timeline.
-func (t *timeline) add(r *admin.ActivityReply) {
+func (t *timeline) add(r *adminrpc.ActivityReply) {
 	for _, e := range r.Events {
 		subject, local := subjectOf(r, &e)
 		s := t.latest[subject]
@@ -67,9 +67,9 @@ func (t *timeline) add(r *admin.ActivityReply) {
 
 // subjectOf returns the key under which reports of the same event are merged. local is true for
 // events that only the reporting node can observe.
-func subjectOf(r *admin.ActivityReply, e *admin.Event) (subject string, local bool) {
+func subjectOf(r *adminrpc.ActivityReply, e *adminrpc.Event) (subject string, local bool) {
 	switch {
-	case e.Kind == admin.EventTakeover || e.Kind == admin.EventMerged:
+	case e.Kind == adminrpc.EventTakeover || e.Kind == adminrpc.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
 	case e.Change != nil && e.Change.Services == nil:
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false

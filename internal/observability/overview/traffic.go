@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.
@@ -50,7 +50,7 @@ func (s *trafficSum) services() []Service {
 // methodSum aggregates calls as measured by servers and by callers.
 type methodSum struct{ served, made tally }
 
-func (e *methodSum) add(now, before *admin.MethodActivity, seconds float64) {
+func (e *methodSum) add(now, before *adminrpc.MethodActivity, seconds float64) {
 	e.served.add(&now.Served, &before.Served, seconds)
 	e.made.add(&now.Made, &before.Made, seconds)
 }
@@ -59,13 +59,13 @@ func (e *methodSum) traffic() Traffic { return Traffic{Served: e.served.rates(),
 
 // add adds a member's traffic between two of its replies. It returns the calls per second that the
 // member served, excluding built-in methods.
-func (s *trafficSum) add(now, before *admin.ActivityReply) (served float64) {
+func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 	seconds := now.AgeSeconds - before.AgeSeconds
 	if seconds < 1e-6 { // avoid infinite rates
 		return 0
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
-	earlier := make(map[string]*admin.MethodActivity, len(before.Methods))
+	earlier := make(map[string]*adminrpc.MethodActivity, len(before.Methods))
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
 	}
@@ -76,7 +76,7 @@ func (s *trafficSum) add(now, before *admin.ActivityReply) (served float64) {
 		m := &now.Methods[i]
 		was := earlier[m.Method]
 		if was == nil {
-			was = &admin.MethodActivity{}
+			was = &adminrpc.MethodActivity{}
 		}
 		e := s.methods[m.Method]
 		if e == nil && len(s.methods) >= maxMethods {
@@ -127,7 +127,7 @@ type tally struct {
 	latency map[time.Duration]uint64 // call counts by upper bucket bound
 }
 
-func (t *tally) add(now, before *admin.CallCounts, seconds float64) {
+func (t *tally) add(now, before *adminrpc.CallCounts, seconds float64) {
 	t.calls += float64(now.Calls-min(before.Calls, now.Calls)) / seconds
 	for code, n := range now.Failed {
 		if n -= min(before.Failed[code], n); n > 0 {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
@@ -47,7 +48,7 @@ func (b *addressBook) sample(i int, n *node.Node) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, m := range n.Members().Members {
+	for _, m := range extension.Of(n).Members().Members {
 		b.known[i][m.Addr.String()] = true
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -49,7 +51,7 @@ func (r *run) checkBlockedOf(ctx context.Context, i int, others []int) {
 		if j < 0 || m.State != "alive" || halted(others[j]) || halted(i) {
 			continue
 		}
-		r.check.check(invBlocked, m.Reach == admin.ReachUDP || m.Reach == admin.ReachNone,
+		r.check.check(invBlocked, m.Reach == adminrpc.ReachUDP || m.Reach == adminrpc.ReachNone,
 			"%s says %q of %s, to which TCP is blocked", n.Name(), m.Reach, m.Name)
 	}
 }
@@ -86,7 +88,7 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 			}
 			ready, since := s.run.control.Ready(i)
 			witnessed = witnessed || ready && since.Before(l.since)
-			m, listed := n.Members().Find(name)
+			m, listed := extension.Of(n).Members().Find(name)
 			if successor := listed && m.Boot != l.boot; !n.Table().Has(name) || successor {
 				s.dropped[[2]int{i, l.index}] = l.since
 				continue

@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -116,7 +117,7 @@ func (r *run) loseMajority(ev *scenario.Event) (undo func()) {
 	r.truth.begin(crash.Nodes, true, true, time.Now())
 	restart := r.apply(crash)
 	r.operate("recover the store", func(n *node.Node, here rpc.CallOption) error {
-		reply, err := admin.StoreRecover.Call(context.Background(), n, &admin.StoreRecoverRequest{Force: true}, here)
+		reply, err := adminrpc.StoreRecover.Call(context.Background(), n, &adminrpc.StoreRecoverRequest{Force: true}, here)
 		if err == nil {
 			r.work.entities.discardSince(reply.LastWrite)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -142,7 +143,7 @@ func (r *run) bootOf(i int) uint64 {
 	if n == nil {
 		return 0
 	}
-	self, _ := n.Members().Find(n.Name())
+	self, _ := extension.Of(n).Members().Find(n.Name())
 	return self.Boot
 }
 

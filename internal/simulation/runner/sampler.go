@@ -91,7 +91,7 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		l.live++
 		s.run.book.sample(i, n)
 		s.run.damping.extend(extension.Of(n).DampedUntil())
-		members := n.Members().Members
+		members := extension.Of(n).Members().Members
 		l.seen = append(l.seen, len(members))
 		if m.Paused() || s.run.truth.stopped(i, 0, now) {
 			continue
@@ -103,7 +103,7 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		l.ready++
 		l.last = n.Table()
 		l.tables[l.last.Fingerprint()]++
-		l.digests[n.Members().Digest]++
+		l.digests[extension.Of(n).Members().Digest]++
 		if l.last.Len() != owners && l.missing == "" {
 			l.missing = s.run.tableMismatch(m.Name, l.last)
 		}
@@ -186,7 +186,7 @@ func (s *sampler) recordDetections(now time.Time) {
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, 0, now) {
 				continue
 			}
-			if _, ok := n.Members().Find(name); ok {
+			if _, ok := extension.Of(n).Members().Find(name); ok {
 				listed++
 			} else {
 				out++

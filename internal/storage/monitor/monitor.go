@@ -188,7 +188,7 @@ func (m *monitor) bind(id uint64) {
 
 // saveID writes idFile once the members have accepted this node's store.
 func (m *monitor) saveID() {
-	self, _ := m.node.Members().Find(m.node.Name())
+	self, _ := extension.Of(m.node).Members().Find(m.node.Name())
 	if m.idFile == "" || m.idSaved || !self.Storage.Usable {
 		return
 	}
@@ -221,7 +221,7 @@ func (m *monitor) setDown(down string) {
 }
 
 func (m *monitor) collect(s *metrics.Sink) {
-	self, _ := m.node.Members().Find(m.node.Name())
+	self, _ := extension.Of(m.node).Members().Find(m.node.Name())
 	s.Family("meshnode_store_usable", "1 if this node can use its store. Otherwise it gives up its durable keys to the members that can.")
 	if self.Storage.Usable {
 		s.Gauge(1)

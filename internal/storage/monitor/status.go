@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -31,7 +32,7 @@ func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.St
 			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
 		}
 	}
-	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
+	if self, _ := extension.Of(n).Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
 		status.Problem = extension.Of(n).Storage.Refusal("")
 	}
 	median, _, ok := r.bounds(0)
@@ -54,7 +55,7 @@ func isRestoring(ctx context.Context, s store.Store) bool {
 
 // firstUsable returns the name of the first member that can use the store, or "".
 func firstUsable(n *node.Node) string {
-	for _, m := range n.Members().Members {
+	for _, m := range extension.Of(n).Members().Members {
 		if m.Storage.Usable {
 			return m.Name
 		}
@@ -65,12 +66,12 @@ func firstUsable(n *node.Node) string {
 // CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
 func CheckUnbound(ctx context.Context, n *node.Node) error {
 	replies := ping(ctx, n)
-	for _, m := range n.Members().Members { // a member that does not answer may have announced its store
+	for _, m := range extension.Of(n).Members().Members { // a member that does not answer may have announced its store
 		if m.Storage.Store != 0 {
-			replies = append(replies, &admin.PingReply{Node: m.Name, Store: fmt.Sprintf("%016x", m.Storage.Store)})
+			replies = append(replies, &adminrpc.PingReply{Node: m.Name, Store: fmt.Sprintf("%016x", m.Storage.Store)})
 		}
 	}
-	if i := slices.IndexFunc(replies, func(r *admin.PingReply) bool { return r.Store != "" }); i >= 0 {
+	if i := slices.IndexFunc(replies, func(r *adminrpc.PingReply) bool { return r.Store != "" }); i >= 0 {
 		return rpc.Errorf(rpc.FailedPrecondition, "%s is bound to the store %s, which this node cannot find; check the settings and the data directories. "+
 			"To start with a new store instead, stop all nodes, and delete the files that hold its id (store-id in --data-dir)", replies[i].Node, replies[i].Store)
 	}

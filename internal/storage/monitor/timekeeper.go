@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -28,8 +29,8 @@ const (
 )
 
 // ping asks all members for their clocks and storage. It omits those that do not answer.
-func ping(ctx context.Context, n *node.Node) (replies []*admin.PingReply) {
-	results, _ := admin.Ping.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
+func ping(ctx context.Context, n *node.Node) (replies []*adminrpc.PingReply) {
+	results, _ := adminrpc.Ping.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
 	for _, r := range results {
 		if r.Err == nil {
 			replies = append(replies, r.Reply)
@@ -44,7 +45,7 @@ func (m *monitor) poll(ctx context.Context) (r readings, now time.Time, members 
 	for _, reply := range ping(ctx, m.node) {
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
 	}
-	return r, now, len(m.node.Members().Members)
+	return r, now, len(extension.Of(m.node).Members().Members)
 }
 
 // resume advances the clock of a store that has resumed by its downtime. The node must not write before:

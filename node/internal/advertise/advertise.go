@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -30,7 +32,7 @@ func Parse(text string) (netip.AddrPort, error) {
 	if err != nil {
 		return addr, fmt.Errorf("advertise address %q; want ip:port that others can reach, such as 10.0.0.1:7101", text)
 	}
-	if problem := membership.AddrProblem(addr.Addr()); problem != "" {
+	if problem := endpoint.AddrProblem(addr.Addr()); problem != "" {
 		return netip.AddrPort{}, fmt.Errorf("advertise address %q: %s; want ip:port that others can reach, such as 10.0.0.1:7101", text, problem)
 	}
 	return addr, nil
@@ -82,14 +84,14 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 	}
 	try := func(name string, addr netip.AddrPort) bool {
 		source, err := network.Source(ctx, addr)
-		if err != nil || source.IsLoopback() || membership.AddrProblem(source) != "" {
+		if err != nil || source.IsLoopback() || endpoint.AddrProblem(source) != "" {
 			return false
 		}
 		from, to = source.Unmap(), fmt.Sprintf("%s (%v)", name, addr.Addr())
 		return true
 	}
 	for _, text := range c.Seeds {
-		seed, err := membership.ParseSeed(text)
+		seed, err := member.ParseSeed(text)
 		if err != nil {
 			continue // membership reports the error
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/membership/keyring"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
@@ -54,44 +55,44 @@ type service struct {
 // Register registers the handlers with cfg.Server. Their background work stops when ctx is done.
 func Register(ctx context.Context, cfg Config) {
 	s, srv := &service{Config: cfg, ctx: ctx}, cfg.Server
-	admin.Ping.Handle(srv, s.ping)
+	adminrpc.Ping.Handle(srv, s.ping)
 	echoAny.Handle(srv, s.echo)
 	admin.Members.Handle(srv, s.members)
-	admin.Owner.Handle(srv, s.owners)
-	admin.Explain.Handle(srv, s.explain)
-	admin.Ring.Handle(srv, s.ring)
-	admin.Activity.Handle(srv, s.activity)
-	admin.Leave.Handle(srv, s.leave)
+	adminrpc.Owner.Handle(srv, s.owners)
+	adminrpc.Explain.Handle(srv, s.explain)
+	adminrpc.Ring.Handle(srv, s.ring)
+	adminrpc.Activity.Handle(srv, s.activity)
+	adminrpc.Leave.Handle(srv, s.leave)
 	admin.Drain.Handle(srv, s.drain)
 	admin.Uncordon.Handle(srv, s.uncordon)
 	admin.SetWeight.Handle(srv, s.setWeight)
 	admin.Evict.Handle(srv, s.evict)
 	forget.Handle(srv, s.forget)
 	keyring.Method.Handle(srv, s.stepKeyring)
-	admin.Methods.Handle(srv, func(_ context.Context, req *admin.MethodsRequest) (*admin.MethodsReply, error) {
+	adminrpc.Methods.Handle(srv, func(_ context.Context, req *adminrpc.MethodsRequest) (*adminrpc.MethodsReply, error) {
 		if spec := srv.Spec(req.Describe); spec != nil {
-			return &admin.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
+			return &adminrpc.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
 		}
-		return &admin.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
+		return &adminrpc.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})
-	admin.Stats.Handle(srv, func(context.Context, *admin.StatsRequest) (*admin.StatsReply, error) {
-		return &admin.StatsReply{Counters: cfg.Counters()}, nil
+	adminrpc.Stats.Handle(srv, func(context.Context, *adminrpc.StatsRequest) (*adminrpc.StatsReply, error) {
+		return &adminrpc.StatsReply{Counters: cfg.Counters()}, nil
 	})
-	admin.Metrics.Handle(srv, func(context.Context, *admin.MetricsRequest) (*admin.MetricsReply, error) {
+	adminrpc.Metrics.Handle(srv, func(context.Context, *adminrpc.MetricsRequest) (*adminrpc.MetricsReply, error) {
 		var text strings.Builder
 		if err := cfg.Metrics.WriteText(&text); err != nil { // text still holds the valid metrics
 			s.Log.Warn().Err(err).Msg("invalid metrics omitted")
 		}
-		return &admin.MetricsReply{Text: text.String()}, nil
+		return &adminrpc.MetricsReply{Text: text.String()}, nil
 	})
-	if err := srv.Register(&rpc.Handler{Spec: admin.Watch.Spec(), Serve: s.watch}); err != nil {
+	if err := srv.Register(&rpc.Handler{Spec: adminrpc.Watch.Spec(), Serve: s.watch}); err != nil {
 		panic(err) // as Handle does
 	}
 }
 
-func (s *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, error) {
+func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingReply, error) {
 	v := s.Router.View()
-	reply := &admin.PingReply{
+	reply := &adminrpc.PingReply{
 		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
 		Owners: v.Table.Len(), Fingerprint: v.Table.Fingerprint().String(),
 		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Router.App(),
@@ -105,7 +106,7 @@ func (s *service) ping(context.Context, *admin.PingRequest) (*admin.PingReply, e
 	return reply, nil
 }
 
-func (s *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) {
+func (s *service) echo(ctx context.Context, req *any) (*adminrpc.EchoReply, error) {
 	info, _ := rpc.InfoFrom(ctx)
 	data := *req
 	if fields, ok := data.(map[string]any); ok && len(fields) == 1 { // an EchoRequest
@@ -116,7 +117,7 @@ func (s *service) echo(ctx context.Context, req *any) (*admin.EchoReply, error) 
 	if text, ok := data.(string); ok && !utf8.ValidString(text) { // old clients send bytes as strings
 		data = []byte(text)
 	}
-	return &admin.EchoReply{Node: s.Name, Data: data, Failover: info.Failover}, nil
+	return &adminrpc.EchoReply{Node: s.Name, Data: data, Failover: info.Failover}, nil
 }
 
 // The default of OwnerRequest.N, and the most keys in one request.
@@ -125,7 +126,7 @@ const (
 	maxOwnerKeys  = 10_000
 )
 
-func (s *service) owners(_ context.Context, req *admin.OwnerRequest) (*admin.OwnerReply, error) {
+func (s *service) owners(_ context.Context, req *adminrpc.OwnerRequest) (*adminrpc.OwnerReply, error) {
 	if len(req.Keys) > maxOwnerKeys {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%d keys asked for; want at most %d", len(req.Keys), maxOwnerKeys)
 	}
@@ -139,10 +140,10 @@ func (s *service) owners(_ context.Context, req *admin.OwnerRequest) (*admin.Own
 		count = defaultOwners
 	}
 	count = min(count, table.Len())
-	reply := &admin.OwnerReply{Owners: make([]admin.KeyOwner, len(req.Keys))}
+	reply := &adminrpc.OwnerReply{Owners: make([]adminrpc.KeyOwner, len(req.Keys))}
 	for i, key := range req.Keys {
 		partition := table.Partition(key)
-		reply.Owners[i] = admin.KeyOwner{
+		reply.Owners[i] = adminrpc.KeyOwner{
 			Key: key, Partition: partition, Fingerprint: table.Fingerprint().String(),
 			Owners: slices.Clip(table.Owners(partition, count, nil)),
 		}
@@ -151,7 +152,7 @@ func (s *service) owners(_ context.Context, req *admin.OwnerRequest) (*admin.Own
 }
 
 // leave stops the node in the background, because Stop drains in-flight calls, including this one.
-func (s *service) leave(ctx context.Context, _ *admin.LeaveRequest) (*admin.LeaveReply, error) {
+func (s *service) leave(ctx context.Context, _ *adminrpc.LeaveRequest) (*adminrpc.LeaveReply, error) {
 	if info, ok := rpc.InfoFrom(ctx); ok { // also for members, which the audit log skips
 		s.Log.Info().Stringer("caller", info.Caller).Str("peer", info.Peer).Msg("leave requested")
 	}
@@ -160,15 +161,15 @@ func (s *service) leave(ctx context.Context, _ *admin.LeaveRequest) (*admin.Leav
 			s.Log.Warn().Err(err).Msg("requested leave failed")
 		}
 	}()
-	return &admin.LeaveReply{Node: s.Name}, nil
+	return &adminrpc.LeaveReply{Node: s.Name}, nil
 }
 
-// echoAny is admin.Echo with an untyped request, so that it accepts any value.
-var echoAny = rpc.NewMethod[any, admin.EchoReply](admin.Echo.Name(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+// echoAny is adminrpc.Echo with an untyped request, so that it accepts any value.
+var echoAny = rpc.NewMethod[any, adminrpc.EchoReply](adminrpc.Echo.Name(), rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
-func (s *service) activity(ctx context.Context, req *admin.ActivityRequest) (*admin.ActivityReply, error) {
+func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (*adminrpc.ActivityReply, error) {
 	v := s.Router.View()
-	reply := &admin.ActivityReply{
+	reply := &adminrpc.ActivityReply{
 		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster,
 		Fingerprint: v.Table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.Members.Digest).String(),
 		Partitions: v.Table.Params().Partitions, AgeSeconds: s.Router.Now().Seconds(), Serving: s.Router.Endpoint.Serving(),
@@ -183,7 +184,7 @@ func (s *service) activity(ctx context.Context, req *admin.ActivityRequest) (*ad
 // proxyActivity reads the counters of the node's HTTP proxy, if it has one. Requests to the local
 // app are not calls, so no method counts them. Failures are the 5xx responses that the proxy
 // generated because no app answered.
-func (s *service) proxyActivity() (counts admin.CallCounts) {
+func (s *service) proxyActivity() (counts adminrpc.CallCounts) {
 	if s.Router.App() == nil { // a proxy requires an app
 		return counts
 	}

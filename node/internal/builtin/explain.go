@@ -4,12 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 )
 
-func (s *service) explain(_ context.Context, req *admin.ExplainRequest) (*admin.ExplainReply, error) {
+func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adminrpc.ExplainReply, error) {
 	v := s.Router.View()
 	service, placement, err := v.Named(req.Service)
 	if err != nil {
@@ -17,17 +17,17 @@ func (s *service) explain(_ context.Context, req *admin.ExplainRequest) (*admin.
 	}
 	table := placement.Table
 	params := table.Params()
-	reply := &admin.ExplainReply{
+	reply := &adminrpc.ExplainReply{
 		Node: s.Name, Key: req.Key, Partition: table.Partition(req.Key),
 		Fingerprint: table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.Members.Digest).String(),
 		Members: len(v.Members.Members), InTable: table.Len(),
-		Partitions: params.Partitions, Slack: params.SlackPermille, Owners: []admin.OwnerInfo{},
+		Partitions: params.Partitions, Slack: params.SlackPermille, Owners: []adminrpc.OwnerInfo{},
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	for _, name := range table.Owners(reply.Partition, routing.MaxOwners, nil) {
 		m, _ := table.Member(name)
 		p := v.Peers[name]
-		reply.Owners = append(reply.Owners, admin.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Bypasses(p)})
+		reply.Owners = append(reply.Owners, adminrpc.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Bypasses(p)})
 	}
 	if h := s.Handoffs.Of(service); h != nil && table.Owner(reply.Partition) == s.Name {
 		reply.Held = !h.Gate().IsOpen(reply.Partition)
@@ -39,21 +39,21 @@ func (s *service) explain(_ context.Context, req *admin.ExplainRequest) (*admin.
 	return reply, nil
 }
 
-func (s *service) ring(_ context.Context, req *admin.RingRequest) (*admin.RingReply, error) {
+func (s *service) ring(_ context.Context, req *adminrpc.RingRequest) (*adminrpc.RingReply, error) {
 	service, placement, err := s.Router.View().Named(req.Service)
 	if err != nil {
 		return nil, err
 	}
 	table := placement.Table
 	params := table.Params()
-	reply := &admin.RingReply{
+	reply := &adminrpc.RingReply{
 		Node: s.Name, Fingerprint: table.Fingerprint().String(), Partitions: params.Partitions,
 		Slack: params.SlackPermille, Spread: table.Spread(), Bytes: table.Memory(),
-		Shares: make([]admin.ShareInfo, 0, table.Len()), Changes: s.Router.HistoryOf(service),
+		Shares: make([]adminrpc.ShareInfo, 0, table.Len()), Changes: s.Router.HistoryOf(service),
 		Waiting: s.Handoffs.Waits(func(id uint64) bool { return id == service || service == routing.MeshService() }),
 	}
 	for _, share := range table.Shares() {
-		reply.Shares = append(reply.Shares, admin.ShareInfo{
+		reply.Shares = append(reply.Shares, adminrpc.ShareInfo{
 			Name: share.Name, Zone: share.Zone, Weight: share.Weight, Partitions: share.Partitions, Capacity: share.Capacity,
 			Fraction: share.Fraction, Load: share.Load,
 		})

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/membership/keyring"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,10 +26,10 @@ func NewKeyring(keys [][]byte, save func([][]byte) error) *Keyring {
 	return k
 }
 
-// IDs returns the membership.KeyID of each key, the primary first.
+// IDs returns the member.KeyID of each key, the primary first.
 func (k *Keyring) IDs() (ids []uint64) {
 	for _, key := range k.state.Load().Keys {
-		ids = append(ids, membership.KeyID(key))
+		ids = append(ids, member.KeyID(key))
 	}
 	return ids
 }

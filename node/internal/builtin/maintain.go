@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -109,11 +110,11 @@ const versionTimeout = 500 * time.Millisecond
 
 // members serves admin.Members. It asks the members for their versions, which do not fit into gossip.
 func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
-	reply, err := s.Router.Members(ctx, req)
+	reply, err := s.Router.DescribeMembers(ctx, req)
 	if err != nil || !req.Check {
 		return reply, err
 	}
-	results, _ := admin.Ping.Gather(ctx, s.Caller, nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
+	results, _ := adminrpc.Ping.Gather(ctx, s.Caller, nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
 	for _, r := range results {
 		if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == r.Peer }); i >= 0 && r.Err == nil {
 			reply.Members[i].Versions = r.Reply.Versions
@@ -124,7 +125,7 @@ func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admi
 
 // hotKeys returns the node's busiest keys. A caller under the access policy gets none, because they
 // may be those of other callers.
-func (s *service) hotKeys(ctx context.Context) []admin.HotKey {
+func (s *service) hotKeys(ctx context.Context) []adminrpc.HotKey {
 	if info, ok := rpc.InfoFrom(ctx); ok && s.Server.Policy.Restricts(info.Caller) {
 		return nil
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
@@ -34,7 +34,7 @@ type watcher struct {
 	closed   bool // the stream is closed, or will be once the watcher is no longer busy
 }
 
-// watch handles admin.Watch.
+// watch handles adminrpc.Watch.
 func (s *service) watch(_ context.Context, stream any) (any, error) {
 	resume := server.Detached(func(ctx context.Context, end func(error)) {
 		w := &watcher{stream: stream.(rpc.RawStream), end: end, busy: true}
@@ -140,7 +140,7 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error
-		if event, err = rpcstate.OfSpec(admin.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
+		if event, err = rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
 			return nil, err
 		}
 	}

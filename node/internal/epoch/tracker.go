@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -170,7 +170,7 @@ func (s *service) resetLocked() {
 func (t *Tracker) onView(old, next *routing.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	routing.DiffMembers(old.Members.Members, next.Members.Members, func(was, now *membership.Member) {
+	routing.DiffMembers(old.Members.Members, next.Members.Members, func(was, now *member.Info) {
 		if was != nil && now != nil && was.Boot == now.Boot {
 			return
 		}
@@ -191,7 +191,7 @@ func (t *Tracker) onView(old, next *routing.View) {
 }
 
 // resetSharedLocked replaces all epochs of the services that m serves too.
-func (t *Tracker) resetSharedLocked(m *membership.Member) {
+func (t *Tracker) resetSharedLocked(m *member.Info) {
 	for id, s := range t.services {
 		if serves, _ := m.Services.Has(id); serves {
 			s.resetLocked()

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // Set holds the drivers of a node, by wire.ServiceID. The zero value is empty. Reads take no lock.
@@ -75,19 +75,19 @@ func (s *Set) HoldsState() bool {
 }
 
 // Waits returns Driver.Waits of each service whose id selected accepts, sorted by service.
-func (s *Set) Waits(selected func(service uint64) bool) (all []admin.HandoffWait) {
+func (s *Set) Waits(selected func(service uint64) bool) (all []adminrpc.HandoffWait) {
 	for id, d := range s.all() {
 		if !selected(id) {
 			continue
 		}
 		for _, w := range d.Waits() {
-			one := admin.HandoffWait{Service: d.cfg.Service, Partitions: w.Partitions, Reason: w.Reason, Node: w.Node, Text: w.String()}
+			one := adminrpc.HandoffWait{Service: d.cfg.Service, Partitions: w.Partitions, Reason: w.Reason, Node: w.Node, Text: w.String()}
 			if w.Err != nil {
 				one.Error = w.Err.Error()
 			}
 			all = append(all, one)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b admin.HandoffWait) int { return strings.Compare(a.Service, b.Service) })
+	slices.SortStableFunc(all, func(a, b adminrpc.HandoffWait) int { return strings.Compare(a.Service, b.Service) })
 	return all
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -25,14 +26,14 @@ const (
 // Tracker maintains the peer list in a Store: live members, members that disappeared without
 // leaving, and peers from earlier runs that have not been seen yet.
 //
-// Invariant: gone shares no name or address with live, and has at most membership.MaxKnownPeers
+// Invariant: gone shares no name or address with live, and has at most member.MaxKnownPeers
 // entries.
 type Tracker struct {
 	store Store
 	where string // the store's String
 
 	mu      sync.Mutex
-	live    []membership.Member    // sorted by name, without this node
+	live    []member.Info          // sorted by name, without this node
 	gone    []membership.KnownPeer // most recent first
 	saved   []membership.KnownPeer // the list that was last saved, or is being saved
 	changed chan struct{}          // wakes Run; capacity 1
@@ -52,7 +53,7 @@ func Load(ctx context.Context, g *guard.Guard, store Store) (*Tracker, []members
 	err := g.RunUntil(ctx, "Config.Join.PeerStore", func() error {
 		t.where = store.String()
 		peers := store.Load()
-		t.gone = slices.Clone(peers[:min(len(peers), membership.MaxKnownPeers)])
+		t.gone = slices.Clone(peers[:min(len(peers), member.MaxKnownPeers)])
 		return nil
 	})
 	if err != nil {
@@ -68,22 +69,22 @@ func (t *Tracker) Location() string { return t.where }
 // Observe updates the peer list from a snapshot. Members that were draining are dropped. Others
 // that disappeared are kept, because they may return and because an isolated node must not conclude
 // that it is the only member.
-func (t *Tracker) Observe(s *membership.Snapshot) {
+func (t *Tracker) Observe(s *member.Snapshot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var dead []membership.KnownPeer
-	routing.DiffMembers(t.live, s.Members, func(was, now *membership.Member) {
+	routing.DiffMembers(t.live, s.Members, func(was, now *member.Info) {
 		if now == nil && was.State != membership.StateDraining {
 			dead = append(dead, membership.KnownPeer{Name: was.Name, Addr: was.Addr})
 		}
 	})
-	t.live = slices.DeleteFunc(slices.Clone(s.Members), func(m membership.Member) bool { return m.Name == s.Self })
+	t.live = slices.DeleteFunc(slices.Clone(s.Members), func(m member.Info) bool { return m.Name == s.Self })
 	names, addrs := make(map[string]bool, len(s.Members)), make(map[netip.AddrPort]bool, len(s.Members))
 	for _, m := range s.Members {
 		names[m.Name], addrs[m.Addr] = true, true
 	}
 	t.gone = slices.DeleteFunc(append(dead, t.gone...), func(p membership.KnownPeer) bool { return names[p.Name] || addrs[p.Addr] })
-	t.gone = t.gone[:min(len(t.gone), membership.MaxKnownPeers)]
+	t.gone = t.gone[:min(len(t.gone), member.MaxKnownPeers)]
 	t.notifyLocked()
 }
 
@@ -128,12 +129,12 @@ func (t *Tracker) notifyLocked() {
 // member is likely to stay. Peers that have disappeared follow.
 func (t *Tracker) listLocked() []membership.KnownPeer {
 	live := slices.Clone(t.live)
-	slices.SortStableFunc(live, func(x, y membership.Member) int { return x.Since.Compare(y.Since) })
-	list := make([]membership.KnownPeer, 0, min(len(live)+len(t.gone), membership.MaxKnownPeers))
-	for _, m := range live[:min(len(live), membership.MaxKnownPeers)] {
+	slices.SortStableFunc(live, func(x, y member.Info) int { return x.Since.Compare(y.Since) })
+	list := make([]membership.KnownPeer, 0, min(len(live)+len(t.gone), member.MaxKnownPeers))
+	for _, m := range live[:min(len(live), member.MaxKnownPeers)] {
 		list = append(list, membership.KnownPeer{Name: m.Name, Addr: m.Addr})
 	}
-	return append(list, t.gone[:min(len(t.gone), membership.MaxKnownPeers-len(list))]...)
+	return append(list, t.gone[:min(len(t.gone), member.MaxKnownPeers-len(list))]...)
 }
 
 // save writes the peers to the store if they have changed.

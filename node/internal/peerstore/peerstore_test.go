@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/guard"
@@ -99,13 +100,13 @@ func TestKnownPeersTrackMembership(t *testing.T) {
 		}
 		a, _ := load(t, book)
 		gone := slices.Clone(book.peers) // the model
-		live := map[string]membership.Member{}
+		live := map[string]member.Info{}
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			name := rapid.SampledFrom(names).Draw(t, "name")
 			m, there := live[name]
 			switch {
 			case !there:
-				m = membership.Member{Name: name, Addr: addrOf(name), State: membership.StateServing}
+				m = member.Info{Name: name, Addr: addrOf(name), State: membership.StateServing}
 				if rapid.Bool().Draw(t, "elsewhere") { // where another of the names was
 					m.Addr = addrOf(rapid.SampledFrom(append(names, "x")).Draw(t, "where"))
 				}
@@ -119,13 +120,13 @@ func TestKnownPeersTrackMembership(t *testing.T) {
 					gone = append([]membership.KnownPeer{{Name: name, Addr: m.Addr}}, gone...)
 				}
 			}
-			s := &membership.Snapshot{Self: "self", Members: []membership.Member{{Name: "self", Addr: addrOf("self")}}}
+			s := &member.Snapshot{Self: "self", Members: []member.Info{{Name: "self", Addr: addrOf("self")}}}
 			for _, m := range live {
 				s.Members = append(s.Members, m)
 			}
-			slices.SortFunc(s.Members, func(x, y membership.Member) int { return strings.Compare(x.Name, y.Name) })
+			slices.SortFunc(s.Members, func(x, y member.Info) int { return strings.Compare(x.Name, y.Name) })
 			gone = slices.DeleteFunc(gone, func(p membership.KnownPeer) bool {
-				return slices.ContainsFunc(s.Members, func(m membership.Member) bool { return m.Name == p.Name || m.Addr == p.Addr })
+				return slices.ContainsFunc(s.Members, func(m member.Info) bool { return m.Name == p.Name || m.Addr == p.Addr })
 			})
 			a.Observe(s)
 			if err := a.save(); err != nil {
@@ -144,26 +145,26 @@ func TestKnownPeersTrackMembership(t *testing.T) {
 	})
 }
 
-// No more than membership.MaxKnownPeers are remembered, those that have been members for longest
+// No more than member.MaxKnownPeers are remembered, those that have been members for longest
 // first.
 func TestKnownPeersAreBounded(t *testing.T) {
 	book := &fakeStore{}
-	for i := range 2 * membership.MaxKnownPeers {
+	for i := range 2 * member.MaxKnownPeers {
 		book.peers = append(book.peers, membership.KnownPeer{Name: fmt.Sprintf("old%d", i), Addr: netip.AddrPortFrom(addrOf("o").Addr(), uint16(i+1))})
 	}
 	a, known := load(t, book)
-	if len(known) != membership.MaxKnownPeers {
+	if len(known) != member.MaxKnownPeers {
 		t.Errorf("%d are tried", len(known))
 	}
-	s := &membership.Snapshot{Self: "self"}
+	s := &member.Snapshot{Self: "self"}
 	begin := time.Now()
-	for i := range membership.MaxKnownPeers + 10 {
-		s.Members = append(s.Members, membership.Member{
+	for i := range member.MaxKnownPeers + 10 {
+		s.Members = append(s.Members, member.Info{
 			Name: fmt.Sprintf("n%04d", i), Addr: netip.AddrPortFrom(addrOf("n").Addr(), uint16(i+1)), Since: begin.Add(-time.Duration(i)),
 		})
 	}
 	a.Observe(s)
-	if err := a.save(); err != nil || len(book.peers) != membership.MaxKnownPeers || book.peers[0].Name != "n0265" || book.peers[membership.MaxKnownPeers-1].Name != "n0010" {
+	if err := a.save(); err != nil || len(book.peers) != member.MaxKnownPeers || book.peers[0].Name != "n0265" || book.peers[member.MaxKnownPeers-1].Name != "n0010" {
 		t.Errorf("%v: %d, %v to %v", err, len(book.peers), book.peers[0], book.peers[len(book.peers)-1])
 	}
 }
@@ -225,10 +226,10 @@ func load(t interface{ Fatal(...any) }, store Store) (*Tracker, []membership.Kno
 }
 
 // snapshotOf returns a snapshot of the members of these names and self.
-func snapshotOf(names ...string) *membership.Snapshot {
-	s := &membership.Snapshot{Self: "self"}
+func snapshotOf(names ...string) *member.Snapshot {
+	s := &member.Snapshot{Self: "self"}
 	for i, name := range append(slices.Sorted(slices.Values(names)), "self") {
-		s.Members = append(s.Members, membership.Member{Name: name, Addr: addrOf(name), Boot: uint64(i), State: membership.StateServing})
+		s.Members = append(s.Members, member.Info{Name: name, Addr: addrOf(name), Boot: uint64(i), State: membership.StateServing})
 	}
 	return s
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -44,10 +45,10 @@ func (s serviceNames) with(name string, yes bool) serviceNames {
 }
 
 // services returns the announced services in the form that gossip carries.
-func (a *announcement) services() membership.Services {
+func (a *announcement) services() member.Services {
 	hidden := a.storage.hidden.all()
 	served := slices.DeleteFunc(a.served.all(), func(name string) bool { return slices.Contains(hidden, name) })
-	return membership.NewServices(served...).WithDown(a.down.all()...).WithDown(a.storage.down.all()...)
+	return member.NewServices(served...).WithDown(a.down.all()...).WithDown(a.storage.down.all()...)
 }
 
 // AnnounceService announces that this node has handlers for a service. It fails if the list of
@@ -57,7 +58,7 @@ func (r *Router) AnnounceService(service string) error {
 		return nil // every member serves it
 	}
 	err := r.setServing(func(s *announcement) { s.served = s.served.with(service, true) })
-	if errors.Is(err, membership.ErrMetaTooLarge) {
+	if errors.Is(err, member.ErrMetaTooLarge) {
 		return fmt.Errorf("node: too many services: gossip can carry at most 55; group related methods into one service, as in %s.Add and %s.Get", service, service)
 	}
 	return err
@@ -81,11 +82,11 @@ func (r *Router) updateAnnouncement(edit func(*announcement)) (changed bool, err
 	defer r.announcedMu.Unlock()
 	next := r.announced
 	edit(&next)
-	services := membership.NewServices(next.served.all()...)
-	largest := membership.Meta{
+	services := member.NewServices(next.served.all()...)
+	largest := member.Meta{
 		Boot: math.MaxUint64, Zone: r.cfg.Zone, Protocol: math.MaxUint16, Services: services,
-		Storage: membership.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
-		Params:  membership.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+		Storage: member.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
+		Params:  member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
 	}
 	if _, err := largest.Encode(); err != nil {
 		return false, err
@@ -98,7 +99,7 @@ func (r *Router) updateAnnouncement(edit func(*announcement)) (changed bool, err
 
 // fillMeta copies the announcement into this node's gossip metadata. It changes m.State only if the
 // node has joined and is not stopping.
-func (r *Router) fillMeta(m *membership.Meta) {
+func (r *Router) fillMeta(m *member.Meta) {
 	r.announcedMu.Lock()
 	defer r.announcedMu.Unlock()
 	m.Services, m.AppUnhealthy, m.Weight = r.announced.services(), r.announced.appUnhealthy, r.announced.weight
@@ -137,16 +138,16 @@ func ValidService(name string) bool {
 // With observers alone it returns nil, because the servers may be restarting. If no member has
 // handlers for the service, all members are considered.
 func (v *View) CheckServed(service uint64) error {
-	if err, some := v.checkStandby(func(m *membership.Member) bool { there, _ := m.Services.Has(service); return there }); some {
+	if err, some := v.checkStandby(func(m *member.Info) bool { there, _ := m.Services.Has(service); return there }); some {
 		return err
 	}
-	err, _ := v.checkStandby(func(*membership.Member) bool { return true })
+	err, _ := v.checkStandby(func(*member.Info) bool { return true })
 	return err
 }
 
 // checkStandby implements CheckServed for the members that counts selects. some reports whether it
 // selected any.
-func (v *View) checkStandby(counts func(*membership.Member) bool) (err error, some bool) {
+func (v *View) checkStandby(counts func(*member.Info) bool) (err error, some bool) {
 	standby, all := 0, 0
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
 )
@@ -20,23 +20,23 @@ func TestApplyRejectsInvalidEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Endpoint.Close()
-	good := admin.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
-	for name, corrupt := range map[string]func(*admin.WatchEvent, *admin.WatchMember){
-		"partitions": func(e *admin.WatchEvent, _ *admin.WatchMember) { e.Partitions = 3 },
-		"address":    func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Addr = "x" },
-		"weight":     func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Weight = -1 },
-		"state":      func(_ *admin.WatchEvent, m *admin.WatchMember) { m.State = "asleep" },
-		"services":   func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Services = []byte("abc") },
-		"name":       func(_ *admin.WatchEvent, m *admin.WatchMember) { m.Name = "" },
+	good := adminrpc.WatchMember{Name: "a", Addr: "127.0.0.1:1", Weight: 1, State: "serving"}
+	for name, corrupt := range map[string]func(*adminrpc.WatchEvent, *adminrpc.WatchMember){
+		"partitions": func(e *adminrpc.WatchEvent, _ *adminrpc.WatchMember) { e.Partitions = 3 },
+		"address":    func(_ *adminrpc.WatchEvent, m *adminrpc.WatchMember) { m.Addr = "x" },
+		"weight":     func(_ *adminrpc.WatchEvent, m *adminrpc.WatchMember) { m.Weight = -1 },
+		"state":      func(_ *adminrpc.WatchEvent, m *adminrpc.WatchMember) { m.State = "asleep" },
+		"services":   func(_ *adminrpc.WatchEvent, m *adminrpc.WatchMember) { m.Services = []byte("abc") },
+		"name":       func(_ *adminrpc.WatchEvent, m *adminrpc.WatchMember) { m.Name = "" },
 	} {
-		e, m := &admin.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
+		e, m := &adminrpc.WatchEvent{All: true, Partitions: 64, Slack: 50}, good
 		corrupt(e, &m)
-		e.Changed = []admin.WatchMember{m}
+		e.Changed = []adminrpc.WatchMember{m}
 		if err := r.Apply(e); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if err := r.Apply(&admin.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []admin.WatchMember{good}}); err != nil || r.View().Table.Len() != 1 {
+	if err := r.Apply(&adminrpc.WatchEvent{All: true, Partitions: 64, Slack: 50, Changed: []adminrpc.WatchMember{good}}); err != nil || r.View().Table.Len() != 1 {
 		t.Errorf("%v, %d owners", err, r.View().Table.Len())
 	}
 }

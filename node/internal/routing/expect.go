@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -41,7 +41,7 @@ func (r *Router) adoptPeak(ctx context.Context) {
 		if len(joined) == 0 {
 			continue
 		}
-		reply, err := admin.Ping.Call(ctx, r.cfg.Caller, nil, rpc.Peer(joined[round%len(joined)]), rpc.Timeout(peakPoll))
+		reply, err := adminrpc.Ping.Call(ctx, r.cfg.Caller, nil, rpc.Peer(joined[round%len(joined)]), rpc.Timeout(peakPoll))
 		// A member that sees no owners is not ready until this node serves.
 		if err != nil || !reply.Ready && reply.Owners > 0 || reply.PeakOwners < r.cfg.MinMembers || reply.Owners >= r.minMembers() {
 			continue

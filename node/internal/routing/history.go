@@ -6,8 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
@@ -45,7 +46,7 @@ func (r *Router) recordChangesLocked(next, old *View) {
 	}
 }
 
-func (r *Router) countLocked(c admin.TableChange) {
+func (r *Router) countLocked(c adminrpc.TableChange) {
 	r.stats.Add(stats.TableChanges)
 	r.stats.AddN(stats.MovedPartitions, uint64(c.Moved))
 	r.stats.AddN(stats.GainedPartitions, uint64(c.Gained))
@@ -54,13 +55,13 @@ func (r *Router) countLocked(c admin.TableChange) {
 
 // recordLocked logs a change from old to table, adds it to the history and returns it. A nil table
 // counts as empty. services are those that use the table; nil means all.
-func (r *Router) recordLocked(next *View, old, table *router.Table, services []string) (c admin.TableChange) {
+func (r *Router) recordLocked(next *View, old, table *router.Table, services []string) (c adminrpc.TableChange) {
 	if !r.cfg.Hooks.Accounts() {
 		return c
 	}
 	none, _ := next.Table.With(nil) // cannot fail for an empty table
 	old, table = cmp.Or(old, none), cmp.Or(table, none)
-	c = admin.TableChange{
+	c = adminrpc.TableChange{
 		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services,
 	}
 	var gone []string
@@ -91,7 +92,7 @@ func (r *Router) recordLocked(next *View, old, table *router.Table, services []s
 		Strs("crashed", c.Crashed).Int("moved", c.Moved).Int("gained", c.Gained).Int("lost", c.Lost).Msg("ownership changed")
 	r.history = append(r.history[max(len(r.history)-maxHistory+1, 0):], c)
 	if old.Len() > 0 { // the first table moves no partitions
-		r.journal.add(admin.Event{Kind: admin.EventMoved, Change: &c})
+		r.journal.add(adminrpc.Event{Kind: adminrpc.EventMoved, Change: &c})
 	}
 	return c
 }
@@ -117,21 +118,21 @@ func compare(old, table *router.Table) (joined, gone, changed []string) {
 
 // History returns a copy of the recent changes, oldest first, of the cluster-wide table and of the
 // tables of the services that this node serves.
-func (r *Router) History() []admin.TableChange {
+func (r *Router) History() []adminrpc.TableChange {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
-	return append([]admin.TableChange(nil), r.history...)
+	return append([]adminrpc.TableChange(nil), r.history...)
 }
 
 // HistoryOf returns the recent changes of one service's table. The result is empty for a service
 // that this node does not serve.
-func (r *Router) HistoryOf(service uint64) (changes []admin.TableChange) {
+func (r *Router) HistoryOf(service uint64) (changes []adminrpc.TableChange) {
 	names := append(r.Services(), MeshName)
 	at := slices.IndexFunc(names, func(name string) bool { return wire.ServiceID(name) == service })
 	if at < 0 {
-		return []admin.TableChange{}
+		return []adminrpc.TableChange{}
 	}
-	return slices.DeleteFunc(r.History(), func(c admin.TableChange) bool {
+	return slices.DeleteFunc(r.History(), func(c adminrpc.TableChange) bool {
 		return c.Services != nil && !slices.Contains(c.Services, names[at])
 	})
 }
@@ -152,10 +153,10 @@ type departures struct {
 }
 
 // record adds a departure for each member of old that is missing from next or has restarted.
-func (d *departures) record(old, next *membership.Snapshot) {
+func (d *departures) record(old, next *member.Snapshot) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	DiffMembers(old.Members, next.Members, func(was, now *membership.Member) {
+	DiffMembers(old.Members, next.Members, func(was, now *member.Info) {
 		if was != nil && (now == nil || now.Boot != was.Boot) {
 			d.list = append(d.list[max(len(d.list)-maxDepartures+1, 0):], departure{was.Name, was.State != membership.StateDraining})
 		}

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 )
 
@@ -56,10 +56,10 @@ func (r *Router) watchLinks() {
 // successors returns up to maxLinks members that follow this node in the order of names, and are not suspect.
 func (r *Router) successors(v *View) (peers []*Peer) {
 	members := v.Members.Members
-	self, _ := slices.BinarySearchFunc(members, r.cfg.Name, func(m membership.Member, name string) int { return strings.Compare(m.Name, name) })
+	self, _ := slices.BinarySearchFunc(members, r.cfg.Name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
 	for i := 1; i < len(members) && len(peers) < maxLinks; i++ {
 		m := &members[(self+i)%len(members)]
-		if p := v.Peers[m.Name]; p != nil && m.Health == membership.HealthAlive {
+		if p := v.Peers[m.Name]; p != nil && m.Health == member.HealthAlive {
 			peers = append(peers, p)
 		}
 	}
@@ -89,7 +89,7 @@ func (r *Router) responds(p *Peer) bool {
 		return rejectedByLivePeer(err)
 	}
 	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &mesh.Request{Method: admin.Ping.Name(), Deadline: due, Body: emptyRequest(), Meta: rpcwire.NodeMeta()})
+	reply, err := conn.Call(ctx, &mesh.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: emptyRequest(), Meta: rpcwire.NodeMeta()})
 	if err == nil {
 		reply.Release()
 	}

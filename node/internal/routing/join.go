@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -69,7 +70,7 @@ func (r *Router) joinOnce(ctx context.Context) error {
 	briefly, cancel := context.WithTimeout(ctx, joinerWait)
 	defer cancel()
 	_ = r.WaitView(briefly, func(v *View) bool { // they may be waiting for more members
-		return v.Table.Len() > 1 || !slices.ContainsFunc(v.Members.Members, func(m membership.Member) bool {
+		return v.Table.Len() > 1 || !slices.ContainsFunc(v.Members.Members, func(m member.Info) bool {
 			return m.Name != r.cfg.Name && m.State == membership.StateJoining
 		})
 	})
@@ -106,7 +107,7 @@ func (r *Router) rejoin() {
 			}
 		})
 	}
-	err := cluster.UpdateMeta(func(m *membership.Meta) {
+	err := cluster.UpdateMeta(func(m *member.Meta) {
 		if m.State == membership.StateServing || ownsNothing(m.State) {
 			m.State = membership.StateJoining
 		}

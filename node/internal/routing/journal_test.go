@@ -5,30 +5,31 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 )
 
 func TestJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
-		a, b := membership.Member{Name: "a", Boot: 1}, membership.Member{Name: "b", Boot: 2}
+		a, b := member.Info{Name: "a", Boot: 1}, member.Info{Name: "b", Boot: 2}
 		leaving, again := b, b
 		leaving.State, again.Boot = membership.StateDraining, 3
-		j.recordMembers([]membership.Member{a, b}, []membership.Member{b})
-		j.recordMembers([]membership.Member{b}, []membership.Member{a, b})       // the same process
-		j.recordMembers([]membership.Member{a, leaving}, []membership.Member{a}) // it said so
-		j.recordMembers([]membership.Member{a}, []membership.Member{a, again})   // another process
-		j.count(admin.EventTakeover, "a", 0)
-		j.count(admin.EventTakeover, "b", 0)
-		j.count(admin.EventTakeover, "a", 0)
+		j.recordMembers([]member.Info{a, b}, []member.Info{b})
+		j.recordMembers([]member.Info{b}, []member.Info{a, b})       // the same process
+		j.recordMembers([]member.Info{a, leaving}, []member.Info{a}) // it said so
+		j.recordMembers([]member.Info{a}, []member.Info{a, again})   // another process
+		j.count(adminrpc.EventTakeover, "a", 0)
+		j.count(adminrpc.EventTakeover, "b", 0)
+		j.count(adminrpc.EventTakeover, "a", 0)
 		known := j.since(0)
 		time.Sleep(coalesceSpan)
-		j.count(admin.EventTakeover, "a", 0)
+		j.count(adminrpc.EventTakeover, "a", 0)
 		want := []struct {
 			kind, member string
 			count        int
-		}{{admin.EventCrashed, "a", 0}, {admin.EventReturned, "a", 0}, {admin.EventLeft, "b", 0}, {admin.EventTakeover, "b", 1}, {admin.EventTakeover, "a", 2}, {admin.EventTakeover, "a", 1}}
+		}{{adminrpc.EventCrashed, "a", 0}, {adminrpc.EventReturned, "a", 0}, {adminrpc.EventLeft, "b", 0}, {adminrpc.EventTakeover, "b", 1}, {adminrpc.EventTakeover, "a", 2}, {adminrpc.EventTakeover, "a", 1}}
 		got := j.since(0)
 		if len(got) != len(want) {
 			t.Fatalf("%d events: %+v", len(got), got)
@@ -42,7 +43,7 @@ func TestJournal(t *testing.T) {
 			t.Errorf("news: %+v", changed)
 		}
 		for range 2 * maxEvents {
-			j.add(admin.Event{Kind: admin.EventSuspected})
+			j.add(adminrpc.Event{Kind: adminrpc.EventSuspected})
 		}
 		if n := len(j.since(0)); n != maxEvents {
 			t.Errorf("%d events kept; want %d", n, maxEvents)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -153,7 +153,7 @@ func (r *Router) startProbeLocked(p *Peer) bool {
 	return true
 }
 
-// ping sends admin.Ping to p and reports whether p is alive. A broken connection does not show that
+// ping sends adminrpc.Ping to p and reports whether p is alive. A broken connection does not show that
 // p is down, so ping retries once on a new one.
 func (r *Router) ping(p *Peer) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.ProbeTimeout)
@@ -170,7 +170,7 @@ func (r *Router) ping(p *Peer) bool {
 		}
 		heard := conn.LastActivity()
 		reply, err := conn.Call(ctx, &mesh.Request{
-			Method: admin.Ping.Name(), Deadline: due, Body: emptyRequest(),
+			Method: adminrpc.Ping.Name(), Deadline: due, Body: emptyRequest(),
 			Meta: rpcwire.NodeMeta(),
 		})
 		if err == nil {
@@ -244,7 +244,7 @@ func (r *Router) MarkUnreachable(v *View, owner string) {
 func (r *Router) suspect(p *Peer) {
 	if cluster := r.cluster.Load(); cluster != nil {
 		r.stats.Add(stats.Suspicions)
-		r.journal.add(admin.Event{Kind: admin.EventSuspected, Member: p.Name(), Boot: FormatBoot(p.boot)})
+		r.journal.add(adminrpc.Event{Kind: adminrpc.EventSuspected, Member: p.Name(), Boot: FormatBoot(p.boot)})
 		cluster.Suspect(p.Name(), p.boot)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -105,10 +106,10 @@ func (p *Placement) Owners(partition uint32, n int) []string {
 // serviceMember is a member that owns keys, with the services that it has announced.
 type serviceMember struct {
 	router.Member
-	services membership.Services
+	services member.Services
 }
 
-func serviceMemberOf(m *membership.Member) serviceMember {
+func serviceMemberOf(m *member.Info) serviceMember {
 	return serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services}
 }
 
@@ -116,8 +117,8 @@ func serviceMemberOf(m *membership.Member) serviceMember {
 // whose members have not changed.
 func (r *Router) place(old *placements, owners []serviceMember) placements {
 	all := make([]router.Member, len(owners))
-	groups := make(map[membership.Services][]int) // indices into owners, by set of services
-	var kinds []membership.Services
+	groups := make(map[member.Services][]int) // indices into owners, by set of services
+	var kinds []member.Services
 	for i, m := range owners {
 		all[i] = m.Member
 		if groups[m.services] == nil {
@@ -178,7 +179,7 @@ func (r *Router) placeAbsent(v *View) {
 
 // servingGroups returns a mask over kinds, with a 1 for each group of members that owns keys of the
 // service: the groups that can serve it or, if none can, all that have handlers for it.
-func (r *Router) servingGroups(service uint64, kinds []membership.Services) []byte {
+func (r *Router) servingGroups(service uint64, kinds []member.Services) []byte {
 	up, all, any := make([]byte, len(kinds)), make([]byte, len(kinds)), false
 	for k, kind := range kinds {
 		there, can := kind.Has(service)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -17,14 +18,14 @@ import (
 
 // identify performs a handshake with the process at addr and returns its identity. Handshake
 // rejections are wrapped in the matching errors of package membership.
-func (r *Router) identify(ctx context.Context, addr netip.AddrPort) (membership.Identity, error) {
+func (r *Router) identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
 	conn, err := r.Endpoint.Dial(ctx, addr.String(), "")
 	if err != nil {
-		return membership.Identity{}, membershipError(err)
+		return member.Identity{}, membershipError(err)
 	}
 	defer conn.Close()
 	who := conn.Peer()
-	return membership.Identity{Name: who.Name, Boot: who.Boot}, nil
+	return member.Identity{Name: who.Name, Boot: who.Boot}, nil
 }
 
 func membershipError(err error) error {
@@ -58,7 +59,7 @@ type (
 		// the caller has seen it flap.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
 		// Probe limits the test to one TCP connection, and may name a member to test instead of the
-		// caller. See membership.ReachRequest.
+		// caller. See member.ReachRequest.
 		Probe string `json:"probe,omitempty"`
 		// Routed replaces the test: the node replies once it routes to the caller, or fails with
 		// Unavailable after 2 s.
@@ -66,7 +67,7 @@ type (
 	}
 	// ReachReply is the result of the test.
 	ReachReply struct {
-		Reached membership.Reachability `json:"reached"`
+		Reached member.Reachability `json:"reached"`
 		// WaitMillis is the hold-down for the caller, in ms: how long it should own no keys because
 		// the callee has seen it flap.
 		WaitMillis uint64 `json:"wait_ms,omitempty"`
@@ -86,7 +87,7 @@ func (r *Router) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachRepl
 	if req.Routed {
 		return &ReachReply{}, r.awaitRoute(ctx, req.Node, req.Boot)
 	}
-	ask := membership.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: holdDownOf(req.WaitMillis), Probe: req.Probe}
+	ask := member.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: holdDownOf(req.WaitMillis), Probe: req.Probe}
 	for _, text := range []struct {
 		from string
 		to   *netip.AddrPort
@@ -113,10 +114,10 @@ func holdDownOf(millis uint64) time.Duration {
 }
 
 // askReach calls Reach on the node at addr. Membership calls it before joining through that node.
-func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask membership.ReachRequest) (membership.ReachReply, error) {
+func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
 	conn, err := r.Endpoint.Dial(ctx, addr.String(), ask.To)
 	if err != nil {
-		return membership.ReachReply{}, membershipError(err)
+		return member.ReachReply{}, membershipError(err)
 	}
 	defer conn.Close()
 	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds()), Probe: ask.Probe}
@@ -130,10 +131,10 @@ func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask membersh
 }
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
-func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (membership.ReachReply, error) {
+func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (member.ReachReply, error) {
 	body, err := rpcstate.OfSpec(Reach.Spec()).Request.Encode(nil, req, 0)
 	if err != nil {
-		return membership.ReachReply{}, err
+		return member.ReachReply{}, err
 	}
 	due, _ := ctx.Deadline()
 	reply, err := conn.Call(ctx, &mesh.Request{
@@ -141,7 +142,7 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		Meta: rpcwire.NodeMeta(),
 	})
 	if err != nil {
-		return membership.ReachReply{}, err
+		return member.ReachReply{}, err
 	}
 	defer reply.Release()
 	if reply.Code != mesh.CodeOK {
@@ -149,14 +150,14 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
 			r.log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("member declined the reachability check")
-			return membership.ReachReply{}, nil
+			return member.ReachReply{}, nil
 		}
-		return membership.ReachReply{}, err
+		return member.ReachReply{}, err
 	}
 	decoded, err := rpcstate.OfSpec(Reach.Spec()).Reply.Decode(reply.Body)
 	if err != nil {
-		return membership.ReachReply{}, err
+		return member.ReachReply{}, err
 	}
 	got := decoded.(*ReachReply)
-	return membership.ReachReply{Reached: got.Reached, Wait: holdDownOf(got.WaitMillis)}, nil
+	return member.ReachReply{Reached: got.Reached, Wait: holdDownOf(got.WaitMillis)}, nil
 }

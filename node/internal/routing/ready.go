@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -20,7 +21,7 @@ func (r *Router) whyNotJoined() string {
 	if c != nil && c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"
 	}
-	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), membership.ErrNameNotReleased)) {
+	if c != nil && (errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), member.ErrNameNotReleased)) {
 		return fmt.Sprintf("its cluster has not admitted it: %v", c.JoinError())
 	}
 	var options []string
@@ -116,7 +117,7 @@ func (r *Router) holdDown() {
 func (r *Router) announce(cluster *gossip.Cluster) error {
 	_, _ = r.updateAnnouncement(func(*announcement) { r.storage.joined = true }) // its size does not change
 	r.draftTables()
-	return cluster.UpdateMeta(func(m *membership.Meta) {
+	return cluster.UpdateMeta(func(m *member.Meta) {
 		// A stopping node has announced that it is draining, or is about to.
 		if m.State == membership.StateJoining && !r.Stopping() && cluster.Joined() {
 			m.State = membership.StateServing
@@ -130,7 +131,7 @@ func (r *Router) announce(cluster *gossip.Cluster) error {
 // calls for the keys that other members have already given up.
 func (r *Router) draftTables() {
 	v := r.view.Load()
-	own := membership.Meta{State: membership.StateServing}
+	own := member.Meta{State: membership.StateServing}
 	r.fillMeta(&own)
 	owners := r.servingMembers(v)
 	at, serves := slices.BinarySearchFunc(owners, r.cfg.Name, func(s serviceMember, name string) int { return strings.Compare(s.Name, name) })

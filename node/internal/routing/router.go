@@ -14,6 +14,8 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -104,7 +106,7 @@ type lifecycle struct {
 // gossipState is set by Start. Read its fields only after cluster is not nil.
 type gossipState struct {
 	cluster    atomic.Pointer[gossip.Cluster]
-	onSnapshot func(*membership.Snapshot)
+	onSnapshot func(*member.Snapshot)
 	hasSeeds   bool
 	knownPeers int    // number of peers stored by an earlier run
 	storeName  string // location of the peer store, for messages
@@ -114,7 +116,7 @@ type gossipState struct {
 type views struct {
 	view        atomic.Pointer[View]
 	draft       atomic.Pointer[placements] // precomputed by draftTables; nil: build on view's tables
-	history     []admin.TableChange        // oldest first
+	history     []adminrpc.TableChange     // oldest first
 	subscribers []func(old, next *View)
 }
 
@@ -131,9 +133,10 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 	r.ctx, r.probes = ctx, inflight.New()
 	r.self.Store(balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight))
 	r.health.OnEject(r.onEject)
+	nobody := new(member.Snapshot)
 	r.view.Store(&View{
 		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
-		Members:    &membership.Snapshot{}, Peers: map[string]*Peer{}, Changed: make(chan struct{}),
+		Members:    nobody, Public: sync.OnceValue(nobody.Public), Peers: map[string]*Peer{}, Changed: make(chan struct{}),
 	})
 	r.verifier.firstSlots, r.verifier.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
 	return r, nil
@@ -144,12 +147,12 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 // MarkStopping.
 func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
 	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
-		r.onSnapshot = func(*membership.Snapshot) {}
+		r.onSnapshot = func(*member.Snapshot) {}
 	}
 	r.hasSeeds, r.knownPeers, r.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
 	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
-	cfg.Meta.Params = membership.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
+	cfg.Meta.Params = member.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = r.identify, r.askReach
 	cfg.Events = gossip.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.rejoin, OnDamped: r.onDamped, OnPaused: r.SetPaused}
 	cfg.Events.OnRefute = r.cfg.OnRefute
@@ -178,6 +181,9 @@ func (r *Router) Self() *balance.Node { return r.self.Load() }
 
 // View returns the current view.
 func (r *Router) View() *View { return r.view.Load() }
+
+// Members returns the members of the current view.
+func (r *Router) Members() *member.Snapshot { return r.View().Members }
 
 // Subscribe calls notify for each later view, in order. notify must not block or change the view.
 func (r *Router) Subscribe(notify func(old, next *View)) {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -15,8 +17,8 @@ import (
 // FormatBoot formats a boot id as it appears in admin replies.
 func FormatBoot(boot uint64) string { return fmt.Sprintf("%016x", boot) }
 
-// Members serves admin.Members.
-func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
+// DescribeMembers serves admin.Members.
+func (r *Router) DescribeMembers(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
 	cluster := r.cluster.Load()
 	if cluster == nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "node %s was not started", r.cfg.Name)
@@ -35,7 +37,7 @@ func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin
 		one := admin.MemberInfo{
 			Name: m.Name, Addr: m.Addr.String(), State: m.Health.String(),
 			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: FormatBoot(m.Boot), Reach: reach[m.Name],
-			AgeSeconds: time.Since(membership.BootTime(m.Boot)).Seconds(),
+			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
 		}
 		if p := v.Peers[m.Name]; p != nil && r.cfg.TLS != nil && p.boot == m.Boot {
 			one.Identity, one.Doubt = p.identity.String(), p.verifyErr
@@ -43,7 +45,7 @@ func (r *Router) Members(ctx context.Context, req *admin.MembersRequest) (*admin
 		if own := r.verifier.ownCertErr.Load(); own != nil && m.Name == r.cfg.Name {
 			one.Identity, one.Doubt = identityExpired.String(), (*own).Error()
 		}
-		if m.Health == membership.HealthAlive || m.Health == membership.HealthSuspect {
+		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {
 			one.Serving, one.Share, one.AppUnhealthy = m.State.String(), shares[m.Name], m.AppUnhealthy
 			if m.State == membership.StateServing && one.Identity != "" && one.Identity != identityVerified.String() {
 				one.Serving = one.Identity
@@ -89,7 +91,7 @@ func (r *Router) callStateOf(p *Peer) callState {
 // members with no data. If check is true, it first probes the members over TCP, and pings those
 // that fail over UDP. Gossip's own probes cannot replace that ping, because they also succeed
 // indirectly through other members.
-func (r *Router) reachability(ctx context.Context, v *View, members []membership.Member, check bool) map[string]string {
+func (r *Router) reachability(ctx context.Context, v *View, members []member.Info, check bool) map[string]string {
 	var probing sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentChecks)
 	found, lost := make([]callState, len(members)), make([]bool, len(members))
@@ -97,7 +99,7 @@ func (r *Router) reachability(ctx context.Context, v *View, members []membership
 	for i := range members {
 		m := &members[i]
 		p := v.Peers[m.Name]
-		if p == nil || p.boot != m.Boot || m.Health != membership.HealthAlive && m.Health != membership.HealthSuspect {
+		if p == nil || p.boot != m.Boot || m.Health != member.HealthAlive && m.Health != member.HealthSuspect {
 			continue
 		}
 		found[i] = r.callStateOf(p)
@@ -131,13 +133,13 @@ func (r *Router) reachability(ctx context.Context, v *View, members []membership
 func reachText(calls callState, packetsLost bool) string {
 	switch {
 	case calls == callsFail && packetsLost:
-		return admin.ReachNone
+		return adminrpc.ReachNone
 	case calls == callsFail:
-		return admin.ReachUDP
+		return adminrpc.ReachUDP
 	case packetsLost:
-		return admin.ReachTCP
+		return adminrpc.ReachTCP
 	case calls == callsSucceed:
-		return admin.ReachOK
+		return adminrpc.ReachOK
 	}
 	return ""
 }

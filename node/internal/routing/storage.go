@@ -10,15 +10,15 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/agreement"
 )
 
-// The values of membership.Storage.Classes.
+// The values of member.Storage.Classes.
 const classMemory, classDurable = 1, 2
 
-// storeSetting stands for the store in membership.Storage.Objections. No kind can have this name.
+// storeSetting stands for the store in member.Storage.Objections. No kind can have this name.
 const storeSetting = "mesh"
 
 // storeGrace is how long a ready node may be unable to use a store that others can use. The members
@@ -51,7 +51,7 @@ type storageAnnouncement struct {
 	memory, durable serviceNames // whose class is announced
 	hidden          serviceNames // that the node must never own, because the others disagree
 	down            serviceNames // that need the store, while it cannot be used
-	objections      serviceNames // see membership.Storage
+	objections      serviceNames // see member.Storage
 }
 
 // storageVerdict holds the reasons for which the node refuses calls. It is immutable.
@@ -168,7 +168,7 @@ func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
 
 // observe passes the announcements of the other members to the settings. It reports whether one of them
 // can use its store.
-func (s *storage) observe(self string, members *membership.Snapshot) (othersUsable bool) {
+func (s *storage) observe(self string, members *member.Snapshot) (othersUsable bool) {
 	stores, classes := make(map[string]uint64), make(map[uint64]map[string]uint64, len(s.kinds))
 	for id := range s.kinds {
 		classes[id] = make(map[string]uint64)
@@ -208,7 +208,7 @@ func (s *storage) observe(self string, members *membership.Snapshot) (othersUsab
 }
 
 // classesOf iterates over the services for which m has announced a class.
-func classesOf(m *membership.Member) iter.Seq2[uint64, byte] {
+func classesOf(m *member.Info) iter.Seq2[uint64, byte] {
 	return func(yield func(uint64, byte) bool) {
 		classes := m.Storage.Classes
 		for id := range m.Services.All() {
@@ -220,7 +220,7 @@ func classesOf(m *membership.Member) iter.Seq2[uint64, byte] {
 	}
 }
 
-func durableServices(s *membership.Snapshot) (ids []uint64) {
+func durableServices(s *member.Snapshot) (ids []uint64) {
 	for i := range s.Members {
 		for id, class := range classesOf(&s.Members[i]) {
 			if class == classDurable && !slices.Contains(ids, id) {
@@ -293,7 +293,7 @@ func (r *Router) logVerdict(old, next *storageVerdict) {
 }
 
 // storageOf returns the gossip form of a, for a member that announces the given services.
-func (a *storageAnnouncement) storageOf(services membership.Services) membership.Storage {
+func (a *storageAnnouncement) storageOf(services member.Services) member.Storage {
 	classOf := make(map[uint64]byte)
 	for _, name := range a.memory.all() {
 		classOf[wire.ServiceID(name)] = classMemory
@@ -305,7 +305,7 @@ func (a *storageAnnouncement) storageOf(services membership.Services) membership
 	for id := range services.All() {
 		classes = append(classes, classOf[id])
 	}
-	return membership.Storage{
-		Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00"), Objections: membership.NewServices(a.objections.all()...),
+	return member.Storage{
+		Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00"), Objections: member.NewServices(a.objections.all()...),
 	}
 }

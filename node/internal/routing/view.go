@@ -7,8 +7,10 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
@@ -21,10 +23,11 @@ import (
 // other member in Members.
 type View struct {
 	placements
-	Members *membership.Snapshot
-	Peers   map[string]*Peer // all members but this node
-	Ready   bool             // this node may route and serve keyed calls
-	Joined  bool             // it has completed its join, so the tables are in effect
+	Members *member.Snapshot
+	Public  func() *membership.Snapshot // returns Members as apps see them
+	Peers   map[string]*Peer            // all members but this node
+	Ready   bool                        // this node may route and serve keyed calls
+	Joined  bool                        // it has completed its join, so the tables are in effect
 	Changed chan struct{}
 
 	durable []uint64 // the ids of the services that a member keeps in the store
@@ -48,11 +51,11 @@ type Peer struct {
 // IsMember reports whether a live member has this address.
 func (r *Router) IsMember(addr netip.Addr) bool {
 	v := r.view.Load()
-	return v != nil && slices.ContainsFunc(v.Members.Members, func(m membership.Member) bool { return m.Addr.Addr() == addr })
+	return v != nil && slices.ContainsFunc(v.Members.Members, func(m member.Info) bool { return m.Addr.Addr() == addr })
 }
 
 // onMembers handles a new snapshot. Membership calls it from one goroutine, in order.
-func (r *Router) onMembers(s *membership.Snapshot) {
+func (r *Router) onMembers(s *member.Snapshot) {
 	if !r.Stopping() { // members that leave together must find each other again
 		r.onSnapshot(s)
 	}
@@ -69,10 +72,13 @@ func (r *Router) onMembers(s *membership.Snapshot) {
 
 // replaceLocked publishes a view of the members in s as the successor of old. The caller holds
 // viewMu.
-func (r *Router) replaceLocked(old *View, s *membership.Snapshot, peers map[string]*Peer) {
+func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*Peer) {
 	next := &View{
-		placements: old.placements, Members: s, Peers: peers,
+		placements: old.placements, Members: s, Public: old.Public, Peers: peers,
 		Ready: old.Joined, Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s),
+	}
+	if s != old.Members {
+		next.Public = sync.OnceValue(s.Public)
 	}
 	next.Ready = next.Ready && r.mayServe()
 	if owners := r.servingMembers(next); r.wantsTable(next, owners) {
@@ -123,9 +129,9 @@ func (r *Router) servingMembers(v *View) []serviceMember {
 const retireTimeout = 5 * time.Second
 
 // peersOf returns the handles of all other members. Members that did not change keep theirs.
-func (r *Router) peersOf(s *membership.Snapshot, old *View) map[string]*Peer {
+func (r *Router) peersOf(s *member.Snapshot, old *View) map[string]*Peer {
 	peers := maps.Clone(old.Peers)
-	DiffMembers(old.Members.Members, s.Members, func(was, now *membership.Member) {
+	DiffMembers(old.Members.Members, s.Members, func(was, now *member.Info) {
 		switch {
 		case now == nil:
 			delete(peers, was.Name)
@@ -139,7 +145,7 @@ func (r *Router) peersOf(s *membership.Snapshot, old *View) map[string]*Peer {
 
 // DiffMembers calls visit for each difference between two member lists, both sorted by name. was is
 // nil for an added member, and now is nil for a removed one.
-func DiffMembers(old, next []membership.Member, visit func(was, now *membership.Member)) {
+func DiffMembers(old, next []member.Info, visit func(was, now *member.Info)) {
 	for len(old) > 0 || len(next) > 0 {
 		switch {
 		case len(next) == 0 || len(old) > 0 && old[0].Name < next[0].Name:
@@ -160,7 +166,7 @@ func DiffMembers(old, next []membership.Member, visit func(was, now *membership.
 // peerOf returns the handle for m. It copies old if the process and address are unchanged, and
 // creates a new handle otherwise. Calls notice a restart before gossip does, so a new handle keeps
 // those of old's connections that already lead to the new process. The others are closed.
-func (r *Router) peerOf(m *membership.Member, old *Peer) *Peer {
+func (r *Router) peerOf(m *member.Info, old *Peer) *Peer {
 	addr := m.Addr.String()
 	if old != nil && old.boot == m.Boot && old.Addr() == addr {
 		next := *old
@@ -215,7 +221,7 @@ func (r *Router) closePeer(p *Peer, keep ...*mesh.Peer) {
 }
 
 // loadOf returns the load statistics of a member. They are reset if its zone or weight has changed.
-func loadOf(old *balance.Node, m *membership.Member) *balance.Node {
+func loadOf(old *balance.Node, m *member.Info) *balance.Node {
 	if old != nil && old.Zone == m.Zone && old.Weight == m.Weight {
 		return old
 	}
@@ -241,7 +247,7 @@ func (r *Router) WaitView(ctx context.Context, want func(*View) bool) error {
 // change replaces it.
 
 // InjectMembers applies s as if gossip had delivered it. It is for tests.
-func (r *Router) InjectMembers(s *membership.Snapshot) { r.onMembers(s) }
+func (r *Router) InjectMembers(s *member.Snapshot) { r.onMembers(s) }
 
 // InjectTable installs table for all services.
 func (r *Router) InjectTable(table *router.Table) {

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 )
@@ -15,7 +16,7 @@ import (
 // Apply updates the view of an External router from an event sent by its contact node. An error
 // means that this event or an earlier one was invalid, and the client must request the full member
 // list.
-func (r *Router) Apply(e *admin.WatchEvent) error {
+func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 	r.viewMu.Lock()
 	defer r.viewMu.Unlock()
 	old := *r.view.Load()
@@ -28,7 +29,7 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 		old.placements = placements{Placement: &Placement{Table: table}}
 		r.fillSets(&old)
 	}
-	members := map[string]membership.Member{}
+	members := map[string]member.Info{}
 	if !e.All {
 		for _, m := range old.Members.Members {
 			members[m.Name] = m
@@ -39,18 +40,18 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 	}
 	for _, m := range e.Changed {
 		addr, err := netip.ParseAddrPort(m.Addr)
-		state, known := membership.ParseState(m.State)
-		services := membership.Services(m.Services)
+		state, known := member.ParseState(m.State)
+		services := member.Services(m.Services)
 		if err != nil || !known || m.Name == "" || !services.Valid() || !(m.Weight >= router.MinWeight && m.Weight <= router.MaxWeight) {
 			return fmt.Errorf("node: member %s sent an invalid entry for member %.128q", e.Node, m.Name)
 		}
-		members[m.Name] = membership.Member{
+		members[m.Name] = member.Info{
 			Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services,
-			Storage: membership.Storage{Classes: string(m.Classes)},
+			Storage: member.Storage{Classes: string(m.Classes)},
 		}
 	}
-	s := &membership.Snapshot{Members: slices.Collect(maps.Values(members))}
-	slices.SortFunc(s.Members, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
+	s := &member.Snapshot{Members: slices.Collect(maps.Values(members))}
+	slices.SortFunc(s.Members, func(a, b member.Info) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
 	r.departed.record(before.Members, s)
 	old.Joined = true
@@ -63,21 +64,21 @@ func (r *Router) Apply(e *admin.WatchEvent) error {
 }
 
 // Changes returns the watch event that leads from old to v. If old is nil, it lists all members.
-func (r *Router) Changes(old, v *View) *admin.WatchEvent {
-	e := &admin.WatchEvent{
+func (r *Router) Changes(old, v *View) *adminrpc.WatchEvent {
+	e := &adminrpc.WatchEvent{
 		Node: r.cfg.Name, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
 		Fingerprint: v.Table.Fingerprint().String(),
 	}
-	var before []membership.Member
+	var before []member.Info
 	if old != nil {
 		before = r.clientMembers(old)
 	}
-	DiffMembers(before, r.clientMembers(v), func(was, now *membership.Member) {
+	DiffMembers(before, r.clientMembers(v), func(was, now *member.Info) {
 		if now == nil {
 			e.Gone = append(e.Gone, was.Name)
 			return
 		}
-		e.Changed = append(e.Changed, admin.WatchMember{
+		e.Changed = append(e.Changed, adminrpc.WatchMember{
 			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
 			Boot: now.Boot, Services: []byte(now.Services), Classes: []byte(now.Storage.Classes),
 		})
@@ -87,13 +88,13 @@ func (r *Router) Changes(old, v *View) *admin.WatchEvent {
 
 // clientMembers returns the members of v with only the fields that clients use. Unverified serving
 // members are reported as joining, so that clients do not route to them.
-func (r *Router) clientMembers(v *View) []membership.Member {
-	list := make([]membership.Member, len(v.Members.Members))
+func (r *Router) clientMembers(v *View) []member.Info {
+	list := make([]member.Info, len(v.Members.Members))
 	for i, m := range v.Members.Members {
 		if m.State == membership.StateServing && !r.isVerified(v, m.Name) {
 			m.State = membership.StateJoining
 		}
-		list[i] = membership.Member{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
+		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
 		list[i].Storage.Classes = m.Storage.Classes
 	}
 	return list

@@ -1,7 +1,7 @@
 package stats
 
 import (
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -36,8 +36,8 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 
 // Activity returns the counters of each method that has had calls, sorted by name. There are at
 // most maxMethods entries, plus one for all other methods.
-func (m *Methods) Activity() []admin.MethodActivity {
-	list := []admin.MethodActivity{}
+func (m *Methods) Activity() []adminrpc.MethodActivity {
+	list := []adminrpc.MethodActivity{}
 	for _, s := range m.sorted() {
 		if one := s.activity(); one.Served.Calls+one.Made.Calls > 0 {
 			list = append(list, one)
@@ -46,15 +46,15 @@ func (m *Methods) Activity() []admin.MethodActivity {
 	return list
 }
 
-func (m *Method) activity() admin.MethodActivity {
-	one := admin.MethodActivity{Method: m.name}
+func (m *Method) activity() adminrpc.MethodActivity {
+	one := adminrpc.MethodActivity{Method: m.name}
 	m.Served.Each(func(code string, n uint64) { addCalls(&one.Served, code, n) })
 	m.eachOutgoing(func(_ rpc.DestKind, code string, n uint64) { addCalls(&one.Made, code, n) })
 	one.Served.Took, one.Made.Took = timesOf(&m.Running), timesOf(&m.Took)
 	return one
 }
 
-func addCalls(c *admin.CallCounts, code string, n uint64) {
+func addCalls(c *adminrpc.CallCounts, code string, n uint64) {
 	c.Calls += n
 	if code == rpc.OK.String() {
 		return
@@ -66,12 +66,12 @@ func addCalls(c *admin.CallCounts, code string, n uint64) {
 }
 
 // timesOf returns the non-empty buckets of a histogram.
-func timesOf(h *metrics.Histogram) (times []admin.TimeCount) {
+func timesOf(h *metrics.Histogram) (times []adminrpc.TimeCount) {
 	var s metrics.Snapshot
 	h.Snapshot(&s)
 	for i, n := range s.Counts {
 		if n > 0 {
-			times = append(times, admin.TimeCount{Below: metrics.UpperBound(i), Calls: n})
+			times = append(times, adminrpc.TimeCount{Below: metrics.UpperBound(i), Calls: n})
 		}
 	}
 	return times

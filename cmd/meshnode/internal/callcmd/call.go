@@ -26,6 +26,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -152,8 +153,8 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	return []string{
-		admin.Ping.Name(), admin.Echo.Name(), admin.Members.Name(), admin.Owner.Name(), admin.Explain.Name(), admin.Ring.Name(),
-		admin.Stats.Name(), admin.Metrics.Name(),
+		adminrpc.Ping.Name(), adminrpc.Echo.Name(), admin.Members.Name(), adminrpc.Owner.Name(), adminrpc.Explain.Name(), adminrpc.Ring.Name(),
+		adminrpc.Stats.Name(), adminrpc.Metrics.Name(),
 	}, cobra.ShellCompDirectiveNoFileComp
 }
 

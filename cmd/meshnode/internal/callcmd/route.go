@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -57,7 +58,7 @@ func newRoute(a *cli.App) *cobra.Command {
 	flags.StringVarP(&f.keys, "keys", "k", "", "`file` with one key per line, or - for standard input")
 	a.AnyAddrFlag(cmd)
 	cli.Flag(cmd, &f.parallel, "parallel", "p", "64", "keep `n` calls in flight", cli.ParseCount(1, 10_000))
-	flags.StringVar(&f.method, "method", admin.Echo.Name(), "`name` of the method to call")
+	flags.StringVar(&f.method, "method", adminrpc.Echo.Name(), "`name` of the method to call")
 	cli.Flag(cmd, &f.timeout, "timeout", "t", "5s", "fail each call after this `duration`", cli.ParseTimeout)
 	a.OutputFlag(cmd)
 	return cmd
@@ -131,7 +132,7 @@ func routeAll(ctx context.Context, keys *keyReader, workers int, fn func(key str
 
 // routeOne calls --method for key and returns the replying node: the owner or a fallback owner.
 func routeOne(ctx context.Context, c rpc.Caller, f *routeFlags, key string) (string, error) {
-	if f.method == admin.Echo.Name() {
+	if f.method == adminrpc.Echo.Name() {
 		by, err := cli.EchoKey(ctx, c, key, rpc.Timeout(f.timeout))
 		return by.Node, err
 	}

@@ -52,7 +52,7 @@ func newKeygen(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&f.out, "out", "", "write the key to this `file` with mode 0600")
 	cmd.Flags().BoolVar(&f.force, "force", false, "overwrite an existing file")
 	cli.Flag(cmd, &f.size, "bytes", "", "32", "key `length` in bytes: 16, 24 or 32", func(text string) (int, error) {
-		n, err := cli.ParseCount(16, membership.KeySize)(text)
+		n, err := cli.ParseCount(16, 32)(text)
 		if err != nil || n%8 != 0 {
 			return 0, errors.New("want 16, 24 or 32")
 		}

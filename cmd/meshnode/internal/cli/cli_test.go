@@ -7,14 +7,14 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 func TestCheckEcho(t *testing.T) {
-	body, err := rpc.Encode(nil, &admin.EchoReply{Node: "a", Data: "k"})
+	body, err := rpc.Encode(nil, &adminrpc.EchoReply{Node: "a", Data: "k"})
 	if err != nil {
 		t.Fatal(err)
 	}

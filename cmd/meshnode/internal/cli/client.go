@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -81,12 +81,12 @@ func Forward(ctx context.Context, c rpc.Caller, req *forward.Request, opts ...rp
 
 // EchoKey calls mesh.Echo on key's owner or a fallback owner, through c, and verifies the reply.
 func EchoKey(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) (EchoResult, error) {
-	body, err := rpc.Encode(nil, &admin.EchoRequest{Data: key})
+	body, err := rpc.Encode(nil, &adminrpc.EchoRequest{Data: key})
 	if err != nil {
 		return EchoResult{}, err
 	}
 	answers, err := Forward(ctx, c, &forward.Request{
-		Method: admin.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
+		Method: adminrpc.Echo.Name(), Body: body, Keyed: true, Key: key, Idempotent: true,
 	}, opts...)
 	if err != nil {
 		return EchoResult{}, err
@@ -106,7 +106,7 @@ func checkEcho(a *forward.Answer, key string) (EchoResult, error) {
 	if err := a.Err(); err != nil {
 		return result, err
 	}
-	var echo admin.EchoReply
+	var echo adminrpc.EchoReply
 	if err := rpc.Decode(a.Body, &echo); err != nil {
 		return result, fmt.Errorf("reply of %s: %w", a.Node, err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/queue"
@@ -185,7 +186,7 @@ func twoProcesses() *snapshot {
 	}}
 	for i, name := range []string{"node-1", "node-2"} {
 		p := &process{name: name, addr: "127.0.0.1:" + strconv.Itoa(i+1), http: "127.0.0.1:" + strconv.Itoa(i+8), cmd: &exec.Cmd{Process: &os.Process{Pid: 10 + i}}}
-		s.procs = append(s.procs, processStatus{process: p, ping: &admin.PingReply{
+		s.procs = append(s.procs, processStatus{process: p, ping: &adminrpc.PingReply{
 			Ready: true, Members: 2, Owners: 2, Fingerprint: "0123456789abcdef", MembersDigest: "00000000000000aa",
 		}})
 	}
@@ -311,9 +312,9 @@ func TestDevKeepsStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if run == 0 {
-			_, err = admin.Echo.Send(t.Context(), queue.New(c), nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
+			_, err = adminrpc.Echo.Send(t.Context(), queue.New(c), nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
 		} else {
-			_, err = admin.Echo.Await(t.Context(), queue.New(c), "kept")
+			_, err = adminrpc.Echo.Await(t.Context(), queue.New(c), "kept")
 		}
 		if c.Close(); err != nil {
 			t.Errorf("run %d: %v", run, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -81,7 +82,7 @@ func (r *onceReport) check(ctx context.Context, w *watcher) error {
 	}
 	owners := make([]string, len(keys))
 	for i, c := range w.clients {
-		reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: keys, N: 1})
+		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: keys, N: 1})
 		if err != nil {
 			return fmt.Errorf("cannot get key owners from %s: %w", w.procs[i].name, err)
 		}

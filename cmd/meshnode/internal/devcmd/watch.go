@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -45,7 +46,7 @@ type snapshot struct {
 type processStatus struct {
 	*process
 	exit string // exit status; empty while it is running
-	ping *admin.PingReply
+	ping *adminrpc.PingReply
 	err  error // set if the ping failed
 }
 
@@ -65,7 +66,7 @@ func (w *watcher) poll(ctx context.Context) *snapshot {
 }
 
 // ping pings process i, connecting to it first if necessary.
-func (w *watcher) ping(ctx context.Context, i int) (*admin.PingReply, error) {
+func (w *watcher) ping(ctx context.Context, i int) (*adminrpc.PingReply, error) {
 	if w.clients[i] == nil {
 		ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 		defer cancel()
@@ -75,7 +76,7 @@ func (w *watcher) ping(ctx context.Context, i int) (*admin.PingReply, error) {
 		}
 		w.clients[i] = c
 	}
-	return admin.Ping.Call(ctx, w.clients[i], &admin.PingRequest{}, rpc.Timeout(cli.PollTimeout))
+	return adminrpc.Ping.Call(ctx, w.clients[i], &adminrpc.PingRequest{}, rpc.Timeout(cli.PollTimeout))
 }
 
 // members fetches the member list from the first ready process or, if none is ready, from the first

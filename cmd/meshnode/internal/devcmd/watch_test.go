@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -30,7 +30,7 @@ func TestDisagreementErrorStaysShort(t *testing.T) {
 		{
 			snapshotOf(60, func(i int, p *processStatus) {
 				if p.err = refused; i >= 58 {
-					p.err, p.ping = nil, &admin.PingReply{Ready: true, Members: 2, Fingerprint: "0123456789abcdef"}
+					p.err, p.ping = nil, &adminrpc.PingReply{Ready: true, Members: 2, Fingerprint: "0123456789abcdef"}
 				}
 			}),
 			"58 of 60 do not answer: node-1, node-2, node-3 and 55 more (node-1 does not answer: no answer within the deadline); " +
@@ -38,9 +38,9 @@ func TestDisagreementErrorStaysShort(t *testing.T) {
 		},
 		{
 			snapshotOf(100, func(i int, p *processStatus) {
-				p.ping = &admin.PingReply{Why: fmt.Sprintf("it sees %d of the 100 members that it expects", i)}
+				p.ping = &adminrpc.PingReply{Why: fmt.Sprintf("it sees %d of the 100 members that it expects", i)}
 				if i == 7 {
-					p.ping = &admin.PingReply{Ready: true, Members: 100, Fingerprint: "aa"}
+					p.ping = &adminrpc.PingReply{Ready: true, Members: 100, Fingerprint: "aa"}
 				}
 			}),
 			"99 of 100 are not ready: node-1, node-2, node-3 and 96 more " +
@@ -48,7 +48,7 @@ func TestDisagreementErrorStaysShort(t *testing.T) {
 		},
 		{ // a different table on each
 			snapshotOf(9, func(i int, p *processStatus) {
-				p.ping = &admin.PingReply{Ready: true, Members: 9, Fingerprint: fmt.Sprint(i)}
+				p.ping = &adminrpc.PingReply{Ready: true, Members: 9, Fingerprint: fmt.Sprint(i)}
 			}),
 			"node-1 is ready, sees 9 members, has table 0; node-2 is ready, sees 9 members, has table 1; " +
 				"node-3 is ready, sees 9 members, has table 2; node-4 is ready, sees 9 members, has table 3; " +
@@ -56,7 +56,7 @@ func TestDisagreementErrorStaysShort(t *testing.T) {
 		},
 		{ // the same table with other processes
 			snapshotOf(4, func(i int, p *processStatus) {
-				p.ping = &admin.PingReply{Ready: true, Members: 4, Fingerprint: "aa", MembersDigest: fmt.Sprint(i % 2)}
+				p.ping = &adminrpc.PingReply{Ready: true, Members: 4, Fingerprint: "aa", MembersDigest: fmt.Sprint(i % 2)}
 			}),
 			"2 of 4 are ready, see 4 members, have table aa: node-1, node-3; 2 of 4 are ready, see 4 members, have table aa: node-2, node-4",
 		},

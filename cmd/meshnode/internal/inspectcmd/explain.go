@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -70,11 +70,11 @@ type explanation struct {
 
 // viewGroup is a set of members that report the same table fingerprint and membership digest.
 type viewGroup struct {
-	Fingerprint   string               `json:"fingerprint"`
-	MembersDigest string               `json:"members_digest"`
-	Owners        []admin.OwnerInfo    `json:"owners"`
-	Partition     uint32               `json:"partition"`
-	Members       []admin.ExplainReply `json:"members"`
+	Fingerprint   string                  `json:"fingerprint"`
+	MembersDigest string                  `json:"members_digest"`
+	Owners        []adminrpc.OwnerInfo    `json:"owners"`
+	Partition     uint32                  `json:"partition"`
+	Members       []adminrpc.ExplainReply `json:"members"`
 }
 
 // silentNode is a member that did not reply, or replied with an error or an invalid body.
@@ -84,7 +84,7 @@ type silentNode struct {
 }
 
 func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeout time.Duration, all bool, service string) error {
-	answers, err := broadcast(ctx, c, admin.Explain.Name(), &admin.ExplainRequest{Key: key, Service: service}, timeout)
+	answers, err := broadcast(ctx, c, adminrpc.Explain.Name(), &adminrpc.ExplainRequest{Key: key, Service: service}, timeout)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func explainAnswers(key string, answers []forward.Answer) *explanation {
 	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
 	for i := range answers {
 		answer := &answers[i]
-		var reply admin.ExplainReply
+		var reply adminrpc.ExplainReply
 		err := answer.Err()
 		if err == nil {
 			err = rpc.Decode(answer.Body, &reply)
@@ -256,7 +256,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 	}
 	t := render.NewTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
 	members := slices.Clone(g.Members)
-	slices.SortStableFunc(members, func(a, b admin.ExplainReply) int {
+	slices.SortStableFunc(members, func(a, b adminrpc.ExplainReply) int {
 		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
 	})
 	for _, m := range members[:min(len(members), limit)] {
@@ -274,7 +274,7 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 }
 
 // explainNote returns the NOTE column for a member: anything unusual about its view.
-func explainNote(m *admin.ExplainReply) string {
+func explainNote(m *adminrpc.ExplainReply) string {
 	var notes []string
 	if !m.Ready {
 		notes = append(notes, "not ready: "+render.OneLine(m.Why))
@@ -291,7 +291,7 @@ func explainNote(m *admin.ExplainReply) string {
 }
 
 // whoChanged lists the members whose join, departure or update caused a table change.
-func whoChanged(c *admin.TableChange) string {
+func whoChanged(c *adminrpc.TableChange) string {
 	var parts []string
 	for _, p := range []struct {
 		what  string

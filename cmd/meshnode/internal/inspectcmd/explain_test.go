@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -41,7 +41,7 @@ func testExplain(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 }
 
 func testRing(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
-	r := clitest.Decode[admin.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
+	r := clitest.Decode[adminrpc.RingReply](t, meshnode.MustRun(t, "ring", "-o", "json"))
 	if len(r.Shares) != len(nodes) || r.Spread < 1 || r.Spread > 1.06 || len(r.Changes) == 0 || r.Bytes == 0 {
 		t.Errorf("got %+v", r)
 	}
@@ -137,10 +137,10 @@ func documentedStats(t *testing.T, meshnode clitest.Program) {
 // Members that disagree, or do not answer, are shown as such.
 func TestExplainDisagreement(t *testing.T) {
 	answer := func(name, fingerprint, owner string, age float64) forward.Answer {
-		body, err := rpc.Encode(nil, &admin.ExplainReply{
+		body, err := rpc.Encode(nil, &adminrpc.ExplainReply{
 			Node: name, Ready: name != "d", Why: "it is looking for a seed", Key: "k", Fingerprint: fingerprint,
-			Owners: []admin.OwnerInfo{{Name: owner, Passed: name == "b"}}, Members: 4, InTable: 3, Partitions: 16384, Slack: 50,
-			LastChange: &admin.TableChange{Joined: []string{"d", "e", "f", "g"}, Moved: 100}, AgeSeconds: age,
+			Owners: []adminrpc.OwnerInfo{{Name: owner, Passed: name == "b"}}, Members: 4, InTable: 3, Partitions: 16384, Slack: 50,
+			LastChange: &adminrpc.TableChange{Joined: []string{"d", "e", "f", "g"}, Moved: 100}, AgeSeconds: age,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -170,18 +170,18 @@ func TestExplainDisagreement(t *testing.T) {
 // same incarnation of each process.
 func TestExplainAgreementConditions(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*admin.ExplainReply)
+		change func(*adminrpc.ExplainReply)
 		want   string // expected in the text
 	}{
-		"":                 {func(*admin.ExplainReply) {}, "all 3 members agree on key k"},
-		"another table":    {func(r *admin.ExplainReply) { r.Fingerprint = "2222" }, "3 members, 2 different tables, 0 without an answer: key k"},
-		"a former process": {func(r *admin.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 membership views, 0 without an answer: key k"},
-		"not ready":        {func(r *admin.ExplainReply) { r.Ready, r.Why = false, "it is stopping" }, "3 members, 1 table, 1 not ready, 0 without an answer: key k"},
+		"":                 {func(*adminrpc.ExplainReply) {}, "all 3 members agree on key k"},
+		"another table":    {func(r *adminrpc.ExplainReply) { r.Fingerprint = "2222" }, "3 members, 2 different tables, 0 without an answer: key k"},
+		"a former process": {func(r *adminrpc.ExplainReply) { r.MembersDigest = "bbbb" }, "3 members, 1 table, but 2 membership views, 0 without an answer: key k"},
+		"not ready":        {func(r *adminrpc.ExplainReply) { r.Ready, r.Why = false, "it is stopping" }, "3 members, 1 table, 1 not ready, 0 without an answer: key k"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var answers []forward.Answer
 			for _, who := range []string{"a", "b", "c"} {
-				r := admin.ExplainReply{Node: who, Ready: true, Fingerprint: "1111", MembersDigest: "aaaa"}
+				r := adminrpc.ExplainReply{Node: who, Ready: true, Fingerprint: "1111", MembersDigest: "aaaa"}
 				if who == "c" {
 					c.change(&r)
 				}
@@ -201,9 +201,9 @@ func TestExplainAgreementConditions(t *testing.T) {
 
 // The output for a thousand members fits on a screen.
 func TestRingOutputFitsScreen(t *testing.T) {
-	r := &admin.RingReply{Node: "n", Partitions: 1 << 16}
+	r := &adminrpc.RingReply{Node: "n", Partitions: 1 << 16}
 	for i := range 1000 {
-		r.Shares = append(r.Shares, admin.ShareInfo{Name: fmt.Sprintf("node-%04d", i), Load: float64(i), Fraction: 0.001})
+		r.Shares = append(r.Shares, adminrpc.ShareInfo{Name: fmt.Sprintf("node-%04d", i), Load: float64(i), Fraction: 0.001})
 	}
 	lines := ringLines(r, false, time.Now())
 	text := strings.Join(lines, "\n")
@@ -239,7 +239,7 @@ func TestExplainOutputFitsScreen(t *testing.T) {
 					x.Groups = append(x.Groups, viewGroup{Fingerprint: fmt.Sprint(at)})
 					at = len(x.Groups) - 1
 				}
-				x.Groups[at].Members = append(x.Groups[at].Members, admin.ExplainReply{Node: who, Ready: i != 999, LastChange: &admin.TableChange{}})
+				x.Groups[at].Members = append(x.Groups[at].Members, adminrpc.ExplainReply{Node: who, Ready: i != 999, LastChange: &adminrpc.TableChange{}})
 			}
 			lines := x.lines(false)
 			text := strings.Join(lines, "\n")
@@ -273,7 +273,7 @@ func TestExplainSingleNode(t *testing.T) {
 // The text about a change says which members crashed and which left.
 func TestTableChangeText(t *testing.T) {
 	t.Parallel()
-	for want, c := range map[string]admin.TableChange{
+	for want, c := range map[string]adminrpc.TableChange{
 		"d joined":                           {Joined: []string{"d"}},
 		"a left":                             {Left: []string{"a"}},
 		"b crashed":                          {Crashed: []string{"b"}},

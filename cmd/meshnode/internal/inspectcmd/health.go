@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -68,16 +68,16 @@ func runHealth(ctx context.Context, a *cli.App, ready bool) error {
 }
 
 // ping calls mesh.Ping on the node at --addr over a new connection.
-func ping(ctx context.Context, a *cli.App) (*admin.PingReply, error) {
+func ping(ctx context.Context, a *cli.App) (*adminrpc.PingReply, error) {
 	c, err := a.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	return admin.Ping.Call(ctx, c, &admin.PingRequest{})
+	return adminrpc.Ping.Call(ctx, c, &adminrpc.PingRequest{})
 }
 
-func healthLine(p *admin.PingReply) string {
+func healthLine(p *adminrpc.PingReply) string {
 	if !p.Ready {
 		return fmt.Sprintf("%s is alive but not ready: %s", p.Node, render.OneLine(p.Why))
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -122,12 +123,12 @@ func TestMembersTable(t *testing.T) {
 	}
 	const heads, dead = "NAME ADDRESS STATE SERVING ZONE WEIGHT SHARE AGE", "checkout-13 10.200.100.13:7101 dead - - 1 0.0% -"
 	check("plain", heads, dead)
-	members[0].Identity, members[0].Reach = "proven", admin.ReachOK
+	members[0].Identity, members[0].Reach = "proven", adminrpc.ReachOK
 	check("with TLS", heads, dead)
 	if lines := membersTable(members, true).Lines(); !strings.HasSuffix(lines[0], "IDENTITY  REACH") || !strings.HasSuffix(lines[1], "proven    ok") {
 		t.Errorf("with --wide:\n%s", strings.Join(lines, "\n"))
 	}
-	members[0].Reach = admin.ReachTCP
+	members[0].Reach = adminrpc.ReachTCP
 	check("with UDP blocked", "NAME ADDRESS STATE SERVING ZONE SHARE REACH", "checkout-13 10.200.100.13:7101 dead - - 0.0% -")
 	if lines := membersTable(members, false).Lines(); !strings.HasSuffix(lines[1], "tcp only") {
 		t.Errorf("with UDP blocked:\n%s", strings.Join(lines, "\n"))
@@ -138,7 +139,7 @@ func testHealth(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	if out := meshnode.MustRun(t, "health", "--ready"); !strings.HasPrefix(out, "n2 is ready: 3 members, 3 owners") {
 		t.Errorf("health says %q", out)
 	}
-	if got := clitest.Decode[admin.PingReply](t, meshnode.MustRun(t, "health", "-o", "json")); got.Node != "n2" || !got.Ready || got.Members != 3 {
+	if got := clitest.Decode[adminrpc.PingReply](t, meshnode.MustRun(t, "health", "-o", "json")); got.Node != "n2" || !got.Ready || got.Members != 3 {
 		t.Errorf("health -o json says %+v", got)
 	}
 	lonely, err := node.New(node.Config{Name: "lonely", Cluster: "l", Profile: membership.Local, Join: node.Join{MinMembers: 2}})
@@ -164,9 +165,9 @@ func testHealth(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 func testOwner(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	table := nodes[0].Table()
 	keys := []string{"alice", "bob", "a b", "", "käse\t"}
-	owners := clitest.Decode[[]admin.KeyOwner](t, meshnode.MustRun(t, append([]string{"owner", "--owners", "2", "-o", "json"}, keys...)...))
+	owners := clitest.Decode[[]adminrpc.KeyOwner](t, meshnode.MustRun(t, append([]string{"owner", "--owners", "2", "-o", "json"}, keys...)...))
 	for i, o := range owners {
-		want := admin.KeyOwner{
+		want := adminrpc.KeyOwner{
 			Key: keys[i], Partition: table.Partition(keys[i]), Fingerprint: table.Fingerprint().String(),
 			Owners: table.Owners(table.Partition(keys[i]), 2, nil),
 		}
@@ -188,7 +189,7 @@ func testLeave(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	<-leaver.Done()
 	clitest.WaitFor(t, func() bool { return nodes[0].Table().Len() == 2 && nodes[1].Table().Len() == 2 })
 	out := meshnode.MustRun(t, "leave", "--addr", nodes[0].Addr().String(), "--wait", "-o", "json")
-	if got := clitest.Decode[admin.LeaveReply](t, out); got.Node != "n1" {
+	if got := clitest.Decode[adminrpc.LeaveReply](t, out); got.Node != "n1" {
 		t.Errorf("leave printed %q", out)
 	}
 	select {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -53,11 +53,11 @@ func runLeave(ctx context.Context, a *cli.App, wait bool, timeout time.Duration)
 		return err
 	}
 	defer c.Close()
-	before, err := admin.Ping.Call(ctx, c, &admin.PingRequest{})
+	before, err := adminrpc.Ping.Call(ctx, c, &adminrpc.PingRequest{})
 	if err != nil {
 		return err
 	}
-	reply, err := admin.Leave.Call(ctx, c, &admin.LeaveRequest{})
+	reply, err := adminrpc.Leave.Call(ctx, c, &adminrpc.LeaveRequest{})
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ const stopPoll = 50 * time.Millisecond
 // awaitStop waits until the process that sent the ping reply before has released its port:
 // connections to --addr are refused, or a different process replies. Other errors do not count,
 // because a node that drops connections may still be leaving and one that times out may be frozen.
-func awaitStop(ctx context.Context, a *cli.App, before *admin.PingReply, timeout time.Duration) error {
+func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
 // awaitStop keeps waiting while a node drops connections or is frozen, and returns once the port is
@@ -36,7 +36,7 @@ func TestAwaitStopWaitsForPortRelease(t *testing.T) {
 			}()
 			a := &cli.App{Addr: ln.Addr().String()}
 			result := make(chan error, 1)
-			go func() { result <- awaitStop(t.Context(), a, &admin.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
+			go func() { result <- awaitStop(t.Context(), a, &adminrpc.PingReply{Node: "a", Boot: "1"}, time.Minute) }()
 			clitest.WaitFor(t, func() bool { return accepted.Load() > 1 || len(result) > 0 })
 			if len(result) > 0 {
 				t.Fatalf("returned while the port was in use: %v", <-result)

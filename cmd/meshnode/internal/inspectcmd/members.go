@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -63,7 +64,7 @@ func newMembers(a *cli.App) *cobra.Command {
 // membersTable formats the member list. Unless wide is set, it fits in 80 columns for typical
 // names.
 func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
-	unreached := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Reach != "" && m.Reach != admin.ReachOK })
+	unreached := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Reach != "" && m.Reach != adminrpc.ReachOK })
 	secured := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Identity != "" })
 	hasVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.Version != "" })
 	hasAppVersion := slices.ContainsFunc(members, func(m admin.MemberInfo) bool { return m.AppVersion != "" })

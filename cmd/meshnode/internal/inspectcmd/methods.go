@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -45,7 +45,7 @@ func newMethods(a *cli.App) *cobra.Command {
 }
 
 func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) error {
-	answers, err := broadcast(ctx, c, admin.Methods.Name(), &admin.MethodsRequest{}, 5*time.Second)
+	answers, err := broadcast(ctx, c, adminrpc.Methods.Name(), &adminrpc.MethodsRequest{}, 5*time.Second)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func runMethods(ctx context.Context, a *cli.App, c rpc.Caller, builtin bool) err
 func serversOf(answers []forward.Answer, builtin bool) (by map[string][]string, silent []string) {
 	by = make(map[string][]string)
 	for i := range answers {
-		var reply admin.MethodsReply
+		var reply adminrpc.MethodsReply
 		if answers[i].Err() != nil || rpc.Decode(answers[i].Body, &reply) != nil {
 			silent = append(silent, answers[i].Node)
 			continue

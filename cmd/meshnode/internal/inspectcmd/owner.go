@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,7 +43,7 @@ func newOwner(a *cli.App) *cobra.Command {
 }
 
 func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owners int, service string) error {
-	reply, err := admin.Owner.Call(ctx, c, &admin.OwnerRequest{Keys: keys, N: owners, Service: service})
+	reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: keys, N: owners, Service: service})
 	if err != nil {
 		return err
 	}

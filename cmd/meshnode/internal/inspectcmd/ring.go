@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -39,7 +39,7 @@ func newRing(a *cli.App) *cobra.Command {
   meshnode ring --addr 10.0.0.7:7101 -o json | jq .spread`,
 		Args: cli.NoArgs,
 		RunE: a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error {
-			reply, err := admin.Ring.Call(ctx, c, &admin.RingRequest{Service: service})
+			reply, err := adminrpc.Ring.Call(ctx, c, &adminrpc.RingRequest{Service: service})
 			if err != nil {
 				return err
 			}
@@ -57,14 +57,14 @@ func newRing(a *cli.App) *cobra.Command {
 const shownShares = 8
 
 // ringLines formats the reply of mesh.Ring as text. all lists every member, however many there are.
-func ringLines(r *admin.RingReply, all bool, now time.Time) []string {
+func ringLines(r *adminrpc.RingReply, all bool, now time.Time) []string {
 	lines := []string{fmt.Sprintf("table %s of %s: %s, %s partitions, slack %d‰, spread %.3f, %s KiB",
 		r.Fingerprint, r.Node, render.Plural(len(r.Shares), "owner", "owners"), render.Thousands(int64(r.Partitions)), r.Slack, r.Spread,
 		render.Thousands((r.Bytes+1023)/1024))}
 	shares := slices.Clone(r.Shares)
 	cut := !all && len(shares) > 2*shownShares
 	if cut {
-		slices.SortStableFunc(shares, func(a, b admin.ShareInfo) int { return cmp.Compare(b.Load, a.Load) })
+		slices.SortStableFunc(shares, func(a, b adminrpc.ShareInfo) int { return cmp.Compare(b.Load, a.Load) })
 	}
 	t := render.NewTable("NAME", "ZONE", ">WEIGHT", ">PARTITIONS", ">CAPACITY", ">SHARE", ">LOAD", "")
 	most := 0.0

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,13 +43,13 @@ func newStats(a *cli.App) *cobra.Command {
 
 func runStats(ctx context.Context, a *cli.App, c rpc.Caller, prometheus bool) error {
 	if prometheus {
-		reply, err := admin.Metrics.Call(ctx, c, &admin.MetricsRequest{})
+		reply, err := adminrpc.Metrics.Call(ctx, c, &adminrpc.MetricsRequest{})
 		if err != nil {
 			return err
 		}
 		return a.PrintLines(strings.TrimRight(reply.Text, "\n"))
 	}
-	reply, err := admin.Stats.Call(ctx, c, &admin.StatsRequest{})
+	reply, err := adminrpc.Stats.Call(ctx, c, &adminrpc.StatsRequest{})
 	if err != nil {
 		return err
 	}

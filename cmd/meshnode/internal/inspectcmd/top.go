@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
@@ -246,8 +246,8 @@ const (
 	byTime  = "time"
 )
 
-func sortedKeys(m *overview.Mesh, order string) []admin.HotKey {
-	return slices.SortedStableFunc(slices.Values(m.HotKeys), func(x, y admin.HotKey) int {
+func sortedKeys(m *overview.Mesh, order string) []adminrpc.HotKey {
+	return slices.SortedStableFunc(slices.Values(m.HotKeys), func(x, y adminrpc.HotKey) int {
 		if order == byTime {
 			return cmp.Compare(y.Busy, x.Busy)
 		}
@@ -257,7 +257,7 @@ func sortedKeys(m *overview.Mesh, order string) []admin.HotKey {
 
 // keyLines renders the view of --keys.
 func keyLines(m *overview.Mesh, order string) []render.Line {
-	var keys []admin.HotKey
+	var keys []adminrpc.HotKey
 	perService := map[string]int{}
 	for _, k := range sortedKeys(m, order) {
 		if perService[k.Service]++; perService[k.Service] <= hotkeys.Top {
@@ -267,7 +267,7 @@ func keyLines(m *overview.Mesh, order string) []render.Line {
 	return append(topSummary(m), keyTable(keys)...)
 }
 
-func keyTable(keys []admin.HotKey) []render.Line {
+func keyTable(keys []adminrpc.HotKey) []render.Line {
 	t := render.NewTable("KEY", "SERVICE", "MEMBER", ">CALLS/S", ">TIME/S")
 	for _, k := range keys {
 		quoted := strconv.Quote(k.Key) // callers choose the keys, and must not control the terminal
@@ -279,17 +279,17 @@ func keyTable(keys []admin.HotKey) []render.Line {
 // eventText describes an event in one line.
 func eventText(e *overview.Event) string {
 	switch e.Kind {
-	case admin.EventSuspected:
+	case adminrpc.EventSuspected:
 		return e.Member + " did not answer"
-	case admin.EventCrashed:
+	case adminrpc.EventCrashed:
 		return e.Member + " was declared dead"
-	case admin.EventReturned:
+	case adminrpc.EventReturned:
 		return e.Member + " is back"
-	case admin.EventTakeover:
+	case adminrpc.EventTakeover:
 		return fmt.Sprintf("%s served %s as the fallback owner for %s", e.By, render.Plural(e.Count, "call", "calls"), e.Member)
-	case admin.EventMerged:
+	case adminrpc.EventMerged:
 		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
-	case admin.EventMoved:
+	case adminrpc.EventMoved:
 		if of := e.Change.Services; of != nil {
 			return fmt.Sprintf("%s: %s", render.Join(of, 3), render.Plural(e.Change.Owners, "owner", "owners"))
 		}
@@ -300,9 +300,9 @@ func eventText(e *overview.Event) string {
 
 func eventColor(kind string) string {
 	switch kind {
-	case admin.EventCrashed:
+	case adminrpc.EventCrashed:
 		return render.Red
-	case admin.EventSuspected, admin.EventTakeover, admin.EventMerged:
+	case adminrpc.EventSuspected, adminrpc.EventTakeover, adminrpc.EventMerged:
 		return render.Yellow
 	}
 	return ""

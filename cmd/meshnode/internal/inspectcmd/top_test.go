@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 )
 
@@ -32,7 +33,7 @@ func TestTopOutputFitsScreen(t *testing.T) {
 			one.State = stateSuspect
 		}
 		m.Members = append(m.Members, one)
-		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: admin.EventTakeover, Member: "a", By: "b", Count: i})
+		m.Events = append(m.Events, overview.Event{At: time.Now(), Kind: adminrpc.EventTakeover, Member: "a", By: "b", Count: i})
 		m.Methods = append(m.Methods, overview.Method{Name: fmt.Sprintf("cart.%d", i), Traffic: overview.Traffic{Served: overview.Rates{Calls: float64(i), P99: 1}}})
 	}
 	for _, rows := range []int{23, 60, 5, 1, 0} {

@@ -21,6 +21,8 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 )
@@ -148,7 +150,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 	all = append(all, s)
 	testkit.Eventually(t, testTimeout, "all share the keys", func() bool {
 		return !slices.ContainsFunc(all, func(s *testNode) bool {
-			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m membership.Member) bool {
+			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(extension.Of(s.node).Members().Members, func(m member.Info) bool {
 				_, healthy := m.Services.Has(wire.ServiceID("web"))
 				return !healthy
 			})

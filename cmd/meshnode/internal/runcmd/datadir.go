@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
-	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -31,7 +31,7 @@ func (s *peerStore) String() string { return s.dir.PeersFile() }
 // openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
 // clusterSet reports whether --cluster was given. The caller must close the directory.
 func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, error) {
-	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: membership.CheckNames}
+	want := datadir.Config{Path: path, Name: cfg.Name, DefaultCluster: cfg.Cluster, Check: member.CheckNames}
 	if clusterSet {
 		want.Cluster = cfg.Cluster
 	}

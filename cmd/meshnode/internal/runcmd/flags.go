@@ -16,7 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/membership/endpoint"
 	"github.com/meshnode/meshnode/internal/membership/keyring"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -207,7 +209,7 @@ func resolveAddr(ctx context.Context, flag, addr string) (string, error) {
 }
 
 func checkSeed(text string) error {
-	_, err := membership.ParseSeed(text)
+	_, err := member.ParseSeed(text)
 	return err
 }
 
@@ -230,7 +232,7 @@ func parseBind(text string) (string, error) {
 
 // isHostname reports whether text is a valid hostname. A malformed IP address is not.
 func isHostname(text string) bool {
-	seed, err := membership.ParseSeed(text + ":1")
+	seed, err := member.ParseSeed(text + ":1")
 	return err == nil && seed.Host == text && strings.Trim(text, "0123456789.") != ""
 }
 
@@ -241,7 +243,7 @@ func parseAdvertise(text string) (string, error) {
 	}
 	host, _, _ := net.SplitHostPort(text)
 	if ip, err := netip.ParseAddr(host); err == nil {
-		if problem := membership.AddrProblem(ip); problem != "" {
+		if problem := endpoint.AddrProblem(ip); problem != "" {
 			return "", errors.New(problem)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -83,12 +84,12 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	clitest.WaitFor(t, func() bool { return a.Table().Len() == 2 })
-	if _, err := admin.Ping.Call(t.Context(), a, &admin.PingRequest{}, rpc.Peer("b")); err != nil {
+	if _, err := adminrpc.Ping.Call(t.Context(), a, &adminrpc.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
-	id, err := admin.Echo.Send(t.Context(), queue.New(a), nil, rpc.Key("k"))
+	id, err := adminrpc.Echo.Send(t.Context(), queue.New(a), nil, rpc.Key("k"))
 	if err == nil {
-		_, err = admin.Echo.Await(t.Context(), queue.New(a), id)
+		_, err = adminrpc.Echo.Await(t.Context(), queue.New(a), id)
 	}
 	if err != nil {
 		t.Fatal(err)

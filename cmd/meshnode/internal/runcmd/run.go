@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -220,7 +221,7 @@ func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, 
 // badConfig converts configuration errors from node.New or Node.Run to usage errors. It returns
 // other errors, and nil, unchanged.
 func badConfig(err error) error {
-	for _, known := range []error{node.ErrConfig, membership.ErrConfig, membership.ErrMetaTooLarge} {
+	for _, known := range []error{node.ErrConfig, membership.ErrConfig, member.ErrMetaTooLarge} {
 		if errors.Is(err, known) {
 			return cli.Usagef("%w", err)
 		}

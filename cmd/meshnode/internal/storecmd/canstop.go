@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -55,7 +56,7 @@ func (f *canStop) addFlags(cmd *cobra.Command) {
 func (f *canStop) run(ctx context.Context, c *client.Client, names []string) error {
 	deadline := time.Now().Add(f.timeout)
 	if f.self {
-		self, err := admin.Ping.Call(ctx, c, &admin.PingRequest{})
+		self, err := adminrpc.Ping.Call(ctx, c, &adminrpc.PingRequest{})
 		if err != nil {
 			return err
 		}

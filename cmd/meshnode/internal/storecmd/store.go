@@ -19,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -118,7 +119,7 @@ func addStoreCommands(a *cli.App, add addFunc) {
 		Example: "  meshnode store compact",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return compact(ctx, a, c) })
 
-	var req admin.StoreRecoverRequest
+	var req adminrpc.StoreRecoverRequest
 	cmd = add(&cobra.Command{
 		Use: "recover", Short: "Restart the built-in store after the loss of a majority", Long: recoverLong, Args: cli.NoArgs,
 		Example: "  meshnode store recover\n  meshnode store recover --force\n  meshnode store recover --keep node-2 --force",
@@ -129,7 +130,7 @@ func addStoreCommands(a *cli.App, add addFunc) {
 
 // explainUnimplemented returns the error for a node that lacks a method of the store.
 func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
-	reply, err := admin.Methods.Call(ctx, c, &admin.MethodsRequest{})
+	reply, err := adminrpc.Methods.Call(ctx, c, &adminrpc.MethodsRequest{})
 	if err == nil && slices.Contains(reply.Methods, queuerpc.Service+".Add") {
 		return cli.Failf(rpc.Unimplemented, "the node's store is not the built-in one, so this command does not apply")
 	}
@@ -260,7 +261,7 @@ func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
 			fmt.Fprintln(a.Stderr, "compacting for", time.Since(began).Round(time.Second))
 		}
 	})
-	s, err := admin.StoreCompact.Call(ctx, c, &struct{}{})
+	s, err := adminrpc.StoreCompact.Call(ctx, c, &struct{}{})
 	if stop(); err != nil {
 		return err
 	}
@@ -282,8 +283,8 @@ data directories, and run this again with --force.`
 	keepPreview = `Nothing has changed. With --force, the other history is retired, and its files are kept.`
 )
 
-func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *admin.StoreRecoverRequest) error {
-	r, err := admin.StoreRecover.Call(ctx, c, req)
+func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *adminrpc.StoreRecoverRequest) error {
+	r, err := adminrpc.StoreRecover.Call(ctx, c, req)
 	if err != nil {
 		return err
 	}
@@ -301,7 +302,7 @@ func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *admin.Stor
 		outcome = "The store is recovered. It accepts writes once it has all its voters again; see 'meshnode store status'."
 	}
 	return a.Print(struct {
-		*admin.StoreRecoverReply
+		*adminrpc.StoreRecoverReply
 		Recovered bool `json:"recovered"`
 	}{r, req.Force}, append(t.Lines()[1:], "", outcome)...)
 }

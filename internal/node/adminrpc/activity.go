@@ -1,8 +1,10 @@
-package admin
+package adminrpc
 
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -29,12 +31,12 @@ type (
 		Services      []string         `json:"services,omitempty"` // services that the node has handlers for, sorted
 		Methods       []MethodActivity `json:"methods"`            // by name; "other" is all beyond the first 200
 		Events        []Event          `json:"events"`             // the oldest first
-		App           *AppStatus       `json:"app,omitempty"`      // nil: the node has no app
+		App           *admin.AppStatus `json:"app,omitempty"`      // nil: the node has no app
 		// Proxy counts the responses of the node's HTTP proxy. Failed has the errors that it generated itself.
 		Proxy CallCounts `json:"proxy"`
 		// HotKeys has the ten busiest keys of each service by calls, and the ten by handler time.
 		HotKeys []HotKey `json:"hot_keys,omitempty"`
-		Versions
+		admin.Versions
 	}
 	// MethodActivity counts the calls of one method.
 	MethodActivity struct {
@@ -57,15 +59,6 @@ type (
 		Calls uint64        `json:"calls"`
 	}
 )
-
-// AppStatus is the health of an app that runs in its own process and serves through this node.
-//
-// Invariant: Reason is empty exactly when Healthy is set.
-type AppStatus struct {
-	Healthy  bool   `json:"healthy"`
-	Reason   string `json:"reason,omitempty"` // such as "the app exited with status 1"
-	Restarts uint64 `json:"restarts"`         // how often the app exited and had to be restarted
-}
 
 // TableChange is one change of a node's table.
 type TableChange struct {
@@ -108,3 +101,7 @@ type Event struct {
 	Conflicts int          `json:"conflicts,omitempty"` // keys that had changed in both merged copies
 	Change    *TableChange `json:"change,omitempty"`    // set for EventMoved
 }
+
+// HotKey is the estimated load of a key during the last 5 to 10 s. It has the fields Service, Key (at
+// most 256 bytes), Node, Calls (per second) and Busy (seconds in handlers per second).
+type HotKey = hotkeys.Key

@@ -1,11 +1,15 @@
-package membership
+package member
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"net/netip"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
+	"github.com/meshnode/meshnode/membership"
 )
 
 // JoinConfig specifies how a node finds its cluster, and when it bootstraps a new one. With the
@@ -21,7 +25,7 @@ type JoinConfig struct {
 	// They are tried along with the seeds. Invalid entries and those beyond MaxKnownPeers are
 	// ignored. A node with known peers does not bootstrap: it retries until it joins. Nodes that
 	// know each other and start simultaneously form one cluster. The slice is copied.
-	KnownPeers []KnownPeer
+	KnownPeers []membership.KnownPeer
 	// Bootstrap makes the node start a new cluster if no seed answers in the first round, or
 	// immediately if it has no seeds. Use it only for the first start of the first node: a node
 	// restarted with it during a partition becomes a second owner of every key. It has no effect if
@@ -38,32 +42,34 @@ type JoinConfig struct {
 // MaxKnownPeers is the maximum number of valid JoinConfig.KnownPeers that a node uses.
 const MaxKnownPeers = 256
 
-// KnownPeer is a member saved by a previous run of this node.
-type KnownPeer struct {
-	Name string
-	Addr netip.AddrPort // UDP and TCP
-}
-
-// CheckNames validates a node name and a cluster name. The error wraps ErrConfig.
+// CheckNames validates a node name and a cluster name. The error wraps membership.ErrConfig.
 func CheckNames(node, cluster string) error {
 	switch {
 	case !endpoint.ValidName(node):
-		return fmt.Errorf("%w: node name %q is not 1 to %d bytes of printable ASCII without spaces and slashes", ErrConfig, node, wire.MaxName)
+		return fmt.Errorf("%w: node name %q is not 1 to %d bytes of printable ASCII without spaces and slashes", membership.ErrConfig, node, wire.MaxName)
 	case !wire.ValidName(cluster):
-		return fmt.Errorf("%w: cluster name %q is not 1 to %d bytes of printable ASCII without spaces", ErrConfig, cluster, wire.MaxName)
+		return fmt.Errorf("%w: cluster name %q is not 1 to %d bytes of printable ASCII without spaces", membership.ErrConfig, cluster, wire.MaxName)
 	}
 	return nil
 }
 
 // CheckZone validates a zone name: at most MaxZone bytes of printable UTF-8, possibly empty. The
-// error wraps ErrConfig.
+// error wraps membership.ErrConfig.
 func CheckZone(zone string) error {
 	if problem := zoneProblem(zone); problem != "" {
-		return fmt.Errorf("%w: %s", ErrConfig, problem)
+		return fmt.Errorf("%w: %s", membership.ErrConfig, problem)
 	}
 	return nil
 }
 
-// AddrProblem returns why addr cannot be a node's address, or "" if it can. It rejects invalid,
-// unspecified, multicast, broadcast and reserved addresses, and those with an IPv6 zone.
-func AddrProblem(addr netip.Addr) string { return endpoint.AddrProblem(addr) }
+// KeyID returns a number by which two processes can compare their gossip keys without revealing
+// them. It is the first 8 bytes, big endian, of an HMAC-SHA256 under the key. It is 0 without a
+// key, and never 0 with one.
+func KeyID(gossipKey []byte) uint64 {
+	if len(gossipKey) == 0 {
+		return 0
+	}
+	mac := hmac.New(sha256.New, gossipKey)
+	mac.Write([]byte("meshnode gossip key id v1"))
+	return max(binary.BigEndian.Uint64(mac.Sum(nil)), 1)
+}

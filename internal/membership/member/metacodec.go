@@ -1,4 +1,4 @@
-package membership
+package member
 
 import (
 	"bytes"
@@ -8,6 +8,8 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
+	"github.com/meshnode/meshnode/membership"
 )
 
 // metaFormat is the first element of encoded metadata. Elements may be added at the end without a
@@ -91,7 +93,7 @@ func DecodeMeta(b []byte) (Meta, error) {
 		Boot:     in.uint("boot", math.MaxUint64),
 		Zone:     in.text("zone"),
 		Weight:   in.float("weight"),
-		State:    State(in.uint("state", math.MaxUint8)),
+		State:    membership.State(in.uint("state", math.MaxUint8)),
 		Protocol: uint16(in.uint("protocol", math.MaxUint16)),
 		Params: TableParams{
 			Partitions:    uint32(in.uint("partitions", math.MaxUint32)),

@@ -1,8 +1,9 @@
-package admin
+package adminrpc
 
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -14,8 +15,6 @@ var (
 	// Echo returns the request's Data and the name of the node that answered. A request that is not an
 	// EchoRequest is returned whole, as Data.
 	Echo = rpc.NewMethod[EchoRequest, EchoReply]("mesh.Echo", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
-	// Members lists the members that a node knows, including dead ones.
-	Members = rpc.NewMethod[MembersRequest, MembersReply]("mesh.Members", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Owner returns the owners of keys by a node's table.
 	Owner = rpc.NewMethod[OwnerRequest, OwnerReply]("mesh.Owner", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// Methods lists the methods that a node serves.
@@ -45,14 +44,14 @@ type (
 		// process.
 		MembersDigest string `json:"members_digest"`
 		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
-		App *AppStatus `json:"app,omitempty"`
+		App *admin.AppStatus `json:"app,omitempty"`
 		// Problem is why its storage or its connections make the node fail Node.Readiness.
 		Problem string `json:"problem,omitempty"`
 		Store   string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
 		Time    int64  `json:"time"`            // on its wall clock, in Unix microseconds
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.
 		PeakOwners int `json:"peak_owners,omitempty"`
-		Versions
+		admin.Versions
 	}
 	// EchoRequest carries any value.
 	EchoRequest struct {
@@ -64,47 +63,6 @@ type (
 		Data any    `json:"data"`
 		// Failover reports whether the node answered in place of the key's owner. See rpc.Info.
 		Failover bool `json:"failover,omitempty"`
-	}
-	// MembersRequest asks for the members.
-	MembersRequest struct {
-		// Check makes the asked node probe the live members first, 256 at most, so that
-		// MemberInfo.Reach is up to date.
-		Check bool `json:"check,omitempty"`
-	}
-	// MembersReply lists members, sorted by name.
-	MembersReply struct {
-		Members []MemberInfo `json:"members"`
-	}
-	// MemberInfo is one member as the asked node knows it.
-	MemberInfo struct {
-		Name  string `json:"name"`
-		Addr  string `json:"addr"`
-		State string `json:"state"` // alive, suspect, dead or left
-		// Serving is the state that the member announces: joining, serving, draining, standby, cordoned or
-		// observer. It is empty if the member is dead or has left. A member that announces serving
-		// but is not proven gets no calls, and Serving is then the same as Identity.
-		Serving     string  `json:"serving"`
-		Zone        string  `json:"zone"`
-		Weight      float64 `json:"weight"`
-		Share       float64 `json:"share"` // fraction of all partitions, 0 to 1
-		Incarnation uint32  `json:"incarnation"`
-		Boot        string  `json:"boot"`  // boot id of its process, 16 hex digits
-		AgeSeconds  float64 `json:"age_s"` // since its process started
-		// Identity says, with TLS, whether the member has proved its identity to the asked node:
-		// proven, pending, refused or expired (its certificate is no longer valid). Only proven
-		// members own keys. For the asked node itself it is empty or expired.
-		Identity string `json:"identity,omitempty"`
-		// Doubt is the reason why the member is not proven.
-		Doubt string `json:"doubt,omitempty"`
-		// Reach says how the asked node can reach the member: "ok", "tcp only" (its UDP packets do
-		// not arrive, so gossip is slow), "udp only" (its calls do not arrive, so others relay
-		// them) or "none". It is empty if that is unknown, for members that are not live, and for
-		// the node itself.
-		Reach string `json:"reach,omitempty"`
-		// AppUnhealthy reports whether the member is live and has an unhealthy app. The member's
-		// PingReply has the reason.
-		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
-		Versions          // set with MembersRequest.Check, if the member responds
 	}
 	// OwnerRequest asks for the owners of at most 10,000 keys.
 	OwnerRequest struct {
@@ -150,7 +108,7 @@ type (
 	}
 )
 
-// The values of MemberInfo.Reach.
+// The values of admin.MemberInfo.Reach.
 const (
 	ReachOK   = "ok"
 	ReachTCP  = "tcp only"

@@ -1,4 +1,4 @@
-package membership
+package member
 
 import (
 	"errors"
@@ -16,7 +16,7 @@ func TestAddrProblem(t *testing.T) {
 		"fe80::1%eth0", "::ffff:255.255.255.255",
 	} {
 		ip := netip.MustParseAddr(text)
-		if AddrProblem(ip) == "" || endpoint.ValidAddr(netip.AddrPortFrom(ip, 1)) {
+		if endpoint.AddrProblem(ip) == "" || endpoint.ValidAddr(netip.AddrPortFrom(ip, 1)) {
 			t.Errorf("%s is accepted", text)
 		}
 		if _, err := ParseSeed(netip.AddrPortFrom(ip, 1).String()); err == nil {
@@ -24,7 +24,7 @@ func TestAddrProblem(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"10.0.0.1", "127.0.0.1", "::1", "169.254.1.1", "2001:db8::1", "192.168.1.255"} {
-		if problem := AddrProblem(netip.MustParseAddr(text)); problem != "" {
+		if problem := endpoint.AddrProblem(netip.MustParseAddr(text)); problem != "" {
 			t.Errorf("%s: %s", text, problem)
 		}
 	}

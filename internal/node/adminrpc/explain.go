@@ -1,4 +1,4 @@
-package admin
+package adminrpc
 
 import (
 	"github.com/meshnode/meshnode/rpc"

@@ -1,4 +1,4 @@
-package membership
+package member
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/membership"
 )
 
 func anyMeta() *rapid.Generator[Meta] {
@@ -20,7 +21,7 @@ func anyMeta() *rapid.Generator[Meta] {
 			Boot:     rapid.Uint64().Draw(t, "boot"),
 			Zone:     rapid.StringMatching(`[a-zA-Z0-9 /._é-]{0,60}`).Draw(t, "zone"),
 			Weight:   rapid.Float64Range(minWeight, maxWeight).Draw(t, "weight"),
-			State:    State(rapid.Uint8().Draw(t, "state")),
+			State:    membership.State(rapid.Uint8().Draw(t, "state")),
 			Protocol: rapid.Uint16().Draw(t, "protocol"),
 			Params: TableParams{
 				Partitions:    rapid.Uint32().Draw(t, "partitions"),
@@ -65,7 +66,7 @@ func metaArray(t testing.TB, elements ...any) []byte {
 
 func TestDecodeMeta(t *testing.T) {
 	good := []any{1, uint64(1) << 60, "z", 1.5, 1, 2, 16384, 50}
-	want := Meta{Boot: 1 << 60, Zone: "z", Weight: 1.5, State: StateDraining, Protocol: 2, Params: TableParams{16384, 50}}
+	want := Meta{Boot: 1 << 60, Zone: "z", Weight: 1.5, State: membership.StateDraining, Protocol: 2, Params: TableParams{16384, 50}}
 	with := func(i int, v any) []byte {
 		e := append([]any(nil), good...)
 		e[i] = v

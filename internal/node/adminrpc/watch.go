@@ -1,4 +1,4 @@
-package admin
+package adminrpc
 
 import (
 	"github.com/meshnode/meshnode/rpc"
@@ -29,9 +29,9 @@ type (
 		Addr     string  `json:"addr"`
 		Zone     string  `json:"zone,omitempty"`
 		Weight   float64 `json:"weight"`
-		State    string  `json:"state"` // as in MemberInfo.Serving; a member that is not proven is joining
+		State    string  `json:"state"` // as in admin.MemberInfo.Serving; a member that is not proven is joining
 		Boot     uint64  `json:"boot"`
-		Services []byte  `json:"services,omitempty"` // service ids, encoded as membership.Services
-		Classes  []byte  `json:"classes,omitempty"`  // see membership.Storage
+		Services []byte  `json:"services,omitempty"` // service ids, encoded as member.Services
+		Classes  []byte  `json:"classes,omitempty"`  // see member.Storage
 	}
 )

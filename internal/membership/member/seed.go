@@ -1,4 +1,4 @@
-package membership
+package member
 
 import (
 	"errors"
@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+
+	"github.com/meshnode/meshnode/internal/membership/endpoint"
 )
 
 // dnsPrefix is an optional prefix of a host name. It has no effect.
@@ -64,7 +66,7 @@ func hostProblem(host string, all bool) string {
 	case err == nil && all:
 		return "dns+ goes before a name, not before an IP address"
 	case err == nil:
-		return AddrProblem(addr)
+		return endpoint.AddrProblem(addr)
 	case len(host) > 253:
 		return "the host name has more than 253 characters"
 	}

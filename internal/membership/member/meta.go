@@ -1,4 +1,4 @@
-package membership
+package member
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/membership"
 )
 
 // metaLimit is memberlist's limit on encoded metadata, in bytes.
@@ -30,7 +31,7 @@ type Meta struct {
 	Boot     uint64  // distinguishes two processes of one name; see NewBootID
 	Zone     string  // the failure domain of the member, at most MaxZone bytes; may be empty
 	Weight   float64 // share relative to others, 0.1 to 100; 0 means 1
-	State    State
+	State    membership.State
 	Protocol uint16 // version of the mesh protocol
 	Params   TableParams
 	// Services are the member's registered services, excluding the built-in ones.
@@ -51,43 +52,6 @@ type Storage struct {
 	// Objections are the services that it does not serve because others have announced another class. They
 	// include "mesh" if others have announced another store.
 	Objections Services
-}
-
-// State is a member's role in serving calls, as published by the member itself.
-type State uint8
-
-// The states, as sent on the wire. Newer versions may send other values.
-const (
-	// StateServing: the member owns its share of partitions.
-	StateServing State = iota
-	// StateDraining: the member is finishing in-flight work before it leaves, and owns no keys. If
-	// it is declared dead in this state, it can return only in the same state.
-	StateDraining
-	// StateJoining: the member has not found its cluster yet, and owns no keys.
-	StateJoining
-	// StateStandby: the member gossips and routes calls, but owns no keys and serves no calls to
-	// rpc.Any, because its app reported that it is temporarily unable to serve.
-	StateStandby
-	// StateObserver: like StateStandby, but permanently, as the member is not meant to serve.
-	StateObserver
-	// StateCordoned: like StateStandby, but at the request of an operator.
-	StateCordoned
-)
-
-var stateNames = [...]string{"serving", "draining", "joining", "standby", "observer", "cordoned"}
-
-// ParseState is the inverse of State.String. It returns false for an unknown name.
-func ParseState(name string) (State, bool) {
-	i := slices.Index(stateNames[:], name)
-	return State(max(i, 0)), i >= 0
-}
-
-// String returns the lowercase name of the state.
-func (s State) String() string {
-	if int(s) < len(stateNames) {
-		return stateNames[s]
-	}
-	return fmt.Sprintf("state(%d)", uint8(s))
 }
 
 // TableParams are the parameters of the ownership table. They must be the same in the whole

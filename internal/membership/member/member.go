@@ -1,0 +1,123 @@
+// Package member defines what members tell each other: their metadata and its encoding, their health, and
+// the messages of a join. It has no state and does no I/O. Package membership has the part that apps see.
+package member
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/membership"
+)
+
+// Health is a member's state according to the failure detector.
+type Health uint8
+
+// The values match memberlist's wire format.
+const (
+	HealthAlive   Health = iota // answers probes
+	HealthSuspect               // failed a probe and has not refuted the suspicion yet
+	HealthDead                  // did not refute the suspicion in time
+	HealthLeft                  // announced that it is leaving
+)
+
+var healthNames = [...]string{"alive", "suspect", "dead", "left"}
+
+// String returns "alive", "suspect", "dead" or "left".
+func (h Health) String() string {
+	if int(h) < len(healthNames) {
+		return healthNames[h]
+	}
+	return fmt.Sprintf("health(%d)", uint8(h))
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// Info is one process of the cluster as this node knows it.
+type Info struct {
+	Name   string
+	Addr   netip.AddrPort // UDP and TCP
+	Zone   string
+	Weight float64
+	State  membership.State // as published by the member
+	Boot   uint64           // a different boot id under the same name means a different process
+	// Health is always HealthAlive in a Snapshot, even for a suspect member. gossip.Cluster.Members
+	// reports the exact value.
+	Health Health
+	// Incarnation counts the refutations and updates of this process. It is 0 in a Snapshot.
+	Incarnation uint32
+	Protocol    uint16
+	Params      TableParams
+	// Services are the member's registered services, excluding the built-in ones.
+	Services Services
+	// AppUnhealthy is shown to operators. It does not affect ownership.
+	AppUnhealthy bool
+	Storage      Storage
+	// Since is when this node first saw the process or, for a member that is dead or left, when it
+	// learned of the departure. It is zero if unknown.
+	Since time.Time
+	// UDPBlocked means that UDP packets from the reporting node do not reach this member, while
+	// TCP works. It is false in a Snapshot.
+	UDPBlocked bool
+}
+
+// Snapshot is the set of live members at one moment. It includes this node until it has left. It is
+// shared and must not be modified.
+type Snapshot struct {
+	// Version numbers the snapshots of one Cluster, starting at 1. It is 0 before Start.
+	Version uint64
+	// Self is this node's name.
+	Self string
+	// Members are sorted by name, without duplicates.
+	Members []Info
+	// Digest is a hash of the members and all that they publish except AppUnhealthy and Storage,
+	// including boot ids and addresses. Equal members have equal digests on every node, whatever the order in
+	// which the node learned of them. Different members have equal digests with a probability of
+	// about 2^-64.
+	//
+	// A table's fingerprint does not include boot ids. So a restart changes Digest but not the
+	// fingerprint.
+	Digest uint64
+}
+
+// Find returns the member with this name, and whether there is one.
+func (s *Snapshot) Find(name string) (Info, bool) {
+	i, ok := slices.BinarySearchFunc(s.Members, name, func(m Info, name string) int {
+		return strings.Compare(m.Name, name)
+	})
+	if !ok {
+		return Info{}, false
+	}
+	return s.Members[i], true
+}
+
+// Names returns the names of the members, sorted, in a new slice.
+func (s *Snapshot) Names() []string {
+	names := make([]string, len(s.Members))
+	for i, m := range s.Members {
+		names[i] = m.Name
+	}
+	return names
+}
+
+// Public returns the part of s that apps see.
+func (s *Snapshot) Public() *membership.Snapshot {
+	members := make([]membership.Member, len(s.Members))
+	for i, m := range s.Members {
+		members[i] = membership.Member{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, AppUnhealthy: m.AppUnhealthy}
+	}
+	return &membership.Snapshot{Version: s.Version, Self: s.Self, Members: members, Digest: s.Digest}
+}
+
+// ParseState is the inverse of membership.State.String. It returns false for an unknown name.
+func ParseState(name string) (membership.State, bool) {
+	for s := range membership.StateCordoned + 1 {
+		if s.String() == name {
+			return s, true
+		}
+	}
+	return 0, false
+}
