@@ -302,7 +302,7 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 	if err != nil {
 		return "method", err
 	}
-	call := rpc.DurableCall{Method: m.Method, Key: m.Key, Body: m.Request, For: &rpc.Identity{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall}}
+	call := sentMessage{rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request}, &rpc.Identity{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall}}
 	if denied := extension.Of(n).Policy.Check(*call.For, m.Method, m.Key); denied != nil {
 		return "", denied
 	}
@@ -310,12 +310,12 @@ func (a *appKind) send(c *Context, m *appproto.Message) (member string, err erro
 		if !a.durable {
 			return "after", errors.New("an in-memory kind cannot delay a message; set a timer that sends it, or make the kind durable")
 		}
-		call.NotBefore = time.Now().Add(m.After)
+		call.Delay = m.After
 	}
 	if !a.durable && len(m.Request) > maxOneWay {
 		return "request", fmt.Errorf("%d bytes; want at most %d from an in-memory kind", len(m.Request), maxOneWay)
 	}
-	_, err = c.Outbox().Add(c, call)
+	_, err = outbox{c}.SendMessage(call.Message, call.For)
 	return "", err
 }
 

@@ -91,8 +91,14 @@ func (c *Context) Value(key any) any {
 	if key == (rpcstate.ChainKey{}) {
 		return c.chain()
 	}
-	if c.durable != nil && key == (callid.ParentKey{}) {
-		return c.durable
+	if key == (callid.ParentKey{}) {
+		if c.durable == nil {
+			return outbox{c}
+		}
+		return struct {
+			callid.Parent
+			outbox
+		}{c.durable, outbox{c}}
 	}
 	return c.Context.Value(key)
 }

@@ -71,7 +71,7 @@ func TestFailedCallChangesNothing(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		change := func(ctx *entity.Context, a *Account) {
 			a.Balance = 99
-			_, err := h.add.Send(ctx, ctx.Outbox(), "y", new(1))
+			_, err := h.add.Send(ctx, nil, "y", new(1))
 			if err := errors.Join(err, h.add.After(ctx, 0, new(1))); err != nil {
 				t.Error(err)
 			}

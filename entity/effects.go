@@ -1,7 +1,6 @@
 package entity
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"time"
@@ -72,8 +71,8 @@ func (s Schedule) resolve(now time.Time) Schedule {
 // Invariant: timers has at most one element per name.
 type effects struct {
 	timers   []timerChange
-	calls    []rpc.DurableCall // the messages of an in-memory kind
-	messages []store.Message   // the messages of a durable kind, with distinct ids
+	calls    []sentMessage   // the messages of an in-memory kind
+	messages []store.Message // the messages of a durable kind, with distinct ids
 
 	events     [][]byte // encoded
 	eventsSize int
@@ -162,44 +161,35 @@ func (m Method[S, Req, Reply]) After(ctx *Context, d time.Duration, req *Req) er
 // Cancel cancels the timer that After has set.
 func (m Method[S, Req, Reply]) Cancel(ctx *Context) { ctx.CancelTimer(m.Name()) }
 
-// Outbox returns the queue for the messages that the handler sends to entities or plain methods:
-//
-//	_, err := reserve.Enqueue(ctx, ctx.Outbox(), "tea", &amount)
-//
-// For a durable kind, they are durable calls that are committed with the state: they are delivered
-// if and only if this call succeeds. For an in-memory kind, they are one-way calls, sent when the
-// handler returns, and rpc.NotBefore is rejected. Their replies are discarded, so Await always
-// fails. rpc.IdempotencyKey is rejected, because a message needs no deduplication.
-func (c *Context) Outbox() rpc.Queue { return (*outbox)(c) }
+// outbox is the parent of the messages that a handler sends.
+type outbox struct{ c *Context }
 
-type outbox Context
-
-// Add implements rpc.Queue.
-func (o *outbox) Add(_ context.Context, call rpc.DurableCall) (string, error) {
-	c, r := (*Context)(o), o.registry
+// SendMessage implements rpc.Method.Send.
+func (o outbox) SendMessage(call rpcstate.Message, sender *rpc.Identity) (string, error) {
+	c, r := o.c, o.c.registry
 	if limit := extension.Of(r.host.node).MaxBody; len(call.Body) > limit {
 		return "", rpc.Errorf(rpc.ResourceExhausted, "the request of %s has %d bytes; want at most %d", call.Method, len(call.Body), limit).After(rpc.NeverRetry)
 	}
 	if call.ID != "" { // the store would drop the message if any other had that id
 		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
 	}
-	if !r.durable && !call.NotBefore.IsZero() {
+	if !r.durable && call.Delay > 0 {
 		return "", rpc.Errorf(rpc.FailedPrecondition, "%s is not durable, so it cannot delay a message; set a timer that sends it", r.name)
 	}
 	delivery.ContinueTrace(&call, c.info.Metadata)
-	message, err := delivery.NewMessage(call, 0)
+	message, err := delivery.NewMessage(call, sender, 0)
 	if err != nil {
 		return "", err
 	}
 	if e := c.ensureEffects(); r.durable {
 		e.messages = append(e.messages, message)
 	} else {
-		e.calls = append(e.calls, call)
+		e.calls = append(e.calls, sentMessage{call, sender})
 	}
 	return message.ID, nil
 }
 
-// Await implements rpc.Queue.
-func (o *outbox) Await(context.Context, string) (rpc.DurableOutcome, error) {
-	return rpc.DurableOutcome{}, rpc.Errorf(rpc.FailedPrecondition, "a handler cannot await its own messages, because they are sent after it returns")
+type sentMessage struct {
+	rpcstate.Message
+	For *rpc.Identity
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -207,16 +206,16 @@ func TestMessagesKeepTheirOrder(t *testing.T) {
 		h.actions["send"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 			for range 3 {
 				a.Balance++
-				id, err := note.Send(ctx, ctx.Outbox(), "y", &a.Balance)
+				id, err := note.Send(ctx, nil, "y", &a.Balance)
 				if err != nil {
 					return "", err
 				}
-				_, err = note.Await(ctx, ctx.Outbox(), id)
+				_, err = note.Await(ctx, nil, id)
 				wantError(t, err, rpc.FailedPrecondition, "cannot await")
 			}
-			_, err := note.Send(ctx, ctx.Outbox(), "y", nil, rpc.WithMetadata("mesh-message", "forged"))
+			_, err := note.Send(ctx, nil, "y", nil, rpc.WithMetadata("mesh-message", "forged"))
 			wantError(t, err, rpc.InvalidArgument, "reserved")
-			_, err = note.Send(ctx, ctx.Outbox(), "y", nil, rpc.IdempotencyKey("order"))
+			_, err = note.Send(ctx, nil, "y", nil, rpc.IdempotencyKey("order"))
 			wantError(t, err, rpc.InvalidArgument, "rpc.IdempotencyKey")
 			return "", nil
 		}
@@ -242,7 +241,7 @@ func TestEntityReportsConsumedMessages(t *testing.T) {
 		h.Agree()
 		const messages = 40
 		for i := range messages {
-			if _, err := rpc.NewMethod[int, Account](h.add.Name()).Send(t.Context(), queue.New(nodes[0]), new(1), rpc.Key(strconv.Itoa(i))); err != nil {
+			if _, err := rpc.NewMethod[int, Account](h.add.Name()).Send(t.Context(), nodes[0], new(1), rpc.Key(strconv.Itoa(i))); err != nil {
 				t.Fatal(err)
 			}
 		}

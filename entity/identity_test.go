@@ -55,10 +55,10 @@ func TestCallIDSurvivesRetriesOfMessage(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		ids := make(chan string, 2)
 		h.define("fail", func(ctx *entity.Context) error { ids <- ctx.CallID(); return rpc.Errorf(rpc.NotFound, "no") })
-		q := queue.New(h.start("a"))
-		id, err := h.do.Send(t.Context(), q, "x", new("fail"))
+		n := h.start("a")
+		id, err := h.do.Send(t.Context(), n, "x", new("fail"))
 		time.Sleep(time.Second)
-		if first := <-ids; err != nil || q.Retry(t.Context(), id) != nil || <-ids != first {
+		if first := <-ids; err != nil || queue.New(n).Retry(t.Context(), id) != nil || <-ids != first {
 			t.Errorf("a retried dead letter has another id, or %v", err)
 		}
 	})
@@ -87,7 +87,7 @@ func TestIDsBelongToTheirCaller(t *testing.T) {
 			{b, "2", as("", false), rpc.FailedPrecondition},
 		} {
 			_, err := h.add.Call(t.Context(), c.via, "x", new(1), rpc.IdempotencyKey(c.id), c.who)
-			_, enqueued := h.add.Send(t.Context(), queue.New(c.via), "y", new(1), rpc.IdempotencyKey(c.id), c.who)
+			_, enqueued := h.add.Send(t.Context(), c.via, "y", new(1), rpc.IdempotencyKey(c.id), c.who)
 			if rpc.CodeOf(err) != c.want || rpc.CodeOf(enqueued) != c.want {
 				t.Errorf("%+v: %v, and enqueued: %v", c, err, enqueued)
 			}

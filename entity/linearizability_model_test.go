@@ -115,7 +115,7 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 			j.Sent = map[string]int{}
 		}
 		j.Sent[req.SendTo]++
-		if _, err := k.receive.Send(ctx, ctx.Outbox(), req.SendTo, &journalMessage{ctx.Key(), j.Sent[req.SendTo]}); err != nil {
+		if _, err := k.receive.Send(ctx, nil, req.SendTo, &journalMessage{ctx.Key(), j.Sent[req.SendTo]}); err != nil {
 			return nil, err
 		}
 	}

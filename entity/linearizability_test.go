@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
@@ -241,10 +240,10 @@ func (s *simulation) enqueue(r *rand.Rand, key string, req *appendRequest) {
 	ctx, cancel := callContext(r)
 	defer cancel()
 	began := s.cluster.Now()
-	id, err := s.kind.append.Send(ctx, queue.New(s.randomCaller(r)), key, req)
+	id, err := s.kind.append.Send(ctx, s.randomCaller(r), key, req)
 	if err != nil {
 		s.recordAppend(key, req, began, linearize.OutcomeOf(err), nil)
-	} else if reply, err := s.kind.append.Await(ctx, queue.New(s.randomCaller(r)), id); err != nil {
+	} else if reply, err := s.kind.append.Await(ctx, s.randomCaller(r), id); err != nil {
 		s.recordAppend(key, req, began, linearize.Accepted, nil)
 	} else {
 		s.recordAppend(key, req, began, linearize.Acked, reply)

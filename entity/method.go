@@ -58,13 +58,13 @@ func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key str
 }
 
 // Enqueue makes a durable call and returns its id. See rpc.Method.Enqueue.
-func (m Method[S, Req, Reply]) Send(ctx context.Context, q rpc.Queue, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
-	return m.rpc.Send(ctx, q, req, append(slices.Clip(opts), rpc.Key(key))...)
+func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
+	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
 // Await waits for the reply of a durable call.
-func (m Method[S, Req, Reply]) Await(ctx context.Context, q rpc.Queue, id string) (*Reply, error) {
-	return m.rpc.Await(ctx, q, id)
+func (m Method[S, Req, Reply]) Await(ctx context.Context, c rpc.Caller, id string) (*Reply, error) {
+	return m.rpc.Await(ctx, c, id)
 }
 
 // CachedRead is an option for a method that only reads. A durable kind then serves it from the last

@@ -55,8 +55,8 @@ func TestCallsOfTimerAreAppliedAfterRestore(t *testing.T) {
 func TestCallOfPendingMessageIsNotRepeatedAfterRestore(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		h.actions["start"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			_, first := h.add.Send(ctx, ctx.Outbox(), "other", new(1)) // so that the restore renumbers the second
-			_, second := h.do.Send(ctx, ctx.Outbox(), "payer", new("pay"))
+			_, first := h.add.Send(ctx, nil, "other", new(1)) // so that the restore renumbers the second
+			_, second := h.do.Send(ctx, nil, "payer", new("pay"))
 			return "", errors.Join(first, second)
 		}
 		h.actions["pay"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {

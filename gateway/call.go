@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -54,7 +55,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 		if key != nil && params.id == "" {
 			params.id = key.ID.Token
 		}
-		return g.enqueue(w, r, params, out, rpc.DurableCall{Method: spec.Name(), Body: req})
+		return g.send(w, r, params, out, rpcstate.Message{Method: spec.Name(), Body: req})
 	}
 	call := params.newCall(r, spec)
 	call.Req, rpcstate.OfCall(call).ID = &req, key
@@ -157,19 +158,15 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 	writeBody(w, http.StatusOK, out.mediaType(), body)
 }
 
-// enqueue adds a durable call to the queue and waits for its result. It responds with 202 instead
+// send stores a message and waits for its result. It responds with 202 instead
 // if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
-func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callParams, out format, call rpc.DurableCall) error {
-	calls := g.queueFor(r)
-	who := identityOf(r)
-	if err := requireRole(who, rpc.RoleCall, "a durable call"); err != nil {
+func (g *Gateway) send(w http.ResponseWriter, r *http.Request, params *callParams, out format, m rpcstate.Message) error {
+	caller := g.callerFor(r)
+	if err := requireRole(identityOf(r), rpc.RoleCall, "a durable call"); err != nil {
 		return err
 	}
-	call.ID, call.Key, call.Metadata, call.For = params.id, params.dest.Key, params.metadata, &who
-	if params.delay > 0 {
-		call.NotBefore = time.Now().Add(params.delay)
-	}
-	id, err := calls.Add(r.Context(), call)
+	m.ID, m.Key, m.Metadata, m.Delay = params.id, params.dest.Key, params.metadata, params.delay
+	id, err := queuerpc.Send(r.Context(), caller, m)
 	if err != nil {
 		return &callError{rpc.AsError(err)}
 	}
@@ -179,16 +176,14 @@ func (g *Gateway) enqueue(w http.ResponseWriter, r *http.Request, params *callPa
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), cmp.Or(params.timeout, node.DefaultCallTimeout))
 	defer cancel()
-	result, err := calls.Await(ctx, id)
+	reply, err := queuerpc.Await(ctx, caller, id)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return writeAccepted(w, id)
 	case err != nil:
 		return &callError{rpc.AsError(err)}
-	case result.Err != nil:
-		return &callError{rpc.AsError(result.Err)}
 	}
-	writeReply(w, out, result.Reply)
+	writeReply(w, out, *reply)
 	return nil
 }
 

@@ -33,7 +33,7 @@ func deriveSchemas(t *testing.T) string {
 		"Explanation": explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
 		"Mesh": overview.Mesh{}, "Problem": problem{}, "Rates": overview.Rates{},
 		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{}, "Ticket": ticketReply{},
-		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Call{}, "ShownCall": shownCall{},
+		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
 	}
@@ -49,7 +49,7 @@ func deriveSchemas(t *testing.T) string {
 	for name, v := range types {
 		others := maps.Clone(known)
 		if name == "ShownCall" { // it embeds the type
-			delete(others, reflect.TypeFor[queue.Call]())
+			delete(others, reflect.TypeFor[queue.Message]())
 		}
 		delete(others, reflect.TypeOf(v))
 		s, err := jsonschema.ForType(reflect.TypeOf(v), &jsonschema.ForOptions{TypeSchemas: others})
@@ -150,7 +150,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			return &admin.StoreStatusReply{Nodes: []admin.StoreNode{{Node: "a", Role: "spare"}}}, nil
 		})
 		for _, id := range []string{"q", "q2"} {
-			if _, err := adminrpc.Echo.Send(t.Context(), queue.New(l.nodes[0]), nil, rpc.Key("k"), rpc.IdempotencyKey(id), rpc.NotBefore(time.Now().Add(time.Hour))); err != nil {
+			if _, err := adminrpc.Echo.Send(t.Context(), l.nodes[0], nil, rpc.Key("k"), rpc.IdempotencyKey(id), rpc.After(time.Hour)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport"
@@ -165,7 +164,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 	}
 	for name, c := range map[string]*client.Client{"mesh": p.direct, "forwarded": p.forwarded} {
 		all["Edit "+name] = func() error { return errOf(docEdit.Call(ctx, c, key, nil)) }
-		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, queue.New(c), key, nil)) }
+		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, c, key, nil)) }
 		all["Peek "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Key(key))) }
 		all["ListStates "+name] = func() error { return errOf(entityrpc.Of("doc").List.Call(ctx, c, list, rpc.Key("eu-routing"))) }
 		all["ActiveKeys "+name] = func() error { return errOf(entityrpc.Of("doc").Keys.Call(ctx, c, nil, rpc.Key(key))) }

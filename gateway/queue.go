@@ -79,7 +79,7 @@ func (g *Gateway) listQueue(w http.ResponseWriter, r *http.Request, q url.Values
 
 // shownCall is the response of /v1/queue/call.
 type shownCall struct {
-	queue.Call
+	queue.Message
 	Request any `json:"request,omitempty"`
 	Reply   any `json:"reply,omitempty"`
 }
@@ -100,7 +100,7 @@ func (g *Gateway) showCall(w http.ResponseWriter, r *http.Request, q url.Values)
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), wait)
 		defer cancel()
-		_, _ = calls.Await(ctx, id) // Show reports the outcome, or the error
+		_, _ = queuerpc.Await(ctx, g.callerFor(r), id) // Show reports the outcome, or the error
 	}
 	call, err := calls.Show(r.Context(), id)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -26,15 +25,15 @@ func TestRetriesKeepOrder(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a", "b", "c")
+		via := c.start("a", "b", "c")
 		for _, id := range numbered("m", 4) {
-			c.enqueue(q, "k", id)
+			c.enqueue(via, "k", id)
 		}
-		c.must(c.await(q, "m3", time.Second))
+		c.must(c.await(via, "m3", time.Second))
 		if got := c.received(""); !slices.Equal(got, []string{"m0", "m0", "m0", "m1", "m2", "m3"}) {
 			t.Errorf("received %q", got)
 		}
-		if err := rpc.AsError(c.await(q, "m1", time.Second)); err.Error() != "NotFound: never" || string(err.Detail) != "detail" {
+		if err := rpc.AsError(c.await(via, "m1", time.Second)); err.Error() != "NotFound: never" || string(err.Detail) != "detail" {
 			t.Errorf("the dead letter has %+v", err)
 		}
 	})
@@ -48,15 +47,15 @@ func TestDelayedCallsArePunctual(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a", "b")
+		via := c.start("a", "b")
 		var ids []string
 		for i := range 50 {
 			due := time.Now().Add(time.Duration(1+i*37%50*73) * time.Millisecond)
 			ids = append(ids, due.Format(time.RFC3339Nano))
-			c.enqueue(q, "k", ids[i], rpc.NotBefore(due))
+			c.enqueue(via, "k", ids[i], rpc.After(time.Until(due)))
 		}
 		for _, id := range ids {
-			c.must(c.await(q, id, time.Minute))
+			c.must(c.await(via, id, time.Minute))
 		}
 	})
 }
@@ -65,9 +64,9 @@ func TestLongCallIsDeliveredOnce(t *testing.T) {
 	run(t, func(ctx context.Context, _ *cluster, _ *node.Node, _ string) error {
 		return sleep(ctx, 20*time.Second)
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a", "b")
-		c.enqueue(q, "k", "long")
-		if c.must(c.await(q, "long", 22*time.Second)); len(c.received("")) != 1 {
+		via := c.start("a", "b")
+		c.enqueue(via, "k", "long")
+		if c.must(c.await(via, "long", 22*time.Second)); len(c.received("")) != 1 {
 			t.Errorf("received %q", c.received(""))
 		}
 	})
@@ -81,12 +80,12 @@ func TestGracefulLeaveStrandsNothing(t *testing.T) {
 		}
 		return sleep(ctx, time.Second)
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a")
+		via := c.start("a")
 		for _, id := range numbered("", 10) {
-			c.enqueue(q, "k"+id, "running"+id)
-			c.enqueue(q, "k"+id, "blocked"+id)
-			c.enqueue(q, "k"+id, "later"+id, rpc.NotBefore(time.Now().Add(3*time.Second)))
-			c.enqueue(q, "s"+id, "stuck"+id)
+			c.enqueue(via, "k"+id, "running"+id)
+			c.enqueue(via, "k"+id, "blocked"+id)
+			c.enqueue(via, "k"+id, "later"+id, rpc.After(3*time.Second))
+			c.enqueue(via, "s"+id, "stuck"+id)
 		}
 		time.Sleep(100 * time.Millisecond)
 		c.must(c.Stop("a"))
@@ -97,10 +96,10 @@ func TestGracefulLeaveStrandsNothing(t *testing.T) {
 				t.Errorf("still claimed: %+v", m)
 			}
 		}
-		q = c.start("b")
+		via = c.start("b")
 		for _, prefix := range []string{"running", "blocked", "later", "stuck"} {
 			for _, id := range numbered(prefix, 10) {
-				c.must(c.await(q, id, 3*time.Second))
+				c.must(c.await(via, id, 3*time.Second))
 			}
 			if got := c.received(prefix); prefix != "stuck" && len(got) != 10 {
 				t.Errorf("received %q", got)
@@ -116,9 +115,9 @@ func TestOutageDoesNotUseUpTimeout(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a")
+		via := c.start("a")
 		for _, id := range []string{"flaky", "failing"} {
-			c.enqueue(q, id, id, rpc.NotBefore(time.Now().Add(time.Second)), rpc.Timeout(5*time.Second))
+			c.enqueue(via, id, id, rpc.After(time.Second), rpc.Timeout(5*time.Second))
 		}
 		c.store.Set(faultstore.Faults{Stalled: true})
 		time.Sleep(time.Minute)
@@ -127,8 +126,8 @@ func TestOutageDoesNotUseUpTimeout(t *testing.T) {
 			t.Errorf("a scrape without the store took %v:\n%s", time.Since(began), text)
 		}
 		c.store.Set(faultstore.Faults{})
-		c.must(c.await(q, "flaky", 5*time.Second))
-		c.wantCode(c.await(q, "failing", 10*time.Second), rpc.Unavailable)
+		c.must(c.await(via, "flaky", 5*time.Second))
+		c.wantCode(c.await(via, "failing", 10*time.Second), rpc.Unavailable)
 		time.Sleep(5 * time.Second)
 		for _, want := range []string{"meshnode_queue_dead_letters 1", `total{outcome="delivered"} 1`, `total{outcome="dead"} 1`, "meshnode_queue_lateness_seconds_count 2"} {
 			if !strings.Contains(c.metrics("a"), want) {
@@ -141,14 +140,14 @@ func TestOutageDoesNotUseUpTimeout(t *testing.T) {
 func TestOversizedReplyBecomesDeadLetter(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		var runs atomic.Int64
-		q, large := c.start("a"), rpc.NewMethod[struct{}, []byte]("queue.Large")
+		via, large := c.start("a"), rpc.NewMethod[struct{}, []byte]("queue.Large")
 		large.Handle(c.Node("a"), func(context.Context, *struct{}) (*[]byte, error) {
 			runs.Add(1)
 			return new(make([]byte, store.MaxTxnSize+1)), nil
 		})
-		id, err := large.Send(t.Context(), q, nil, rpc.Key("k"))
+		id, err := large.Send(t.Context(), via, nil, rpc.Key("k"))
 		c.must(err)
-		_, err = large.Await(t.Context(), q, id)
+		_, err = large.Await(t.Context(), via, id)
 		if c.wantCode(err, rpc.ResourceExhausted); runs.Load() != 1 {
 			t.Errorf("the handler has run %d times", runs.Load())
 		}
@@ -158,7 +157,7 @@ func TestOversizedReplyBecomesDeadLetter(t *testing.T) {
 func TestSlowTargetsGetBackPressure(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		var running atomic.Int64
-		q, hang := c.start("a"), rpc.NewMethod[struct{}, struct{}]("slow.Hang")
+		via, hang := c.start("a"), rpc.NewMethod[struct{}, struct{}]("slow.Hang")
 		hang.Handle(c.Node("a"), func(ctx context.Context, _ *struct{}) (*struct{}, error) {
 			running.Add(1)
 			defer running.Add(-1)
@@ -171,8 +170,8 @@ func TestSlowTargetsGetBackPressure(t *testing.T) {
 		}
 		_, err := c.memory.Commit(t.Context(), []store.Txn{txn})
 		c.must(err)
-		c.enqueue(q, "k", "fast")
-		c.must(c.await(q, "fast", 2*time.Second))
+		c.enqueue(via, "k", "fast")
+		c.must(c.await(via, "fast", 2*time.Second))
 		if n := running.Load(); n < 256 || n > 800 {
 			t.Errorf("%d calls to the slow service are running", n)
 		}
@@ -210,26 +209,26 @@ func TestPoisonCallBecomesDeadLetter(t *testing.T) {
 				r.crash(c, n.Name())
 				return sleep(ctx, time.Hour)
 			}, func(t *testing.T, c *cluster) {
-				q, key := c.start(nodes...), ""
+				via, key := c.start(nodes...), ""
 				for _, key = range numbered("p", 100) {
 					if table := c.Node("a").TableOf("queue"); table.Owner(table.Partition(key)) == nodes[len(nodes)-1] {
 						break
 					}
 				}
 				for i, id := range numbered("innocent", 20) {
-					if c.enqueue(q, id, id); i == 10 {
-						c.enqueue(q, key, "poison")
+					if c.enqueue(via, id, id); i == 10 {
+						c.enqueue(via, key, "poison")
 					}
 				}
 				time.Sleep(2 * time.Minute)
 				r.wg.Wait()
-				q = queue.New(c.Node("a"))
-				err := c.await(q, "poison", time.Second)
+				via = c.Node("a")
+				err := c.await(via, "poison", time.Second)
 				if c.wantCode(err, rpc.Internal); !strings.Contains(err.Error(), "crash") || len(c.received("poison")) != 4 {
 					t.Errorf("after %d deliveries: %v", len(c.received("poison")), err)
 				}
 				for _, id := range numbered("innocent", 20) {
-					c.must(c.await(q, id, time.Second))
+					c.must(c.await(via, id, time.Second))
 				}
 			})
 		})
@@ -265,9 +264,9 @@ func TestRepeatedCrashesMakeNoDeadLetters(t *testing.T) {
 		var r restarter
 		names := []string{"a", "b", "c"}
 		c.start(names...)
-		q, ids := c.dial("a"), numbered("m", 300)
+		via, ids := c.dial("a"), numbered("m", 300)
 		for i, id := range ids {
-			c.enqueue(q, id, id, rpc.NotBefore(time.Now().Add(time.Second+time.Duration(i)*100*time.Millisecond)))
+			c.enqueue(via, id, id, rpc.After(time.Second+time.Duration(i)*100*time.Millisecond))
 		}
 		for i := range 15 {
 			time.Sleep(time.Second)
@@ -275,7 +274,7 @@ func TestRepeatedCrashesMakeNoDeadLetters(t *testing.T) {
 			r.wg.Wait()
 		}
 		for _, id := range ids {
-			c.must(c.await(q, id, time.Minute))
+			c.must(c.await(via, id, time.Minute))
 		}
 		if len(c.received("")) == len(ids) {
 			t.Error("no crash has interrupted a delivery")

@@ -19,7 +19,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -75,21 +74,21 @@ func run(t *testing.T, serve handler, test func(t *testing.T, c *cluster)) {
 	})
 }
 
-// start starts nodes, and returns a queue on the first one.
-func (c *cluster) start(names ...string) *queue.Queue {
+// start starts nodes, and returns the first one.
+func (c *cluster) start(names ...string) rpc.Caller {
 	for _, name := range names {
 		c.Start(name)
 	}
 	c.Agree()
-	return queue.New(c.Node(names[0]))
+	return c.Node(names[0])
 }
 
-// dial returns the queue of a client with the given contact node.
-func (c *cluster) dial(contact string) *queue.Queue {
+// dial returns a client with the given contact node.
+func (c *cluster) dial(contact string) rpc.Caller {
 	cl, err := client.Dial(c.t.Context(), c.Node(contact).Addr().String(), client.Config{Network: c.Network("client")})
 	c.must(err)
 	c.t.Cleanup(cl.Close)
-	return queue.New(cl)
+	return cl
 }
 
 func (c *cluster) must(err error) {
@@ -107,18 +106,18 @@ func (c *cluster) wantCode(err error, want rpc.Code) {
 }
 
 // enqueue enqueues a call to echo whose id is its request.
-func (c *cluster) enqueue(q *queue.Queue, key, req string, opts ...rpc.CallOption) {
+func (c *cluster) enqueue(via rpc.Caller, key, req string, opts ...rpc.CallOption) {
 	c.t.Helper()
-	_, err := echo.Send(c.t.Context(), q, &req, append(opts, rpc.Key(key), rpc.IdempotencyKey(req))...)
+	_, err := echo.Send(c.t.Context(), via, &req, append(opts, rpc.Key(key), rpc.IdempotencyKey(req))...)
 	c.must(err)
 }
 
 // await returns the error of the call id, which must complete within timeout.
-func (c *cluster) await(q *queue.Queue, id string, timeout time.Duration) error {
+func (c *cluster) await(via rpc.Caller, id string, timeout time.Duration) error {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
-	reply, err := echo.Await(ctx, q, id)
+	reply, err := echo.Await(ctx, via, id)
 	if ctx.Err() != nil || err == nil && *reply != id {
 		c.t.Fatalf("awaiting %s: %v, %v", id, reply, err)
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -16,11 +18,11 @@ import (
 func TestAnyCallerAnswersForAnyCall(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		c.retention = 10 * time.Second
-		queues := []*queue.Queue{c.start("a", "b", "bare"), queue.New(c.Node("bare")), c.dial("bare")}
+		queues := []rpc.Caller{c.start("a", "b", "bare"), c.Node("bare"), c.dial("bare")}
 		for i, id := range numbered("call", len(queues)) {
 			c.enqueue(queues[i], "k", id)
-			for _, q := range queues {
-				c.must(c.await(q, id, 200*time.Millisecond))
+			for _, via := range queues {
+				c.must(c.await(via, id, 200*time.Millisecond))
 			}
 		}
 		time.Sleep(c.retention)
@@ -30,26 +32,26 @@ func TestAnyCallerAnswersForAnyCall(t *testing.T) {
 
 func TestNoNodeHasStore(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		for _, q := range []*queue.Queue{c.start("bare1", "bare2"), c.dial("bare1")} {
-			_, err := echo.Send(t.Context(), q, nil, rpc.Key("k"))
+		for _, via := range []rpc.Caller{c.start("bare1", "bare2"), c.dial("bare1")} {
+			_, err := echo.Send(t.Context(), via, nil, rpc.Key("k"))
 			if c.wantCode(err, rpc.Unimplemented); !strings.Contains(err.Error(), "no node has one") || !rpc.NotExecuted(err) {
 				t.Errorf("got %v", err)
 			}
-			c.wantCode(c.await(q, "id", time.Second), rpc.Unimplemented)
+			c.wantCode(c.await(via, "id", time.Second), rpc.Unimplemented)
 		}
 	})
 }
 
 func TestSameIDMeansSameCall(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		q, id := c.start("a"), "once"
+		via, id := c.start("a"), "once"
 		for range 2 {
-			c.enqueue(q, "k", id)
-			c.must(c.await(q, id, time.Second))
+			c.enqueue(via, "k", id)
+			c.must(c.await(via, id, time.Second))
 		}
-		_, err := echo.Send(t.Context(), q, &id, rpc.Key("other"), rpc.IdempotencyKey(id))
+		_, err := echo.Send(t.Context(), via, &id, rpc.Key("other"), rpc.IdempotencyKey(id))
 		c.wantCode(err, rpc.FailedPrecondition)
-		_, err = echo.Send(t.Context(), q, nil, rpc.Key("k"), rpc.IdempotencyKey(id))
+		_, err = echo.Send(t.Context(), via, nil, rpc.Key("k"), rpc.IdempotencyKey(id))
 		c.wantCode(err, rpc.FailedPrecondition)
 		if got := c.received(""); len(got) != 1 {
 			t.Errorf("received %q", got)
@@ -59,11 +61,11 @@ func TestSameIDMeansSameCall(t *testing.T) {
 
 func TestRetriedAddStoresOneCall(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		q := c.start("a", "b")
+		via := c.start("a", "b")
 		c.store.Set(faultstore.Faults{LostReply: 0.3})
 		accepted := 0
 		for range 20 {
-			if _, err := echo.Send(t.Context(), q, nil, rpc.Key("k")); err == nil {
+			if _, err := echo.Send(t.Context(), via, nil, rpc.Key("k")); err == nil {
 				accepted++
 			} else if rpc.NotExecuted(err) {
 				t.Errorf("a stored call failed as not executed: %v", err)
@@ -71,7 +73,7 @@ func TestRetriedAddStoresOneCall(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		c.store.Set(faultstore.Faults{})
-		page, err := q.List(t.Context(), queue.Query{})
+		page, err := queue.New(via).List(t.Context(), queue.Query{})
 		if c.must(err); len(page.Calls) != 20 || accepted < 15 {
 			t.Errorf("%d calls are stored and %d were accepted, of 20", len(page.Calls), accepted)
 		}
@@ -80,8 +82,8 @@ func TestRetriedAddStoresOneCall(t *testing.T) {
 
 func TestAddRejectsInvalidCalls(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		q, long := c.start("a"), strings.Repeat("x", 50<<10)
-		for name, call := range map[string]rpc.DurableCall{
+		via, long := c.start("a"), strings.Repeat("x", 50<<10)
+		for name, call := range map[string]rpcstate.Message{
 			"method":   {Method: "a b", Key: "k"},
 			"no key":   {Method: "s.M"},
 			"long key": {Method: "s.M", Key: long[:1025]},
@@ -90,16 +92,16 @@ func TestAddRejectsInvalidCalls(t *testing.T) {
 			"reserved": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"mesh-message": ""}},
 			"metadata": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"m": long}},
 		} {
-			if _, err := q.Add(t.Context(), call); rpc.CodeOf(err) != rpc.InvalidArgument || !rpc.NotExecuted(err) {
+			if _, err := queuerpc.Send(t.Context(), via, call); rpc.CodeOf(err) != rpc.InvalidArgument || !rpc.NotExecuted(err) {
 				t.Errorf("%s: got %v", name, err)
 			}
 		}
 		for _, query := range []queue.Query{{State: "late"}, {Key: "k"}, {Limit: -1}} {
-			_, err := q.List(t.Context(), query)
+			_, err := queue.New(via).List(t.Context(), query)
 			c.wantCode(err, rpc.InvalidArgument)
 		}
 		c.store.Set(faultstore.Faults{Full: true})
-		_, err := echo.Send(t.Context(), q, nil, rpc.Key("k"))
+		_, err := echo.Send(t.Context(), via, nil, rpc.Key("k"))
 		c.wantCode(err, rpc.ResourceExhausted)
 	})
 }
@@ -114,9 +116,9 @@ func TestHandlerSeesIDCallerAndMetadata(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("bare", "a")
-		c.enqueue(q, "k", "id", rpc.OnBehalf(alice), rpc.WithMetadata("m", "v"))
-		c.must(c.await(q, "id", time.Second))
+		via := c.start("bare", "a")
+		c.enqueue(via, "k", "id", rpc.OnBehalf(alice), rpc.WithMetadata("m", "v"))
+		c.must(c.await(via, "id", time.Second))
 		_, err := echo.Call(t.Context(), c.Node("a"), nil)
 		c.must(err)
 		if _, ok := queue.CallID(t.Context()); ok {
@@ -140,12 +142,12 @@ func TestRoles(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		c.start("a")
 		for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
-			ctx, q := t.Context(), queue.New(as{c.Node("a"), role})
+			ctx, via := t.Context(), as{c.Node("a"), role}
 			second := func(_ any, err error) error { return err }
 			for needed, errs := range map[rpc.Role][]error{
-				rpc.RoleRead:  {second(q.Show(ctx, "x")), second(q.Await(ctx, "x")), second(q.Status(ctx)), second(q.List(ctx, queue.Query{}))},
-				rpc.RoleCall:  {second(echo.Send(ctx, q, nil, rpc.Key("k")))},
-				rpc.RoleAdmin: {second(q.Cancel(ctx, "x")), q.Retry(ctx, "x"), q.Drop(ctx, "x")},
+				rpc.RoleRead:  {second(queue.New(via).Show(ctx, "x")), second(queuerpc.Await(ctx, via, "x")), second(queue.New(via).Status(ctx)), second(queue.New(via).List(ctx, queue.Query{}))},
+				rpc.RoleCall:  {second(echo.Send(ctx, via, nil, rpc.Key("k")))},
+				rpc.RoleAdmin: {second(queue.New(via).Cancel(ctx, "x")), queue.New(via).Retry(ctx, "x"), queue.New(via).Drop(ctx, "x")},
 			} {
 				for i, err := range errs {
 					if (rpc.CodeOf(err) == rpc.PermissionDenied) != (role < needed) {
@@ -155,10 +157,10 @@ func TestRoles(t *testing.T) {
 			}
 		}
 		// A call keeps the role of its enqueuer.
-		q := queue.New(as{c.Node("a"), rpc.RoleCall})
-		id, err := q.Add(t.Context(), rpc.DurableCall{Method: "mesh.Leave", Key: "k", Body: []byte{0x80}})
+		via := as{c.Node("a"), rpc.RoleCall}
+		id, err := queuerpc.Send(t.Context(), via, rpcstate.Message{Method: "mesh.Leave", Key: "k", Body: []byte{0x80}})
 		c.must(err)
-		c.wantCode(c.await(q, id, time.Second), rpc.PermissionDenied)
+		c.wantCode(c.await(via, id, time.Second), rpc.PermissionDenied)
 	})
 }
 
@@ -169,36 +171,36 @@ func TestCancelRetryDrop(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		ctx, q := t.Context(), c.start("a")
-		c.enqueue(q, "k", "first")
-		c.enqueue(q, "k", "second")
-		c.enqueue(q, "k", "later", rpc.NotBefore(time.Now().Add(time.Hour)))
+		ctx, via := t.Context(), c.start("a")
+		c.enqueue(via, "k", "first")
+		c.enqueue(via, "k", "second")
+		c.enqueue(via, "k", "later", rpc.After(time.Hour))
 		for id, want := range map[string]string{"first": "being delivered", "second": "blocked", "later": "due at"} {
 			short, cancel := context.WithTimeout(ctx, time.Second)
-			_, err := q.Await(short, id)
+			_, err := queuerpc.Await(short, via, id)
 			cancel()
 			if c.wantCode(err, rpc.DeadlineExceeded); !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}
-		c.wantCode(q.Retry(ctx, "first"), rpc.FailedPrecondition)
-		call, err := q.Cancel(ctx, "first")
+		c.wantCode(queue.New(via).Retry(ctx, "first"), rpc.FailedPrecondition)
+		call, err := queue.New(via).Cancel(ctx, "first")
 		if c.must(err); call.State != queue.Dead || call.Attempts != 1 || !strings.HasPrefix(call.Reason(), "Canceled") {
 			t.Errorf("canceled %+v", call)
 		}
-		c.wantCode(c.await(q, "first", time.Second), rpc.Canceled)
-		c.must(c.await(q, "second", time.Second))
-		status, err := q.Status(ctx)
+		c.wantCode(c.await(via, "first", time.Second), rpc.Canceled)
+		c.must(c.await(via, "second", time.Second))
+		status, err := queue.New(via).Status(ctx)
 		if c.must(err); status.Dead != 1 || status.Due != 0 {
 			t.Errorf("status %+v", status)
 		}
-		c.must(q.Retry(ctx, "first"))
-		c.must(c.await(q, "first", time.Second))
-		c.wantCode(q.Drop(ctx, "first"), rpc.FailedPrecondition)
-		c.must(q.Drop(ctx, "later"))
-		_, err = q.Show(ctx, "later")
+		c.must(queue.New(via).Retry(ctx, "first"))
+		c.must(c.await(via, "first", time.Second))
+		c.wantCode(queue.New(via).Drop(ctx, "first"), rpc.FailedPrecondition)
+		c.must(queue.New(via).Drop(ctx, "later"))
+		_, err = queue.New(via).Show(ctx, "later")
 		c.wantCode(err, rpc.NotFound)
-		call, err = q.Show(ctx, "first")
+		call, err = queue.New(via).Show(ctx, "first")
 		if c.must(err); string(call.Request) != string(call.Reply) || len(call.Reply) == 0 || call.Reason() != "" {
 			t.Errorf("shown %+v", call)
 		}
@@ -207,17 +209,17 @@ func TestCancelRetryDrop(t *testing.T) {
 
 func TestListPages(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		q, want := c.start("a"), numbered("later", 6)
-		c.enqueue(q, "k", "done")
-		c.must(c.await(q, "done", time.Second))
+		via, want := c.start("a"), numbered("later", 6)
+		c.enqueue(via, "k", "done")
+		c.must(c.await(via, "done", time.Second))
 		for _, id := range want {
-			c.enqueue(q, "k", id, rpc.NotBefore(time.Now().Add(time.Hour)))
-			c.enqueue(q, "other", "other"+id, rpc.NotBefore(time.Now().Add(time.Hour)))
+			c.enqueue(via, "k", id, rpc.After(time.Hour))
+			c.enqueue(via, "other", "other"+id, rpc.After(time.Hour))
 		}
 		var got []string
 		query := queue.Query{State: queue.Pending, Service: "queue", Key: "k", Limit: 3}
 		for range 2 {
-			page, err := q.List(t.Context(), query)
+			page, err := queue.New(via).List(t.Context(), query)
 			c.must(err)
 			for _, call := range page.Calls {
 				got = append(got, call.ID)
@@ -233,12 +235,12 @@ func TestListPages(t *testing.T) {
 func TestAwaitSurvivesNodesAndStore(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		c.start("a", "b")
-		q := c.dial("a")
-		c.enqueue(q, "k", "id", rpc.NotBefore(time.Now().Add(20*time.Second)))
+		via := c.dial("a")
+		c.enqueue(via, "k", "id", rpc.After(20*time.Second))
 		time.AfterFunc(time.Second, func() { c.Crash("a") })
 		time.AfterFunc(10*time.Second, func() { c.store.Set(faultstore.Faults{Stalled: true}) })
 		time.AfterFunc(30*time.Second, func() { c.store.Set(faultstore.Faults{}) })
-		c.must(c.await(q, "id", 35*time.Second))
+		c.must(c.await(via, "id", 35*time.Second))
 	})
 }
 
@@ -251,11 +253,11 @@ func TestDeliveryContinuesTrace(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *cluster) {
 		c.start("a")
-		q := queue.New(traced{c.Node("a")})
-		c.enqueue(q, "k", "now")
-		c.enqueue(q, "k", "later", rpc.NotBefore(time.Now().Add(time.Second)))
-		c.must(c.await(q, "now", time.Second))
-		c.must(c.await(q, "later", 2*time.Second))
+		via := traced{c.Node("a")}
+		c.enqueue(via, "k", "now")
+		c.enqueue(via, "k", "later", rpc.After(time.Second))
+		c.must(c.await(via, "now", time.Second))
+		c.must(c.await(via, "later", 2*time.Second))
 	})
 }
 

@@ -23,17 +23,17 @@ func TestHandlerErrorsBlockKeyOnlyForMinutes(t *testing.T) {
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a")
-		c.enqueue(q, "k", "bug")
-		c.enqueue(q, "k", "next", rpc.Timeout(10*time.Second)) // it waits for much longer
-		_, err := echo.Send(t.Context(), q, nil, rpc.Key("other"), rpc.NotBefore(time.Now().AddDate(5, 0, 0)))
+		via := c.start("a")
+		c.enqueue(via, "k", "bug")
+		c.enqueue(via, "k", "next", rpc.Timeout(10*time.Second)) // it waits for much longer
+		_, err := echo.Send(t.Context(), via, nil, rpc.Key("other"), rpc.After(5*365*24*time.Hour))
 		c.must(err)
 		time.Sleep(30 * time.Second)
-		if s, err := q.Status(t.Context()); err != nil || s.Due != 0 || s.Blocked != 1 || s.Scheduled != 2 {
+		if s, err := queue.New(via).Status(t.Context()); err != nil || s.Due != 0 || s.Blocked != 1 || s.Scheduled != 2 {
 			t.Errorf("status: %+v, %v", s, err)
 		}
-		c.wantCode(c.await(q, "bug", 3*time.Minute), rpc.Internal)
-		c.must(c.await(q, "next", time.Minute))
+		c.wantCode(c.await(via, "bug", 3*time.Minute), rpc.Internal)
+		c.must(c.await(via, "next", time.Minute))
 		if runs := len(c.received("bug")); runs != 12 {
 			t.Errorf("%d attempts", runs)
 		}
@@ -49,7 +49,7 @@ func TestMethodDeclaresItsTimeoutAndRetries(t *testing.T) {
 			runs.Add(1)
 			return nil, sleep(ctx, 45*time.Second)
 		}
-		q, setup := c.start("a"), c.Setup
+		via, setup := c.start("a"), c.Setup
 		c.Setup = func(n *node.Node) { setup(n); slow.Handle(n, work); hung.Handle(n, work) }
 		c.start("bare") // the node that delivers does not know the methods
 		for _, m := range []struct {
@@ -59,10 +59,10 @@ func TestMethodDeclaresItsTimeoutAndRetries(t *testing.T) {
 			from, to time.Duration
 		}{{slow, 1, rpc.OK, 45 * time.Second, 47 * time.Second}, {hung, 2, rpc.DeadlineExceeded, 90 * time.Second, 122 * time.Second}} {
 			began := time.Now()
-			id, err := m.Send(t.Context(), q, nil, rpc.Key("k"))
+			id, err := m.Send(t.Context(), via, nil, rpc.Key("k"))
 			c.must(err)
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-			_, err = m.Await(ctx, q, id)
+			_, err = m.Await(ctx, via, id)
 			if took, runs := time.Since(began), runs.Swap(0); rpc.CodeOf(err) != m.code || runs != m.runs || took < m.from || took > m.to {
 				t.Errorf("%s: %d runs in %v: %v", m.Name(), runs, took, err)
 			}
@@ -78,9 +78,9 @@ func TestSelectOrdersCallsForRetryAndDrop(t *testing.T) {
 		}
 		return rpc.Errorf(rpc.Unavailable, "later")
 	}, func(t *testing.T, c *cluster) {
-		q := c.start("a")
+		via := c.start("a")
 		for _, id := range []string{"dead1", "dead2", "stuck1", "stuck2"} {
-			c.enqueue(q, "k", id)
+			c.enqueue(via, "k", id)
 		}
 		time.Sleep(time.Second)
 		for query, want := range map[queue.Query][]string{
@@ -90,11 +90,11 @@ func TestSelectOrdersCallsForRetryAndDrop(t *testing.T) {
 			{State: queue.Dead, Method: "queue.Other"}:          nil,
 			{State: queue.Dead, Service: "queue", Key: "other"}: nil,
 		} {
-			if got, err := q.Select(t.Context(), query); err != nil || !slices.Equal(got, want) {
+			if got, err := queue.New(via).Select(t.Context(), query); err != nil || !slices.Equal(got, want) {
 				t.Errorf("%+v: %v, %v", query, got, err)
 			}
 		}
-		_, err := q.Select(t.Context(), queue.Query{})
+		_, err := queue.New(via).Select(t.Context(), queue.Query{})
 		c.wantCode(err, rpc.InvalidArgument)
 	})
 }

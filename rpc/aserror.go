@@ -161,3 +161,10 @@ func reject(code Code, format string, args ...any) *Error {
 	rpcstate.OfError(e).NotExecuted = true
 	return e
 }
+
+// withNotExecuted returns a copy of e for which NotExecuted reports yes.
+func (e *Error) withNotExecuted(yes bool) *Error {
+	marked := *e
+	rpcstate.OfError(&marked).NotExecuted = yes
+	return &marked
+}

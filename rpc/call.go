@@ -74,11 +74,6 @@ type Call struct {
 	// observe the messages.
 	Stream RawStream
 
-	// Crashes is notified of the peers that are lost with the call in flight. If it is set, the call
-	// is not retried after such a loss, even if the method is idempotent. It is reserved for the
-	// delivery of durable calls; leave it nil.
-	Crashes rpcstate.CrashWatch
-
 	// Attempts, if not nil, observes each attempt. Client interceptors may set it, as package
 	// telemetry does.
 	Attempts AttemptObserver
@@ -136,7 +131,7 @@ const (
 	optPriority
 	optID
 	optOnBehalf
-	optNotBefore
+	optAfter
 )
 
 // CallOption configures one call. It is a plain value, so options do not allocate.
@@ -224,8 +219,6 @@ func (c *Call) apply(opts []CallOption) error {
 			rpcstate.OfCall(c).ID = callid.Key(o.val)
 		case optOnBehalf:
 			c.For = o.caller
-		case optNotBefore:
-			return reject(InvalidArgument, "%s: rpc.NotBefore is for durable calls (Enqueue)", c.Spec.name)
 		case optPriority:
 			c.Priority, c.HasPriority = Priority(o.n), true
 		}

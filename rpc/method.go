@@ -175,7 +175,13 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 	if call.Dest.many() {
 		return nil, reject(InvalidArgument, "%s: Call has one destination; use Gather for rpc.%s", m.spec.name, call.Dest.Kind)
 	}
-	if err := c.Invoke(ctx, call); err != nil {
+	var err error
+	if call.Dest.Kind == ToAny && rpcstate.OfSpec(m.spec).Service == rpcstate.QueueService {
+		err = invokeQueue(ctx, c, call)
+	} else {
+		err = c.Invoke(ctx, call)
+	}
+	if err != nil {
 		return nil, AsError(err)
 	}
 	reply, err := replyOf[Reply](call)
@@ -256,9 +262,7 @@ func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts
 	call.Dest.Service = rpcstate.OfSpec(m.spec).Service
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // only the lookup failed; no call was sent
-		e := *AsError(err)
-		rpcstate.OfError(&e).NotExecuted = true
-		return nil, &e
+		return nil, AsError(err).withNotExecuted(true)
 	}
 	results := make([]Result[Reply], len(peers))
 	scatter(ctx, c, &call, peers, func(i int, one *Call, err error) {

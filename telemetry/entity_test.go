@@ -53,9 +53,9 @@ func startCounters(t *testing.T) *counters {
 	c.send.Handle(host, func(ctx *entity.Context, _ *int, delay *time.Duration) (*struct{}, error) {
 		var opts []rpc.CallOption
 		if *delay > 0 {
-			opts = append(opts, rpc.NotBefore(time.Now().Add(*delay)))
+			opts = append(opts, rpc.After(*delay))
 		}
-		_, err := c.add.Send(ctx, ctx.Outbox(), "receiver", &struct{}{}, opts...)
+		_, err := c.add.Send(ctx, nil, "receiver", &struct{}{}, opts...)
 		return nil, err
 	})
 	if err := cluster.Launch(c.Node); err != nil {

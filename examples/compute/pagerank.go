@@ -97,7 +97,7 @@ func (b *Block) send(ctx *entity.Context) error {
 		}
 	}
 	for i, part := range byBlock(shares) {
-		if _, err := contribute.Send(ctx, ctx.Outbox(), strconv.Itoa(i), &Step{b.Current.Iteration, part}); err != nil {
+		if _, err := contribute.Send(ctx, nil, strconv.Itoa(i), &Step{b.Current.Iteration, part}); err != nil {
 			return err
 		}
 	}

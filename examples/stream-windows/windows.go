@@ -85,7 +85,7 @@ func (c *Counter) emitClosed(ctx *entity.Context) error {
 		if start+windowSize > c.Watermark {
 			continue
 		}
-		if _, err := record.Send(ctx, ctx.Outbox(), ctx.Key(), &Window{start, count}); err != nil {
+		if _, err := record.Send(ctx, nil, ctx.Key(), &Window{start, count}); err != nil {
 			return err
 		}
 		delete(c.Open, start)

@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -77,7 +76,7 @@ func TestWithoutMajorityOnlyDurableCallsFail(t *testing.T) {
 				failsFast(key, 8*time.Second, func(ctx context.Context) error { _, err := a.durable.Call(ctx, x, key, new(1)); return err })
 			}
 			failsFast("enqueue", 8*time.Second, func(ctx context.Context) error {
-				_, err := a.durable.Send(ctx, queue.New(x), "k1", new(1))
+				_, err := a.durable.Send(ctx, x, "k1", new(1))
 				return err
 			})
 			c.Agree()
@@ -131,14 +130,14 @@ func TestNoCallFailsWhenTheLeaderDies(t *testing.T) {
 		wg.Go(func() {
 			var ids []string
 			for ; !stopped.Load(); time.Sleep(500 * time.Millisecond) {
-				id, err := a.durable.Send(t.Context(), queue.New(x), "queued", new(1), rpc.Timeout(30*time.Second))
+				id, err := a.durable.Send(t.Context(), x, "queued", new(1), rpc.Timeout(30*time.Second))
 				if ids = append(ids, id); err != nil {
 					t.Errorf("enqueue: %v", err)
 				}
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
-			if sum, err := a.durable.Await(ctx, queue.New(x), ids[len(ids)-1]); err != nil || *sum != len(ids) {
+			if sum, err := a.durable.Await(ctx, x, ids[len(ids)-1]); err != nil || *sum != len(ids) {
 				t.Errorf("the last of %d enqueued calls: %v, %v", len(ids), sum, err)
 			}
 		})

@@ -84,7 +84,7 @@ const (
 	// MaxMetadataBytes is the maximum total length of a call's metadata keys and values. It leaves
 	// space for the rest of the frame header.
 	MaxMetadataBytes = 52 << 10
-	// MaxDurable is the maximum length of a durable call's request in bytes. Queues also count the
+	// MaxMessage is the maximum length of a durable call's request in bytes. Queues also count the
 	// rest of the call, such as its metadata, against their limit.
-	MaxDurable = 16 << 20
+	MaxMessage = 16 << 20
 )

@@ -17,6 +17,9 @@ type CallState struct {
 	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
 	// Consumed is the HandlerState.Consumed of a successful call.
 	Consumed bool
+	// Crashes is notified of the peers that are lost with the call in flight. If it is set, the call
+	// is not retried after such a loss, even if the method is idempotent.
+	Crashes CrashWatch
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
@@ -80,6 +83,7 @@ const (
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
 	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
+	DeadLetter  bool // Await has returned the error of the message, not its own
 	// Interrupted means that a node stopped while it made or served the call, or that a client lost
 	// its contact node. A client retries such a call if it has an id.
 	Interrupted bool

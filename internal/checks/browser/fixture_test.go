@@ -139,7 +139,7 @@ func writeCalls(w http.ResponseWriter, r *http.Request) {
 	page := queue.Page{Next: uint64(limit)}
 	for i := range limit {
 		at := time.Now().Add(time.Duration(i-limit) * time.Minute)
-		page.Calls = append(page.Calls, queue.Call{
+		page.Calls = append(page.Calls, queue.Message{
 			ID: fmt.Sprint("order-", i), Method: "order.Place", Key: fmt.Sprint("user-", i), State: queue.State(r.FormValue("state")), Enqueued: at, Due: at,
 			Attempts: 3, Code: rpc.FailedPrecondition, Error: "the card of this customer has expired",
 		})

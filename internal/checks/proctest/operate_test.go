@@ -24,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -179,7 +178,7 @@ func (o *operated) load(rate int) (stop func()) {
 				switch key := rpc.Key(keys[n%(operatedKeys-1)]); {
 				case n%40 == 0:
 					o.increments.Add(1)
-					_, err = countMethod.Send(ctx, queue.New(o.shop), new(1), key)
+					_, err = countMethod.Send(ctx, o.shop, new(1), key)
 				case n%40 < 4:
 					o.increments.Add(1)
 					_, err = countMethod.Call(ctx, o.shop, new(1), key)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -90,7 +89,7 @@ func (l *logLoad) call(c rpc.Caller) {
 		}
 	case choice < 4:
 		op.ID, op.Outcome = l.ids.Add(1), linearize.Unknown
-		if _, err := appendLog.Send(ctx, queue.New(c), &logEntry{ID: op.ID}, key); err == nil {
+		if _, err := appendLog.Send(ctx, c, &logEntry{ID: op.ID}, key); err == nil {
 			op.Outcome = linearize.Accepted
 		}
 	default:

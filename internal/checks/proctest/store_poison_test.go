@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -26,8 +25,8 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 	c.start(addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	q, began := queue.New(c.n), time.Now()
-	poison, err := poisonLog.Send(ctx, q, nil, rpc.Key("log-0"), rpc.IdempotencyKey("poison"))
+	began := time.Now()
+	poison, err := poisonLog.Send(ctx, c.n, nil, rpc.Key("log-0"), rpc.IdempotencyKey("poison"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +39,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 		}
 		for range 2 { // after an error, the same id is enqueued again
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
-			_, err := appendLog.Send(attempt, q, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.IdempotencyKey(fmt.Sprint(innocent)))
+			_, err := appendLog.Send(attempt, c.n, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.IdempotencyKey(fmt.Sprint(innocent)))
 			cancel()
 			if err == nil {
 				innocent++
@@ -50,14 +49,14 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 	t.Logf("a dead letter after %d crashes and %.1f s", crashes, time.Since(began).Seconds())
 	eventually(t, time.Minute, func() bool { crashes += c.restartExited(poisonStatus); err = c.undelivered(); return err == nil },
 		func() string { return err.Error() })
-	if _, err := poisonLog.Await(ctx, q, poison); rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "a process exited") {
+	if _, err := poisonLog.Await(ctx, c.n, poison); rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "a process exited") {
 		t.Errorf("the poison call's outcome is %v", err)
 	}
 	if dead := len(c.deadLetters()); dead != 1 || crashes < 3 || crashes > 8 {
 		t.Errorf("%d dead letters after %d crashes; want 1 after 3 to 8", dead, crashes)
 	}
 	for i := range innocent {
-		if length, err := appendLog.Await(ctx, q, fmt.Sprint(i)); err != nil || *length != i/keys+1 {
+		if length, err := appendLog.Await(ctx, c.n, fmt.Sprint(i)); err != nil || *length != i/keys+1 {
 			t.Fatalf("call %d of %d: length %v, %v; want %d", i, innocent, length, err, i/keys+1)
 		}
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/telemetry"
@@ -75,7 +74,7 @@ func start(t *testing.T, c *collector, cfg node.Config, prepare func(n *node.Nod
 
 func (m *member) serve() {
 	orderMethod.Handle(m, func(ctx context.Context, req *order) (*order, error) {
-		_, err := shipMethod.Enqueue(ctx, queue.New(m), req, rpc.Key(req.To))
+		_, err := shipMethod.Send(ctx, m, req, rpc.Key(req.To))
 		return req, err
 	})
 	shipMethod.Handle(m, func(_ context.Context, req *order) (*order, error) { return req, nil })

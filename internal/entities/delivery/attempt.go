@@ -126,8 +126,9 @@ func (a *attempt) deliver(header *Header) {
 	policy, known := a.policies.of(a.calls, m.Method, m.Target.Key)
 	call := &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
-		Metadata: maps.Clone(header.Metadata), For: header.Caller, Crashes: a,
+		Metadata: maps.Clone(header.Metadata), For: header.Caller,
 	}
+	rpcstate.OfCall(call).Crashes = a
 	call.SetMetadata(rpcstate.ReceiptKey, receipt.Encode())
 	if m.Attempts == 1 {
 		a.stats.lateness.Observe(max(a.store.Now().Sub(m.Due), 0))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -36,48 +37,43 @@ func TimerID(target store.EntityID, name string) string {
 // the spans of the delivery to it.
 const enqueuedBy = "mesh-enqueued-by"
 
-// NewMessage returns the message for a durable call, with a random id unless the call has one. It
-// converts NotBefore to a delay, so the sender's clock need not agree with the store's. It fails
-// with InvalidArgument if the call can never be delivered.
-func NewMessage(call rpc.DurableCall, retention time.Duration) (store.Message, error) {
-	if err := validate(&call); err != nil {
+// NewMessage returns the stored form of msg, with a random id unless it has one. It is delivered on behalf
+// of sender; nil means a member. NewMessage fails with InvalidArgument if msg can never be delivered.
+func NewMessage(msg rpcstate.Message, sender *rpc.Identity, retention time.Duration) (store.Message, error) {
+	if err := validate(&msg, sender); err != nil {
 		return store.Message{}, err
 	}
-	header := Header{Metadata: call.Metadata, Caller: call.For, Timeout: max(call.Timeout, 0), Retention: retention}
+	header := Header{Metadata: msg.Metadata, Caller: sender, Timeout: max(msg.Timeout, 0), Retention: retention}
 	m := store.Message{
-		ID: call.ID, Target: store.EntityID{Kind: wire.ServiceOf(call.Method), Key: call.Key},
-		Method: call.Method, Body: call.Body, Header: header.Encode(),
+		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
+		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0,
 	}
 	if m.ID == "" {
 		m.ID = rand.Text()
 	}
-	if !call.NotBefore.IsZero() {
-		m.Delay = max(time.Until(call.NotBefore), 0)
-	}
-	m.Ordered = m.Delay == 0
 	return m, nil
 }
 
-func validate(call *rpc.DurableCall) error {
-	if _, err := rpc.Untyped(call.Method); err != nil {
+func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
+	if _, err := rpc.Untyped(msg.Method); err != nil {
 		return err
 	}
 	switch {
-	case call.Key == "" || len(call.Key) > store.MaxKey:
-		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key of %d bytes; want 1 to %d", len(call.Key), store.MaxKey)
-	case len(call.ID) > callid.MaxLength:
-		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(call.ID), callid.MaxLength)
-	case strings.HasPrefix(call.ID, timerPrefix):
+	case msg.Key == "" || len(msg.Key) > store.MaxKey:
+		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
+	case len(msg.ID) > callid.MaxLength:
+		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(msg.ID), callid.MaxLength)
+	case strings.HasPrefix(msg.ID, timerPrefix):
 		return rpc.Errorf(rpc.InvalidArgument, "ids that start with %s are reserved for timers", timerPrefix)
-	case call.For != nil && len(call.For.Name) > maxCallerName:
-		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(call.For.Name), maxCallerName)
+	case sender != nil && len(sender.Name) > maxCallerName:
+		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(sender.Name), maxCallerName)
 	}
-	for key := range call.Metadata {
+	for key := range msg.Metadata {
 		if strings.HasPrefix(key, "mesh-") && key != enqueuedBy {
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata key %.64q is reserved", key)
 		}
 	}
-	if !fits(call.Metadata) {
+	if !fits(msg.Metadata) {
 		return rpc.Errorf(rpc.InvalidArgument, "too much metadata; want at most %d pairs and %d bytes", maxMetadataPairs, maxMetadataBytes)
 	}
 	return nil
@@ -91,26 +87,26 @@ func fits(metadata rpc.Metadata) bool {
 	return size <= maxMetadataBytes && len(metadata) <= maxMetadataPairs
 }
 
-// ContinueTrace makes the delivery of call a part of the enqueuer's W3C trace. The trace context
-// comes from the call's own metadata, or else from parent, the metadata of the call that enqueues
-// it. A delayed call only links to that trace. If the metadata would become too large, the call
+// ContinueTrace makes the delivery of msg a part of the enqueuer's W3C trace. The trace context
+// comes from its own metadata, or else from parent, the metadata of the call that enqueues
+// it. A delayed message only links to that trace. If the metadata would become too large, msg
 // stays unchanged.
-func ContinueTrace(call *rpc.DurableCall, parent rpc.Metadata) {
+func ContinueTrace(msg *rpcstate.Message, parent rpc.Metadata) {
 	traced := rpc.Metadata{}
 	for _, key := range []string{"traceparent", "tracestate", "baggage"} {
 		if value := parent[key]; value != "" {
 			traced[key] = value
 		}
 	}
-	maps.Copy(traced, call.Metadata)
+	maps.Copy(traced, msg.Metadata)
 	if span := cmp.Or(traced[enqueuedBy], traced["traceparent"]); span != "" {
 		traced[enqueuedBy] = span
 	}
-	if !call.NotBefore.IsZero() {
+	if msg.Delay > 0 {
 		delete(traced, "traceparent")
 		delete(traced, "tracestate")
 	}
 	if fits(traced) {
-		call.Metadata = traced
+		msg.Metadata = traced
 	}
 }

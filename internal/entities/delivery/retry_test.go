@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -75,12 +76,12 @@ func TestUpdateAfterFailure(t *testing.T) {
 func TestContinueTrace(t *testing.T) {
 	parent := rpc.Metadata{"traceparent": "p", "tracestate": "s", "secret": "x"}
 	for _, c := range []struct {
-		call rpc.DurableCall
+		call rpcstate.Message
 		want rpc.Metadata
 	}{
-		{rpc.DurableCall{}, rpc.Metadata{"traceparent": "p", "tracestate": "s", enqueuedBy: "p"}},
-		{rpc.DurableCall{Metadata: rpc.Metadata{"traceparent": "own"}}, rpc.Metadata{"traceparent": "own", "tracestate": "s", enqueuedBy: "own"}},
-		{rpc.DurableCall{NotBefore: time.Now()}, rpc.Metadata{enqueuedBy: "p"}},
+		{rpcstate.Message{}, rpc.Metadata{"traceparent": "p", "tracestate": "s", enqueuedBy: "p"}},
+		{rpcstate.Message{Metadata: rpc.Metadata{"traceparent": "own"}}, rpc.Metadata{"traceparent": "own", "tracestate": "s", enqueuedBy: "own"}},
+		{rpcstate.Message{Delay: time.Second}, rpc.Metadata{enqueuedBy: "p"}},
 	} {
 		if ContinueTrace(&c.call, parent); !maps.Equal(c.call.Metadata, c.want) {
 			t.Errorf("got %v, want %v", c.call.Metadata, c.want)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
@@ -19,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-var methods = queuerpc.Declare[queue.Call, queue.Query, queue.Page, queue.Status]()
+var methods = queuerpc.Declare[queue.Message, queue.Query, queue.Page, queue.Status]()
 
 // states maps a store.Status to its public name.
 var states = [...]queue.State{store.Pending: queue.Pending, store.Done: queue.Done, store.Dead: queue.Dead}
@@ -63,20 +64,16 @@ func storeError(err error) error {
 	return rpc.Errorf(code, "%v", err)
 }
 
-func (s *service) add(ctx context.Context, req *queuerpc.AddRequest) (*struct{}, error) {
+func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, error) {
 	if req.ID == "" {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a durable call needs an id")
 	}
-	call := rpc.DurableCall{ID: req.ID, Method: req.Method, Key: req.Key, Body: req.Body, Timeout: req.Timeout, Metadata: req.Metadata}
-	if req.Delay > 0 {
-		call.NotBefore = time.Now().Add(req.Delay)
-	}
+	var sender *rpc.Identity
 	if info, ok := rpc.InfoFrom(ctx); ok {
-		caller := info.Caller
-		call.For = &caller
-		ContinueTrace(&call, info.Metadata)
+		sender = new(info.Caller)
+		ContinueTrace(req, info.Metadata)
 	}
-	m, err := NewMessage(call, s.retention)
+	m, err := NewMessage(*req, sender, s.retention)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +93,7 @@ func (s *service) add(ctx context.Context, req *queuerpc.AddRequest) (*struct{},
 		return nil, rpc.Errorf(rpc.Unavailable, "an earlier call with the id %q has just been deleted; try again", m.ID)
 	case err != nil:
 		return nil, err
-	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, call.For):
+	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another caller, method, key or request", m.ID)
 	}
 	return &struct{}{}, nil
@@ -131,8 +128,8 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 }
 
 // describe returns the public form of m, without its request and reply.
-func (s *service) describe(m *store.Message) *queue.Call {
-	call := &queue.Call{
+func (s *service) describe(m *store.Message) *queue.Message {
+	call := &queue.Message{
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
 		Enqueued: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
 	}
@@ -147,7 +144,7 @@ func (s *service) describe(m *store.Message) *queue.Call {
 	return call
 }
 
-func (s *service) show(ctx context.Context, req *queuerpc.CallRequest) (*queue.Call, error) {
+func (s *service) show(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
 	m, err := s.load(ctx, req.ID)
 	if err != nil {
 		return nil, err
@@ -187,7 +184,7 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 	if err != nil {
 		return nil, storeError(err)
 	}
-	page := &queue.Page{Calls: []queue.Call{}}
+	page := &queue.Page{Calls: []queue.Message{}}
 	if len(messages) > limit {
 		messages, page.Next = messages[:limit], messages[limit-1].Seq
 	}
@@ -213,8 +210,8 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 
 // updater returns a handler that applies change to a message, unless it is done or already has the
 // status change.To.
-func (s *service) updater(change store.Update) func(context.Context, *queuerpc.CallRequest) (*queue.Call, error) {
-	return func(ctx context.Context, req *queuerpc.CallRequest) (*queue.Call, error) {
+func (s *service) updater(change store.Update) func(context.Context, *rpcstate.MessageRef) (*queue.Message, error) {
+	return func(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
 		for {
 			m, err := s.load(ctx, req.ID)
 			if err != nil {

@@ -1,44 +1,27 @@
-// Package queuerpc declares the methods that package queue calls and package delivery serves,
+// Package queuerpc declares the methods that packages rpc and queue call and package delivery serves,
 // and the receipt of a delivery.
 package queuerpc
 
 import (
 	"context"
 	"errors"
-	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Service is served by the nodes that have a store.
-const Service = "mesh.queue"
+const Service = rpcstate.QueueService
 
-// AddRequest is the wire form of an rpc.DurableCall, which is delivered on behalf of Add's caller.
-type AddRequest struct {
-	ID       string        `json:"id"`
-	Method   string        `json:"method"`
-	Key      string        `json:"key"`
-	Body     []byte        `json:"body"`
-	Timeout  time.Duration `json:"timeout_ns,omitempty"`
-	Delay    time.Duration `json:"delay_ns,omitempty"`
-	Metadata rpc.Metadata  `json:"metadata,omitempty"`
-}
-
-// CallRequest names a call.
-type CallRequest struct {
-	ID string `json:"id"`
-	// OmitRequest leaves the call's request out of the reply of Show.
-	OmitRequest bool `json:"omit_request,omitempty"`
-}
-
-// UpdateAll applies update, such as queue.Queue.Drop, to each id in order. It skips calls that have changed
+// UpdateAll applies update, such as queue.Queue.Drop, to each id in order. It skips messages that have changed
 // meanwhile, and returns the number of the others.
 func UpdateAll(ctx context.Context, ids []string, update func(context.Context, string) error) (n int, err error) {
 	for _, id := range ids {
 		if err := update(ctx, id); err == nil {
 			n++
 		} else if !errors.Is(err, rpc.NotFound) && !errors.Is(err, rpc.FailedPrecondition) {
-			return n, rpc.Errorf(rpc.CodeOf(err), "after %d of %d calls: %s", n, len(ids), rpc.AsError(err).Message)
+			return n, rpc.Errorf(rpc.CodeOf(err), "after %d of %d messages: %s", n, len(ids), rpc.AsError(err).Message)
 		}
 	}
 	return n, nil
@@ -46,23 +29,46 @@ func UpdateAll(ctx context.Context, ids []string, update func(context.Context, s
 
 // Methods holds the methods of Service. The type parameters are the types of package queue with
 // the same names, which this package cannot import.
-type Methods[Call, Query, Page, Status any] struct {
-	Add                       rpc.Method[AddRequest, struct{}]
-	Show, Cancel, Retry, Drop rpc.Method[CallRequest, Call]
+type Methods[Message, Query, Page, Status any] struct {
+	Add                       rpc.Method[rpcstate.Message, struct{}]
+	Show, Cancel, Retry, Drop rpc.Method[rpcstate.MessageRef, Message]
 	List                      rpc.Method[Query, Page]
 	Status                    rpc.Method[struct{}, Status]
 }
 
 // Declare returns the methods of Service.
-func Declare[Call, Query, Page, Status any]() Methods[Call, Query, Page, Status] {
+func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, Status] {
 	read, admin := rpc.Requires(rpc.RoleRead), rpc.Requires(rpc.RoleAdmin)
-	return Methods[Call, Query, Page, Status]{
-		Add:    rpc.NewMethod[AddRequest, struct{}](Service+".Add", rpc.Idempotent()),
-		Show:   rpc.NewMethod[CallRequest, Call](Service+".Show", rpc.Idempotent(), read),
+	return Methods[Message, Query, Page, Status]{
+		Add:    rpc.NewMethod[rpcstate.Message, struct{}](Service+".Add", rpc.Idempotent()),
+		Show:   rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Show", rpc.Idempotent(), read),
 		List:   rpc.NewMethod[Query, Page](Service+".List", rpc.Idempotent(), read),
 		Status: rpc.NewMethod[struct{}, Status](Service+".Status", rpc.Idempotent(), read),
-		Cancel: rpc.NewMethod[CallRequest, Call](Service+".Cancel", admin),
-		Retry:  rpc.NewMethod[CallRequest, Call](Service+".Retry", admin),
-		Drop:   rpc.NewMethod[CallRequest, Call](Service+".Drop", admin),
+		Cancel: rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Cancel", admin),
+		Retry:  rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Retry", admin),
+		Drop:   rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Drop", admin),
 	}
+}
+
+// Send is rpc.Method.Send for a method that is known only by name.
+func Send(ctx context.Context, c rpc.Caller, m rpcstate.Message) (id string, err error) {
+	if _, err := rpc.Untyped(m.Method); err != nil {
+		return "", dispatch.MarkNotExecuted(rpc.AsError(err), true)
+	}
+	opts := []rpc.CallOption{rpc.Key(m.Key), rpc.After(m.Delay)}
+	if m.ID != "" {
+		opts = append(opts, rpc.IdempotencyKey(m.ID))
+	}
+	if m.Timeout > 0 {
+		opts = append(opts, rpc.Timeout(m.Timeout))
+	}
+	for key, value := range m.Metadata {
+		opts = append(opts, rpc.WithMetadata(key, value))
+	}
+	return rpc.NewMethod[[]byte, []byte](m.Method).Send(ctx, c, &m.Body, opts...)
+}
+
+// Await is rpc.Method.Await for a message to any method. It returns the encoded reply.
+func Await(ctx context.Context, c rpc.Caller, id string) (*[]byte, error) {
+	return rpc.NewMethod[[]byte, []byte]("message").Await(ctx, c, id)
 }

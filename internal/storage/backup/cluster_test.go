@@ -15,11 +15,12 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -66,8 +67,8 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		want := []string{"first"}
 		for i := range 3 {
 			want = append(want, fmt.Sprint(i))
-			_, err := queue.New(old).Add(ctx, rpc.DurableCall{
-				ID: fmt.Sprint(i), Method: "list.Push", Key: "k", Body: []byte{0xa1, '0' + byte(i)}, NotBefore: time.Now().Add(time.Duration(i+1) * time.Minute),
+			_, err := queuerpc.Send(ctx, old, rpcstate.Message{
+				ID: fmt.Sprint(i), Method: "list.Push", Key: "k", Body: []byte{0xa1, '0' + byte(i)}, Delay: time.Duration(i+1) * time.Minute,
 			})
 			must(t, err)
 			if i == 0 { // large messages end the batch, and delay the rest of the file

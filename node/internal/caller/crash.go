@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -44,8 +45,8 @@ func (v *crashSet) all() []process {
 
 // recordCrash records that p may have crashed: its connection broke while it served the call.
 func (cc *clientCall) recordCrash(p process) {
-	if cc.call.Crashes != nil {
-		cc.call.Crashes.Lost(p.name, p.boot)
+	if rpcstate.OfCall(cc.call).Crashes != nil {
+		rpcstate.OfCall(cc.call).Crashes.Lost(p.name, p.boot)
 	}
 	if cc.crashes == nil {
 		cc.crashes = new(crashSet)
@@ -60,7 +61,7 @@ func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
 		return nil
 	}
 	broken := cc.crashes.all()
-	if cc.call.Crashes != nil && len(broken) > 0 { // the owner of the CrashWatch decides on retries
+	if rpcstate.OfCall(cc.call).Crashes != nil && len(broken) > 0 { // the owner of the CrashWatch decides on retries
 		return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v", cc.call.Spec.Name(), cause)
 	}
 	if len(broken) < maxCrashes {

@@ -168,9 +168,10 @@ func (h *hedge) run(ctx context.Context) {
 func (cc *clientCall) hedgeCall() *clientCall {
 	call := &rpc.Call{
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
-		OwnerOnly: cc.call.OwnerOnly, Crashes: cc.call.Crashes, For: cc.call.For, Attempts: cc.call.Attempts,
+		OwnerOnly: cc.call.OwnerOnly, For: cc.call.For, Attempts: cc.call.Attempts,
 	}
 	rpcstate.OfCall(call).ID = rpcstate.OfCall(cc.call).ID
+	rpcstate.OfCall(call).Crashes = rpcstate.OfCall(cc.call).Crashes
 	return &clientCall{
 		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,
 		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, bypassed: 1, redialed: true}, sent: 1,

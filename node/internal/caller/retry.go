@@ -118,7 +118,7 @@ func (cc *clientCall) markIfUnknown(err error) error {
 	if err != nil && rpcstate.OfCall(cc.call).ID.Sent() && (cc.reached || cc.call.Reached()) && (cc.refused || err != error(cc.answer)) {
 		return dedup.Unknown(cc.call, err)
 	}
-	if err == nil || !cc.reached || err == error(cc.answer) || cc.call.Crashes != nil {
+	if err == nil || !cc.reached || err == error(cc.answer) || rpcstate.OfCall(cc.call).Crashes != nil {
 		return err
 	}
 	return rpcwire.MarkOutcomeUnknown(cc.call.Spec, rpc.AsError(err))

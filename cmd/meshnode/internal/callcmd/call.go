@@ -23,6 +23,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/forward"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -114,7 +115,7 @@ func newCall(a *cli.App) *cobra.Command {
 				return cli.CallFailure(err, true)
 			}
 			if f.durable {
-				return cli.CallFailure(callDurably(ctx, a, req, f), false)
+				return cli.CallFailure(send(ctx, a, req, f), false)
 			}
 			return cli.CallFailure(runCall(ctx, a, req, f.timeout, cmd.Flags().Changed("timeout")), false)
 		}),
@@ -222,19 +223,16 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 	return nil
 }
 
-// callDurably enqueues req, which must have a key.
-func callDurably(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
+// send stores req, which must have a key.
+func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return cli.Usagef("--durable requires --key")
 	}
 	if len(f.id) > callid.MaxLength {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
-	call := rpc.DurableCall{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire}
-	if f.delay > 0 {
-		call.NotBefore = time.Now().Add(f.delay)
-	}
-	return queuecmd.Enqueue(ctx, a, call, !f.noWait && f.delay == 0, f.timeout)
+	m := rpcstate.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.delay}
+	return queuecmd.Send(ctx, a, m, !f.noWait && f.delay == 0, f.timeout)
 }
 
 // declaredTimeout returns the timeout that the entity method of a keyed request declares. It is 0 if

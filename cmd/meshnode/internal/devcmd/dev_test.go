@@ -25,7 +25,6 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/node/client"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -312,9 +311,9 @@ func TestDevKeepsStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if run == 0 {
-			_, err = adminrpc.Echo.Send(t.Context(), queue.New(c), nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
+			_, err = adminrpc.Echo.Send(t.Context(), c, nil, rpc.Key("k"), rpc.IdempotencyKey("kept"))
 		} else {
-			_, err = adminrpc.Echo.Await(t.Context(), queue.New(c), "kept")
+			_, err = adminrpc.Echo.Await(t.Context(), c, "kept")
 		}
 		if c.Close(); err != nil {
 			t.Errorf("run %d: %v", run, err)

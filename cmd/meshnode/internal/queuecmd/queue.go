@@ -154,7 +154,7 @@ func show(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
 		return err
 	}
 	return a.PrintJSON(struct {
-		*queue.Call
+		*queue.Message
 		Request any `json:"request,omitempty"`
 		Reply   any `json:"reply,omitempty"`
 	}{call, jsonpack.Printable(call.Request), jsonpack.Printable(call.Reply)})

@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin"
 )
@@ -87,9 +86,9 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if _, err := adminrpc.Ping.Call(t.Context(), a, &adminrpc.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}
-	id, err := adminrpc.Echo.Send(t.Context(), queue.New(a), nil, rpc.Key("k"))
+	id, err := adminrpc.Echo.Send(t.Context(), a, nil, rpc.Key("k"))
 	if err == nil {
-		_, err = adminrpc.Echo.Await(t.Context(), queue.New(a), id)
+		_, err = adminrpc.Echo.Await(t.Context(), a, id)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/proctest/bankworker/bank"
 	"github.com/meshnode/meshnode/internal/checks/proctest/bankworker/check"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -86,7 +85,7 @@ func (w *worker) load(ctx, working context.Context) {
 						pending <- struct{}{}
 						all.Go(func() {
 							defer func() { <-pending }()
-							_, err := bank.Debit.Await(ctx, queue.New(w.n), t.ID)
+							_, err := bank.Debit.Await(ctx, w.n, t.ID)
 							recordOutcome(ctx, t, err)
 						})
 					}
@@ -103,7 +102,7 @@ func (w *worker) enqueue(ctx context.Context, t *bank.Transfer) bool {
 		record(t, check.Enqueued)
 		pause.For(ctx, bugWindow)
 	}
-	if _, err := bank.Debit.Send(ctx, queue.New(w.n), t.From, t, rpc.IdempotencyKey(t.ID)); err != nil {
+	if _, err := bank.Debit.Send(ctx, w.n, t.From, t, rpc.IdempotencyKey(t.ID)); err != nil {
 		fmt.Fprintf(os.Stderr, "bankworker: %s: %v\n", t.ID, err)
 		return false
 	}

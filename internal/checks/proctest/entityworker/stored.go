@@ -56,7 +56,7 @@ func appendEntry(ctx *entity.Context, l *Log, e *Entry) (_ *int, err error) {
 	switch child := (&Entry{ID: e.Child}); {
 	case e.Child == 0:
 	case e.To != "":
-		_, err = appendLog.Send(ctx, ctx.Outbox(), e.To, child)
+		_, err = appendLog.Send(ctx, nil, e.To, child)
 	default:
 		err = appendLog.SetTimer(ctx, strconv.FormatUint(e.Child, 10), entity.In(e.Delay), child)
 	}

@@ -48,7 +48,7 @@ func debit(ctx *entity.Context, a *Account, t *Transfer) (*int64, error) {
 	}
 	a.Balance -= t.Amount
 	a.Journal = append(a.Journal, *t)
-	_, err := Credit.Send(ctx, ctx.Outbox(), t.To, t)
+	_, err := Credit.Send(ctx, nil, t.To, t)
 	return &a.Balance, err // an error rolls back the debit
 }
 

@@ -7,18 +7,48 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
-// takesAll is a queue that accepts every call and keeps the last one.
-type recordingQueue struct{ call DurableCall }
-
-func (q *recordingQueue) Add(_ context.Context, call DurableCall) (string, error) {
-	q.call = call
-	return "id", nil
+// fakeQueue accepts every message and keeps the last one.
+type fakeQueue struct {
+	Caller
+	call   rpcstate.Message
+	sender *Identity
+	stored map[string]*progress
 }
 
-func (q *recordingQueue) Await(context.Context, string) (DurableOutcome, error) {
-	return DurableOutcome{}, NotFound
+func (q *fakeQueue) Invoke(_ context.Context, call *Call) error {
+	switch req := call.Req.(type) {
+	case *rpcstate.Message:
+		q.call, q.sender = *req, call.For
+	case *rpcstate.MessageRef:
+		if call.Reply = q.stored[req.ID]; q.stored[req.ID] == nil {
+			return NotFound
+		}
+	}
+	return nil
+}
+
+func (q *fakeQueue) SendMessage(m rpcstate.Message, _ *Identity) (string, error) {
+	q.call = m
+	return "joined", nil
+}
+
+func TestSendJoinsTransactionOfContext(t *testing.T) {
+	t.Parallel()
+	var direct fakeQueue
+	m := NewMethod[string, string]("message.Text")
+	for _, c := range []Caller{nil, &direct} {
+		var tx fakeQueue
+		id, err := m.Send(context.WithValue(t.Context(), callid.ParentKey{}, &tx), c, nil, Key("k"), After(7))
+		if id != "joined" || err != nil || tx.call.Delay != 7 || direct.call.Key != "" {
+			t.Errorf("%q, %v: joined %+v, stored %+v", id, err, tx.call, direct.call)
+		}
+	}
+	if _, err := m.Send(t.Context(), nil, nil, Key("k")); CodeOf(err) != InvalidArgument {
+		t.Errorf("without a transaction or a caller: %v", err)
+	}
 }
 
 // A request that no queue can accept is refused as soon as it has grown too long. Not parallel: it
@@ -28,8 +58,8 @@ func TestLongDurableCall(t *testing.T) {
 	for range 40 {
 		doubled = []any{doubled, doubled}
 	}
-	var q recordingQueue
-	anything := NewMethod[any, string]("durable.Any")
+	var q fakeQueue
+	anything := NewMethod[any, string]("message.Any")
 	enqueue := func(v any) (err error) {
 		_, err = anything.Send(t.Context(), &q, &v, Key("k"))
 		return err
@@ -47,27 +77,14 @@ func TestLongDurableCall(t *testing.T) {
 	}
 }
 
-// outcomes is a queue whose calls end as they say.
-type outcomes map[string]DurableOutcome
-
-func (o outcomes) Add(_ context.Context, call DurableCall) (string, error) { return call.ID, nil }
-
-func (o outcomes) Await(_ context.Context, id string) (DurableOutcome, error) {
-	out, ok := o[id]
-	if !ok {
-		return out, Errorf(NotFound, "no call %s", id)
-	}
-	return out, nil
-}
-
 // Await returns the reply or the error of the call, and tells a call that failed from a reply that
 // nobody can read.
 func TestAwait(t *testing.T) {
 	t.Parallel()
-	q := outcomes{
-		"done": {Reply: []byte("\xa2ok")}, "refused": {Err: Errorf(PermissionDenied, "no")}, "garbled": {Reply: []byte{0xc1}},
-	}
-	m := NewMethod[string, string]("durable.Text")
+	q := &fakeQueue{stored: map[string]*progress{
+		"done": {State: "done", Reply: []byte("\xa2ok")}, "refused": {State: "dead", Code: PermissionDenied}, "garbled": {State: "done", Reply: []byte{0xc1}},
+	}}
+	m := NewMethod[string, string]("message.Text")
 	for id, code := range map[string]Code{"done": OK, "refused": PermissionDenied, "garbled": Internal, "unknown": NotFound} {
 		reply, err := m.Await(t.Context(), q, id)
 		if CodeOf(err) != code || (err == nil) != (reply != nil && *reply == "ok") {
@@ -79,16 +96,16 @@ func TestAwait(t *testing.T) {
 // A queue gets everything that the options say of the call.
 func TestEnqueueOptions(t *testing.T) {
 	t.Parallel()
-	var q recordingQueue
-	m := NewMethod[string, string]("durable.Text")
+	var q fakeQueue
+	m := NewMethod[string, string]("message.Text")
 	text, alice := "hello", Identity{Name: "alice", Verified: true}
 	id, err := m.Send(t.Context(), &q, &text, Key("k"), IdempotencyKey("order-17"), Timeout(5), WithMetadata("a", "b"), OnBehalf(alice))
 	c := q.call
-	if err != nil || id != "id" || c.ID != "order-17" || c.Method != "durable.Text" || c.Key != "k" || string(c.Body) != "\xa5hello" {
+	if err != nil || id != "order-17" || c.ID != "order-17" || c.Method != "message.Text" || c.Key != "k" || string(c.Body) != "\xa5hello" {
 		t.Errorf("%q, %v: %+v", id, err, c)
 	}
-	if c.Timeout != 5 || c.Metadata["a"] != "b" || c.For == nil || *c.For != alice {
-		t.Errorf("%+v for %v", c, c.For)
+	if c.Timeout != 5 || c.Metadata["a"] != "b" || q.sender == nil || *q.sender != alice {
+		t.Errorf("%+v for %v", c, q.sender)
 	}
 	for what, opt := range map[string]CallOption{"empty": IdempotencyKey(""), "long": IdempotencyKey(strings.Repeat("x", callid.MaxLength+1)), "timeout": Timeout(0)} {
 		if _, err := m.Send(t.Context(), &q, &text, Key("k"), opt); CodeOf(err) != InvalidArgument || !NotExecuted(err) {

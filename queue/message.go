@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// State is the state of a durable call.
+// State is the state of a message.
 type State string
 
 // The states.
@@ -18,19 +18,19 @@ const (
 	Dead    State = "dead"    // a dead letter: failed or canceled, and retained until Retry or Drop
 )
 
-// Call describes a durable call, or a timer of a durable entity. Times are on the store's clock.
-type Call struct {
+// Message describes a message, or a timer of a durable entity. Times are on the store's clock.
+type Message struct {
 	ID       string    `json:"id"`
 	Method   string    `json:"method"`
 	Key      string    `json:"key"`
-	Timer    string    `json:"timer,omitempty"`  // the timer's name; empty for a durable call
+	Timer    string    `json:"timer,omitempty"`  // the timer's name; empty for a message
 	Caller   string    `json:"caller,omitempty"` // who enqueued it, as in rpc.Identity.String
 	State    State     `json:"state"`
 	Enqueued time.Time `json:"enqueued"`
 	Due      time.Time `json:"due"`
-	// Blocked means that the call waits for an earlier pending call to its service and key.
+	// Blocked means that the message waits for an earlier pending message to its service and key.
 	Blocked bool `json:"blocked,omitempty"`
-	// Attempts is how often a node has claimed the call. If it is 0, the call has not run since it
+	// Attempts is how often a node has claimed the message. If it is 0, the message has not run since it
 	// was enqueued or retried.
 	Attempts    int       `json:"attempts"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"` // zero unless pending and not blocked
@@ -43,10 +43,10 @@ type Call struct {
 	Reply   []byte `json:"reply,omitempty"`
 }
 
-// Query selects a page of calls. Its zero value selects the oldest 100.
+// Query selects a page of messages. Its zero value selects the oldest 100.
 type Query struct {
 	State State `json:"state,omitempty"` // empty matches all
-	// Service, Key and Method select calls; empty matches all. Key needs Service, which for an entity is
+	// Service, Key and Method select messages; empty matches all. Key needs Service, which for an entity is
 	// its kind. With only Service or Method, a page may be short or empty although more follow.
 	Service string `json:"service,omitempty"`
 	Key     string `json:"key,omitempty"`
@@ -57,24 +57,24 @@ type Query struct {
 
 // Page is the result of List.
 type Page struct {
-	Calls []Call `json:"calls"`          // oldest first, with Error truncated to 512 bytes
-	Next  uint64 `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
+	Calls []Message `json:"calls"`          // oldest first, with Error truncated to 512 bytes
+	Next  uint64    `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
 }
 
-// Status counts the calls and timers that are pending or dead. The counts saturate at 10,000.
+// Status counts the messages and timers that are pending or dead. The counts saturate at 10,000.
 type Status struct {
 	// Due counts those that are ready for an attempt and that no node has claimed.
 	Due       int       `json:"due"`
 	Oldest    time.Time `json:"oldest,omitzero"` // since when the first of them has been ready
-	Blocked   int       `json:"blocked"`         // those that wait behind an earlier call to their key
+	Blocked   int       `json:"blocked"`         // those that wait behind an earlier message to their key
 	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered
 	Dead      int       `json:"dead"`            // dead letters
 	Now       time.Time `json:"now"`             // the store's time
 }
 
-// CallID identifies the durable call or the tick of a timer that a handler is serving. It returns false for
+// CallID identifies the message or the tick of a timer that a handler is serving. It returns false for
 // an ordinary call. Every delivery has the same value, so a handler can use it to detect duplicates. It is
-// the same as entity.Context.CallID, and is not the id with which the call was enqueued.
+// the same as entity.Context.CallID, and is not the id with which the message was enqueued.
 func CallID(ctx context.Context) (id string, ok bool) {
 	info, ok := rpc.InfoFrom(ctx)
 	if !ok {

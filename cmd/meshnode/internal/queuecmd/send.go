@@ -8,21 +8,21 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/queue"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Enqueue stores a durable call through the node at --addr. If wait is set, it waits up to timeout
-// for the reply and prints it; otherwise it prints the call's id.
-func Enqueue(ctx context.Context, a *cli.App, call rpc.DurableCall, wait bool, timeout time.Duration) error {
+// Send stores a durable call through the node at --addr. If wait is set, it waits up to timeout
+// for the reply and prints it; otherwise it prints the message's id.
+func Send(ctx context.Context, a *cli.App, m rpcstate.Message, wait bool, timeout time.Duration) error {
 	c, err := a.Dial(ctx)
 	if err != nil {
 		return cli.CallFailure(err, true)
 	}
 	defer c.Close()
-	q := queue.New(c)
-	id, err := q.Add(ctx, call)
+	id, err := queuerpc.Send(ctx, c, m)
 	switch {
 	case errors.Is(err, rpc.Unimplemented):
 		return cli.CallFailure(cli.Failf(rpc.Unimplemented, "no node has a store; start one with --store"), true)
@@ -34,16 +34,16 @@ func Enqueue(ctx context.Context, a *cli.App, call rpc.DurableCall, wait bool, t
 	fmt.Fprintf(a.Stderr, "%s is persisted; waiting for its result\n", id)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	outcome, err := q.Await(ctx, id)
+	body, err := queuerpc.Await(ctx, c, id)
 	switch {
+	case err != nil && rpcstate.OfError(rpc.AsError(err)).DeadLetter:
+		return cli.Failf(rpc.CodeOf(err), "%s is a dead letter: %v", id, err)
 	case errors.Is(err, rpc.DeadlineExceeded):
 		return cli.Failf(rpc.DeadlineExceeded, "%s; it stays pending: 'meshnode queue show %s'", rpc.AsError(err).Message, id)
 	case err != nil:
 		return err
-	case outcome.Err != nil:
-		return cli.Failf(rpc.CodeOf(outcome.Err), "%s is a dead letter: %v", id, outcome.Err)
 	}
-	reply := jsonpack.Printable(outcome.Reply)
+	reply := jsonpack.Printable(*body)
 	text, err := json.Marshal(reply)
 	if err != nil {
 		return err

@@ -1,0 +1,185 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"strconv"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+)
+
+// The methods behind Send and Await. Package delivery serves them.
+var (
+	addMessage  = NewMethod[rpcstate.Message, struct{}](rpcstate.QueueService+".Add", Idempotent())
+	showMessage = NewMethod[rpcstate.MessageRef, progress](rpcstate.QueueService+".Show", Idempotent())
+)
+
+// progress has the fields of queue.Message that Await needs.
+type progress struct {
+	State    string    `json:"state"`
+	Due      time.Time `json:"due"`
+	Blocked  bool      `json:"blocked"`
+	Attempts int       `json:"attempts"`
+	Code     Code      `json:"code"`
+	Error    string    `json:"error"`
+	Reply    []byte    `json:"reply"`
+}
+
+// transaction is the running call of an entity, which its handler's context carries.
+type transaction interface {
+	SendMessage(m rpcstate.Message, caller *Identity) (id string, err error)
+}
+
+// After delays a message by d, if that is positive. The message does not block other messages to its
+// key meanwhile.
+func After(d time.Duration) CallOption { return CallOption{kind: optAfter, timeout: d} }
+
+// Send stores a message in the cluster's store, and returns its id. The message is delivered to the
+// owner of its Key, and retried until it succeeds or becomes a dead letter; see package queue. The other
+// options that apply are IdempotencyKey, Timeout (how long delivery is retried), After, WithMetadata and
+// OnBehalf. A nil req means the zero Req.
+//
+// If ctx derives from the context of an entity's handler, the message joins that call's transaction:
+// it is sent if and only if the call succeeds. c is then not used, and may be nil.
+//
+// Send fails with Unimplemented if no node has a store, and with ResourceExhausted if the store is full
+// or the request exceeds 16 MiB. It fails with InvalidArgument unless the key has 1 to 1,024 bytes and the
+// metadata at most 48 KiB, without keys that begin with "mesh-". After Unavailable or DeadlineExceeded the
+// message may have been stored. To retry safely, send it with an IdempotencyKey.
+func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) (id string, err error) {
+	call := Call{Spec: m.spec}
+	if err := call.apply(opts); err != nil {
+		return "", err
+	}
+	if call.Dest.Kind != ToKey {
+		return "", reject(InvalidArgument, "%s: a message goes to the owner of a key; give it rpc.Key", m.spec.name)
+	}
+	// Sort map keys, because a duplicate is recognized by its body.
+	body, err := rpcstate.OfSpec(m.spec).Request.EncodeSorted(nil, orZero(req), rpcstate.MaxMessage)
+	if err != nil {
+		return "", err
+	}
+	msg := rpcstate.Message{Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
+	for i := range opts {
+		if opts[i].kind == optAfter {
+			msg.Delay = max(opts[i].timeout, 0)
+		}
+	}
+	if key := rpcstate.OfCall(&call).ID; key != nil {
+		msg.ID = key.ID.Token
+	}
+	tx, ok := ctx.Value(callid.ParentKey{}).(transaction)
+	if !ok {
+		return storeMessage(ctx, c, msg, call.For)
+	}
+	if id, err = tx.SendMessage(msg, call.For); err != nil {
+		return "", AsError(err)
+	}
+	return id, nil
+}
+
+func storeMessage(ctx context.Context, c Caller, msg rpcstate.Message, sender *Identity) (id string, err error) {
+	if c == nil {
+		return "", reject(InvalidArgument, "%s: Send needs a node or a client, or the context of an entity's handler", msg.Method)
+	}
+	fresh := msg.ID == "" // otherwise an earlier Send may have stored the message
+	if fresh {
+		msg.ID = rand.Text()
+	}
+	if _, err := addMessage.Call(ctx, c, &msg, CallOption{kind: optOnBehalf, caller: sender}); err != nil {
+		e := AsError(err)
+		return "", e.withNotExecuted(e.Code == InvalidArgument || e.tooLarge() || fresh && NotExecuted(e))
+	}
+	return msg.ID, nil
+}
+
+// The interval between the polls of Await grows from minPoll to maxPoll.
+const minPoll, maxPoll = 4 * time.Millisecond, time.Second
+
+// Await waits for the reply to a message that any node or client has sent. If the message has become a
+// dead letter, Await returns its error. NotExecuted is false for that error, because a dead letter can be
+// retried. The error is NotFound if the id is unknown, dropped or past its retention.
+//
+// Await polls at least once a second, and continues while nodes or the store are unavailable. If ctx is
+// done first, the error says why the message is still pending, and the message is not canceled.
+func (m Method[Req, Reply]) Await(ctx context.Context, c Caller, id string) (*Reply, error) {
+	if c == nil {
+		return nil, Errorf(FailedPrecondition,
+			"%s: Await needs a node or a client; a handler cannot await its own messages, because they are sent after it returns", m.spec.name)
+	}
+	body, err := awaitMessage(ctx, c, id)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := rpcstate.OfSpec(m.spec).Reply.Decode(body)
+	if err != nil {
+		return nil, Errorf(Internal, "%s: the reply: %v", m.spec.name, err)
+	}
+	return reply.(*Reply), nil
+}
+
+func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err error) {
+	reason, reached := "", false
+	for delay := minPoll; ; delay = min(delay*3/2, maxPoll) {
+		p, err := showMessage.Call(ctx, c, &rpcstate.MessageRef{ID: id, OmitRequest: true})
+		switch e := AsError(err); {
+		case e == nil && p.State == "done":
+			return p.Reply, nil
+		case e == nil && p.State == "dead":
+			e = &Error{Code: p.Code, Message: p.Error, Detail: p.Reply}
+			rpcstate.OfError(e).DeadLetter = true
+			return nil, e.normalized()
+		case e == nil && p.Code != OK:
+			reason, reached = (&Error{Code: p.Code, Message: p.Error}).Error(), true
+		case e == nil:
+			reason, reached = rpcstate.PendingReason(p.Blocked, p.Attempts, p.Due), true
+		case ctx.Err() != nil:
+		case e.transient(), reached && e.Code == Unimplemented: // the nodes with a store may return
+			reason = cmp.Or(reason, e.Error())
+		default:
+			return nil, e.withNotExecuted(false)
+		}
+		if !pause.For(ctx, delay) {
+			return nil, Errorf(CodeOf(ctx.Err()), "the message %.128q has not completed: %s", id, cmp.Or(reason, "no node has answered"))
+		}
+	}
+}
+
+// invokeQueue makes a call to rpcstate.QueueService on a node that has a store, preferably c itself.
+func invokeQueue(ctx context.Context, c Caller, call *Call) error {
+	mayHaveRun := false
+	if self, ok := rpcstate.StoreNode(c); ok {
+		local := Call{Spec: call.Spec, Req: call.Req, For: call.For, Dest: Dest{Kind: ToPeer, Peer: self}}
+		err := c.Invoke(ctx, &local)
+		mayHaveRun = !NotExecuted(err)
+		// Another node may still reach the store.
+		if retry := !mayHaveRun || call.Spec.idempotent && CodeOf(err) == Unavailable; !retry {
+			call.Reply = local.Reply
+			return err
+		}
+	}
+	// The key only picks a node. A client would send a call to Any to its contact node, which may have no store.
+	call.Dest = Dest{Kind: ToKey, Key: strconv.FormatInt(time.Now().UnixNano(), 36)}
+	e := AsError(c.Invoke(ctx, call))
+	if e == nil {
+		return nil
+	}
+	if e.Code == Unimplemented {
+		e = reject(Unimplemented, "messages need a store, and no node has one; see entity.WithStore or meshnode run --store")
+	}
+	return e.withNotExecuted(NotExecuted(e) && !mayHaveRun)
+}
+
+func (e *Error) tooLarge() bool { return e.Code == ResourceExhausted && e.RetryAfter == NeverRetry }
+
+func (e *Error) transient() bool {
+	switch e.Code {
+	case Unavailable, ResourceExhausted, DeadlineExceeded, Canceled, NotOwner, Aborted:
+		return !e.tooLarge()
+	}
+	return false
+}
