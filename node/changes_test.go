@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // eachChange finds every difference between two lists of members, at the beginning and the end as
@@ -33,7 +32,7 @@ func TestEachChange(t *testing.T) {
 		{[]string{"a"}, []string{"a2"}, []string{"=a"}},
 	} {
 		var got []string
-		routing.DiffMembers(list(c.old...), list(c.next...), func(was, now *member.Info) {
+		member.Diff(list(c.old...), list(c.next...), func(was, now *member.Info) {
 			switch {
 			case was == nil:
 				got = append(got, "+"+now.Name)

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/advertise"
+	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -192,7 +193,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Network = transport.System()
 	}
 	var err error
-	if c.Weight, err = routing.RoundWeight(cmp.Or(c.Weight, 1)); err != nil {
+	if c.Weight, err = announce.RoundWeight(cmp.Or(c.Weight, 1)); err != nil {
 		return c, bad("%w", err)
 	}
 	if len(c.AppVersion) > maxAppVersion {

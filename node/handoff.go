@@ -146,7 +146,7 @@ func (n *Node) handoffConfig(service string, h Handoff) handoff.Config {
 		}
 		n.stats.Add(stats.PartitionsMerged)
 		n.stats.AddN(stats.MergeConflicts, uint64(max(a.Conflicts, 0)))
-		if n.router.RecordMerge(from, max(a.Conflicts, 0)) {
+		if n.router.Journal.RecordMerge(from, max(a.Conflicts, 0)) {
 			log.Warn().Str("member", from).Msg("merging a member's copies of partitions that this node holds too")
 		}
 		return nil

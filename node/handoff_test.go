@@ -221,11 +221,11 @@ func TestRawImportReportsMerge(t *testing.T) {
 		l.Agree()
 		time.Sleep(2 * time.Second)
 		wantCounts(t, a, 3)
-		events := slices.DeleteFunc(c.router.Events(0), func(e adminrpc.Event) bool { return e.Kind != adminrpc.EventMerged })
+		events := slices.DeleteFunc(c.router.Journal.Events(0), func(e adminrpc.Event) bool { return e.Kind != adminrpc.EventMerged })
 		var shown, counted int
 		for _, n := range l.Nodes() {
 			counted += int(n.Stats()["merge_conflicts"])
-			for _, e := range n.router.Events(0) {
+			for _, e := range n.router.Journal.Events(0) {
 				shown += e.Conflicts
 			}
 		}

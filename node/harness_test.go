@@ -165,7 +165,7 @@ func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
 		eventually(t, n.Name()+" announces its services", func() error {
-			services := member.NewServices(n.router.Services()...)
+			services := member.NewServices(n.announcer.Services()...)
 			if m, _ := extension.Of(n).Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}

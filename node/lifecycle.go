@@ -100,10 +100,10 @@ func (n *Node) Start(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return err
 	}
-	if err := n.router.Join(ctx); err != nil {
+	if err := n.joiner.Join(ctx); err != nil {
 		return n.abortStart(ctx, err)
 	}
-	n.router.AwaitRouted(ctx)
+	n.joiner.AwaitRouted(ctx)
 	return nil
 }
 
@@ -132,7 +132,7 @@ func (n *Node) Run(ctx context.Context) error {
 	defer cancel()
 	refused := make(chan error, 1)
 	join.Go(func() {
-		if err := n.router.Join(joining); err != nil && joining.Err() == nil && !n.router.Stopping() {
+		if err := n.joiner.Join(joining); err != nil && joining.Err() == nil && !n.router.Stopping() {
 			refused <- err
 		}
 	})
@@ -230,7 +230,7 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 	if at.Why != "" {
 		n.log.Info().Stringer("addr", at.Addr).Str("why", at.Why).Msg("advertising an address of this host; set Advertise (--advertise) for another")
 	}
-	return n.router.Start(cfg, knownAt)
+	return n.joiner.Start(cfg, knownAt)
 }
 
 // watch stops the node when the membership reports a fatal error.

@@ -13,7 +13,7 @@ import (
 )
 
 func (n *Node) collectApp(s *metrics.Sink) {
-	app := n.router.App()
+	app := n.announcer.App()
 	if app == nil {
 		return
 	}
@@ -41,8 +41,8 @@ func (n *Node) Stats() map[string]uint64 {
 
 func (n *Node) collect(s *metrics.Sink) {
 	n.stats.Methods.Collect(s)
-	n.router.CollectAttempts(s)
-	n.router.CollectGossip(s)
+	n.router.Links.CollectAttempts(s)
+	n.collectGossip(s)
 	n.server.CollectAdmission(s)
 	n.collectState(s)
 	n.collectApp(s)
@@ -61,10 +61,10 @@ func (n *Node) collectState(s *metrics.Sink) {
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
 	v := n.router.View()
 	ready, _ := n.Readiness()
-	_, mismatch := n.router.StorageProblem()
+	_, mismatch := n.announcer.StorageProblem()
 	unreachable := 0
 	for _, p := range v.Peers {
-		if n.router.Bypasses(p) {
+		if n.router.Links.Bypasses(p) {
 			unreachable++
 		}
 	}
@@ -95,4 +95,24 @@ func oneIf(b bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+// collectGossip writes the gossip metrics to s.
+func (n *Node) collectGossip(s *metrics.Sink) {
+	cluster := n.router.Cluster()
+	if cluster == nil {
+		return
+	}
+	stats := cluster.Stats()
+	const sent, received = "sent", "received"
+	s.Family("meshnode_gossip_packets_total", "Gossip packets, by direction. A receive rate of 0 means that UDP is blocked.", "direction")
+	s.Counter(stats.PacketsSent, sent)
+	s.Counter(stats.PacketsReceived, received)
+	s.Family("meshnode_gossip_bytes_total", "Bytes in gossip packets, by direction. A brief increase follows every membership change.", "direction")
+	s.Counter(stats.BytesSent, sent)
+	s.Counter(stats.BytesReceived, received)
+	s.Family("meshnode_gossip_strain", "Local health score of the failure detector: 0 while this node's probes are acknowledged in time and no member suspects it. A sustained higher value means that this node or its network is too slow for gossip.")
+	s.Gauge(float64(stats.HealthScore))
+	s.Family("meshnode_gossip_blocked_members", "Live members that are reachable over TCP but not UDP. A value above 0 means that a firewall blocks UDP.")
+	s.Gauge(float64(stats.Blocked))
 }

@@ -46,7 +46,7 @@ func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			if err := n.router.Join(ctx); err != nil {
+			if err := n.joiner.Join(ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -72,7 +72,7 @@ func TestOneTablePerJoin(t *testing.T) {
 			}
 			seeds = []string{nodes[0].Addr().String()}
 			started.Go(func() {
-				if err := nodes[i].router.Join(t.Context()); err != nil {
+				if err := nodes[i].joiner.Join(t.Context()); err != nil {
 					t.Error(err)
 				}
 			})

@@ -28,11 +28,13 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/epoch"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -60,15 +62,17 @@ type Node struct {
 	ctx    context.Context // of all background work; canceled when the node closes
 	cancel context.CancelFunc
 
-	router   *routing.Router
-	server   *server.Server
-	caller   *caller.Caller
-	handoffs handoff.Set
-	epochs   *epoch.Tracker
-	guard    *guard.Guard
-	stats    *stats.Stats
-	keyring  *builtin.Keyring
-	budget   *connlimit.Budget
+	router    *routing.Router
+	announcer *announce.Announcer
+	joiner    *join.Joiner
+	server    *server.Server
+	caller    *caller.Caller
+	handoffs  handoff.Set
+	epochs    *epoch.Tracker
+	guard     *guard.Guard
+	stats     *stats.Stats
+	keyring   *builtin.Keyring
+	budget    *connlimit.Budget
 
 	peers atomic.Pointer[peerstore.Tracker] // nil before Start, and without a PeerStore
 	port  atomic.Pointer[portmux.Port]      // nil before Start
@@ -100,7 +104,7 @@ func New(cfg Config) (*Node, error) {
 		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
 	})
 	*extension.Of(n) = extension.Node{
-		Epochs: n.epochs.Track, Storage: n.router, OnStop: n.onStop, OnCordon: n.onCordon,
+		Epochs: n.epochs.Track, Storage: n.announcer, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, Kinds: entityrpc.NewCatalog(n), Chunks: chunks.Register(n), Streamed: chunks.NewRunning(n, n.router.Members),
@@ -111,29 +115,32 @@ func New(cfg Config) (*Node, error) {
 		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
-		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall,
+		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem,
 	})
-	routing.Reach.Handle(n, n.router.AnswerReach)
+	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
 	turn.Register(n)
 	return n, nil
 }
 
-// wire creates the router, the server, the caller and their endpoint.
+// wire creates the router, the announcer, the joiner, the server, the caller and their endpoint.
 func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	cfg, limits, codec := &n.cfg, &n.cfg.Limits, new(rpcwire.Codec)
 	n.router, err = routing.New(n.ctx, routing.Config{
-		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, Observer: cfg.Observer, MinMembers: cfg.Join.MinMembers,
+		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, MinMembers: cfg.Join.MinMembers,
 		Connections: limits.Connections,
 		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
-		OnRefute: func() { n.epochs.Reset() }, OnAnswer: func(name string) { n.epochs.Flush(name) },
-		OnResume: n.handoffs.Resumed, OnFailure: n.fail, Caller: dispatch.IsolatedCaller{Caller: n},
-		Seed: seed, Hooks: hooks, Log: n.log, Stats: n.stats,
+		OnResume: n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
+		Services:   func() []string { return n.announcer.Services() },
+		WhyWaiting: func(v *routing.View) string { return n.joiner.WhyWaiting(v) },
+		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
 	})
 	if err != nil {
 		return err
 	}
+	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Log: n.log})
+	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }})
 	var adaptive *admission.Config
 	if a := limits.Admission; a.Adaptive {
 		adaptive = &admission.Config{Min: a.Min, Initial: a.Initial, Max: a.Max}
@@ -141,11 +148,12 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
+		Announce:      n.announcer.AddService,
 		GatewayLimits: mprpc.Limits{MaxMessage: limits.Transport.MaxBody, MaxCalls: min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls)},
 	})
 	n.caller = caller.New(n.ctx, n.router, caller.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Calls: cfg.Calls, ProbeTimeout: limits.ProbeTimeout,
-		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip,
+		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip, CanServe: n.announcer.CanServe,
 		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Log: n.log,
 	})
 	n.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{

@@ -98,7 +98,7 @@ func (n *Node) changeOf(old, table *router.Table) OwnershipChange {
 			c.Lost = append(c.Lost, m)
 		}
 	}
-	c.Joined, c.Left, c.Crashed, c.Changed = n.router.Compare(old, table)
+	c.Joined, c.Left, c.Crashed, c.Changed = n.router.Journal.Compare(n.router.Members(), old, table)
 	return c
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
@@ -110,7 +111,7 @@ func methodFacts(n *Node) (facts []string) {
 	}
 	for name, messages := range map[string][2]any{
 		adminrpc.Ping.Name():   {adminrpc.PingRequest{}, adminrpc.PingReply{}},
-		routing.Reach.Name():   {routing.ReachRequest{}, routing.ReachReply{}},
+		join.Reach.Name():      {join.ReachRequest{}, join.ReachReply{}},
 		handoff.Confirm.Name(): {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Name():    {handoff.PushRequest{}, handoff.PushReply{}},
 	} {

@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -25,27 +25,27 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 		b := l.b.Addr().String()
 		for _, c := range []struct {
 			name, caller string // caller is empty for a client
-			req          routing.ReachRequest
+			req          join.ReachRequest
 			code         rpc.Code
 			reached      member.Reachability
 		}{
-			{"a client", "", routing.ReachRequest{Node: "", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"a client that says it is a node", "", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"a node about another", "x", routing.ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
-			{"no address", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
-			{"an address that is none", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
-			{"the address of another node", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, member.ReachWrongProcess},
-			{"a port that is shut", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, member.ReachNoAnswer},
-			{"a port of something else", "x", routing.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, member.ReachNoAnswer},
-			{"no address but a complaint", "x", routing.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, member.ReachNoAnswer},
+			{"a client", "", join.ReachRequest{Node: "", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"a client that says it is a node", "", join.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"a node about another", "x", join.ReachRequest{Node: "y", Boot: 7, Addr: b}, rpc.PermissionDenied, 0},
+			{"no address", "x", join.ReachRequest{Node: "x", Boot: 7, Addr: "host:1"}, rpc.InvalidArgument, 0},
+			{"an address that is none", "x", join.ReachRequest{Node: "x", Boot: 7, Addr: "255.255.255.255:1"}, rpc.InvalidArgument, 0},
+			{"the address of another node", "x", join.ReachRequest{Node: "x", Boot: 7, Addr: b}, rpc.OK, member.ReachWrongProcess},
+			{"a port that is shut", "x", join.ReachRequest{Node: "x", Boot: 7, Addr: l.addr("x")}, rpc.OK, member.ReachNoAnswer},
+			{"a port of something else", "x", join.ReachRequest{Node: "x", Boot: 7, Addr: silent.Addr().String()}, rpc.OK, member.ReachNoAnswer},
+			{"no address but a complaint", "x", join.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, member.ReachNoAnswer},
 		} {
 			conn := l.rawPeer(t, c.caller, 7, l.b)
-			body, err := rpcstate.OfSpec(routing.Reach.Spec()).Request.Encode(nil, &c.req, 0)
+			body, err := rpcstate.OfSpec(join.Reach.Spec()).Request.Encode(nil, &c.req, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			reply, err := conn.Call(t.Context(), &mesh.Request{
-				Method: routing.Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
+				Method: join.Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
 			})
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)
@@ -53,8 +53,8 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := rpcstate.OfSpec(routing.Reach.Spec()).Reply.Decode(reply.Body)
-				if err != nil || *got.(*routing.ReachReply) != (routing.ReachReply{Reached: c.reached}) {
+				got, err := rpcstate.OfSpec(join.Reach.Spec()).Reply.Decode(reply.Body)
+				if err != nil || *got.(*join.ReachReply) != (join.ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}
 			}
@@ -95,7 +95,7 @@ func TestJoinWithoutReachabilityCheck(t *testing.T) {
 		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-				if about.Method == routing.Reach.Name() {
+				if about.Method == join.Reach.Name() {
 					return nil, rpc.Errorf(rpc.PermissionDenied, "not here")
 				}
 				return next(ctx, req)

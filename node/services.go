@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,7 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 // The change spreads by gossip, so calls may still arrive for a moment. SetServing may be called
 // before Start.
 func (n *Node) SetServing(can bool) error {
-	return n.router.SetServing(can)
+	return n.announcer.SetServing(can)
 }
 
 // SetServiceServing is SetServing for one service. A service is what precedes the last dot of a
@@ -42,23 +43,23 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 	if !routing.ValidService(service) {
 		return fmt.Errorf("node: bad service name %.128q; want what precedes the last dot of a method's name", service)
 	}
-	return n.router.SetServiceServing(service, can)
+	return n.announcer.SetServiceServing(service, can)
 }
 
 // SetAppStatus publishes the health of the node's app: in Readiness, the metrics, mesh.Ping and
 // mesh.Activity, and by gossip in mesh.Members of every member. It does not affect routing; use
 // SetServiceServing to move keys away from an unhealthy app. It may be called before Start.
-func (n *Node) SetAppStatus(status admin.AppStatus) { n.router.SetApp(status) }
+func (n *Node) SetAppStatus(status admin.AppStatus) { n.announcer.SetApp(status) }
 
 // Readiness is the result of a readiness probe: the node is Ready, it can connect to most members, it agrees
 // with them on where entities are kept, it can use the store if they can, and its app, if it has one, is healthy. A
 // node that is Ready still routes and forwards calls.
 func (n *Node) Readiness() (ready bool, why string) {
 	ready, why = n.Ready()
-	if problem := n.router.Problem(); ready && problem != "" {
+	if problem := n.problem(); ready && problem != "" {
 		return false, problem
 	}
-	if app := n.router.App(); ready && app != nil {
+	if app := n.announcer.App(); ready && app != nil {
 		return app.Healthy, app.Reason
 	}
 	return ready, why
@@ -90,4 +91,10 @@ func (n *Node) ServeMsgpackRPC(l net.Listener) error {
 			time.Sleep(50 * time.Millisecond)
 		}
 	}
+}
+
+// problem returns why a node that routes calls should get none from a load balancer, or "".
+func (n *Node) problem() string {
+	storage, _ := n.announcer.StorageProblem()
+	return cmp.Or(n.router.Isolation.Problem(), storage)
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/node/internal/announce"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -169,8 +171,10 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				endpoint, cfg := impostor.router.Endpoint, &impostor.cfg
 				impostor.router, _ = routing.New(impostor.ctx, routing.Config{ // New would reject this name
 					Name: "c", Boot: impostor.boot, Weight: 1, Table: cfg.Table, Profile: cfg.Profile, TLS: cfg.TLS, Stats: impostor.stats,
+					WhyWaiting: impostor.router.Config().WhyWaiting,
 				})
 				impostor.router.Endpoint = endpoint
+				impostor.joiner = join.New(impostor.ctx, impostor.router, announce.New(impostor.router, announce.Config{Name: "c", Weight: 1}), nil, join.Events{})
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
 					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)
@@ -307,7 +311,7 @@ func TestTLSConfig(t *testing.T) {
 
 // identityAt returns the result of n's identity check of a member.
 func identityAt(t *testing.T, n *Node, name string) string {
-	reply, err := n.router.DescribeMembers(t.Context(), &admin.MembersRequest{})
+	reply, err := admin.Members.Call(t.Context(), n, nil, rpc.Peer(n.Name()))
 	if err != nil {
 		return err.Error()
 	}

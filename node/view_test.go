@@ -26,7 +26,7 @@ func injectMemberB(n *Node, b func(*member.Info) (stays bool)) {
 			next.Members = append(next.Members, m)
 		}
 	}
-	n.router.InjectMembers(next)
+	n.router.Update(next)
 }
 
 func removed(*member.Info) bool { return false }
@@ -167,7 +167,7 @@ func TestNoServingAfterStop(t *testing.T) {
 		defer a.shut(t.Context())
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := a.router.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.joiner.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("join gives %v", err)
 		}
 		if ready, _ := a.Ready(); ready || a.Table().Len() > 0 {

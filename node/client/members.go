@@ -71,7 +71,7 @@ func (c *Client) init(cfg Config) (err error) {
 	c.codec.Limit = c.router.Endpoint.Limits().MaxBody
 	extension.Of(c).Metrics = metrics.NewRegistry(func(s *metrics.Sink) {
 		counters.Methods.Collect(s)
-		c.router.CollectAttempts(s)
+		c.router.Links.CollectAttempts(s)
 	}, nil, log)
 	return nil
 }

@@ -4,6 +4,7 @@ package member
 
 import (
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -120,4 +121,45 @@ func ParseState(name string) (membership.State, bool) {
 		}
 	}
 	return 0, false
+}
+
+// Diff calls visit for each difference between two member lists, both sorted by name. was is
+// nil for an added member, and now is nil for a removed one.
+func Diff(old, next []Info, visit func(was, now *Info)) {
+	for len(old) > 0 || len(next) > 0 {
+		switch {
+		case len(next) == 0 || len(old) > 0 && old[0].Name < next[0].Name:
+			visit(&old[0], nil)
+			old = old[1:]
+		case len(old) == 0 || next[0].Name < old[0].Name:
+			visit(nil, &next[0])
+			next = next[1:]
+		default:
+			if old[0] != next[0] {
+				visit(&old[0], &next[0])
+			}
+			old, next = old[1:], next[1:]
+		}
+	}
+}
+
+// OwnsNothing reports whether s is the state of a member that has joined but owns no keys.
+func OwnsNothing(s membership.State) bool {
+	return s == membership.StateStandby || s == membership.StateObserver || s == membership.StateCordoned
+}
+
+// The values of Storage.Classes.
+const ClassMemory, ClassDurable = 1, 2
+
+// Classes iterates over the services for which m has announced a class.
+func (m *Info) Classes() iter.Seq2[uint64, byte] {
+	return func(yield func(uint64, byte) bool) {
+		classes := m.Storage.Classes
+		for id := range m.Services.All() {
+			if classes == "" || classes[0] != 0 && !yield(id, classes[0]) {
+				return
+			}
+			classes = classes[1:]
+		}
+	}
 }

@@ -191,3 +191,6 @@ func NewBootID(now time.Time, rnd *rand.Rand) uint64 {
 func BootTime(bootID uint64) time.Time {
 	return time.UnixMilli(int64(bootID >> bootRandomBits))
 }
+
+// FormatBoot formats a boot id as it appears in admin replies.
+func FormatBoot(boot uint64) string { return fmt.Sprintf("%016x", boot) }

@@ -14,8 +14,10 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/membership/keyring"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -33,6 +35,7 @@ type Config struct {
 	Caller        rpc.Caller
 	Keyring       *Keyring
 	Router        *routing.Router
+	Announcer     *announce.Announcer
 	Server        *server.Server
 	Handoffs      *handoff.Set
 	Stats         *stats.Stats
@@ -42,6 +45,7 @@ type Config struct {
 	AwaitUnrouted func(context.Context)       // waits briefly until no member routes to this node
 	Peers         func() *peerstore.Tracker   // returns nil without a peer store
 	AfterCordon   func(context.Context) error // see extension.Node.OnCordon
+	Problem       func() string               // see adminrpc.PingReply.Problem
 	Wall          func() time.Time            // reads the wall clock
 	Log           zerolog.Logger              // must be rate-limited
 }
@@ -93,14 +97,14 @@ func Register(ctx context.Context, cfg Config) {
 func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingReply, error) {
 	v := s.Router.View()
 	reply := &adminrpc.PingReply{
-		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
+		Node: s.Name, Boot: member.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
 		Owners: v.Table.Len(), Fingerprint: v.Table.Fingerprint().String(),
-		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Router.App(),
+		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Announcer.App(),
 		PeakOwners: s.Router.PeakOwners(), Versions: s.Versions, Time: s.Wall().UnixMicro(),
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
-	reply.Problem = s.Router.Problem()
-	if id := s.Router.StoreID(); id != 0 {
+	reply.Problem = s.Problem()
+	if id := s.Announcer.StoreID(); id != 0 {
 		reply.Store = fmt.Sprintf("%016x", id)
 	}
 	return reply, nil
@@ -170,14 +174,14 @@ var echoAny = rpc.NewMethod[any, adminrpc.EchoReply](adminrpc.Echo.Name(), rpc.I
 func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (*adminrpc.ActivityReply, error) {
 	v := s.Router.View()
 	reply := &adminrpc.ActivityReply{
-		Node: s.Name, Boot: routing.FormatBoot(s.Boot), Cluster: s.Cluster,
+		Node: s.Name, Boot: member.FormatBoot(s.Boot), Cluster: s.Cluster,
 		Fingerprint: v.Table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.Members.Digest).String(),
 		Partitions: v.Table.Params().Partitions, AgeSeconds: s.Router.Now().Seconds(), Serving: s.Router.Endpoint.Serving(),
-		Methods: s.Stats.Methods.Activity(), Events: s.Router.Events(req.After),
-		App: s.Router.App(), Proxy: s.proxyActivity(), HotKeys: s.hotKeys(ctx), Versions: s.Versions,
+		Methods: s.Stats.Methods.Activity(), Events: s.Router.Journal.Events(req.After),
+		App: s.Announcer.App(), Proxy: s.proxyActivity(), HotKeys: s.hotKeys(ctx), Versions: s.Versions,
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
-	reply.Services = s.Router.Services()
+	reply.Services = s.Announcer.Services()
 	return reply, nil
 }
 
@@ -185,7 +189,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 // app are not calls, so no method counts them. Failures are the 5xx responses that the proxy
 // generated because no app answered.
 func (s *service) proxyActivity() (counts adminrpc.CallCounts) {
-	if s.Router.App() == nil { // a proxy requires an app
+	if s.Announcer.App() == nil { // a proxy requires an app
 		return counts
 	}
 	s.Metrics.EachCounter(func(family string, count uint64, labels []string) {

@@ -2,8 +2,10 @@ package builtin
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
@@ -27,12 +29,12 @@ func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adm
 	for _, name := range table.Owners(reply.Partition, routing.MaxOwners, nil) {
 		m, _ := table.Member(name)
 		p := v.Peers[name]
-		reply.Owners = append(reply.Owners, adminrpc.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Bypasses(p)})
+		reply.Owners = append(reply.Owners, adminrpc.OwnerInfo{Name: name, Zone: m.Zone, Passed: p != nil && s.Router.Links.Bypasses(p)})
 	}
 	if h := s.Handoffs.Of(service); h != nil && table.Owner(reply.Partition) == s.Name {
 		reply.Held = !h.Gate().IsOpen(reply.Partition)
 	}
-	if history := s.Router.HistoryOf(service); len(history) > 0 {
+	if history := s.historyOf(service); len(history) > 0 {
 		last := history[len(history)-1]
 		reply.LastChange, reply.AgeSeconds = &last, time.Since(last.At).Seconds()
 	}
@@ -49,7 +51,7 @@ func (s *service) ring(_ context.Context, req *adminrpc.RingRequest) (*adminrpc.
 	reply := &adminrpc.RingReply{
 		Node: s.Name, Fingerprint: table.Fingerprint().String(), Partitions: params.Partitions,
 		Slack: params.SlackPermille, Spread: table.Spread(), Bytes: table.Memory(),
-		Shares: make([]adminrpc.ShareInfo, 0, table.Len()), Changes: s.Router.HistoryOf(service),
+		Shares: make([]adminrpc.ShareInfo, 0, table.Len()), Changes: s.historyOf(service),
 		Waiting: s.Handoffs.Waits(func(id uint64) bool { return id == service || service == routing.MeshService() }),
 	}
 	for _, share := range table.Shares() {
@@ -59,4 +61,17 @@ func (s *service) ring(_ context.Context, req *adminrpc.RingRequest) (*adminrpc.
 		})
 	}
 	return reply, nil
+}
+
+// historyOf returns the recent changes of one service's table. The result is empty for a service
+// that this node does not serve.
+func (s *service) historyOf(service uint64) (changes []adminrpc.TableChange) {
+	names := append(s.Announcer.Services(), routing.MeshName)
+	at := slices.IndexFunc(names, func(name string) bool { return wire.ServiceID(name) == service })
+	if at < 0 {
+		return []adminrpc.TableChange{}
+	}
+	return slices.DeleteFunc(s.Router.Journal.History(), func(c adminrpc.TableChange) bool {
+		return c.Services != nil && !slices.Contains(c.Services, names[at])
+	})
 }

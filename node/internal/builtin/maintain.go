@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -21,13 +20,13 @@ var forget = rpc.NewMethod[string, bool]("mesh.Forget", rpc.Idempotent(), rpc.Re
 const drainPoll = 50 * time.Millisecond
 
 func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
-	served := slices.DeleteFunc(append(s.Router.Services(), routing.MeshName), func(service string) bool {
+	served := slices.DeleteFunc(append(s.Announcer.Services(), routing.MeshName), func(service string) bool {
 		return !s.Router.View().Of(wire.ServiceID(service)).Table.Has(s.Name)
 	})
 	if err := s.checkOtherOwners(served); err != nil {
 		return nil, err
 	}
-	if err := s.Router.SetCordoned(true); err != nil {
+	if err := s.Announcer.SetCordoned(true); err != nil {
 		return nil, err
 	}
 	s.Log.Info().Msg("cordoned; giving up all keys")
@@ -37,12 +36,12 @@ func (s *service) drain(ctx context.Context, _ *struct{}) (*struct{}, error) {
 	for {
 		if err := s.checkOtherOwners(served); err != nil { // they were drained or have died meanwhile
 			s.Log.Info().Err(err).Msg("uncordoned")
-			return nil, cmp.Or(s.Router.SetCordoned(false), err)
+			return nil, cmp.Or(s.Announcer.SetCordoned(false), err)
 		}
 		if !s.Router.View().Table.Has(s.Name) && !s.Handoffs.HoldsState() {
 			return nil, s.AfterCordon(ctx)
 		}
-		if !s.Router.Cordoned() {
+		if !s.Announcer.Cordoned() {
 			return nil, rpc.Errorf(rpc.Aborted, "%s was uncordoned meanwhile", s.Name)
 		}
 		if !pause.For(ctx, drainPoll) {
@@ -63,11 +62,11 @@ func (s *service) checkOtherOwners(services []string) error {
 
 func (s *service) uncordon(context.Context, *struct{}) (*struct{}, error) {
 	s.Log.Info().Msg("uncordoning")
-	return nil, s.Router.SetCordoned(false)
+	return nil, s.Announcer.SetCordoned(false)
 }
 
 func (s *service) setWeight(_ context.Context, weight *float64) (*struct{}, error) {
-	return nil, s.Router.SetWeight(*weight)
+	return nil, s.Announcer.SetWeight(*weight)
 }
 
 func (s *service) evict(ctx context.Context, name *string) (*struct{}, error) {
@@ -103,24 +102,6 @@ func (s *service) forget(_ context.Context, name *string) (*bool, error) {
 		s.Log.Info().Str("member", *name).Msg("evicted a dead member")
 	}
 	return new(departed || saved), nil
-}
-
-// versionTimeout keeps an unresponsive member from delaying the list of members.
-const versionTimeout = 500 * time.Millisecond
-
-// members serves admin.Members. It asks the members for their versions, which do not fit into gossip.
-func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
-	reply, err := s.Router.DescribeMembers(ctx, req)
-	if err != nil || !req.Check {
-		return reply, err
-	}
-	results, _ := adminrpc.Ping.Gather(ctx, s.Caller, nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
-	for _, r := range results {
-		if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == r.Peer }); i >= 0 && r.Err == nil {
-			reply.Members[i].Versions = r.Reply.Versions
-		}
-	}
-	return reply, nil
 }
 
 // hotKeys returns the node's busiest keys. A caller under the access policy gets none, because they

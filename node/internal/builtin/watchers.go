@@ -136,7 +136,7 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 	if ws.to == v && ws.from == old {
 		return ws.event, nil
 	}
-	e := s.Router.Changes(old, v)
+	e := v.Changes(s.Name, old)
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone) > 0 {
 		var err error

@@ -188,7 +188,7 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh
 	default:
 		t.peer.Load.End(now, now-start, failed)
 	}
-	cc.caller.router.RecordAttempt(t.peer, code, failed, now, now-start)
+	cc.caller.router.Links.RecordAttempt(t.peer, code, failed, now, now-start)
 }
 
 // servesItself reports whether this node serves its own calls to rpc.Any when no member is
@@ -197,5 +197,5 @@ func (c *Caller) servesItself(spec *rpc.Spec) bool {
 	if c.server == nil {
 		return false
 	}
-	return rpcstate.OfSpec(spec).Service == routing.MeshName || c.router.CanServe(rpcstate.OfSpec(spec).Service) && c.server.Spec(spec.Name()) != nil
+	return rpcstate.OfSpec(spec).Service == routing.MeshName || c.cfg.CanServe(rpcstate.OfSpec(spec).Service) && c.server.Spec(spec.Name()) != nil
 }

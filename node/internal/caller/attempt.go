@@ -130,7 +130,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, erro
 	bounded, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	conn, err := to.Conn(bounded)
-	cc.caller.router.NoteConn(t.peer, conn)
+	cc.caller.router.Links.NoteConn(t.peer, conn)
 	if err != nil && deadline != cc.deadline && bounded.Err() != nil && ctx.Err() == nil {
 		// The dial continues in the background, so a later call may use the connection.
 		err = &mesh.CallError{Unsent: true, Err: errDialTimeout}

@@ -45,6 +45,8 @@ type Config struct {
 	Stats  *stats.Stats
 	Seed   uint64
 	Log    zerolog.Logger
+
+	CanServe func(service string) bool // see announce.Announcer.CanServe; nil without a Server
 }
 
 // Caller makes calls until Close. A node must call Start first. It is safe for concurrent use.

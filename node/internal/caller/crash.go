@@ -71,7 +71,7 @@ func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
 	defer cancel()
 	var down []string
 	for _, p := range broken {
-		if cc.caller.router.HasExited(ctx, p.name, p.boot) {
+		if cc.caller.router.Links.HasExited(ctx, p.name, p.boot) {
 			down = append(down, p.name)
 		}
 	}

@@ -45,10 +45,10 @@ func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition
 	switch cc.served {
 	case wire.ServedByFallback:
 		cc.caller.stats.Add(stats.Failovers)
-		cc.caller.router.MarkDown(v, before)
+		cc.caller.router.Links.MarkDown(v, before)
 	case wire.Relayed:
 		cc.caller.stats.Add(stats.RelayedCalls)
-		cc.caller.router.MarkUnreachable(v, owners[0])
+		cc.caller.router.Links.MarkUnreachable(v, owners[0])
 	}
 	return f, owner, err
 }
@@ -67,7 +67,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 		if p == nil {
 			continue // no longer a live member
 		}
-		alive, err := cc.caller.router.Probe(bounded, p)
+		alive, err := cc.caller.router.Links.Probe(bounded, p)
 		switch {
 		case bounded.Err() != nil:
 			return done, "", cc.contextError(bounded)
@@ -86,7 +86,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 	}
 	cc.caller.stats.Add(stats.Failovers)
 	cc.caller.stats.Add(stats.FailoversServed)
-	cc.caller.router.RecordTakeover(before[0])
+	cc.caller.router.Journal.RecordTakeover(before[0])
 	f, err := cc.local(ctx, server.Key{Keyed: true, Partition: partition, Takeover: wire.ServedByFallback})
 	return f, "", err
 }

@@ -218,7 +218,7 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	}
 	bounded, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	alive, err := cc.caller.router.Probe(bounded, owner)
+	alive, err := cc.caller.router.Links.Probe(bounded, owner)
 	if err != nil || alive && cc.spillFactor() == 0 || !cc.chargeHedge() {
 		return errNoAlternative
 	}

@@ -93,7 +93,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")
 	}
-	if w.bypassed == 0 && w.hint == "" && cc.caller.router.Bypasses(p) && cc.mayFailOver(v) {
+	if w.bypassed == 0 && w.hint == "" && cc.caller.router.Links.Bypasses(p) && cc.mayFailOver(v) {
 		w.next(event{outcome: bypassed})
 	}
 	if w.bypassed > 0 {

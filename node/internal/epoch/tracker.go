@@ -170,7 +170,7 @@ func (s *service) resetLocked() {
 func (t *Tracker) onView(old, next *routing.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	routing.DiffMembers(old.Members.Members, next.Members.Members, func(was, now *member.Info) {
+	member.Diff(old.Members.Members, next.Members.Members, func(was, now *member.Info) {
 		if was != nil && now != nil && was.Boot == now.Boot {
 			return
 		}

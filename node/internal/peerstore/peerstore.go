@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/guard"
-	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // Minimum intervals between calls of Store.Save.
@@ -73,7 +72,7 @@ func (t *Tracker) Observe(s *member.Snapshot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var dead []membership.KnownPeer
-	routing.DiffMembers(t.live, s.Members, func(was, now *member.Info) {
+	member.Diff(t.live, s.Members, func(was, now *member.Info) {
 		if now == nil && was.State != membership.StateDraining {
 			dead = append(dead, membership.KnownPeer{Name: was.Name, Addr: was.Addr})
 		}

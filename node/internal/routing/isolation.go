@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -23,40 +24,49 @@ const (
 	maxLinks   = 16 // that one check tests, however large the cluster is
 )
 
-// Problem returns why a node that routes calls should get none from a load balancer, or "".
-func (r *Router) Problem() string {
-	if why := r.isolation.Load(); why != nil {
-		return *why
-	}
-	why, _ := r.StorageProblem()
-	return why
+// Isolation finds out whether this node is cut off from most members. Gossip does not notice that while
+// one member relays its probes.
+type Isolation struct {
+	part
+	once sync.Once
+	why  atomic.Pointer[string] // nil unless the node is cut off
 }
 
-// watchLinks finds out whether this node is cut off from most members. Gossip does not notice that while
-// one member relays its probes. While all is well, it pings only one member per round.
-func (r *Router) watchLinks() {
-	for round, failures := 0, 0; pause.For(r.ctx, linkInterval); round++ {
-		peers := r.successors(r.view.Load())
+// Start starts the checks, unless they are running.
+func (is *Isolation) Start() { is.once.Do(func() { is.router.Go(is.watch) }) }
+
+// Problem returns why the node counts as cut off, or "".
+func (is *Isolation) Problem() string {
+	if why := is.why.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
+// watch pings only one member per round while all is well.
+func (is *Isolation) watch() {
+	for round, failures := 0, 0; pause.For(is.ctx, linkInterval); round++ {
+		peers := is.successors(is.router.View())
 		var cut []string
-		if len(peers) >= 2 && (failures > 0 || !r.responds(peers[round%2])) {
-			cut = r.unreachable(peers)
+		if len(peers) >= 2 && (failures > 0 || !is.responds(peers[round%2])) {
+			cut = is.unreachable(peers)
 		}
 		if failures++; len(cut) < 2 || 2*len(cut) <= len(peers) {
 			failures = 0
-			r.isolation.Store(nil)
+			is.why.Store(nil)
 		} else if failures >= linkRounds {
 			why := fmt.Sprintf("it cannot connect to %d of %d members: %s; open the port between these hosts", len(cut), len(peers), strings.Join(cut, ", "))
-			if r.isolation.Swap(&why) == nil {
-				r.log.Error().Strs("members", cut).Msg("cannot connect to most members; this node is not ready")
+			if is.why.Swap(&why) == nil {
+				is.cfg.Log.Error().Strs("members", cut).Msg("cannot connect to most members; this node is not ready")
 			}
 		}
 	}
 }
 
 // successors returns up to maxLinks members that follow this node in the order of names, and are not suspect.
-func (r *Router) successors(v *View) (peers []*Peer) {
+func (is *Isolation) successors(v *View) (peers []*Peer) {
 	members := v.Members.Members
-	self, _ := slices.BinarySearchFunc(members, r.cfg.Name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
+	self, _ := slices.BinarySearchFunc(members, is.cfg.Name, func(m member.Info, name string) int { return strings.Compare(m.Name, name) })
 	for i := 1; i < len(members) && len(peers) < maxLinks; i++ {
 		m := &members[(self+i)%len(members)]
 		if p := v.Peers[m.Name]; p != nil && m.Health == member.HealthAlive {
@@ -66,12 +76,12 @@ func (r *Router) successors(v *View) (peers []*Peer) {
 	return peers
 }
 
-func (r *Router) unreachable(peers []*Peer) []string {
+func (is *Isolation) unreachable(peers []*Peer) []string {
 	names := make([]string, len(peers))
 	var wg sync.WaitGroup
 	for i, p := range peers {
 		wg.Go(func() {
-			if !r.responds(p) {
+			if !is.responds(p) {
 				names[i] = p.Name()
 			}
 		})
@@ -81,8 +91,8 @@ func (r *Router) unreachable(peers []*Peer) []string {
 }
 
 // responds pings p. Unlike Probe, it does not affect the routing of calls.
-func (r *Router) responds(p *Peer) bool {
-	ctx, cancel := context.WithTimeout(r.ctx, linkTimeout)
+func (is *Isolation) responds(p *Peer) bool {
+	ctx, cancel := context.WithTimeout(is.ctx, linkTimeout)
 	defer cancel()
 	conn, err := p.Probe(ctx)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -20,12 +21,12 @@ import (
 // HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
 // declared dead), another process has its name, or its host refuses connections. A member that
 // times out or is unreachable may still be running, so the result is false.
-func (r *Router) HasExited(ctx context.Context, name string, boot uint64) bool {
-	now := r.view.Load().Peers[name]
+func (ls *Links) HasExited(ctx context.Context, name string, boot uint64) bool {
+	now := ls.router.View().Peers[name]
 	if now == nil || now.boot > boot { // boot ids increase with the start time
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ProbeTimeout, aliveTTL))
+	ctx, cancel := context.WithTimeout(ctx, max(ls.cfg.ProbeTimeout, aliveTTL))
 	defer cancel()
 	conn, err := now.Probe(ctx)
 	switch {
@@ -83,11 +84,11 @@ const (
 func (l *link) bypassed(now time.Duration) bool { return l.bypassUntil.Load() > int64(now) }
 
 // onEject counts and logs the ejection of an outlier from calls to rpc.Any.
-func (r *Router) onEject(of *outlier.Peer, wait time.Duration) {
-	r.stats.Add(stats.Ejections)
-	for name, p := range r.view.Load().Peers {
+func (ls *Links) onEject(of *outlier.Peer, wait time.Duration) {
+	ls.cfg.Stats.Add(stats.Ejections)
+	for name, p := range ls.router.View().Peers {
 		if p.link.health == of {
-			r.log.Warn().Str("member", name).Int64("for_ms", wait.Milliseconds()).
+			ls.cfg.Log.Warn().Str("member", name).Int64("for_ms", wait.Milliseconds()).
 				Msg("member ejected as an outlier: it temporarily receives no load-balanced calls")
 		}
 	}
@@ -107,15 +108,15 @@ func (l *link) freshLocked(now time.Duration) bool {
 // Probe reports whether p responds within Config.ProbeTimeout. Results are cached briefly, and
 // concurrent callers share one probe. It fails if ctx is done or the node stops before the result
 // is known.
-func (r *Router) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
+func (ls *Links) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
 	l := p.link
 	for {
 		l.mu.Lock()
-		if l.freshLocked(r.Now()) {
+		if l.freshLocked(ls.router.Now()) {
 			defer l.mu.Unlock()
 			return l.alive, nil
 		}
-		if l.probing == nil && !r.startProbeLocked(p) {
+		if l.probing == nil && !ls.startProbeLocked(p) {
 			l.mu.Unlock()
 			return false, context.Canceled
 		}
@@ -132,22 +133,22 @@ func (r *Router) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
 // startProbeLocked probes p on a new goroutine, because the result is shared and the caller's
 // deadline may expire first. It returns false if the node is shutting down. The caller holds
 // p.link.mu.
-func (r *Router) startProbeLocked(p *Peer) bool {
-	if !r.probes.Enter() {
+func (ls *Links) startProbeLocked(p *Peer) bool {
+	if !ls.probes.Enter() {
 		return false
 	}
 	probing := make(chan struct{})
 	p.link.probing = probing
 	go func() {
-		defer r.probes.Leave()
-		alive := r.ping(p)
-		if alive && r.cfg.OnAnswer != nil {
-			r.cfg.OnAnswer(p.Name())
+		defer ls.probes.Leave()
+		alive := ls.ping(p)
+		if alive && ls.cfg.OnAnswer != nil {
+			ls.cfg.OnAnswer(p.Name())
 		}
 		l := p.link
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.alive, l.probedAt, l.probing = alive, r.Now(), nil
+		l.alive, l.probedAt, l.probing = alive, ls.router.Now(), nil
 		close(probing)
 	}()
 	return true
@@ -155,8 +156,8 @@ func (r *Router) startProbeLocked(p *Peer) bool {
 
 // ping sends adminrpc.Ping to p and reports whether p is alive. A broken connection does not show that
 // p is down, so ping retries once on a new one.
-func (r *Router) ping(p *Peer) bool {
-	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.ProbeTimeout)
+func (ls *Links) ping(p *Peer) bool {
+	ctx, cancel := context.WithTimeout(ls.ctx, ls.cfg.ProbeTimeout)
 	defer cancel()
 	due, _ := ctx.Deadline()
 	for range 2 {
@@ -164,7 +165,7 @@ func (r *Router) ping(p *Peer) bool {
 		if err != nil {
 			return rejectedByLivePeer(err)
 		}
-		r.NoteConn(p, conn)
+		ls.NoteConn(p, conn)
 		if conn.Peer().Boot != p.boot {
 			return false // the peer has restarted
 		}
@@ -190,12 +191,12 @@ func (r *Router) ping(p *Peer) bool {
 
 // NoteConn reports p's address to membership as a join candidate if conn leads to a process with a
 // different boot id. A restarted member may have failed to find the cluster. conn may be nil.
-func (r *Router) NoteConn(p *Peer, conn *mesh.Conn) {
-	if conn == nil || conn.Peer().Boot == p.boot || r.cfg.External {
+func (ls *Links) NoteConn(p *Peer, conn *mesh.Conn) {
+	if conn == nil || conn.Peer().Boot == p.boot || ls.cfg.External {
 		return
 	}
 	if addr, err := netip.ParseAddrPort(p.Addr()); err == nil {
-		r.cluster.Load().AddCandidate(addr, conn.Peer().Boot)
+		ls.router.Cluster().AddCandidate(addr, conn.Peer().Boot)
 	}
 }
 
@@ -211,47 +212,47 @@ func emptyRequest() []byte { return []byte{0x80} }
 
 // MarkDown records that neither this node nor a fallback owner could reach the named members. Calls
 // bypass them, and gossip suspects them immediately.
-func (r *Router) MarkDown(v *View, names []string) {
-	now := r.Now()
+func (ls *Links) MarkDown(v *View, names []string) {
+	now := ls.router.Now()
 	for _, name := range names {
 		if p := v.Peers[name]; p != nil {
 			if !p.ConfirmedDown(now) && p.link.takeoverLog.allow(now) {
-				r.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
+				ls.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
 			}
 			p.link.bypassUntil.Store(int64(now + bypassDown))
 			p.link.downUntil.Store(int64(now + bypassDown))
-			r.suspect(p)
+			ls.suspect(p)
 		}
 	}
 }
 
 // MarkUnreachable records that a fallback owner has reached an owner that this node did not. If the
 // owner was marked down, the mark is cleared. Otherwise calls bypass it briefly, to be relayed.
-func (r *Router) MarkUnreachable(v *View, owner string) {
+func (ls *Links) MarkUnreachable(v *View, owner string) {
 	p := v.Peers[owner]
-	switch now := r.Now(); {
+	switch now := ls.router.Now(); {
 	case p == nil:
 	case p.ConfirmedDown(now):
 		p.MarkUp()
 	case !p.link.bypassed(now): // a call that bypassed the owner must not extend the bypass
 		if p.link.relayLog.allow(now) {
-			r.repeats.Warn().Str("member", owner).Msg("member is unreachable from this node but not from another one: sending its calls to another member for relaying")
+			ls.repeats.Warn().Str("member", owner).Msg("member is unreachable from this node but not from another one: sending its calls to another member for relaying")
 		}
 		p.link.bypassUntil.Store(int64(now + bypassUnreachable))
 	}
 }
 
-func (r *Router) suspect(p *Peer) {
-	if cluster := r.cluster.Load(); cluster != nil {
-		r.stats.Add(stats.Suspicions)
-		r.journal.add(adminrpc.Event{Kind: adminrpc.EventSuspected, Member: p.Name(), Boot: FormatBoot(p.boot)})
+func (ls *Links) suspect(p *Peer) {
+	if cluster := ls.router.Cluster(); cluster != nil {
+		ls.cfg.Stats.Add(stats.Suspicions)
+		ls.router.Journal.RecordSuspicion(p.Name(), p.boot)
 		cluster.Suspect(p.Name(), p.boot)
 	}
 }
 
 // Bypasses reports whether keyed calls currently bypass p. The fast path does not read the clock.
-func (r *Router) Bypasses(p *Peer) bool {
-	return p.link.bypassUntil.Load() != 0 && p.link.bypassed(r.Now())
+func (ls *Links) Bypasses(p *Peer) bool {
+	return p.link.bypassUntil.Load() != 0 && p.link.bypassed(ls.router.Now())
 }
 
 // ConfirmedDown reports whether another member has recently failed to reach p too.
@@ -276,12 +277,46 @@ func (p *Peer) ForPartition(partition int64) *mesh.Peer {
 func (p *Peer) Spare() *mesh.Peer { return p.link.spare }
 
 // RecordAttempt counts an attempt to p that completed at now. failed counts against p's health.
-func (r *Router) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {
+func (ls *Links) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {
 	const samples = 8 // record 1 in 8 successes, chosen by low bits of the clock
 	p.link.attempts.Add(code)
 	if health := p.link.health; failed || health.Failing() {
-		r.health.Record(health, now, !failed, took)
+		ls.health.Record(health, now, !failed, took)
 	} else if now>>4%samples == 0 {
-		r.health.RecordSample(health, now, true, took, samples)
+		ls.health.RecordSample(health, now, true, took, samples)
+	}
+}
+
+// LinkState is a member's reachability as observed by this node's calls.
+type LinkState uint8
+
+const (
+	LinkUnknown LinkState = iota
+	LinkUp
+	LinkDown
+)
+
+// StateOf returns p's reachability according to recent calls and probes. It sends nothing.
+func (ls *Links) StateOf(p *Peer) LinkState {
+	if p.link.bypassed(ls.router.Now()) {
+		return LinkDown
+	}
+	if p.Current() != nil {
+		return LinkUp
+	}
+	p.link.mu.Lock()
+	defer p.link.mu.Unlock()
+	if p.Failing() != nil || p.link.probedAt > 0 && !p.link.alive {
+		return LinkDown
+	}
+	return LinkUnknown
+}
+
+// CollectAttempts writes the number of call attempts, by peer and code, to s.
+func (ls *Links) CollectAttempts(s *metrics.Sink) {
+	peers := ls.router.View().Peers
+	s.Family("meshnode_attempts_total", "Outgoing call attempts, by peer and code. An increase of Unavailable means that the peer is down or unreachable.", "peer", "code")
+	for name, p := range peers {
+		p.link.attempts.Each(func(code string, count uint64) { s.Counter(count, name, code) })
 	}
 }

@@ -3,6 +3,7 @@ package routing
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
@@ -11,19 +12,6 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-// setOf returns the load-balancing set of the named members.
-func (r *Router) setOf(v *View, names []string) *balance.Set {
-	nodes := make([]*balance.Node, 0, len(names))
-	for _, name := range names {
-		if name == r.cfg.Name {
-			nodes = append(nodes, r.Self())
-		} else if p := v.Peers[name]; p != nil {
-			nodes = append(nodes, p.Load)
-		}
-	}
-	return balance.NewSet(nodes, r.cfg.Zone)
-}
 
 // Placement holds the members that serve one or more services, and their ownership table.
 //
@@ -113,9 +101,16 @@ func serviceMemberOf(m *member.Info) serviceMember {
 	return serviceMember{router.Member{Name: m.Name, Zone: m.Zone, Weight: m.Weight}, m.Services}
 }
 
+// placer derives the placements of a view from those of the previous one.
+type placer struct {
+	cfg   *Config
+	self  atomic.Pointer[balance.Node] // this node's own load
+	draft atomic.Pointer[placements]   // precomputed by DraftTables; nil: build on the view's tables
+}
+
 // place builds each service's table from the members that serve it. It reuses the tables of old
 // whose members have not changed.
-func (r *Router) place(old *placements, owners []serviceMember) placements {
+func (pl *placer) place(old *placements, owners []serviceMember) placements {
 	all := make([]router.Member, len(owners))
 	groups := make(map[member.Services][]int) // indices into owners, by set of services
 	var kinds []member.Services
@@ -126,14 +121,14 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 		}
 		groups[m.services] = append(groups[m.services], i)
 	}
-	next := placements{Placement: r.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
+	next := placements{Placement: pl.placementOf(old.Placement, all), services: make(map[uint64]*Placement)}
 	made := map[string]*Placement{} // keyed by the result of servingGroups
 	for _, kind := range kinds {
 		for id := range kind.All() {
 			if next.services[id] != nil {
 				continue
 			}
-			which := r.servingGroups(id, kinds)
+			which := servingGroups(id, kinds)
 			if made[string(which)] == nil {
 				var members []router.Member
 				for k, other := range kinds {
@@ -146,7 +141,7 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 				slices.SortFunc(members, func(a, b router.Member) int { return strings.Compare(a.Name, b.Name) })
 				made[string(which)] = next.Placement
 				if len(members) < len(all) {
-					made[string(which)] = r.placementOf(old.Of(id), members)
+					made[string(which)] = pl.placementOf(old.Of(id), members)
 				}
 			}
 			next.services[id] = made[string(which)]
@@ -158,7 +153,7 @@ func (r *Router) place(old *placements, owners []serviceMember) placements {
 // placeAbsent adds an empty table for each service whose members own no keys yet, because they are
 // joining, on standby or unverified. Otherwise callers would get an error that the service does not
 // exist.
-func (r *Router) placeAbsent(v *View) {
+func (pl *placer) placeAbsent(v *View) {
 	var empty *Placement
 	for i := range v.Members.Members {
 		m := &v.Members.Members[i]
@@ -170,7 +165,7 @@ func (r *Router) placeAbsent(v *View) {
 				continue
 			}
 			if empty == nil {
-				empty = r.placementOf(v.Placement, nil)
+				empty = pl.placementOf(v.Placement, nil)
 			}
 			v.services[id] = empty
 		}
@@ -179,7 +174,7 @@ func (r *Router) placeAbsent(v *View) {
 
 // servingGroups returns a mask over kinds, with a 1 for each group of members that owns keys of the
 // service: the groups that can serve it or, if none can, all that have handlers for it.
-func (r *Router) servingGroups(service uint64, kinds []member.Services) []byte {
+func servingGroups(service uint64, kinds []member.Services) []byte {
 	up, all, any := make([]byte, len(kinds)), make([]byte, len(kinds)), false
 	for k, kind := range kinds {
 		there, can := kind.Has(service)
@@ -198,13 +193,13 @@ func (r *Router) servingGroups(service uint64, kinds []member.Services) []byte {
 
 // placementOf derives the placement of members, which are sorted by name, from old. It returns old
 // if the members are the same or the table cannot be built.
-func (r *Router) placementOf(old *Placement, members []router.Member) *Placement {
+func (pl *placer) placementOf(old *Placement, members []router.Member) *Placement {
 	if slices.Equal(members, old.Table.Members()) {
 		return old
 	}
-	table, err := r.cfg.Hooks.With(old.Table, members)
+	table, err := pl.cfg.Hooks.With(old.Table, members)
 	if err != nil {
-		r.log.Error().Err(err).Msg("failed to build the ownership table; keeping the previous one")
+		pl.cfg.Log.Error().Err(err).Msg("failed to build the ownership table; keeping the previous one")
 		return old
 	}
 	next := &Placement{Table: table, serving: make([]string, len(members))}
@@ -214,12 +209,25 @@ func (r *Router) placementOf(old *Placement, members []router.Member) *Placement
 	return next
 }
 
+// setOf returns the load-balancing set of the named members.
+func (pl *placer) setOf(v *View, names []string) *balance.Set {
+	nodes := make([]*balance.Node, 0, len(names))
+	for _, name := range names {
+		if name == pl.cfg.Name {
+			nodes = append(nodes, pl.self.Load())
+		} else if p := v.Peers[name]; p != nil {
+			nodes = append(nodes, p.Load)
+		}
+	}
+	return balance.NewSet(nodes, pl.cfg.Zone)
+}
+
 // fillSets adds the load statistics of the peers in v to each of its placements.
-func (r *Router) fillSets(v *View) {
+func (pl *placer) fillSets(v *View) {
 	fresh := make(map[*Placement]*Placement)
 	filled := func(p *Placement) *Placement {
 		if fresh[p] == nil {
-			fresh[p] = &Placement{Table: p.Table, serving: p.serving, Set: r.setOf(v, p.serving)}
+			fresh[p] = &Placement{Table: p.Table, serving: p.serving, Set: pl.setOf(v, p.serving)}
 		}
 		return fresh[p]
 	}
@@ -232,3 +240,12 @@ func (r *Router) fillSets(v *View) {
 
 // MaxOwners is how many members may serve a partition: its owner and two fallback owners.
 const MaxOwners = 3
+
+// maxService is the maximum length of a service name, in bytes. Method names may be longer.
+const maxService = 127
+
+// ValidService reports whether name is a valid service name: 1 to 127 printable ASCII characters
+// other than space.
+func ValidService(name string) bool {
+	return wire.ValidName(name) && len(name) <= maxService
+}

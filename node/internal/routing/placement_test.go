@@ -61,7 +61,7 @@ func TestPlacements(t *testing.T) {
 					want[s] = all
 				}
 			}
-			now = r.place(&last, owners)
+			now = r.placer.place(&last, owners)
 			for _, service := range append([]string{"mesh"}, names...) {
 				id := wire.ServiceID(service)
 				model, err := router.New(want[service], params)

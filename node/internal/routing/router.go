@@ -1,7 +1,7 @@
 // Package routing maintains a node's view of the cluster: the members, the ownership table of each
-// service, and the connection to each peer. It joins the cluster, announces what the node serves,
-// verifies the members' identities, and probes peers that stop answering. It makes no calls for the
-// application and serves none.
+// service, and the connection to each peer. Router publishes the views, Links probes the peers that stop
+// answering, Verifier checks the members' identities, and Isolation notices that the node is cut off. Package
+// join supplies a node's members, and Router.Apply a client's.
 package routing
 
 import (
@@ -12,18 +12,15 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/membership/gossip"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/node/internal/journal"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -36,7 +33,6 @@ type Config struct {
 	Name, Zone   string
 	Boot         uint64 // identifies this run of the process
 	Weight       float64
-	Observer     bool
 	MinMembers   int
 	Table        router.Params
 	Profile      membership.Profile
@@ -44,14 +40,13 @@ type Config struct {
 	Connections  int // per peer; 0 means 1
 	Outliers     outlier.Config
 	TLS          *transport.TLS
-	// External marks the router of a client. A client is not a member: it does not call Start, and
+	// External marks the router of a client. A client is not a member: it does not gossip, and
 	// receives the member list through Apply.
 	External bool
-	Caller   rpc.Caller // calls other members; required if MinMembers is above 1
 
-	OnResume  func()      // runs after a long pause of the process, before it serves keys again
-	OnFailure func(error) // runs if the node has to rejoin its cluster and is refused
-	OnRefute  func()      // runs when the node refutes a report that it is suspect or dead; may be nil
+	Services   func() []string    // those that the node has handlers for; nil for a client
+	WhyWaiting func(*View) string // see join.Joiner.WhyWaiting; nil for a client
+	OnResume   func()             // runs after a long pause of the process, before it serves keys again
 	// OnAnswer runs when a member has answered a probe, before calls return to it. It may be nil.
 	OnAnswer func(name string)
 
@@ -70,54 +65,30 @@ type Router struct {
 	Endpoint *mesh.Endpoint
 	Started  time.Time // the origin of Now
 
-	cfg          Config
-	log, repeats zerolog.Logger // repeats is rate-limited
-	stats        *stats.Stats
-	lifecycle
-	gossipState
-	expectation
-	self atomic.Pointer[balance.Node]
+	Links     *Links
+	Verifier  *Verifier
+	Isolation *Isolation
+	Journal   *journal.Journal
 
-	announcedMu sync.Mutex
-	announced   announcement
-	app         atomic.Pointer[admin.AppStatus] // written under announcedMu; nil: there is no app
-	storage     storage
-	watchOnce   sync.Once                      // starts watchLinks
-	isolation   atomic.Pointer[string]         // why watchLinks finds the node cut off; nil if it is not
-	verdict     atomic.Pointer[storageVerdict] // written under announcedMu; nil: nothing is refused
+	cfg     Config
+	cluster atomic.Pointer[gossip.Cluster]
+	placer  placer
 
-	viewMu sync.Mutex
-	views
-
-	departed departures
-	journal  journal
-	verifier verifier
-	health   *outlier.Detector
-}
-
-type lifecycle struct {
-	ctx               context.Context
 	tasks             sync.WaitGroup
-	probes            *inflight.Counter
 	stopping, stopped atomic.Bool
 	paused            atomic.Bool // the process has resumed from a pause and is confirming its membership
-}
 
-// gossipState is set by Start. Read its fields only after cluster is not nil.
-type gossipState struct {
-	cluster    atomic.Pointer[gossip.Cluster]
-	onSnapshot func(*member.Snapshot)
-	hasSeeds   bool
-	knownPeers int    // number of peers stored by an earlier run
-	storeName  string // location of the peer store, for messages
-}
-
-// views is written under Router.viewMu.
-type views struct {
+	viewMu      sync.Mutex
 	view        atomic.Pointer[View]
-	draft       atomic.Pointer[placements] // precomputed by draftTables; nil: build on view's tables
-	history     []adminrpc.TableChange     // oldest first
 	subscribers []func(old, next *View)
+	expectation
+}
+
+// part is what Links, Verifier and Isolation are given. None of them takes Router.viewMu itself.
+type part struct {
+	ctx    context.Context
+	cfg    *Config
+	router *Router
 }
 
 // New returns a router with an empty view. Its background work stops when ctx is done.
@@ -126,58 +97,41 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Router{
-		Started: time.Now(), announced: announcement{weight: cfg.Weight},
-		cfg: cfg, log: cfg.Log, repeats: ratelog.Limit(cfg.Log, 100), stats: cfg.Stats, health: outlier.New(cfg.Outliers),
-	}
-	r.ctx, r.probes = ctx, inflight.New()
-	r.self.Store(balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight))
-	r.health.OnEject(r.onEject)
+	r := &Router{Started: time.Now(), cfg: cfg, Journal: &journal.Journal{Name: cfg.Name, Hooks: cfg.Hooks, Log: cfg.Log}}
+	r.placer.cfg = &r.cfg
+	p := part{ctx, &r.cfg, r}
+	r.Links, r.Verifier, r.Isolation = newLinks(p), newVerifier(p), &Isolation{part: p}
+	r.placer.self.Store(balance.NewNode(cfg.Name, cfg.Zone, cfg.Weight))
 	nobody := new(member.Snapshot)
 	r.view.Store(&View{
 		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
 		Members:    nobody, Public: sync.OnceValue(nobody.Public), Peers: map[string]*Peer{}, Changed: make(chan struct{}),
 	})
-	r.verifier.firstSlots, r.verifier.retrySlots = make(chan struct{}, maxConcurrentVerify), make(chan struct{}, maxConcurrentVerify)
 	return r, nil
 }
 
-// Start starts gossip, after adding the router's identity and callbacks to cfg. storeName is the
-// location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
-// MarkStopping.
-func (r *Router) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
-	if r.onSnapshot = cfg.Events.OnChange; r.onSnapshot == nil {
-		r.onSnapshot = func(*member.Snapshot) {}
-	}
-	r.hasSeeds, r.knownPeers, r.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
-	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = r.cfg.Name, r.cfg.Profile, r.log, r.cfg.Seed
-	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = r.cfg.Boot, r.cfg.Zone, r.cfg.Weight, membership.StateJoining
-	cfg.Meta.Params = member.TableParams{Partitions: r.cfg.Table.Partitions, SlackPermille: uint16(r.cfg.Table.SlackPermille)}
-	cfg.Identify, cfg.Reach = r.identify, r.askReach
-	cfg.Events = gossip.Events{OnChange: r.onMembers, OnSuspect: r.onSuspect, OnRejoin: r.rejoin, OnDamped: r.onDamped, OnPaused: r.SetPaused}
-	cfg.Events.OnRefute = r.cfg.OnRefute
-	if r.cfg.TLS != nil {
-		cfg.Network = portmux.GossipNetwork(r.cfg.TLS, cfg.Network)
-	}
-	cluster, err := gossip.New(cfg)
-	if err != nil {
-		return nil, err
-	}
-	r.cluster.Store(cluster)
-	if err := cluster.Start(); err != nil {
-		return nil, err
-	}
-	if r.cfg.TLS != nil {
-		r.tasks.Go(r.watchCertificates)
-	}
-	return cluster, nil
+// Config returns the configuration. Do not modify it.
+func (r *Router) Config() *Config { return &r.cfg }
+
+// Go runs f on a goroutine that Wait waits for.
+func (r *Router) Go(f func()) { r.tasks.Go(f) }
+
+// History implements extension.Routing.
+func (r *Router) History() []adminrpc.TableChange { return r.Journal.History() }
+
+// HasExited implements extension.Routing.
+func (r *Router) HasExited(ctx context.Context, name string, boot uint64) bool {
+	return r.Links.HasExited(ctx, name, boot)
 }
 
-// Cluster returns the gossip cluster, or nil before Start.
+// SetCluster must be called before c starts.
+func (r *Router) SetCluster(c *gossip.Cluster) { r.cluster.Store(c) }
+
+// Cluster returns the gossip cluster, or nil before SetCluster.
 func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
 
 // Self returns this node's own load. It is reset when the weight changes.
-func (r *Router) Self() *balance.Node { return r.self.Load() }
+func (r *Router) Self() *balance.Node { return r.placer.self.Load() }
 
 // View returns the current view.
 func (r *Router) View() *View { return r.view.Load() }
@@ -219,7 +173,7 @@ func (r *Router) Stopping() bool { return r.stopping.Load() }
 
 // Wait waits for the router's goroutines. Cancel its context and stop its Cluster first.
 func (r *Router) Wait() {
-	<-r.probes.Close()
+	<-r.Links.probes.Close()
 	r.tasks.Wait()
 	r.stopped.Store(true)
 }

@@ -27,7 +27,7 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 			return err
 		}
 		old.placements = placements{Placement: &Placement{Table: table}}
-		r.fillSets(&old)
+		r.placer.fillSets(&old)
 	}
 	members := map[string]member.Info{}
 	if !e.All {
@@ -53,9 +53,9 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 	s := &member.Snapshot{Members: slices.Collect(maps.Values(members))}
 	slices.SortFunc(s.Members, func(a, b member.Info) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
-	r.departed.record(before.Members, s)
+	r.Journal.RecordMembers(before.Members.Members, s.Members)
 	old.Joined = true
-	r.replaceLocked(&old, s, r.peersOf(s, before))
+	r.replaceLocked(&old, s, r.Links.peersOf(s, before))
 	now := r.view.Load().Table.Fingerprint().String()
 	if e.All || now == e.Fingerprint { // requesting the full list again would not help
 		return nil
@@ -64,16 +64,16 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 }
 
 // Changes returns the watch event that leads from old to v. If old is nil, it lists all members.
-func (r *Router) Changes(old, v *View) *adminrpc.WatchEvent {
+func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 	e := &adminrpc.WatchEvent{
-		Node: r.cfg.Name, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
+		Node: sender, All: old == nil, Partitions: v.Table.Params().Partitions, Slack: v.Table.Params().SlackPermille,
 		Fingerprint: v.Table.Fingerprint().String(),
 	}
 	var before []member.Info
 	if old != nil {
-		before = r.clientMembers(old)
+		before = old.clientMembers()
 	}
-	DiffMembers(before, r.clientMembers(v), func(was, now *member.Info) {
+	member.Diff(before, v.clientMembers(), func(was, now *member.Info) {
 		if now == nil {
 			e.Gone = append(e.Gone, was.Name)
 			return
@@ -88,10 +88,10 @@ func (r *Router) Changes(old, v *View) *adminrpc.WatchEvent {
 
 // clientMembers returns the members of v with only the fields that clients use. Unverified serving
 // members are reported as joining, so that clients do not route to them.
-func (r *Router) clientMembers(v *View) []member.Info {
+func (v *View) clientMembers() []member.Info {
 	list := make([]member.Info, len(v.Members.Members))
 	for i, m := range v.Members.Members {
-		if m.State == membership.StateServing && !r.isVerified(v, m.Name) {
+		if m.State == membership.StateServing && !v.IsVerified(m.Name) {
 			m.State = membership.StateJoining
 		}
 		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}

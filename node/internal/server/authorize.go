@@ -7,7 +7,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -72,7 +72,7 @@ func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
 // a member. It may have just joined, so the call waits for gossip, and the rejection is retryable.
 // Reach is exempt, because nodes call it before joining.
 func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
-	if !s.cfg.TLS || s.peerStateOf(in).identity.Member || spec == routing.Reach.Spec() {
+	if !s.cfg.TLS || s.peerStateOf(in).identity.Member || spec == join.Reach.Spec() {
 		return true
 	}
 	s.awaitMember(in)

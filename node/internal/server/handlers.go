@@ -158,7 +158,7 @@ func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
 	}
-	return s.router.AnnounceService(rpcstate.OfSpec(h.Spec).Service)
+	return s.cfg.Announce(rpcstate.OfSpec(h.Spec).Service)
 }
 
 // Methods returns the sorted names of the served methods. "cart.*" means all methods of cart.
@@ -189,5 +189,5 @@ func (s *Server) HandleAll(service string, create func(*rpc.Spec) *rpc.Handler) 
 	if err != nil {
 		return err
 	}
-	return s.router.AnnounceService(service)
+	return s.cfg.Announce(service)
 }

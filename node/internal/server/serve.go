@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -142,7 +143,7 @@ func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte,
 // rejected or relayed.
 func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 	// Reach is called before joining, so its sender is not a member yet.
-	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != routing.Reach.Spec() {
+	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != join.Reach.Spec() {
 		s.awaitMember(in)
 	}
 	if in.Meta.Caller != 0 && !s.trustsForwarder(in) || len(in.Meta.User) > 0 && !s.authorizeDurable(in) || !s.authorizeRemote(in, h.Spec) {

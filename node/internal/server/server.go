@@ -43,6 +43,8 @@ type Config struct {
 	Guard *guard.Guard
 	Stats *stats.Stats
 	Log   zerolog.Logger
+
+	Announce func(service string) error // see announce.Announcer.AddService
 }
 
 // Server serves the calls of one node. It implements mesh.Handler, mesh.Inliner and mesh.Orderer.

@@ -75,25 +75,25 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		if p == nil {
 			continue
 		}
-		alive, err := s.router.Probe(ctx, p)
+		alive, err := s.router.Links.Probe(ctx, p)
 		switch {
 		case err != nil: // the call was canceled or timed out, so the caller will not see this
 			return Key{}, nil, s.refusal(v, "the call was canceled or timed out while probing %s", name)
 		case !alive:
 			continue
 		}
-		s.router.MarkDown(v, owners[:i])
+		s.router.Links.MarkDown(v, owners[:i])
 		if m.Hops > 0 {
 			return Key{}, nil, s.notOwner(v, partition, name)
 		}
 		return Key{}, p, nil
 	}
-	s.router.MarkDown(v, owners[:rank])
+	s.router.Links.MarkDown(v, owners[:rank])
 	if !s.MayTakeOver(rpcstate.OfSpec(spec).ServiceID) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
-	s.router.RecordTakeover(owners[0])
+	s.router.Journal.RecordTakeover(owners[0])
 	key.Takeover = wire.ServedByFallback
 	return key, nil, nil
 }

@@ -1,4 +1,4 @@
-package routing
+package join
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 
 // identify performs a handshake with the process at addr and returns its identity. Handshake
 // rejections are wrapped in the matching errors of package membership.
-func (r *Router) identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
-	conn, err := r.Endpoint.Dial(ctx, addr.String(), "")
+func (j *Joiner) identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
+	conn, err := j.router.Endpoint.Dial(ctx, addr.String(), "")
 	if err != nil {
 		return member.Identity{}, membershipError(err)
 	}
@@ -75,17 +75,17 @@ type (
 )
 
 // AnswerReach serves Reach.
-func (r *Router) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachReply, error) {
-	cluster := r.cluster.Load()
+func (j *Joiner) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachReply, error) {
+	cluster := j.router.Cluster()
 	about, ok := rpc.InfoFrom(ctx)
-	if !ok || req.Node == "" || about.Peer != req.Node || about.Caller.Name != req.Node || req.Node == r.cfg.Name {
+	if !ok || req.Node == "" || about.Peer != req.Node || about.Caller.Name != req.Node || req.Node == j.cfg.Name {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "%s may be called only by another node, under its own name", Reach.Name())
 	}
-	if cluster == nil || r.Stopping() {
-		return nil, rpc.Errorf(rpc.Unavailable, "node %s is stopping", r.cfg.Name)
+	if cluster == nil || j.router.Stopping() {
+		return nil, rpc.Errorf(rpc.Unavailable, "node %s is stopping", j.cfg.Name)
 	}
 	if req.Routed {
-		return &ReachReply{}, r.awaitRoute(ctx, req.Node, req.Boot)
+		return &ReachReply{}, j.awaitRoute(ctx, req.Node, req.Boot)
 	}
 	ask := member.ReachRequest{Name: req.Node, Boot: req.Boot, Wait: holdDownOf(req.WaitMillis), Probe: req.Probe}
 	for _, text := range []struct {
@@ -114,8 +114,8 @@ func holdDownOf(millis uint64) time.Duration {
 }
 
 // askReach calls Reach on the node at addr. Membership calls it before joining through that node.
-func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
-	conn, err := r.Endpoint.Dial(ctx, addr.String(), ask.To)
+func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
+	conn, err := j.router.Endpoint.Dial(ctx, addr.String(), ask.To)
 	if err != nil {
 		return member.ReachReply{}, membershipError(err)
 	}
@@ -127,11 +127,11 @@ func (r *Router) askReach(ctx context.Context, addr netip.AddrPort, ask member.R
 	if ask.Yours.IsValid() {
 		req.Yours = ask.Yours.String()
 	}
-	return r.callReach(ctx, conn, &req)
+	return j.callReach(ctx, conn, &req)
 }
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
-func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (member.ReachReply, error) {
+func (j *Joiner) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (member.ReachReply, error) {
 	body, err := rpcstate.OfSpec(Reach.Spec()).Request.Encode(nil, req, 0)
 	if err != nil {
 		return member.ReachReply{}, err
@@ -149,7 +149,7 @@ func (r *Router) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		err := rpcwire.ErrorOf(reply)
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:
-			r.log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("member declined the reachability check")
+			j.cfg.Log.Debug().Str("member", conn.Peer().Name).Err(err).Msg("member declined the reachability check")
 			return member.ReachReply{}, nil
 		}
 		return member.ReachReply{}, err

@@ -1,4 +1,6 @@
-package routing
+// Package journal records what a node has observed, for operators: membership events, takeovers, merges and
+// changes of its tables. Routing decides nothing by it.
+package journal
 
 import (
 	"cmp"
@@ -6,8 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -21,17 +26,23 @@ const (
 	coalesceDepth = 8
 )
 
-// journal is a bounded log of a node's recent events, for the admin API.
+// Journal is a bounded log. It is safe for concurrent use.
 //
 // Invariant: list is sorted by Seq and has at most maxEvents entries.
-type journal struct {
+type Journal struct {
+	Name  string         // of this node
+	Hooks *simhook.Hooks // nil outside the simulator
+	Log   zerolog.Logger
+
 	mu              sync.Mutex
 	lastID, lastSeq uint64
 	list            []adminrpc.Event
+	history         []adminrpc.TableChange // oldest first
+	departures      []departure            // oldest first
 }
 
 // add assigns e an ID and a timestamp, and appends it.
-func (j *journal) add(e adminrpc.Event) {
+func (j *Journal) add(e adminrpc.Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.lastID++
@@ -39,32 +50,29 @@ func (j *journal) add(e adminrpc.Event) {
 	j.appendLocked(e)
 }
 
-func (j *journal) appendLocked(e adminrpc.Event) {
+func (j *Journal) appendLocked(e adminrpc.Event) {
 	j.lastSeq++
 	e.Seq = j.lastSeq
 	j.list = append(j.list[max(len(j.list)-maxEvents+1, 0):], e)
 }
 
 // RecordTakeover counts a call that the node has served in place of owner.
-func (r *Router) RecordTakeover(owner string) { r.journal.count(adminrpc.EventTakeover, owner, 0) }
+func (j *Journal) RecordTakeover(owner string) { j.count(adminrpc.EventTakeover, owner, 0) }
 
 // RecordMerge counts a partition merged from the member from, with conflicts conflicting keys. It
 // returns false if the merge was coalesced into a recent event.
-func (r *Router) RecordMerge(from string, conflicts int) bool {
-	return r.journal.count(adminrpc.EventMerged, from, conflicts)
+func (j *Journal) RecordMerge(from string, conflicts int) bool {
+	return j.count(adminrpc.EventMerged, from, conflicts)
 }
-
-// Events returns the events whose Seq is greater than after.
-func (r *Router) Events(after uint64) []adminrpc.Event { return r.journal.since(after) }
 
 // count increments a recent event of the same kind and member. If there is none, it appends a new
 // event and returns true.
-func (j *journal) count(kind, member string, conflicts int) bool {
+func (j *Journal) count(kind, name string, conflicts int) bool {
 	now := time.Now()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for i := len(j.list) - 1; i >= max(len(j.list)-coalesceDepth, 0); i-- {
-		if e := j.list[i]; e.Kind == kind && e.Member == member && now.Sub(e.At) < coalesceSpan {
+		if e := j.list[i]; e.Kind == kind && e.Member == name && now.Sub(e.At) < coalesceSpan {
 			e.Count, e.Conflicts = e.Count+1, e.Conflicts+conflicts
 			j.list = slices.Delete(j.list, i, i+1)
 			j.appendLocked(e)
@@ -72,29 +80,36 @@ func (j *journal) count(kind, member string, conflicts int) bool {
 		}
 	}
 	j.lastID++
-	j.appendLocked(adminrpc.Event{ID: j.lastID, At: now, Kind: kind, Member: member, Count: 1, Conflicts: conflicts})
+	j.appendLocked(adminrpc.Event{ID: j.lastID, At: now, Kind: kind, Member: name, Count: 1, Conflicts: conflicts})
 	return true
 }
 
-// recordMembers adds an event for each member that has left, crashed, or returned after being
+// RecordMembers adds an event for each member that has left, crashed, or returned after being
 // declared dead. Both lists are sorted by name.
-func (j *journal) recordMembers(old, next []member.Info) {
-	DiffMembers(old, next, func(was, now *member.Info) {
+func (j *Journal) RecordMembers(old, next []member.Info) {
+	member.Diff(old, next, func(was, now *member.Info) {
+		departed := was != nil && (now == nil || now.Boot != was.Boot)
+		if departed {
+			j.mu.Lock()
+			j.departures = append(j.departures[max(len(j.departures)-maxDepartures+1, 0):], departure{was.Name, was.State != membership.StateDraining})
+			j.mu.Unlock()
+		}
 		switch {
-		case was != nil && (now == nil || now.Boot != was.Boot):
+		case !j.Hooks.Accounts():
+		case departed:
 			kind := adminrpc.EventCrashed
 			if was.State == membership.StateDraining {
 				kind = adminrpc.EventLeft
 			}
-			j.add(adminrpc.Event{Kind: kind, Member: was.Name, Boot: FormatBoot(was.Boot)})
-		case was == nil && j.hasCrashed(FormatBoot(now.Boot)):
-			j.add(adminrpc.Event{Kind: adminrpc.EventReturned, Member: now.Name, Boot: FormatBoot(now.Boot)})
+			j.add(adminrpc.Event{Kind: kind, Member: was.Name, Boot: member.FormatBoot(was.Boot)})
+		case was == nil && j.hasCrashed(member.FormatBoot(now.Boot)):
+			j.add(adminrpc.Event{Kind: adminrpc.EventReturned, Member: now.Name, Boot: member.FormatBoot(now.Boot)})
 		}
 	})
 }
 
 // hasCrashed reports whether the process with this boot id was declared dead and has not returned.
-func (j *journal) hasCrashed(boot string) bool {
+func (j *Journal) hasCrashed(boot string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, e := range slices.Backward(j.list) {
@@ -105,16 +120,15 @@ func (j *journal) hasCrashed(boot string) bool {
 	return false
 }
 
-// since returns a copy of the events whose Seq is greater than seq.
-func (j *journal) since(seq uint64) []adminrpc.Event {
+// Events returns a copy of the events whose Seq is greater than seq.
+func (j *Journal) Events(seq uint64) []adminrpc.Event {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	at, _ := slices.BinarySearchFunc(j.list, seq+1, func(e adminrpc.Event, seq uint64) int { return cmp.Compare(e.Seq, seq) })
 	return slices.Clone(j.list[at:])
 }
 
-func (r *Router) onSuspect(name string) {
-	if p := r.view.Load().Peers[name]; p != nil { // otherwise it has already been removed
-		r.journal.add(adminrpc.Event{Kind: adminrpc.EventSuspected, Member: name, Boot: FormatBoot(p.boot)})
-	}
+// RecordSuspicion records that a process has failed a probe.
+func (j *Journal) RecordSuspicion(name string, boot uint64) {
+	j.add(adminrpc.Event{Kind: adminrpc.EventSuspected, Member: name, Boot: member.FormatBoot(boot)})
 }

@@ -1,9 +1,8 @@
-package routing
+package announce
 
 import (
 	"cmp"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -15,9 +14,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/agreement"
 )
 
-// The values of member.Storage.Classes.
-const classMemory, classDurable = 1, 2
-
 // storeSetting stands for the store in member.Storage.Objections. No kind can have this name.
 const storeSetting = "mesh"
 
@@ -25,7 +21,7 @@ const storeSetting = "mesh"
 // notice the start and the end of an outage at slightly different times.
 const storeGrace = 3 * time.Second
 
-// storage is where this node keeps state, and how that compares to the other members. Router.announcedMu
+// storage is where this node keeps state, and how that compares to the other members. Announcer.mu
 // guards it.
 type storage struct {
 	joined bool                  // it has seen the members, so it may announce its values
@@ -61,27 +57,27 @@ type storageVerdict struct {
 }
 
 // DeclareStorage implements extension.Storage.
-func (r *Router) DeclareStorage(service string, durable bool) error {
-	class := uint64(classMemory)
+func (an *Announcer) DeclareStorage(service string, durable bool) error {
+	class := uint64(member.ClassMemory)
 	if durable {
-		class = classDurable
+		class = member.ClassDurable
 	}
-	return r.setServing(func(*announcement) {
-		if r.storage.kinds == nil {
-			r.storage.kinds = make(map[uint64]*storedService)
+	return an.publish(func(*announcement) {
+		if an.storage.kinds == nil {
+			an.storage.kinds = make(map[uint64]*storedService)
 		}
-		r.storage.kinds[wire.ServiceID(service)] = &storedService{name: service, class: class}
+		an.storage.kinds[wire.ServiceID(service)] = &storedService{name: service, class: class}
 	})
 }
 
 // SetStore implements extension.Storage.
-func (r *Router) SetStore(state extension.StoreState) {
-	_ = r.setServing(func(*announcement) { r.storage.state = &state }) // fails only after the node has left
+func (an *Announcer) SetStore(state extension.StoreState) {
+	_ = an.publish(func(*announcement) { an.storage.state = &state }) // fails only after the node has left
 }
 
 // Refusal implements extension.Storage.
-func (r *Router) Refusal(service string) string {
-	switch v := r.verdict.Load(); {
+func (an *Announcer) Refusal(service string) string {
+	switch v := an.verdict.Load(); {
 	case v == nil:
 		return ""
 	case service == "":
@@ -92,22 +88,22 @@ func (r *Router) Refusal(service string) string {
 }
 
 // StoreID returns the id of the store that the node is bound to, or 0.
-func (r *Router) StoreID() uint64 {
-	r.announcedMu.Lock()
-	defer r.announcedMu.Unlock()
-	if r.storage.state == nil {
+func (an *Announcer) StoreID() uint64 {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	if an.storage.state == nil {
 		return 0
 	}
-	return r.storage.state.ID
+	return an.storage.state.ID
 }
 
 // StorageProblem returns why storage makes the node fail its readiness probe, or "". mismatch means that
 // only an operator can resolve it.
-func (r *Router) StorageProblem() (why string, mismatch bool) {
-	r.announcedMu.Lock()
-	defer r.announcedMu.Unlock()
-	s := &r.storage
-	if v := r.verdict.Load(); v != nil {
+func (an *Announcer) StorageProblem() (why string, mismatch bool) {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	s := &an.storage
+	if v := an.verdict.Load(); v != nil {
 		if v.store != "" {
 			return v.store, true
 		}
@@ -119,24 +115,24 @@ func (r *Router) StorageProblem() (why string, mismatch bool) {
 	return "", false
 }
 
-// reviewStorage compares this node's storage with that of the members. Call it before they are published,
+// ReviewStorage compares this node's storage with that of the members. Call it before they are published,
 // so that the node never serves beside a member that it disagrees with.
-func (r *Router) reviewStorage() {
-	r.announcedMu.Lock()
-	defer r.announcedMu.Unlock()
-	if next := r.evaluateStorageLocked(); next != r.announced.storage {
-		r.announced.storage = next
-		r.tasks.Go(func() { _ = r.cluster.Load().UpdateMeta(r.fillMeta) }) // fails only after the node has left
+func (an *Announcer) ReviewStorage() {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	if next := an.evaluateStorageLocked(); next != an.announced.storage {
+		an.announced.storage = next
+		an.node.Go(func() { _ = an.node.Cluster().UpdateMeta(an.Fill) }) // fails only after the node has left
 	}
 }
 
 // evaluateStorageLocked publishes the verdict, and returns what to announce.
-func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
-	s := &r.storage
+func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
+	s := &an.storage
 	if s.state == nil && len(s.kinds) == 0 {
 		return a
 	}
-	othersUsable := s.joined && s.observe(r.cfg.Name, r.cluster.Load().Snapshot())
+	othersUsable := s.joined && s.observe(an.cfg.Name, an.node.Cluster().Snapshot())
 	v := &storageVerdict{store: s.storeRefusal(), services: make(map[string]string)}
 	healthy := s.state != nil && s.state.Down == "" && v.store == ""
 	if s.store.Announced {
@@ -145,7 +141,7 @@ func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
 	a.objections = a.objections.with(storeSetting, s.store.Objects())
 	for _, k := range s.kinds {
 		a.objections = a.objections.with(k.name, k.Objects())
-		durable := k.class == classDurable
+		durable := k.class == member.ClassDurable
 		if refusal := s.refusalOf(k, v.store); refusal != "" {
 			v.services[k.name] = refusal
 		}
@@ -162,7 +158,7 @@ func (r *Router) evaluateStorageLocked() (a storageAnnouncement) {
 	if v.store == "" && len(v.services) == 0 {
 		v = nil
 	}
-	r.logVerdict(r.verdict.Swap(v), v)
+	an.logVerdict(an.verdict.Swap(v), v)
 	return a
 }
 
@@ -188,7 +184,7 @@ func (s *storage) observe(self string, members *member.Snapshot) (othersUsable b
 				classes[id][m.Name] = 0
 			}
 		}
-		for id, class := range classesOf(m) {
+		for id, class := range m.Classes() {
 			if classes[id] != nil {
 				classes[id][m.Name] = uint64(class)
 			}
@@ -200,41 +196,17 @@ func (s *storage) observe(self string, members *member.Snapshot) (othersUsable b
 	}
 	s.store.Observe(own, stores)
 	for id, k := range s.kinds {
-		if k.class == classMemory || s.state != nil {
+		if k.class == member.ClassMemory || s.state != nil {
 			k.Observe(k.class, classes[id])
 		}
 	}
 	return othersUsable
 }
 
-// classesOf iterates over the services for which m has announced a class.
-func classesOf(m *member.Info) iter.Seq2[uint64, byte] {
-	return func(yield func(uint64, byte) bool) {
-		classes := m.Storage.Classes
-		for id := range m.Services.All() {
-			if classes == "" || classes[0] != 0 && !yield(id, classes[0]) {
-				return
-			}
-			classes = classes[1:]
-		}
-	}
-}
-
-func durableServices(s *member.Snapshot) (ids []uint64) {
-	for i := range s.Members {
-		for id, class := range classesOf(&s.Members[i]) {
-			if class == classDurable && !slices.Contains(ids, id) {
-				ids = append(ids, id)
-			}
-		}
-	}
-	return ids
-}
-
 func describeStore(id uint64) string { return fmt.Sprintf("%016x", id) }
 
 func describeClass(class uint64) string {
-	if class == classMemory {
+	if class == member.ClassMemory {
 		return "in memory"
 	}
 	return "durable"
@@ -269,7 +241,7 @@ func (s *storage) refusalOf(k *storedService, storeRefusal string) string {
 	switch {
 	case len(k.Conflicts) > 0:
 		return fmt.Sprintf("the kind %s is %s on this node, but %s; %s", k.name, describeClass(k.class), k.Describe(describeClass), advice(&k.Setting))
-	case k.class == classMemory:
+	case k.class == member.ClassMemory:
 		return ""
 	case s.state != nil:
 		return storeRefusal
@@ -279,15 +251,15 @@ func (s *storage) refusalOf(k *storedService, storeRefusal string) string {
 	return fmt.Sprintf(`the kind %s is durable, but this node has no store; restart it with --store, or declare the kind with storage "memory" (without an SDK: --entity %[1]s:memory)`, k.name)
 }
 
-func (r *Router) logVerdict(old, next *storageVerdict) {
+func (an *Announcer) logVerdict(old, next *storageVerdict) {
 	if next == nil {
 		if old != nil {
-			r.log.Info().Msg("the storage mismatch is resolved")
+			an.cfg.Log.Info().Msg("the storage mismatch is resolved")
 		}
 		return
 	}
 	if old == nil || old.store != next.store || !maps.Equal(old.services, next.services) {
-		r.repeats.Error().Str("reason", cmp.Or(next.store, cmp.Or(slices.Sorted(maps.Values(next.services))...))).
+		an.repeats.Error().Str("reason", cmp.Or(next.store, cmp.Or(slices.Sorted(maps.Values(next.services))...))).
 			Msg("storage mismatch; this node refuses the affected kinds and is not ready")
 	}
 }
@@ -296,10 +268,10 @@ func (r *Router) logVerdict(old, next *storageVerdict) {
 func (a *storageAnnouncement) storageOf(services member.Services) member.Storage {
 	classOf := make(map[uint64]byte)
 	for _, name := range a.memory.all() {
-		classOf[wire.ServiceID(name)] = classMemory
+		classOf[wire.ServiceID(name)] = member.ClassMemory
 	}
 	for _, name := range a.durable.all() {
-		classOf[wire.ServiceID(name)] = classDurable
+		classOf[wire.ServiceID(name)] = member.ClassDurable
 	}
 	var classes []byte
 	for id := range services.All() {

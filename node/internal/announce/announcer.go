@@ -1,0 +1,240 @@
+// Package announce decides what a node tells the cluster about itself: its state, weight and services, the
+// health of its app, and its storage. It refuses the services on whose storage the members disagree.
+package announce
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Config configures an Announcer. Its fields are those of node.Config.
+type Config struct {
+	Name, Zone string
+	Weight     float64
+	Observer   bool
+	Log        zerolog.Logger
+}
+
+// Node is the part of routing.Router that an Announcer uses.
+type Node interface {
+	Cluster() *gossip.Cluster
+	Stopping() bool
+	Go(func())
+}
+
+// Announcer holds a node's announcement, and gossips each change. It is safe for concurrent use.
+//
+// Invariant: announced fits into the gossip metadata. Gossip is never updated under mu, because it calls Fill.
+type Announcer struct {
+	cfg     Config
+	node    Node
+	repeats zerolog.Logger // rate-limited
+
+	mu        sync.Mutex
+	announced announcement
+	storage   storage
+	app       atomic.Pointer[admin.AppStatus] // written under mu; nil: there is no app
+	verdict   atomic.Pointer[storageVerdict]  // written under mu; nil: nothing is refused
+}
+
+// New returns an Announcer without services.
+func New(n Node, cfg Config) *Announcer {
+	return &Announcer{cfg: cfg, node: n, repeats: ratelog.Limit(cfg.Log, 100), announced: announcement{weight: cfg.Weight}}
+}
+
+// announcement is the serving state that this node publishes through gossip.
+type announcement struct {
+	off    bool         // the application serves nothing
+	damped bool         // flap damping: the node owns no keys until its hold-down expires
+	served serviceNames // services with handlers
+	down   serviceNames // services that the application cannot serve now
+
+	appUnhealthy bool
+	cordoned     bool
+	weight       float64
+	storage      storageAnnouncement
+}
+
+// serviceNames is a set of names, sorted and separated by spaces. It is comparable.
+type serviceNames string
+
+func (s serviceNames) all() []string { return strings.Fields(string(s)) }
+
+// with returns a copy of the set that contains name if yes is true, and omits it otherwise.
+func (s serviceNames) with(name string, yes bool) serviceNames {
+	names := slices.DeleteFunc(s.all(), func(one string) bool { return one == name })
+	if yes {
+		names = append(names, name)
+		slices.Sort(names)
+	}
+	return serviceNames(strings.Join(names, " "))
+}
+
+// services returns the announced services in the form that gossip carries.
+func (a *announcement) services() member.Services {
+	hidden := a.storage.hidden.all()
+	served := slices.DeleteFunc(a.served.all(), func(name string) bool { return slices.Contains(hidden, name) })
+	return member.NewServices(served...).WithDown(a.down.all()...).WithDown(a.storage.down.all()...)
+}
+
+// AddService announces that this node has handlers for a service. It fails if the list of
+// services no longer fits into the gossip metadata.
+func (an *Announcer) AddService(service string) error {
+	if service == routing.MeshName {
+		return nil // every member serves it
+	}
+	err := an.publish(func(s *announcement) { s.served = s.served.with(service, true) })
+	if errors.Is(err, member.ErrMetaTooLarge) {
+		return fmt.Errorf("node: too many services: gossip can carry at most 55; group related methods into one service, as in %s.Add and %s.Get", service, service)
+	}
+	return err
+}
+
+func (an *Announcer) publish(edit func(*announcement)) error {
+	next, err := an.updateAnnouncement(edit)
+	if err != nil {
+		return err
+	}
+	if cluster := an.node.Cluster(); cluster != nil && next {
+		return cluster.UpdateMeta(an.Fill)
+	}
+	return nil
+}
+
+// updateAnnouncement applies edit to the local announcement and reports whether it changed. It
+// fails, changing nothing, if the result might not fit into the gossip metadata.
+func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool, err error) {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	next := an.announced
+	edit(&next)
+	services := member.NewServices(next.served.all()...)
+	largest := member.Meta{
+		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services,
+		Storage: member.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
+		Params:  member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+	}
+	if _, err := largest.Encode(); err != nil {
+		return false, err
+	}
+	next.storage = an.evaluateStorageLocked()
+	changed = next != an.announced
+	an.announced = next
+	return changed, nil
+}
+
+// Fill copies the announcement into this node's gossip metadata. It changes m.State only if the
+// node has joined and is not stopping.
+func (an *Announcer) Fill(m *member.Meta) {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	m.Services, m.AppUnhealthy, m.Weight = an.announced.services(), an.announced.appUnhealthy, an.announced.weight
+	m.Storage = an.announced.storage.storageOf(m.Services)
+	if m.State != membership.StateServing && !member.OwnsNothing(m.State) || an.node.Stopping() {
+		return
+	}
+	switch {
+	case an.cfg.Observer:
+		m.State = membership.StateObserver
+	case an.announced.cordoned:
+		m.State = membership.StateCordoned
+	case an.announced.off || an.announced.damped:
+		m.State = membership.StateStandby
+	default:
+		m.State = membership.StateServing
+	}
+}
+
+// SetServing announces whether the application can serve at all.
+func (an *Announcer) SetServing(can bool) error {
+	return an.publish(func(a *announcement) { a.off = !can })
+}
+
+// SetDamped records whether the node is held down, and reports whether that has changed. It gossips nothing.
+func (an *Announcer) SetDamped(damped bool) (changed bool) {
+	changed, _ = an.updateAnnouncement(func(a *announcement) { a.damped = damped }) // its size does not change
+	return changed
+}
+
+// MarkJoined records that the node has seen the members, so that it may announce its storage. It gossips nothing.
+func (an *Announcer) MarkJoined() {
+	_, _ = an.updateAnnouncement(func(*announcement) { an.storage.joined = true }) // its size does not change
+}
+
+// SetCordoned announces whether an operator has taken this node's keys away.
+func (an *Announcer) SetCordoned(cordoned bool) error {
+	return an.publish(func(a *announcement) { a.cordoned = cordoned })
+}
+
+// Cordoned returns the latest value of SetCordoned.
+func (an *Announcer) Cordoned() bool { return an.announcement().cordoned }
+
+// SetWeight announces a new weight. The error is InvalidArgument if it is out of range.
+func (an *Announcer) SetWeight(weight float64) error {
+	weight, err := RoundWeight(weight)
+	if err != nil {
+		return rpc.Errorf(rpc.InvalidArgument, "%v", err)
+	}
+	return an.publish(func(a *announcement) { a.weight = weight })
+}
+
+// RoundWeight rounds a weight to the thousandths that tables keep, and checks its range.
+func RoundWeight(weight float64) (float64, error) {
+	if weight = math.Round(weight*1000) / 1000; !(weight >= router.MinWeight && weight <= router.MaxWeight) {
+		return 0, fmt.Errorf("weight %v; want %v to %v", weight, router.MinWeight, router.MaxWeight)
+	}
+	return weight, nil
+}
+
+// SetServiceServing announces whether the application can serve one service.
+func (an *Announcer) SetServiceServing(service string, can bool) error {
+	return an.publish(func(a *announcement) { a.down = a.down.with(service, !can) })
+}
+
+// SetApp stores the status of the node's app, and gossips whether the app is healthy.
+func (an *Announcer) SetApp(status admin.AppStatus) {
+	// The size check reserves space for this flag, so this fails only after the node has left.
+	_ = an.publish(func(a *announcement) {
+		an.app.Store(&status)
+		a.appUnhealthy = !status.Healthy
+	})
+}
+
+// App returns the health of the node's app, or nil if it has none.
+func (an *Announcer) App() *admin.AppStatus {
+	if app := an.app.Load(); app != nil {
+		return new(*app)
+	}
+	return nil
+}
+
+// Services returns the services that the node has handlers for, sorted.
+func (an *Announcer) Services() []string { return an.announcement().served.all() }
+
+// CanServe reports whether the node is not an observer, on standby or marked down for a service.
+func (an *Announcer) CanServe(service string) bool {
+	a := an.announcement()
+	return !an.cfg.Observer && !a.off && !a.damped && !a.cordoned && !slices.Contains(slices.Concat(a.down.all(), a.storage.down.all(), a.storage.hidden.all()), service)
+}
+
+func (an *Announcer) announcement() announcement {
+	an.mu.Lock()
+	defer an.mu.Unlock()
+	return an.announced
+}

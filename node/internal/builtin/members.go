@@ -1,0 +1,131 @@
+package builtin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// describeMembers lists the members, without their versions.
+func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
+	cluster := s.Router.Cluster()
+	if cluster == nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "node %s was not started", s.Name)
+	}
+	known, err := cluster.Members(ctx)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+	}
+	shares, v := make(map[string]float64), s.Router.View()
+	for _, share := range v.Table.Shares() {
+		shares[share.Name] = share.Fraction
+	}
+	reach := s.reachability(ctx, v, known, req.Check)
+	reply := &admin.MembersReply{Members: make([]admin.MemberInfo, 0, len(known))}
+	for _, m := range known {
+		one := admin.MemberInfo{
+			Name: m.Name, Addr: m.Addr.String(), State: m.Health.String(),
+			Zone: m.Zone, Weight: m.Weight, Incarnation: m.Incarnation, Boot: member.FormatBoot(m.Boot), Reach: reach[m.Name],
+			AgeSeconds: time.Since(member.BootTime(m.Boot)).Seconds(),
+		}
+		var doubted bool
+		one.Identity, one.Doubt, doubted = s.Router.Verifier.Describe(v, &m)
+		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {
+			one.Serving, one.Share, one.AppUnhealthy = m.State.String(), shares[m.Name], m.AppUnhealthy
+			if m.State == membership.StateServing && doubted {
+				one.Serving = one.Identity
+			}
+		}
+		reply.Members = append(reply.Members, one)
+	}
+	return reply, nil
+}
+
+// Limits for one request with MembersRequest.Check.
+const (
+	maxChecked          = 256 // members that are probed
+	maxConcurrentChecks = 32  // concurrent probes
+)
+
+// reachability returns the adminrpc.Reach* value of each live member, by name. It omits this node and
+// members with no data. If check is true, it first probes the members over TCP, and pings those
+// that fail over UDP. Gossip's own probes cannot replace that ping, because they also succeed
+// indirectly through other members.
+func (s *service) reachability(ctx context.Context, v *routing.View, members []member.Info, check bool) map[string]string {
+	var probing sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentChecks)
+	found, lost := make([]routing.LinkState, len(members)), make([]bool, len(members))
+	asked := 0
+	for i := range members {
+		m := &members[i]
+		p := v.Peers[m.Name]
+		if p == nil || p.Boot() != m.Boot || m.Health != member.HealthAlive && m.Health != member.HealthSuspect {
+			continue
+		}
+		found[i] = s.Router.Links.StateOf(p)
+		if !check || asked == maxChecked || s.Router.Config().ProbeTimeout <= 0 {
+			continue
+		}
+		asked++
+		slots <- struct{}{}
+		probing.Go(func() {
+			alive, err := s.Router.Links.Probe(ctx, p)
+			<-slots
+			if err == nil && alive {
+				found[i] = routing.LinkUp
+			} else if err == nil {
+				found[i], lost[i] = routing.LinkDown, !s.Router.Cluster().Ping(m.Name)
+			}
+		})
+	}
+	probing.Wait()
+	by := make(map[string]string, len(members))
+	for i := range members {
+		if text := reachText(found[i], lost[i] || members[i].UDPBlocked); text != "" {
+			by[members[i].Name] = text
+		}
+	}
+	return by
+}
+
+// reachText combines the TCP result from calls with the UDP result from gossip, which reports only
+// failures. It returns "" if there is no data.
+func reachText(calls routing.LinkState, packetsLost bool) string {
+	switch {
+	case calls == routing.LinkDown && packetsLost:
+		return adminrpc.ReachNone
+	case calls == routing.LinkDown:
+		return adminrpc.ReachUDP
+	case packetsLost:
+		return adminrpc.ReachTCP
+	case calls == routing.LinkUp:
+		return adminrpc.ReachOK
+	}
+	return ""
+}
+
+// versionTimeout keeps an unresponsive member from delaying the list of members.
+const versionTimeout = 500 * time.Millisecond
+
+// members serves admin.Members. It asks the members for their versions, which do not fit into gossip.
+func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admin.MembersReply, error) {
+	reply, err := s.describeMembers(ctx, req)
+	if err != nil || !req.Check {
+		return reply, err
+	}
+	results, _ := adminrpc.Ping.Gather(ctx, s.Caller, nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
+	for _, r := range results {
+		if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == r.Peer }); i >= 0 && r.Err == nil {
+			reply.Members[i].Versions = r.Reply.Versions
+		}
+	}
+	return reply, nil
+}

@@ -1,0 +1,78 @@
+package join
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/routing"
+)
+
+// holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys.
+// It returns 0 if the hold-down has expired or no other verified member serves.
+func (j *Joiner) holdDownLeft(v *routing.View, cluster *gossip.Cluster) time.Duration {
+	until := cluster.DampedUntil()
+	if until.IsZero() {
+		return 0
+	}
+	left := time.Until(until)
+	for _, m := range v.Members.Members {
+		if left > 0 && m.Name != j.cfg.Name && m.State == membership.StateServing && v.IsVerified(m.Name) {
+			return left
+		}
+	}
+	return 0
+}
+
+// waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
+func (j *Joiner) waitHoldDown(ctx context.Context, cluster *gossip.Cluster) error {
+	for {
+		v := j.router.View()
+		left := j.holdDownLeft(v, cluster)
+		if left <= 0 {
+			return nil
+		}
+		select {
+		case <-time.After(left):
+		case <-v.Changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// onDamped starts a hold-down on a node that has joined. It works in the background, because
+// membership blocks on the callback. A joining node waits for its hold-down in joinOnce instead.
+func (j *Joiner) onDamped() {
+	if j.router.View().Joined {
+		j.router.Go(j.holdDown)
+	}
+}
+
+// holdDown puts this node on standby until its hold-down expires or no other member serves.
+func (j *Joiner) holdDown() {
+	cluster := j.router.Cluster()
+	if cluster == nil || j.holdDownLeft(j.router.View(), cluster) <= 0 {
+		return
+	}
+	if !j.announcer.SetDamped(true) {
+		return // another goroutine already runs the hold-down
+	}
+	for {
+		if err := cluster.UpdateMeta(j.announcer.Fill); err != nil {
+			return
+		}
+		if err := j.waitHoldDown(j.ctx, cluster); err != nil {
+			return
+		}
+		j.announcer.SetDamped(false)
+		if j.holdDownLeft(j.router.View(), cluster) <= 0 {
+			break
+		}
+		j.announcer.SetDamped(true)
+	}
+	if err := cluster.UpdateMeta(j.announcer.Fill); err == nil {
+		j.cfg.Log.Info().Msg("hold-down ended; this node owns keys again")
+	}
+}

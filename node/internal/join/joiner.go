@@ -1,0 +1,127 @@
+// Package join makes a node a member: it starts gossip, tests that the node is reachable, waits for the
+// expected members, and announces that the node serves. It also rejoins, and holds down a node that flaps.
+package join
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/membership/gossip"
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/transport/portmux"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node/internal/announce"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Events are the callbacks of a Joiner.
+type Events struct {
+	OnFailure func(error) // the node had to rejoin its cluster, and was refused
+	OnRefute  func()      // the node has refuted a report that it is suspect or dead
+}
+
+// Joiner connects gossip to a node's router and announcer.
+//
+// Invariant: the node announces that it serves only after it has seen the expected members, and has waited for
+// their verification and for its own hold-down.
+type Joiner struct {
+	ctx       context.Context
+	cfg       *routing.Config
+	events    Events
+	router    *routing.Router
+	announcer *announce.Announcer
+	caller    rpc.Caller
+
+	// Start sets these. Read them only after the router has a Cluster.
+	hasSeeds   bool
+	knownPeers int    // number of peers stored by an earlier run
+	storeName  string // location of the peer store, for messages
+}
+
+// New returns a Joiner whose background work stops when ctx is done.
+func New(ctx context.Context, rt *routing.Router, a *announce.Announcer, caller rpc.Caller, events Events) *Joiner {
+	return &Joiner{ctx: ctx, cfg: rt.Config(), events: events, router: rt, announcer: a, caller: caller}
+}
+
+// Start starts gossip, after adding the node's identity and callbacks to cfg. storeName is the
+// location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
+// the node begins to stop.
+func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
+	observe := cfg.Events.OnChange
+	onChange := func(s *member.Snapshot) {
+		if observe != nil && !j.router.Stopping() { // members that leave together must find each other again
+			observe(s)
+		}
+		j.announcer.ReviewStorage()
+		j.router.Update(s)
+	}
+	j.hasSeeds, j.knownPeers, j.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
+	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = j.cfg.Name, j.cfg.Profile, j.cfg.Log, j.cfg.Seed
+	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = j.cfg.Boot, j.cfg.Zone, j.cfg.Weight, membership.StateJoining
+	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
+	cfg.Identify, cfg.Reach = j.identify, j.askReach
+	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
+	cfg.Events.OnRefute = j.events.OnRefute
+	if j.cfg.TLS != nil {
+		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)
+	}
+	cluster, err := gossip.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	j.router.SetCluster(cluster)
+	if err := cluster.Start(); err != nil {
+		return nil, err
+	}
+	if j.cfg.TLS != nil {
+		j.router.Go(j.router.Verifier.Watch)
+	}
+	return cluster, nil
+}
+
+func (j *Joiner) onSuspect(name string) {
+	if m, ok := j.router.View().Members.Find(name); ok && name != j.cfg.Name { // otherwise it has already been removed
+		j.router.Journal.RecordSuspicion(name, m.Boot)
+	}
+}
+
+// WhyWaiting returns why a started node has not found its cluster or is held down, or "".
+func (j *Joiner) WhyWaiting(v *routing.View) string {
+	cluster := j.router.Cluster()
+	if !cluster.Joined() {
+		return j.whyNotJoined(cluster)
+	}
+	if left := j.holdDownLeft(v, cluster); left > 0 {
+		return fmt.Sprintf("it is flapping and is held down for another %v", left.Round(time.Second))
+	}
+	return ""
+}
+
+// whyNotJoined describes why this node has not joined a cluster yet.
+func (j *Joiner) whyNotJoined(c *gossip.Cluster) string {
+	if c.Listening() {
+		return "it is listening for existing members before it bootstraps a cluster"
+	}
+	if errors.Is(c.JoinError(), membership.ErrUnreachable) || errors.Is(c.JoinError(), member.ErrNameNotReleased) {
+		return fmt.Sprintf("its cluster has not admitted it: %v", c.JoinError())
+	}
+	var options []string
+	if j.hasSeeds {
+		options = append(options, "a seed")
+	}
+	if j.knownPeers == 1 {
+		options = append(options, "the peer in "+j.storeName)
+	} else if j.knownPeers > 1 {
+		options = append(options, fmt.Sprintf("one of the %d peers in %s", j.knownPeers, j.storeName))
+	}
+	wanted := "it is looking for " + cmp.Or(strings.Join(options, ", or "), "a seed")
+	if refusals := c.PermanentJoinError(); refusals != nil {
+		return fmt.Sprintf("%s that admits it; refused by %v", wanted, refusals)
+	}
+	return wanted + " that answers"
+}

@@ -1,0 +1,127 @@
+package journal
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
+)
+
+// maxHistory is the number of table changes that a node keeps.
+const maxHistory = 16
+
+// RecordTable logs a change from old to table, adds it to the history and returns it. One table may be nil, which
+// counts as empty. services are those that use the table; nil means all.
+func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table, services []string) (c adminrpc.TableChange) {
+	if !j.Hooks.Accounts() {
+		return c
+	}
+	none, _ := cmp.Or(old, table).With(nil) // cannot fail for an empty table
+	old, table = cmp.Or(old, none), cmp.Or(table, none)
+	c = adminrpc.TableChange{
+		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services,
+	}
+	var gone []string
+	c.Joined, gone, c.Changed = compare(old, table)
+	c.Left, c.Crashed = j.classify(members, gone)
+	moves, err := j.Hooks.Diff(old, table)
+	if err != nil {
+		j.Log.Error().Err(err).Msg("failed to compare ownership tables")
+		return c
+	}
+	c.Moved = len(moves)
+	for _, m := range moves {
+		switch j.Name {
+		case m.To:
+			c.Gained++
+		case m.From:
+			c.Lost++
+		}
+		if old.Len() == 0 || !table.Has(m.From) || !old.Has(m.To) {
+			c.Required++
+		}
+	}
+	event := j.Log.Info()
+	if services != nil {
+		event.Strs("services", services)
+	}
+	event.Int("owners", c.Owners).Str("fingerprint", c.New).Strs("joined", c.Joined).Strs("left", c.Left).
+		Strs("crashed", c.Crashed).Int("moved", c.Moved).Int("gained", c.Gained).Int("lost", c.Lost).Msg("ownership changed")
+	j.mu.Lock()
+	j.history = append(j.history[max(len(j.history)-maxHistory+1, 0):], c)
+	j.mu.Unlock()
+	if old.Len() > 0 { // the first table moves no partitions
+		j.add(adminrpc.Event{Kind: adminrpc.EventMoved, Change: &c})
+	}
+	return c
+}
+
+// compare returns the names of the members that were added to, removed from or changed in table.
+func compare(old, table *router.Table) (joined, gone, changed []string) {
+	for _, m := range table.Members() {
+		was, ok := old.Member(m.Name)
+		switch {
+		case !ok:
+			joined = append(joined, m.Name)
+		case was != m:
+			changed = append(changed, m.Name)
+		}
+	}
+	for _, m := range old.Members() {
+		if !table.Has(m.Name) {
+			gone = append(gone, m.Name)
+		}
+	}
+	return joined, gone, changed
+}
+
+// History returns a copy of the recent changes, oldest first, of the cluster-wide table and of the
+// tables of the services that this node serves.
+func (j *Journal) History() []adminrpc.TableChange {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return append([]adminrpc.TableChange(nil), j.history...)
+}
+
+// maxDepartures is the number of departures that a node keeps.
+const maxDepartures = 64
+
+// departure records that a member's process has left the cluster.
+type departure struct {
+	name    string
+	crashed bool // it did not announce that it was draining
+}
+
+// classify splits the members that were removed from a table into those that crashed and the rest,
+// which are draining, have left, or are alive but own no keys. A joining member has restarted, so
+// it is classified by the departure of its previous process.
+func (j *Journal) classify(members *member.Snapshot, gone []string) (left, crashed []string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, name := range gone {
+		m, live := members.Find(name)
+		crash := !live
+		for _, past := range j.departures {
+			if past.name == name && (!live || m.State == membership.StateJoining) {
+				crash = past.crashed
+			}
+		}
+		if crash {
+			crashed = append(crashed, name)
+		} else {
+			left = append(left, name)
+		}
+	}
+	return left, crashed
+}
+
+// Compare returns the names of the members that differ between two tables. A member that is only in
+// old is in crashed if it exited without announcing it, and in left otherwise.
+func (j *Journal) Compare(members *member.Snapshot, old, table *router.Table) (joined, left, crashed, changed []string) {
+	joined, gone, changed := compare(old, table)
+	left, crashed = j.classify(members, gone)
+	return joined, left, crashed, changed
+}
