@@ -12,7 +12,7 @@ var (
 	// its copy of the built-in store. The member stays cordoned if the call times out, or if no spare
 	// can take that copy (FailedPrecondition). The last member that serves a service is not cordoned,
 	// and fails with FailedPrecondition too.
-	Drain = rpc.NewMethod[struct{}, struct{}]("mesh.Drain", rpc.Idempotent(), rpc.DefaultTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	Drain = rpc.NewMethod[struct{}, struct{}]("mesh.Drain", rpc.Idempotent(), rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// Uncordon undoes Drain.
 	Uncordon = rpc.NewMethod[struct{}, struct{}]("mesh.Uncordon", rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin))
 	// SetWeight sets a member's relative share of the keys, from 0.1 to 100.

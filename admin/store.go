@@ -12,7 +12,7 @@ var (
 	StoreStatus = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreStatus", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 	// StoreInit creates the store. It fails with AlreadyExists if a member knows one, and with
 	// Unavailable if a member does not answer. The store is writable once it has enough voters.
-	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.DefaultTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
+	StoreInit = rpc.NewMethod[struct{}, StoreStatusReply]("mesh.StoreInit", rpc.MethodTimeout(time.Minute), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (

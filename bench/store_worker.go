@@ -69,7 +69,7 @@ var (
 
 	plainCall  = rpc.NewMethod[struct{}, struct{}]("worker.Plain")
 	getUsage   = rpc.NewMethod[bool, usage]("worker.Usage") // true: collect garbage first
-	fillStore  = rpc.NewMethod[fillRequest, struct{}]("worker.Fill", rpc.DefaultTimeout(time.Minute))
+	fillStore  = rpc.NewMethod[fillRequest, struct{}]("worker.Fill", rpc.MethodTimeout(time.Minute))
 	setProfile = rpc.NewMethod[string, struct{}]("worker.Profile")
 )
 
@@ -156,7 +156,7 @@ func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 
 // fill writes to the store directly. Each account starts with one update.
 func (w *storeWorker) fill(ctx context.Context, r *fillRequest) (*struct{}, error) {
-	state, err := rpc.EncodeSorted(nil, &account{Updates: 1, Padding: make([]byte, paddingBytes)})
+	state, err := rpc.Encode(nil, &account{Updates: 1, Padding: make([]byte, paddingBytes)})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -218,7 +219,7 @@ func (c *Context) apply(succeeded bool) {
 		return
 	}
 	for _, m := range c.effects.calls {
-		spec, _ := rpc.Untyped(m.Method) // Outbox has checked the name
+		spec, _ := dispatch.Untyped(m.Method) // Outbox has checked the name
 		call := rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Key}, Req: &m.Body, Metadata: m.Metadata, For: m.For, OneWay: true}
 		_ = r.host.node.Invoke(context.WithoutCancel(c), &call) // the node counts and logs a dropped call
 	}

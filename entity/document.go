@@ -48,7 +48,7 @@ func encodeState(buf []byte, state any) ([]byte, error) {
 	if d, ok := state.(*document); ok {
 		return *d, nil
 	}
-	return rpc.EncodeSorted(buf, state)
+	return rpc.Encode(buf, state)
 }
 
 // schemaOf returns the schema version of a decoded state.

@@ -66,7 +66,7 @@ type Event struct {
 // The owner buffers an entity's latest 2,048 events, up to 4 MiB, for a minute. A subscriber that
 // falls further behind gets a gap. The iteration stops with an error when ctx is done, c begins to stop, or
 // the subscription cannot be opened.
-func (k Kind[S]) Subscribe(ctx context.Context, c rpc.StreamCaller, key, after string) iter.Seq2[Event, error] {
+func (k Kind[S]) Subscribe(ctx context.Context, c rpc.Caller, key, after string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

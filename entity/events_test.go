@@ -235,7 +235,7 @@ func TestSubscriptionDoesNotRewindOnAStaleFeed(t *testing.T) {
 
 // setServing moves keys from or to n, and lets the subscriptions follow.
 func (h *harness) setServing(n *node.Node, can bool) {
-	if err := n.SetServing(can); err != nil {
+	if err := n.SetNodeServing(can); err != nil {
 		h.t.Fatal(err)
 	}
 	time.Sleep(5 * time.Second)

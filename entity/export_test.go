@@ -10,7 +10,7 @@ func (h *Host) Waiting(kind, key string) int {
 	h.mu.Lock()
 	r := h.all[kind]
 	h.mu.Unlock()
-	sh := r.shard(h.node.Table().Partition(key))
+	sh := r.shard(h.node.ClusterTable().Partition(key))
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if e := sh.all[key]; e != nil {

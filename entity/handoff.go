@@ -80,7 +80,7 @@ func (k *kind) encodeGuarded(buf []byte, state any) ([]byte, error) {
 	}
 	var encoded []byte
 	err := k.guard(func() (err error) {
-		encoded, err = rpc.EncodeSorted(buf, state)
+		encoded, err = rpc.Encode(buf, state)
 		return err
 	})
 	return encoded, err

@@ -41,7 +41,7 @@ type HostOption func(*Host)
 // delivers timers and durable calls. Close s after the node has stopped.
 //
 // All nodes of a cluster must use the same store. One that joins with another serves no durable kind, and
-// fails Node.Readiness. One that cannot use the store leaves its keys to those that can.
+// fails Node.Healthy. One that cannot use the store leaves its keys to those that can.
 func WithStore(s store.Store) HostOption { return func(h *Host) { h.backend = s } }
 
 // RememberStore makes the node save the id of its store in a file, whose directory must exist. After a
@@ -101,7 +101,7 @@ func (h *Host) registryOf(k *kind) *registry {
 
 func (h *Host) newRegistry(k *kind) *registry {
 	hooks := extension.Of(h.node).Hooks
-	r := &registry{kind: k, host: h, shards: make([]atomic.Pointer[shard], h.node.Table().Params().Partitions), start: time.Now()}
+	r := &registry{kind: k, host: h, shards: make([]atomic.Pointer[shard], h.node.ClusterTable().Params().Partitions), start: time.Now()}
 	r.stampID = stamp(wire.ServiceID(h.node.Name()) % stampTick)
 	r.log = ratelog.Limit(h.node.Logger(), 5)
 	r.chainIDs.Store(wire.ServiceID(h.node.Name()) + uint64(r.start.UnixNano()))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -139,7 +140,7 @@ func TestFirstUntypedCallPassesFrozenOwner(t *testing.T) {
 				h.Freeze("b")
 				defer h.Resume("b")
 				began := time.Now()
-				spec, _ := rpc.Untyped("account.Add")
+				spec, _ := dispatch.Untyped("account.Add")
 				err := from.Invoke(t.Context(), &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &[]byte{1}})
 				if took := time.Since(began); err != nil || took > 300*time.Millisecond {
 					t.Errorf("after %v: %v", took, err)

@@ -136,10 +136,10 @@ func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 			h.Agree()
 			key := h.fundedKeys(t, a, 1)[0]
 			losing.Store(true)
-			a.SetServing(false)
+			a.SetNodeServing(false)
 			testkit.Eventually(t, timeout, "b has imported it", func() bool { return len(h.active(b)) == 1 })
 			h.Cut("a", "b")
-			a.SetServing(true)
+			a.SetNodeServing(true)
 			h.Agree(a)
 			h.Agree(b)
 			if len(h.active(a)) == 0 {

@@ -32,7 +32,7 @@ func (h *harness) depositAll(n *node.Node, want int) {
 // wantReadiness checks that n is ready, or else not ready for a reason that contains all texts.
 func wantReadiness(t *testing.T, n *node.Node, texts ...string) {
 	t.Helper()
-	ready, why := n.Readiness()
+	ready, why := n.Healthy()
 	for _, text := range texts {
 		if !strings.Contains(why, text) {
 			t.Errorf("%s: the reason %q lacks %q", n.Name(), why, text)

@@ -56,7 +56,7 @@ func (r *registry) declare(spec *rpc.Spec) {
 	defer r.host.mu.Unlock()
 	d := *r.declared.Load()
 	d.methods = append(slices.Clip(d.methods), entityrpc.Method{
-		Name: spec.Name()[len(r.name)+1:], Timeout: spec.Policy().Timeout,
+		Name: spec.Name()[len(r.name)+1:], Timeout: rpcstate.OfSpec(spec).Policy.Timeout,
 		Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff,
 	})
 	slices.SortFunc(d.methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })

@@ -14,7 +14,7 @@ import (
 func (c *Context) checkState(state any) error {
 	r := c.registry
 	err := r.guard(func() error {
-		raw, err := rpc.EncodeSorted(nil, state)
+		raw, err := rpc.Encode(nil, state)
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func sameEncodedLength(before, after reflect.Value) bool {
 	encode := func(v reflect.Value) []byte {
 		addressable := reflect.New(v.Type())
 		addressable.Elem().Set(v)
-		b, _ := rpc.EncodeSorted(nil, addressable.Interface())
+		b, _ := rpc.Encode(nil, addressable.Interface())
 		return b
 	}
 	// Compare lengths only, because a marshaller may write the entries of a map in any order.

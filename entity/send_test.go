@@ -224,7 +224,7 @@ func TestSendToPreviousOwnerIsCounted(t *testing.T) {
 		if err := h.add.Notify(t.Context(), c.Node(1), key, new(1)); err != nil {
 			t.Fatal(err)
 		}
-		c.Node(0).SetServing(false)
+		c.Node(0).SetNodeServing(false)
 		time.Sleep(time.Second)
 		if got := dropped(c.Node(0)); got != 1 {
 			t.Errorf("%d dropped calls; want 1", got)

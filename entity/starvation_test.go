@@ -88,8 +88,8 @@ func TestStopWaitsForStandbyMember(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
 		keys := h.fundedKeys(t, a, 20)
-		_ = b.SetServing(false)
-		time.AfterFunc(5*time.Second, func() { _ = b.SetServing(true) })
+		_ = b.SetNodeServing(false)
+		time.AfterFunc(5*time.Second, func() { _ = b.SetNodeServing(true) })
 		h.wantHandoff(t, "a", b, keys)
 	})
 }
@@ -102,7 +102,7 @@ func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
 			_, err := h.do.Call(ctx, n, target, new("work"))
 			return "", err
 		}
-		_ = b.SetServing(false)
+		_ = b.SetNodeServing(false)
 		<-time.After(time.Second)
 		var calls sync.WaitGroup
 		defer calls.Wait()
@@ -114,7 +114,7 @@ func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
 			})
 		}
 		<-time.After(time.Second)
-		_ = b.SetServing(true)
+		_ = b.SetNodeServing(true)
 		<-time.After(500 * time.Millisecond)
 		if _, err := h.do.Call(t.Context(), b, target, new("read"), rpc.Timeout(time.Second)); err != nil {
 			t.Error(err)

@@ -146,7 +146,7 @@ func TestStreamedCallsTakeTurnsWhileTheKeyMoves(t *testing.T) {
 			go func() { later <- h.stream(b, key, nil) }()
 			time.Sleep(100 * time.Millisecond)
 			time.AfterFunc(time.Second, func() { later <- h.stream(a, key, nil) })
-			return b.SetServing(false)
+			return b.SetNodeServing(false)
 		}), "1.0 1.1 1.2 done")
 		expectText(t, "the second", <-later, "2.0 2.1 2.2 done")
 		expectText(t, "the third", <-later, "3.0 3.1 3.2 done")

@@ -85,7 +85,7 @@ func (t *timer) start(r *registry, key string) {
 
 // fire makes a timer's call, and retries if it fails while the timer is still pending.
 func (r *registry) fire(key string, t *timer) {
-	spec, err := rpc.Untyped(t.Method)
+	spec, err := dispatch.Untyped(t.Method)
 	if err != nil {
 		return
 	}
@@ -93,7 +93,7 @@ func (r *registry) fire(key string, t *timer) {
 	defer cancel()
 	body := t.Body
 	err = dispatch.IsolatedCaller{Caller: r.host.node}.Invoke(ctx, &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &body, Metadata: rpc.Metadata{timerMetadata: t.ID},
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &body, Metadata: map[string]string{timerMetadata: t.ID},
 	})
 	if err == nil {
 		return
@@ -103,7 +103,7 @@ func (r *registry) fire(key string, t *timer) {
 		return
 	default:
 	}
-	sh, late, log := r.shard(r.host.node.Table().Partition(key)), time.Since(t.Due), r.host.node.Logger()
+	sh, late, log := r.shard(r.host.node.ClusterTable().Partition(key)), time.Since(t.Due), r.host.node.Logger()
 	sh.mu.Lock()
 	e := sh.all[key]
 	pending := e != nil && e.timers.find(t.ID) != nil

@@ -22,7 +22,7 @@ func TestCallsReachTheOwner(t *testing.T) {
 		seen := map[string]bool{}
 		for i := range 20 {
 			key := "user-" + strconv.Itoa(i)
-			partition, owner := l.nodes[0].Table().Lookup(key)
+			partition, owner := l.nodes[0].ClusterTable().Lookup(key)
 			seen[owner] = true
 			for _, url := range l.urls {
 				for _, a := range []response{
@@ -35,7 +35,7 @@ func TestCallsReachTheOwner(t *testing.T) {
 					}
 					h := a.Header
 					if h.Get("Mesh-Node") != owner || h.Get("Mesh-Partition") != strconv.Itoa(int(partition)) ||
-						h.Get("Mesh-Fingerprint") != l.nodes[0].Table().Fingerprint().String() || h.Get("Content-Type") != "application/json" {
+						h.Get("Mesh-Fingerprint") != l.nodes[0].ClusterTable().Fingerprint().String() || h.Get("Content-Type") != "application/json" {
 						t.Fatalf("headers %v", h)
 					}
 				}

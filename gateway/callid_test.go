@@ -55,7 +55,7 @@ func TestCallIDMustOutlastTheMethodTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{})
 		var runs atomic.Int32
-		think := entity.NewMethod[struct{}, int](entity.New[int]("agent", entity.Durable()), "Think", rpc.DefaultTimeout(2*time.Minute))
+		think := entity.NewMethod[struct{}, int](entity.New[int]("agent", entity.Durable()), "Think", rpc.MethodTimeout(2*time.Minute))
 		think.Handle(entity.NewHost(l.nodes[1], entity.WithStore(store.NewMemory())), func(_ *entity.Context, n *int, _ *struct{}) (*int, error) {
 			runs.Add(1)
 			*n++

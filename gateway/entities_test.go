@@ -182,7 +182,7 @@ func TestUnknownKindIsRetryableWhileTheAppStarts(t *testing.T) {
 func TestCallToJoiningNodeGetsTheMethodTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 0, Config{})
-		think := entity.NewMethod[struct{}, int](entity.New[int]("agent"), "Think", rpc.DefaultTimeout(time.Minute))
+		think := entity.NewMethod[struct{}, int](entity.New[int]("agent"), "Think", rpc.MethodTimeout(time.Minute))
 		n := l.Build(l.Config("a"))
 		l.urls = append(l.urls, l.listen(New(n, Config{})))
 		l.expect("POST /v1/call/agent.Think?key=k", 503, "not-executed")

@@ -176,7 +176,7 @@ func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) e
 // state returns the initial snapshot and records it as sent.
 func (sub *subscriber) state() stateEvent {
 	sub.members = sub.node.Members()
-	s := stateEvent{Node: sub.node.Name(), Fingerprint: sub.node.Table().Fingerprint().String(), Members: []memberEvent{}}
+	s := stateEvent{Node: sub.node.Name(), Fingerprint: sub.node.ClusterTable().Fingerprint().String(), Members: []memberEvent{}}
 	s.Ready, s.Why = sub.node.Ready()
 	sub.ready = s.Ready
 	for i := range sub.members.Members {

@@ -157,7 +157,7 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, rt *route) {
 // unservedError returns the error for an unknown kind or method. It is retryable while the node is
 // not ready, because an app announces its kinds only after it has started.
 func (g *Gateway) unservedError(err *rpc.Error) error {
-	if ready, why := g.node.Readiness(); !ready {
+	if ready, why := g.node.Healthy(); !ready {
 		err = dispatch.MarkNotExecuted(rpc.Errorf(rpc.Unavailable, "%s; this node is not ready: %s", err.Message, why), true)
 	}
 	return &callError{err}

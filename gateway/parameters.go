@@ -78,7 +78,7 @@ type callParams struct {
 	priority   rpc.Priority
 	callID     callid.ID
 	retry      bool
-	metadata   rpc.Metadata
+	metadata   map[string]string
 }
 
 // parseParams parses and validates the call parameters in a request's query and headers.
@@ -160,7 +160,7 @@ func (p *callParams) setMetadata(key, value string) error {
 		return errors.New("the metadata prefix mesh- is reserved")
 	}
 	if p.metadata == nil {
-		p.metadata = make(rpc.Metadata)
+		p.metadata = make(map[string]string)
 	}
 	p.metadata[key] = value
 	return nil
@@ -177,10 +177,10 @@ func (p *callParams) set(name, value string) (err error) {
 		}
 		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToPeer, Peer: value}, append(p.destNames, name)
 	case "any":
-		if value != "" && !slices.Contains(dispatch.Policies(), rpc.Policy(value)) {
+		if value != "" && !slices.Contains(dispatch.Policies(), rpc.Balancer(value)) {
 			return fmt.Errorf("want one of %v", dispatch.Policies())
 		}
-		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToAny, Policy: rpc.Policy(value)}, append(p.destNames, name)
+		p.dest, p.destNames = rpc.Dest{Kind: rpc.ToAny, Balancer: rpc.Balancer(value)}, append(p.destNames, name)
 	case "timeout":
 		p.timeout, err = parseDuration(value)
 	case "hedge":
@@ -240,7 +240,7 @@ func parseFlag(value string) (bool, error) {
 }
 
 func parsePriority(value string) (rpc.Priority, error) {
-	for _, p := range []rpc.Priority{rpc.Critical, rpc.PriorityDefault, rpc.Sheddable} {
+	for _, p := range []rpc.Priority{rpc.Critical, dispatch.NormalPriority, rpc.Sheddable} {
 		if value == p.String() {
 			return p, nil
 		}
@@ -276,14 +276,14 @@ func (p *callParams) check() error {
 
 // spec returns an untyped method spec with the options that the client set.
 func (p *callParams) spec(method string, stream bool) (*rpc.Spec, error) {
-	opts := []rpc.MethodOption{rpc.WithPriority(p.priority)}
+	opts := []rpc.MethodOption{rpc.MethodPriority(p.priority)}
 	if p.idempotent {
 		opts = append(opts, rpc.Idempotent())
 	}
 	if p.hedge != 0 {
-		opts = append(opts, rpc.Hedge(p.hedge))
+		opts = append(opts, rpc.MethodPolicy(rpc.CallPolicy{Hedge: p.hedge}))
 	}
-	untyped := rpc.Untyped
+	untyped := dispatch.Untyped
 	if stream {
 		untyped = dispatch.UntypedStream
 	}

@@ -24,7 +24,7 @@ func callLocal[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Re
 // callAll calls a method on all members, with a short timeout so that an unresponsive member does
 // not stall the response.
 func callAll[Req, Reply any](g *Gateway, r *http.Request, m rpc.Method[Req, Reply], req *Req) ([]rpc.Result[Reply], error) {
-	all, err := m.Gather(r.Context(), g.node, req, rpc.All(), rpc.OnBehalf(identityOf(r)), rpc.Timeout(overview.MemberTimeout))
+	all, err := m.Gather(r.Context(), g.node, req, rpc.OnBehalf(identityOf(r)), rpc.Timeout(overview.MemberTimeout))
 	if err != nil {
 		return nil, &callError{rpc.AsError(err)}
 	}
@@ -121,7 +121,7 @@ func (g *Gateway) live(w http.ResponseWriter, _ *http.Request, _ url.Values) err
 }
 
 func (g *Gateway) ready(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
-	if ready, why := g.node.Readiness(); !ready {
+	if ready, why := g.node.Healthy(); !ready {
 		return writeText(w, http.StatusServiceUnavailable, "not ready: "+why+"\n")
 	}
 	return writeText(w, http.StatusOK, "ready\n")

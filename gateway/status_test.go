@@ -20,7 +20,7 @@ func TestStatusEndpoints(t *testing.T) {
 			t.Errorf("members %+v", members)
 		}
 		owners := decoded[[]adminrpc.KeyOwner](t, l.send("GET", url+"/v1/owner?key=alice&key=bob&n=2", ""))
-		_, want := l.nodes[0].Table().Lookup("bob")
+		_, want := l.nodes[0].ClusterTable().Lookup("bob")
 		if len(owners) != 2 || len(owners[1].Owners) != 2 || owners[1].Owners[0] != want || owners[1].Key != "bob" {
 			t.Errorf("owners %+v; want %s for bob", owners, want)
 		}

@@ -54,7 +54,7 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 		defer context.AfterFunc(g.ctx, cancel)()
 	}
 	call := params.newCall(r, spec)
-	err = g.node.Open(ctx, call)
+	err = g.node.Invoke(ctx, call)
 	g.setRouteHeaders(w.Header(), call)
 	if err != nil {
 		return &callError{rpc.AsError(err)}

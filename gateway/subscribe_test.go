@@ -26,7 +26,7 @@ func newTallyHarness(t *testing.T, durable bool, cfg Config) *harness {
 	if durable {
 		opts = append(opts, entity.Durable())
 	}
-	next := entity.NewMethod[item, int](entity.New[int]("tally", opts...), "Next", rpc.DefaultTimeout(time.Minute))
+	next := entity.NewMethod[item, int](entity.New[int]("tally", opts...), "Next", rpc.MethodTimeout(time.Minute))
 	shared := store.NewMemory()
 	l.Setup = func(n *node.Node) {
 		next.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, count *int, req *item) (*int, error) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
@@ -38,12 +39,12 @@ func startLimitedCluster(t *testing.T, most int) (l *harness, nodes []*Node, beg
 func TestAdmissionRejectsWhenFull(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l, nodes, began, release := startLimitedCluster(t, 4)
-		once := rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries})
+		once := rpc.MethodPolicy(rpc.CallPolicy{Retries: rpc.Off})
 		hold := rpc.NewMethod[job, report]("lab.Work", once)
 		var wg sync.WaitGroup
 		start := func(p rpc.Priority) {
 			wg.Go(func() {
-				if _, err := hold.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.AtPriority(p)); err != nil {
+				if _, err := hold.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.CallPriority(p)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -52,7 +53,7 @@ func TestAdmissionRejectsWhenFull(t *testing.T) {
 		refused := func(p rpc.Priority) {
 			t.Helper()
 			for _, from := range nodes { // b itself is one of its callers
-				_, err := hold.Call(t.Context(), from, &job{Key: "refused"}, rpc.Peer("b"), rpc.AtPriority(p))
+				_, err := hold.Call(t.Context(), from, &job{Key: "refused"}, rpc.Peer("b"), rpc.CallPriority(p))
 				if e := wantCode(t, err, rpc.ResourceExhausted); e.RetryAfter <= 0 {
 					t.Errorf("from %s, %v: no word when to try again: %v", from.Name(), p, e)
 				}
@@ -63,7 +64,7 @@ func TestAdmissionRejectsWhenFull(t *testing.T) {
 		start(rpc.Critical)
 		refused(rpc.Sheddable)
 		start(rpc.Critical)
-		refused(rpc.PriorityDefault)
+		refused(dispatch.NormalPriority)
 		refused(rpc.Critical)
 		if ran := l.executed("refused"); len(ran) != 0 {
 			t.Errorf("executed on %v", ran)
@@ -98,7 +99,7 @@ func TestAdmissionRejectionIsRetried(t *testing.T) {
 			_, _ = work.Call(t.Context(), nodes[0], &job{Do: "wait"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 		})
 		await(t, "a handler", began)
-		patient := rpc.NewMethod[job, report]("lab.Work", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
+		patient := rpc.NewMethod[job, report]("lab.Work", rpc.MethodPolicy(rpc.CallPolicy{Retries: 50}))
 		answered := make(chan error, 1)
 		wg.Go(func() {
 			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))

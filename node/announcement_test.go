@@ -39,14 +39,14 @@ func TestSetServing(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		b := nodes[1]
-		if err := b.SetServing(false); err != nil {
+		if err := b.SetNodeServing(false); err != nil {
 			t.Fatal(err)
 		}
 		awaitState(t, nodes, "b", func(m member.Info) bool { return m.State == membership.StateStandby })
 		eventually(t, "tables without b", func() error {
 			for _, n := range nodes {
-				if n.Table().Has("b") || n.Table().Fingerprint() != nodes[0].Table().Fingerprint() {
-					return fmt.Errorf("%s: %v", n.Name(), n.Table())
+				if n.ClusterTable().Has("b") || n.ClusterTable().Fingerprint() != nodes[0].ClusterTable().Fingerprint() {
+					return fmt.Errorf("%s: %v", n.Name(), n.ClusterTable())
 				}
 			}
 			return nil
@@ -65,7 +65,7 @@ func TestSetServing(t *testing.T) {
 		if got, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("b")); err != nil || got.Node != "b" {
 			t.Errorf("by name: %+v, %v", got, err)
 		}
-		if err := b.SetServing(true); err != nil {
+		if err := b.SetNodeServing(true); err != nil {
 			t.Fatal(err)
 		}
 		agree(t, nodes...)
@@ -148,7 +148,7 @@ func TestServiceDownOnAllNodes(t *testing.T) {
 			}
 		}
 		for _, n := range nodes[1:] {
-			if err := n.SetServing(false); err != nil {
+			if err := n.SetNodeServing(false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -168,12 +168,12 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		for _, n := range nodes {
-			if err := n.SetServing(false); err != nil {
+			if err := n.SetNodeServing(false); err != nil {
 				t.Fatal(err)
 			}
 		}
 		eventually(t, "nobody owns anything", func() error {
-			if n := nodes[0].Table().Len() + nodes[1].Table().Len(); n > 0 {
+			if n := nodes[0].ClusterTable().Len() + nodes[1].ClusterTable().Len(); n > 0 {
 				return fmt.Errorf("%d owners", n)
 			}
 			return nil
@@ -184,7 +184,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 		}
 		for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill, 99} {
 			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
-				Partition: int64(nodes[0].Table().Partition("k")), Key: []byte("k"), Takeover: way,
+				Partition: int64(nodes[0].ClusterTable().Partition("k")), Key: []byte("k"), Takeover: way,
 			}})
 			if err != nil {
 				t.Fatalf("as %d: %v", way, err)
@@ -226,14 +226,14 @@ func TestSetServingBeforeStart(t *testing.T) {
 		l := newHarness(t)
 		a := l.start("a")
 		b := l.build(l.config("b"))
-		if err := b.SetServing(false); err != nil {
+		if err := b.SetNodeServing(false); err != nil {
 			t.Fatal(err)
 		}
 		if err := b.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		awaitState(t, []*Node{a, b}, "b", func(m member.Info) bool { return m.State == membership.StateStandby })
-		if a.Table().Has("b") {
+		if a.ClusterTable().Has("b") {
 			t.Error("b owns keys")
 		}
 	})
@@ -301,7 +301,7 @@ func TestCallsFailWithoutServers(t *testing.T) {
 		cfg.Observer = true
 		nodes = append(nodes, l.launch(cfg))
 		for _, n := range nodes[:2] {
-			if err := n.SetServing(false); err != nil {
+			if err := n.SetNodeServing(false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -329,7 +329,7 @@ func TestCallsFailWithoutServers(t *testing.T) {
 				}
 			}
 		}
-		if err := nodes[0].SetServing(true); err != nil {
+		if err := nodes[0].SetNodeServing(true); err != nil {
 			t.Fatal(err)
 		}
 		awaitState(t, nodes, "a", func(m member.Info) bool { return m.State == membership.StateServing })

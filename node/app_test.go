@@ -17,7 +17,7 @@ func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
 		for _, status := range []admin.AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2}} {
 			b.SetAppStatus(status)
 			time.Sleep(time.Second)
-			if ready, why := b.Readiness(); ready != status.Healthy || why != status.Reason {
+			if ready, why := b.Healthy(); ready != status.Healthy || why != status.Reason {
 				t.Errorf("%+v: Readiness is %v, %q", status, ready, why)
 			}
 			if ping, err := adminrpc.Ping.Call(t.Context(), a, nil, rpc.Peer("b")); err != nil || !ping.Ready || *ping.App != status {

@@ -76,10 +76,7 @@ func (l *callerHarness) serveGuarded(need rpc.Role) guardedMethods {
 // entryPoints returns every way in which a caller with the given role can reach a method.
 func (l *callerHarness) entryPoints(t *testing.T, role rpc.Role) map[string]func(m guardedMethods, id string) error {
 	ctx, all := t.Context(), map[string]func(guardedMethods, string) error{}
-	add := func(name string, from interface {
-		rpc.Caller
-		rpc.StreamCaller
-	}, opts ...rpc.CallOption,
+	add := func(name string, from rpc.Caller, opts ...rpc.CallOption,
 	) {
 		all[name] = func(m guardedMethods, id string) error {
 			return errOf(m.plain.Call(ctx, from, &whoRequest{ID: id}, opts...))

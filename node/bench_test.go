@@ -95,7 +95,7 @@ func benchNodes(b *testing.B) (a, z *Node) {
 func keyOf(n *Node, owner string) string {
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("key-%d", i)
-		if _, name := n.Table().Lookup(key); name == owner {
+		if _, name := n.ClusterTable().Lookup(key); name == owner {
 			return key
 		}
 	}

@@ -26,7 +26,7 @@ func TestPing(t *testing.T) {
 		for _, r := range gatherAll(t, adminrpc.Ping, nodes[0], &adminrpc.PingRequest{}) {
 			want := adminrpc.PingReply{
 				Node: r.Peer, Cluster: l.name, Ready: true, Members: 2, Owners: 2, PeakOwners: 2, Versions: admin.Versions{Version: "(devel)"},
-				Fingerprint: nodes[0].Table().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
+				Fingerprint: nodes[0].ClusterTable().Fingerprint().String(), MembersDigest: fmt.Sprintf("%016x", nodes[0].Members().Digest),
 			}
 			i := slices.IndexFunc(nodes, func(n *Node) bool { return n.Name() == r.Peer })
 			want.Boot, want.Time = member.FormatBoot(nodes[i].boot), r.Reply.Time
@@ -130,7 +130,7 @@ func TestOwner(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c", "d")
-		table := nodes[0].Table()
+		table := nodes[0].ClusterTable()
 		keys := []string{"x", "", "y"}
 		for n, want := range map[int]int{0: 3, -1: 3, 1: 1, 4: 4, 100: 4} {
 			for _, r := range gatherAll(t, adminrpc.Owner, nodes[0], &adminrpc.OwnerRequest{Keys: keys, N: n}) {
@@ -207,8 +207,8 @@ func TestForward(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a := nodes[0]
-		_, owner := a.Table().Lookup("k")
-		owners := a.Table().Owners(a.Table().Partition("k"), 2, nil)
+		_, owner := a.ClusterTable().Lookup("k")
+		owners := a.ClusterTable().Owners(a.ClusterTable().Partition("k"), 2, nil)
 		cases := map[string]struct {
 			req   forward.Request
 			nodes []string

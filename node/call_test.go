@@ -45,7 +45,7 @@ func TestCallerReturnsAtDeadline(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
 		l.do["deaf"] = func(context.Context, *Node, *job) (*report, error) { <-release; return nil, nil }
-		slow := rpc.NewMethod[job, report](work.Name(), rpc.DefaultTimeout(40*time.Millisecond))
+		slow := rpc.NewMethod[job, report](work.Name(), rpc.MethodTimeout(40*time.Millisecond))
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			const d = 40 * time.Millisecond
 			wantWithin(t, d, func() {
@@ -140,7 +140,7 @@ func TestMetadataPropagates(t *testing.T) {
 			return &report{}, nil
 		}
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-			want := rpc.Metadata{"k": "v", "bytes": "\x00\xff", "": "empty", "long": strings.Repeat("x", 3000)}
+			want := map[string]string{"k": "v", "bytes": "\x00\xff", "": "empty", "long": strings.Repeat("x", 3000)}
 			opts := []rpc.CallOption{to}
 			for k, v := range want {
 				opts = append(opts, rpc.WithMetadata(k, v))
@@ -162,14 +162,14 @@ func TestMetadataPropagates(t *testing.T) {
 func TestMetadataAreCopied(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		seen := make(chan rpc.Metadata, 1)
+		seen := make(chan map[string]string, 1)
 		l.do["keep"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
 			info, _ := rpc.InfoFrom(ctx)
 			seen <- info.Metadata
 			return nil, nil
 		}
 		a := l.start("a")
-		call := rpc.Call{Spec: work.Spec(), Req: &job{Do: "keep"}, Metadata: rpc.Metadata{"k": "v"}}
+		call := rpc.Call{Spec: work.Spec(), Req: &job{Do: "keep"}, Metadata: map[string]string{"k": "v"}}
 		if err := a.Invoke(t.Context(), &call); err != nil {
 			t.Fatal(err)
 		}
@@ -217,7 +217,7 @@ func TestErrorsPropagate(t *testing.T) {
 				calls++
 				key := fmt.Sprint(calls)
 				who := "nobody"
-				_, err := work.Call(t.Context(), from, &job{Do: "fail", Key: key, Data: []byte{byte(i)}}, to, rpc.Answered(&who))
+				_, err := work.Call(t.Context(), from, &job{Do: "fail", Key: key, Data: []byte{byte(i)}}, to, rpc.AnsweredBy(&who))
 				e := wantCode(t, err, c.code)
 				if e.Message != c.message || string(e.Detail) != c.detail || !errors.Is(err, c.code) {
 					t.Errorf("%s arrives as %q %q, want %q %q", c.name, e.Message, e.Detail, c.message, c.detail)
@@ -247,7 +247,7 @@ func TestPanics(t *testing.T) {
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			for _, how := range []string{"index", "error", "unprintable"} {
 				var who string
-				_, err := work.Call(t.Context(), from, &job{Do: "panic", Data: []byte(how)}, to, rpc.Answered(&who))
+				_, err := work.Call(t.Context(), from, &job{Do: "panic", Data: []byte(how)}, to, rpc.AnsweredBy(&who))
 				e := wantCode(t, err, rpc.Internal)
 				for _, secret := range []string{"secret", "range", "call_test.go", "goroutine"} {
 					if strings.Contains(e.Message, secret) {

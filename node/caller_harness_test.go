@@ -36,9 +36,9 @@ type (
 var (
 	who        = rpc.NewMethod[whoRequest, whoReply]("who.Calls", rpc.Idempotent())
 	whoInline  = rpc.NewMethod[whoRequest, whoReply]("who.Inline", rpc.Inline())
-	whoHedged  = rpc.NewMethod[whoRequest, whoReply]("who.Hedged", rpc.Idempotent(), rpc.Hedge(5*time.Millisecond))
+	whoHedged  = rpc.NewMethod[whoRequest, whoReply]("who.Hedged", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 5 * time.Millisecond}))
 	whoSpilled = rpc.NewMethod[whoRequest, whoReply]("who.Spills", rpc.Idempotent(),
-		rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 5 * time.Millisecond}))
+		rpc.MethodPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 5 * time.Millisecond}))
 	whoStream = rpc.NewStream[whoRequest, whoReply]("who.Streams")
 )
 

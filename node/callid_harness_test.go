@@ -20,7 +20,7 @@ import (
 var (
 	// deposit is in the service of work, so that keysOf applies to it.
 	deposit       = rpc.NewMethod[job, report]("lab.Deposit")
-	depositHedged = rpc.NewMethod[job, report]("lab.DepositHedged", rpc.Idempotent(), rpc.Hedge(5*time.Millisecond))
+	depositHedged = rpc.NewMethod[job, report]("lab.DepositHedged", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 5 * time.Millisecond}))
 )
 
 // idHarness is a cluster whose nodes serve deposit with a StoreClock, and record the ids of its
@@ -111,7 +111,7 @@ func (l *idHarness) callerAt(t *testing.T, kind string, n *Node) rpc.Caller {
 		if _, err := work.Call(t.Context(), c, &job{Key: "warm-up"}, rpc.Key("warm-up")); err != nil {
 			return err
 		}
-		if got := extension.Of(c).TableOf(rpcstate.OfSpec(work.Spec()).ServiceID).Len(); got != n.Table().Len() {
+		if got := extension.Of(c).TableOf(rpcstate.OfSpec(work.Spec()).ServiceID).Len(); got != n.ClusterTable().Len() {
 			return fmt.Errorf("%d members", got)
 		}
 		return nil
@@ -148,7 +148,7 @@ func (p *fakeParent) ChildID(method, key string, request []byte) (callid.ID, boo
 
 // context returns the context of a handler whose parent is p.
 func (p *fakeParent) context(t *testing.T) context.Context {
-	ctx, _ := rpc.WithInfo(context.WithValue(t.Context(), callid.ParentKey{}, p), rpc.Info{Method: "lab.Parent"})
+	ctx, _ := rpc.WithInfo(context.WithValue(t.Context(), callid.ParentKey{}, p), rpc.Info{Method: "lab.Parent"}, "")
 	return ctx
 }
 

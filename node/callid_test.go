@@ -65,7 +65,7 @@ func TestCallWithIDSurvivesOwner(t *testing.T) {
 			t.Run(name+" "+owner, func(t *testing.T) {
 				t.Parallel()
 				forEachCaller(t, func(t *testing.T, l *idHarness, kind string) {
-					l.edit = func(cfg *Config) { cfg.Calls.Retries, cfg.Limits.DrainTimeout = rpc.NoRetries, 2*time.Second }
+					l.edit = func(cfg *Config) { cfg.Calls.Retries, cfg.Limits.DrainTimeout = rpc.Off, 2*time.Second }
 					l.onFirstAttempt(func(n *Node) { fault(l, n) })
 					nodes := l.cluster("a", "b", "c")
 					via := nodes[0]
@@ -74,7 +74,7 @@ func TestCallWithIDSurvivesOwner(t *testing.T) {
 					}
 					c, key := l.callerAt(t, kind, via), keysOf(via, owner, 1)[0]
 					// The handler of a retried call makes the call.
-					ctx, _ := rpc.WithInfo(t.Context(), rpc.Info{Attempt: 1})
+					ctx, _ := rpc.WithInfo(t.Context(), rpc.Info{Attempt: 1}, "")
 					reply, err := deposit.Call(ctx, c, &job{Key: key, Do: "fault"}, rpc.Key(key), rpc.Timeout(time.Minute))
 					if err != nil || reply.Node == owner {
 						t.Fatalf("%+v, %v", reply, err)

@@ -164,7 +164,7 @@ func TestFollowExitsOnClose(t *testing.T) {
 		}
 		agree(t, a, b)
 		c := dial(t, a, client.Config{})
-		for who, from := range map[rpc.StreamCaller]func(){c: c.Close, b: b.Close} {
+		for who, from := range map[rpc.Caller]func(){c: c.Close, b: b.Close} {
 			ended := make(chan error, 1)
 			began := make(chan struct{})
 			go func() {

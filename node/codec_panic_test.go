@@ -79,8 +79,8 @@ func observeFaulty(ctx context.Context, m rpc.Method[faultyJob, faultyReport], f
 func TestCodecPanicsAreContained(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		hedged := rpc.NewMethod[faultyJob, faultyReport]("rude.Hedged", rpc.Idempotent(), rpc.Hedge(time.Microsecond))
-		later := rpc.NewMethod[faultyJob, faultyReport]("rude.Later", rpc.Idempotent(), rpc.Hedge(time.Millisecond))
+		hedged := rpc.NewMethod[faultyJob, faultyReport]("rude.Hedged", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: time.Microsecond}))
+		later := rpc.NewMethod[faultyJob, faultyReport]("rude.Later", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: time.Millisecond}))
 		methods := []rpc.Method[faultyJob, faultyReport]{
 			rpc.NewMethod[faultyJob, faultyReport]("rude.Plain"), rpc.NewMethod[faultyJob, faultyReport]("rude.Inline", rpc.Inline()), hedged, later,
 		}

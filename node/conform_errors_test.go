@@ -181,7 +181,7 @@ func contexts() []behaviour {
 				return &s, nil
 			})
 			return func(from *Node, to rpc.CallOption) (all string) {
-				for _, opts := range [][]rpc.CallOption{{to}, {to, rpc.WithMetadata("k", "v"), rpc.AtPriority(rpc.Critical)}} {
+				for _, opts := range [][]rpc.CallOption{{to}, {to, rpc.WithMetadata("k", "v"), rpc.CallPriority(rpc.Critical)}} {
 					s, err := m.Call(c.t.Context(), from, nil, opts...)
 					if err != nil {
 						return describeError(err)
@@ -246,14 +246,14 @@ func oneWays() []behaviour {
 			}
 			m := rpc.NewMethod[[]byte, int](c.name)
 			return func(from *Node, to rpc.CallOption) string {
-				who, body := "nobody", make([]byte, size)
-				return describeError(m.Notify(c.t.Context(), from, &body, to, rpc.Answered(&who))) + " by " + who
+				body := make([]byte, size)
+				return describeError(m.Notify(c.t.Context(), from, &body, to))
 			}
 		}
 	}
 	return []behaviour{
-		{name: "one-way, unknown", want: "<nil> by nobody", make: refused(false, 1)},
-		{name: "one-way, no request", want: "<nil> by nobody", make: refused(true, 1)},
+		{name: "one-way, unknown", want: "<nil>", make: refused(false, 1)},
+		{name: "one-way, no request", want: "<nil>", make: refused(true, 1)},
 		{name: "one-way, too long", make: refused(false, mesh.MaxOneWay+1)},
 		{name: "one-way, far too long", make: refused(false, conformLimit+1)},
 		{name: "one-way, the caller has gone", want: "<nil> true", make: func(c *conform) observe {

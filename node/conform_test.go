@@ -48,8 +48,8 @@ func TestLocalCallsMatchRemoteCalls(t *testing.T) {
 		l.edit = func(cfg *Config) { cfg.Limits.Transport.MaxBody = conformLimit }
 		nodes := l.cluster("a", "b")
 		variants := map[string][]rpc.MethodOption{
-			"plain": nil, "inline": {rpc.Inline()}, "compressed": {rpc.Compress(rpc.S2)},
-			"hedged": {rpc.Idempotent(), rpc.Hedge(time.Millisecond)},
+			"plain": nil, "inline": {rpc.Inline()},
+			"hedged": {rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: time.Millisecond})},
 		}
 		var all []behaviour
 		for _, some := range [][]behaviour{ownership(), values(), limits(), failures(), contexts(), oneWays()} {

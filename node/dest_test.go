@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -23,14 +24,14 @@ func TestPeer(t *testing.T) {
 		for _, from := range nodes {
 			for _, to := range nodes {
 				var who string
-				got, err := work.Call(t.Context(), from, &job{}, rpc.Peer(to.Name()), rpc.Answered(&who))
+				got, err := work.Call(t.Context(), from, &job{}, rpc.Peer(to.Name()), rpc.AnsweredBy(&who))
 				if err != nil || got.Node != to.Name() || who != to.Name() || got.Keyed {
 					t.Errorf("%s to %s: %+v by %q, %v", from.Name(), to.Name(), got, who, err)
 				}
 			}
 			for _, name := range []string{"z", "", "A"} {
 				who := "nobody"
-				_, err := work.Call(t.Context(), from, &job{}, rpc.Peer(name), rpc.Answered(&who))
+				_, err := work.Call(t.Context(), from, &job{}, rpc.Peer(name), rpc.AnsweredBy(&who))
 				if wantCode(t, err, rpc.NotFound); who != "nobody" {
 					t.Errorf("%q answered for %q", who, name)
 				}
@@ -86,7 +87,7 @@ func TestAny(t *testing.T) {
 func TestPolicyNamesMatchBalancers(t *testing.T) {
 	t.Parallel()
 	var names []string
-	for _, p := range append(dispatch.Policies(), rpc.Bounded) {
+	for _, p := range append(dispatch.Policies(), dispatch.Bounded) {
 		names = append(names, string(p))
 	}
 	var got []string
@@ -192,9 +193,9 @@ func TestGatherAll(t *testing.T) {
 		}
 		_, err := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToPeer, Peer: "a"})
 		wantCode(t, err, rpc.InvalidArgument)
-		_, err = nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToOwners, Key: "k"})
+		_, err = nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpcstate.ToOwners, Key: "k"})
 		wantCode(t, err, rpc.InvalidArgument)
-		wantCode(t, nodes[0].Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
+		wantCode(t, nodes[0].Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpcstate.ToAll}}), rpc.InvalidArgument)
 	})
 }
 
@@ -252,7 +253,7 @@ func TestAnySkipsDrainingMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, "b is out of the table", func() error {
-			if nodes[0].Table().Has("b") {
+			if nodes[0].ClusterTable().Has("b") {
 				return errors.New("it is still in")
 			}
 			return nil

@@ -105,13 +105,13 @@ func ExampleDial() {
 }
 
 // The table says who owns a key, and who follows if the owner fails.
-func ExampleNode_Table() {
+func ExampleNode_ClusterTable() {
 	a := start(node.Config{Name: "a"})
 	defer a.Close()
 	b := start(node.Config{Name: "b", Seeds: []string{a.Addr().String()}, Join: node.Join{MinMembers: 2}})
 	defer b.Close()
 
-	table := b.Table()
+	table := b.ClusterTable()
 	partition, owner := table.Lookup("erin")
 	fmt.Println("owner:", owner)
 	fmt.Println("in order:", table.Owners(partition, 2, nil))
@@ -134,7 +134,7 @@ func ExampleConfig_observer() {
 	}
 	fmt.Println(*reply)
 	fmt.Println("members:", gateway.Members().Names())
-	fmt.Println("owns keys:", gateway.Table().Has("gateway"))
+	fmt.Println("owns keys:", gateway.ClusterTable().Has("gateway"))
 	// Output:
 	// hello alice, this is a
 	// members: [a gateway]

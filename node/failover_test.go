@@ -50,7 +50,7 @@ func (w *faultNetwork) lose(n *Node) {
 func keysOwned(n *Node, count int, owners ...string) (keys []string) {
 	for i := 0; len(keys) < count; i++ {
 		key := fmt.Sprintf("key-%d", i)
-		got := n.Table().Owners(n.Table().Partition(key), len(owners), nil)
+		got := n.ClusterTable().Owners(n.ClusterTable().Partition(key), len(owners), nil)
 		if fmt.Sprint(got) == fmt.Sprint(owners) {
 			keys = append(keys, key)
 		}
@@ -80,7 +80,7 @@ func TestFailover(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if a.Table().Has("b") && (got.Node != "c" || string(got.Data) != "true") {
+			if a.ClusterTable().Has("b") && (got.Node != "c" || string(got.Data) != "true") {
 				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
 			}
 			if ran := l.executed(key); len(ran) != 1 {
@@ -107,7 +107,7 @@ func TestFailoverRelays(t *testing.T) {
 		for _, owners := range [][]string{{"b", "c"}, {"b", "a"}} { // the caller itself may be the next
 			for _, key := range keysOwned(a, 10, owners...) {
 				var by string
-				got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.Answered(&by))
+				got, err := work.Call(t.Context(), a, &job{Key: key, Do: "tell"}, rpc.Key(key), rpc.AnsweredBy(&by))
 				if err != nil {
 					t.Fatalf("%s: %v", key, err)
 				}
@@ -149,7 +149,7 @@ func TestFailoverToTheCallerIsConfirmed(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if a.Table().Has("b") && (got.Node != "a" || string(got.Data) != "true") {
+			if a.ClusterTable().Has("b") && (got.Node != "a" || string(got.Data) != "true") {
 				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
 			}
 			if ran := l.executed(key); len(ran) != 1 {
@@ -184,7 +184,7 @@ func TestFailoverSkipsTwoFailedOwners(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if a.Table().Has("b") && a.Table().Has("c") && (got.Node != "d" || string(got.Data) != "true") {
+			if a.ClusterTable().Has("b") && a.ClusterTable().Has("c") && (got.Node != "d" || string(got.Data) != "true") {
 				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
 			}
 			if ran := l.executed(key); len(ran) != 1 {

@@ -76,7 +76,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 				}
 				continue
 			}
-			req.Method, req.Body = whoStream.Name(), nil
+			req.Method, req.Body = whoStream.Spec().Name(), nil
 			if _, refusal, err := c.conn.Open(t.Context(), &req); err != nil || rpc.Code(refusal.Code) != c.code {
 				t.Errorf("a stream of %s: %+v, %v", c.what, refusal, err)
 			} else {

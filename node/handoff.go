@@ -115,7 +115,7 @@ type whileSenderLives struct{ node *Node }
 
 // Register implements rpc.Registrar.
 func (w whileSenderLives) Register(h *rpc.Handler) error {
-	if serve := h.Serve; h.Spec.Streams() {
+	if serve := h.Serve; rpcstate.OfSpec(h.Spec).Stream {
 		h.Serve = func(ctx context.Context, stream any) (any, error) {
 			if info, _ := rpc.InfoFrom(ctx); info.Caller.Member {
 				go func() { // ctx is done when the handler returns

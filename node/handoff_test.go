@@ -87,7 +87,7 @@ func TestStateFollowsSetServing(t *testing.T) {
 		b, atB := l.startCounterNode("b")
 		wantCounts(t, a, 1)
 		for i, serves := range []bool{false, true} {
-			if err := b.SetServing(serves); err != nil {
+			if err := b.SetNodeServing(serves); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
@@ -113,7 +113,7 @@ func TestAwaitedStateComesFirst(t *testing.T) {
 		began, gained := time.Now(), b.TableOf("tally").Owned("b")
 		all := time.Duration(len(gained)) * size * time.Second / rate
 		key := "x"
-		for i := 0; b.Table().Partition(key) != gained[len(gained)-1]; i++ {
+		for i := 0; b.ClusterTable().Partition(key) != gained[len(gained)-1]; i++ {
 			key = fmt.Sprint("x", i)
 		}
 		if _, err := increment.Call(t.Context(), b, nil, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil || time.Since(began) > all/2 {
@@ -153,7 +153,7 @@ func TestLostAcksDuplicateNothing(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		wantCounts(t, b, 2)
-		if moved := int64(len(b.Table().Owned("b"))); imports.Load() != moved || exports.Load() <= moved || int64(a.Stats()["partitions_sent"]) != moved {
+		if moved := int64(len(b.ClusterTable().Owned("b"))); imports.Load() != moved || exports.Load() <= moved || int64(a.Stats()["partitions_sent"]) != moved {
 			t.Errorf("%d partitions moved by %d exports, %d imports and %d acks", moved, exports.Load(), imports.Load(), a.Stats()["partitions_sent"])
 		}
 	})
@@ -191,7 +191,7 @@ func TestStreamsCloseWhenTheirKeyMoves(t *testing.T) {
 		for s, key := range streams {
 			_ = s.Send(new(string)) // Recv has the reason of a failure
 			_, err := s.Recv()
-			if _, owner := b.Table().Lookup(key); owner == "a" && err != nil ||
+			if _, owner := b.ClusterTable().Lookup(key); owner == "a" && err != nil ||
 				owner == "b" && (rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "is moving to another node")) {
 				t.Errorf("key %s of %s: %v", key, owner, err)
 			}

@@ -210,7 +210,7 @@ func wantCode(t testing.TB, err error, want rpc.Code) *rpc.Error {
 func keysOf(n *Node, owner string, count int) (keys []string) {
 	for i := 0; len(keys) < count; i++ {
 		key := fmt.Sprintf("key-%d", i)
-		if _, name := n.Table().Lookup(key); name == owner {
+		if _, name := n.ClusterTable().Lookup(key); name == owner {
 			keys = append(keys, key)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-var hedgedWork = rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(20*time.Millisecond))
+var hedgedWork = rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 20 * time.Millisecond}))
 
 // startHedgeCluster starts nodes that serve hedgedWork, too.
 func startHedgeCluster(t *testing.T, names ...string) (*harness, map[string]*Node) {
@@ -112,7 +112,7 @@ func TestHedgedCallIsRepeated(t *testing.T) {
 					}
 					return &report{Node: n.Name()}, nil
 				}
-				method := rpc.NewMethod[job, report](hedgedWork.Name(), rpc.Idempotent(), rpc.Hedge(after))
+				method := rpc.NewMethod[job, report](hedgedWork.Name(), rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: after}))
 				got, err := method.Call(t.Context(), a, &job{Do: "freeze b"}, rpc.Key(keysOwned(a, 1, "b", "c")[0]), rpc.Timeout(300*time.Millisecond))
 				if err != nil || got.Node != "c" {
 					t.Errorf("%+v, %v", got, err)
@@ -190,7 +190,7 @@ func TestHedgeOfAny(t *testing.T) {
 func TestFastReplyIsNotHedged(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		_, nodes := startHedgeCluster(t, "a", "b", "c")
-		quick := rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.Hedge(time.Minute))
+		quick := rpc.NewMethod[job, report]("lab.Hedged", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: time.Minute}))
 		for i := range 50 {
 			key := fmt.Sprint("key-", i)
 			if _, err := quick.Call(t.Context(), nodes["a"], &job{Key: key}, rpc.Key(key)); err != nil {
@@ -210,7 +210,7 @@ func TestHedgeOfASlowOwner(t *testing.T) {
 		l, nodes := startHedgeCluster(t, "a", "b", "c", "d")
 		a := nodes["a"]
 		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(),
-			rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
+			rpc.MethodPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
 		for _, n := range nodes {
 			spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
 		}

@@ -38,7 +38,7 @@ func TestHandlerSeesCallerIdentity(t *testing.T) {
 			}
 			return nil
 		}
-		stream := func(from rpc.StreamCaller, id string, opts ...rpc.CallOption) error {
+		stream := func(from rpc.Caller, id string, opts ...rpc.CallOption) error {
 			s, err := whoStream.Open(t.Context(), from, opts...)
 			if err != nil {
 				return err
@@ -166,7 +166,7 @@ func TestHandlerSeesCallerIdentity(t *testing.T) {
 func long(n *Node, owner string) string {
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("%0500d", i)
-		if _, name := n.Table().Lookup(key); name == owner {
+		if _, name := n.ClusterTable().Lookup(key); name == owner {
 			return key
 		}
 	}

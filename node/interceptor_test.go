@@ -171,7 +171,7 @@ func TestClientInterceptorReturnsNoResult(t *testing.T) {
 				}
 			}
 		}
-		reply, err := forward.Method.Call(t.Context(), nodes[0], &forward.Request{Method: work.Name(), All: true, Metadata: rpc.Metadata{"give": "nothing"}})
+		reply, err := forward.Method.Call(t.Context(), nodes[0], &forward.Request{Method: work.Name(), All: true, Metadata: map[string]string{"give": "nothing"}})
 		if err != nil || len(reply.Answers) != 2 {
 			t.Errorf("%+v, %v", reply, err)
 		}

@@ -17,7 +17,7 @@ func TestIntoHoldsTheReply(t *testing.T) {
 		a := nodes[0]
 		client := dial(t, a, client.Config{})
 		for name, option := range map[string]rpc.MethodOption{
-			"worker": rpc.Idempotent(), "inline": rpc.Inline(), "compressed": rpc.Compress(rpc.S2),
+			"worker": rpc.Idempotent(), "inline": rpc.Inline(),
 		} {
 			echo := rpc.NewMethod[[]byte, []byte]("test.Into."+name, option)
 			for _, n := range nodes {

@@ -18,13 +18,13 @@ func TestMemberThatIsCutOffFromMostIsNotReady(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		for _, n := range nodes {
-			if ready, why := n.Readiness(); ready == (n.Name() == "x") || !ready && !strings.Contains(why, "3 of 4 members: b, c, d") {
+			if ready, why := n.Healthy(); ready == (n.Name() == "x") || !ready && !strings.Contains(why, "3 of 4 members: b, c, d") {
 				t.Errorf("%s: ready %t, %s", n.Name(), ready, why)
 			}
 		}
 		l.Heal()
 		time.Sleep(20 * time.Second)
-		if ready, why := nodes[4].Readiness(); !ready {
+		if ready, why := nodes[4].Healthy(); !ready {
 			t.Errorf("after the repair: %s", why)
 		}
 	})
@@ -45,8 +45,8 @@ func TestNodesThatStartTogetherAreNotReadyAlone(t *testing.T) {
 			n := l.Build(cfg)
 			started.Go(func() {
 				time.Sleep(time.Duration(i) * 100 * time.Millisecond)
-				if err := l.Launch(n); err != nil || n.Table().Len() == 1 {
-					t.Errorf("%s is ready with %v: %v", name, n.Table(), err)
+				if err := l.Launch(n); err != nil || n.ClusterTable().Len() == 1 {
+					t.Errorf("%s is ready with %v: %v", name, n.ClusterTable(), err)
 				}
 			})
 		}

@@ -151,7 +151,7 @@ func TestFaultyMembersDoNotBlockStart(t *testing.T) {
 				if took := time.Since(began); took > tt.limit {
 					t.Errorf("Start took %v, want at most %v", took, tt.limit)
 				}
-				if !a.Table().Has(n.Name()) {
+				if !a.ClusterTable().Has(n.Name()) {
 					t.Error("the seed does not route to the joiner")
 				}
 			})
@@ -215,7 +215,7 @@ func wantRejected(c *harness, n *Node, members []*Node) {
 		c.t.Errorf("%s: ready %v, %q", n.Name(), ready, why)
 	}
 	for i, m := range members {
-		if m.Table().Has(n.Name()) {
+		if m.ClusterTable().Has(n.Name()) {
 			c.t.Errorf("%s gives keys to %s", m.Name(), n.Name())
 		}
 		want := fmt.Sprintf("%s at %v", m.Name(), m.Addr())

@@ -22,14 +22,14 @@ func TestKeyedCallsReachOwner(t *testing.T) {
 		on := make(map[string]int)
 		for i := range 40 {
 			key := fmt.Sprintf("user-%d", i)
-			partition, owner := nodes[0].Table().Lookup(key)
+			partition, owner := nodes[0].ClusterTable().Lookup(key)
 			on[owner]++
 			for _, n := range nodes {
-				if p, o := n.Table().Lookup(key); p != partition || o != owner {
+				if p, o := n.ClusterTable().Lookup(key); p != partition || o != owner {
 					t.Fatalf("by %s %q belongs to %s (%d), by %s to %s (%d)", n.Name(), key, o, p, nodes[0].Name(), owner, partition)
 				}
 				var who string
-				got, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key), rpc.Answered(&who))
+				got, err := work.Call(t.Context(), n, &job{Key: key}, rpc.Key(key), rpc.AnsweredBy(&who))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -159,7 +159,7 @@ func TestFingerprintsAgreeAfterJoins(t *testing.T) {
 				t.Errorf("members are %v", names)
 			}
 		}
-		for i, m := range nodes[0].Table().Members() {
+		for i, m := range nodes[0].ClusterTable().Members() {
 			if m.Zone != zones[m.Name] || m.Weight != float64(1+i) {
 				t.Errorf("the table has %+v", m)
 			}
@@ -172,7 +172,7 @@ func TestGatherOwners(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
-		table := nodes[0].Table()
+		table := nodes[0].ClusterTable()
 		for _, key := range []string{"x", "y", "z"} {
 			for n, want := range map[int]int{1: 1, 2: 2, 3: 3, 7: 3} {
 				got, err := work.Gather(t.Context(), nodes[1], &job{}, rpc.Owners(key, n))

@@ -55,7 +55,7 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		begin := func(c rpc.StreamCaller, to rpc.CallOption, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
+		begin := func(c rpc.Caller, to rpc.CallOption, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
 			s, err := sums.Open(ctx, c, append(opts, to)...)
 			if err != nil {
 				t.Fatal(err)
@@ -70,10 +70,7 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 			},
 		}
 		for name, c := range map[string]struct {
-			from interface {
-				rpc.Caller
-				rpc.StreamCaller
-			}
+			from       rpc.Caller
 			to, stream rpc.CallOption
 		}{
 			"remote": {nodes[0], rpc.Peer("b"), rpc.Peer("b")},

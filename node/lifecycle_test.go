@@ -284,7 +284,7 @@ func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 		key := keysOf(b, "b", 1)[0]
 		refused := func() bool {
 			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
-				Partition: int64(b.Table().Partition(key)), Key: []byte(key),
+				Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key),
 			}})
 			if err != nil {
 				t.Fatal(err)

@@ -74,7 +74,7 @@ func TestUnimplemented(t *testing.T) {
 		nobody := rpc.NewMethod[job, report]("lab.Nobody")
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
 			var who string
-			_, err := nobody.Call(t.Context(), from, &job{}, to, rpc.Answered(&who))
+			_, err := nobody.Call(t.Context(), from, &job{}, to, rpc.AnsweredBy(&who))
 			if e := wantCode(t, err, rpc.Unimplemented); who == "" || !strings.Contains(e.Message, "lab.Nobody") {
 				t.Errorf("%q answered: %v", who, e)
 			}

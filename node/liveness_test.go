@@ -28,12 +28,12 @@ func TestFrozenOwner(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if got.Node == "b" || a.Table().Has("b") && string(got.Data) != "true" {
+			if got.Node == "b" || a.ClusterTable().Has("b") && string(got.Data) != "true" {
 				t.Errorf("%s was answered by %s, as a takeover: %s", key, got.Node, got.Data)
 			}
 		}
 		t.Logf("%d calls took %v", len(keys), time.Since(start))
-		if got := a.Stats(); a.Table().Has("b") && (got["failovers"] == 0 || got["peers_silent"] == 0) {
+		if got := a.Stats(); a.ClusterTable().Has("b") && (got["failovers"] == 0 || got["peers_silent"] == 0) {
 			t.Errorf("%d failovers, %d silent peers", got["failovers"], got["peers_silent"])
 		}
 		f.resume()

@@ -6,14 +6,15 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 var (
-	telling       = rpc.NewMethod[job, report]("telling.Calls", rpc.WithPriority(rpc.Sheddable))
-	tellingStream = rpc.NewStream[job, report]("telling.Streams", rpc.WithPriority(rpc.Sheddable))
+	telling       = rpc.NewMethod[job, report]("telling.Calls", rpc.MethodPriority(rpc.Sheddable))
+	tellingStream = rpc.NewStream[job, report]("telling.Streams", rpc.MethodPriority(rpc.Sheddable))
 )
 
 // startMetadataCluster starts nodes whose handlers report the options and metadata of each call.
@@ -57,11 +58,7 @@ func TestCallOptionsReachHandler(t *testing.T) {
 		a, _, infos := startMetadataCluster(t)
 		client := dial(t, a, client.Config{})
 		remote, here := rpc.Key(keysOf(a, "b", 1)[0]), rpc.Key(keysOf(a, "a", 1)[0])
-		type caller interface {
-			rpc.Caller
-			rpc.StreamCaller
-		}
-		open := func(c caller, opts ...rpc.CallOption) error {
+		open := func(c rpc.Caller, opts ...rpc.CallOption) error {
 			s, err := tellingStream.Open(t.Context(), c, opts...)
 			if err == nil {
 				_, _ = s.Recv() // io.EOF
@@ -70,7 +67,7 @@ func TestCallOptionsReachHandler(t *testing.T) {
 			}
 			return err
 		}
-		for from, c := range map[string]caller{"node": a, "client": client} {
+		for from, c := range map[string]rpc.Caller{"node": a, "client": client} {
 			for _, way := range []struct {
 				what string
 				make func(...rpc.CallOption) error
@@ -86,12 +83,12 @@ func TestCallOptionsReachHandler(t *testing.T) {
 						continue // clients stream with the node that they are connected to
 					}
 					for want, say := range map[rpc.Priority][]rpc.CallOption{
-						rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}, rpc.PriorityDefault: {rpc.AtPriority(rpc.PriorityDefault)},
+						rpc.Sheddable: nil, rpc.Critical: {rpc.CallPriority(rpc.Critical)}, dispatch.NormalPriority: {rpc.CallPriority(dispatch.NormalPriority)},
 					} {
 						if err := way.make(append(say, to, rpc.WithMetadata("k", "v"))...); err != nil {
 							t.Fatalf("%s of a %s, %d: %v", way.what, from, i, err)
 						}
-						if got := await(t, "the handler", infos); got.Priority != want || got.Attempt != 0 || !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
+						if got := await(t, "the handler", infos); got.Priority != want || got.Attempt != 0 || !maps.Equal(got.Metadata, map[string]string{"k": "v"}) {
 							t.Errorf("%s of a %s, %d: the handler knows %+v, want priority %v", way.what, from, i, got, want)
 						}
 					}
@@ -108,7 +105,7 @@ func TestPriorityThroughClients(t *testing.T) {
 		a, _, infos := startMetadataCluster(t)
 		for _, owner := range []string{"a", "b"} {
 			req := &job{Do: "through a client", Key: keysOf(a, owner, 1)[0]}
-			for want, say := range map[rpc.Priority][]rpc.CallOption{rpc.Sheddable: nil, rpc.Critical: {rpc.AtPriority(rpc.Critical)}} {
+			for want, say := range map[rpc.Priority][]rpc.CallOption{rpc.Sheddable: nil, rpc.Critical: {rpc.CallPriority(rpc.Critical)}} {
 				if _, err := telling.Call(t.Context(), a, req, append(say, rpc.Peer("a"))...); err != nil {
 					t.Fatal(err)
 				}

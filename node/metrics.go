@@ -60,7 +60,7 @@ func (n *Node) collectState(s *metrics.Sink) {
 	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
 	v := n.router.View()
-	ready, _ := n.Readiness()
+	ready, _ := n.Healthy()
 	_, mismatch := n.announcer.StorageProblem()
 	unreachable := 0
 	for _, p := range v.Peers {

@@ -41,7 +41,7 @@ func TestMinMembersWaitsForCompleteTable(t *testing.T) {
 				t.Errorf("%s was never ready: %v", n.Name(), err)
 				return
 			}
-			if owners := n.Table().Len(); owners != size {
+			if owners := n.ClusterTable().Len(); owners != size {
 				t.Errorf("%s was ready with a table of %d members, want %d", n.Name(), owners, size)
 			}
 		})

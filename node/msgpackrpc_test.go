@@ -143,7 +143,7 @@ func TestMsgpackRPCDrain(t *testing.T) {
 		stopped := make(chan error, 1)
 		go func() { stopped <- a.Stop(t.Context()) }()
 		eventually(t, "it drains", func() error {
-			if nodes[1].Table().Has("a") {
+			if nodes[1].ClusterTable().Has("a") {
 				return fmt.Errorf("b still routes to a")
 			}
 			return nil

@@ -169,8 +169,8 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	return err
 }
 
-// Invoke makes a call. It implements rpc.Caller. Use the methods of rpc.Method instead, except in
-// gateways.
+// Invoke makes a call or opens a stream. It implements rpc.Caller. Use rpc.Method or rpc.Stream
+// instead, except in gateways.
 func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	if n == nil {
 		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, "%s: a nil *Node makes no calls", call.Spec.Name()), true)
@@ -178,10 +178,7 @@ func (n *Node) Invoke(ctx context.Context, call *rpc.Call) error {
 	return n.caller.Invoke(ctx, call)
 }
 
-// Open opens a stream. It implements rpc.StreamCaller. Use the methods of rpc.Stream instead.
-func (n *Node) Open(ctx context.Context, call *rpc.Call) error { return n.Invoke(ctx, call) }
-
-// Targets returns the names of the nodes that rpc.All or rpc.Owners selects. It implements
+// Targets returns the names of the nodes that Gather calls. It implements
 // rpc.Caller.
 func (n *Node) Targets(_ context.Context, dest rpc.Dest) ([]string, error) {
 	return n.caller.Targets(dest)
@@ -201,9 +198,9 @@ func (n *Node) Addr() netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// Table returns the cluster-wide ownership table, whose members are all serving nodes, with or
+// ClusterTable returns the cluster-wide ownership table, whose members are all serving nodes, with or
 // without services. It is immutable. The keys of your services follow TableOf instead.
-func (n *Node) Table() *router.Table { return n.router.View().Table }
+func (n *Node) ClusterTable() *router.Table { return n.router.View().Table }
 
 // TableOf returns the ownership table of a service, such as "cart" for the method "cart.Add". Its
 // members are the nodes that serve the service; it is empty if there are none. It is immutable.

@@ -179,7 +179,7 @@ func TestNotExecuted(t *testing.T) {
 				t.Errorf("%s: %v: not executed: %v", what, r.err, !r.want)
 			}
 		}
-		nobody, _ := l.a.Table().With(nil)
+		nobody, _ := l.a.ClusterTable().With(nil)
 		l.a.router.InjectTable(nobody)
 		forwarded, err := forward.Method.Call(t.Context(), client, &forward.Request{Method: work.Name(), Keyed: true, Key: "k", Owners: 2})
 		if err != nil || len(forwarded.Answers) != 1 {
@@ -214,7 +214,7 @@ func TestNotExecutedWhenFull(t *testing.T) {
 			}()
 			await(t, "a handler", l.gone)
 		}
-		once := rpc.NewMethod[job, report](work.Name(), rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries}))
+		once := rpc.NewMethod[job, report](work.Name(), rpc.MethodPolicy(rpc.CallPolicy{Retries: rpc.Off}))
 		_, err := once.Call(t.Context(), l.a, &job{}, rpc.Peer("b"))
 		if wantCode(t, err, rpc.ResourceExhausted); !rpc.NotExecuted(err) {
 			t.Errorf("%v", err)
@@ -279,7 +279,7 @@ func TestNotExecutedWhenUnreachable(t *testing.T) {
 func TestNotExecutedWithHedges(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newNotExecutedHarness(t, 0)
-		hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.Hedge(time.Millisecond))
+		hedged := rpc.NewMethod[job, report](safe.Name(), rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: time.Millisecond}))
 		err := l.late(hedged, l.a)
 		if wantCode(t, err, rpc.DeadlineExceeded); rpc.NotExecuted(err) {
 			t.Errorf("%v", err)

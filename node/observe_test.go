@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -19,7 +20,7 @@ type attemptLog struct {
 	panic bool
 }
 
-func (l *attemptLog) Attempted(a rpc.Attempt) {
+func (l *attemptLog) Attempted(a rpcstate.Attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = append(l.all, fmt.Sprintf("%s %s %s", a.Outcome, a.Node, a.Owner))
@@ -43,7 +44,7 @@ func TestAttemptsAreObserved(t *testing.T) {
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Client = append(cfg.Interceptors.Client, func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 				if call.Spec.Name() == work.Name() {
-					call.Attempts = seen
+					rpcstate.OfCall(call).Attempts = seen
 				}
 				return next(ctx, call)
 			})
@@ -53,7 +54,7 @@ func TestAttemptsAreObserved(t *testing.T) {
 		var key string
 		for _, key = range keysOf(nodes[1], "c", 50) {
 			injectOwners(t, a, "a", "b")
-			if _, believed := a.Table().Lookup(key); believed == "b" {
+			if _, believed := a.ClusterTable().Lookup(key); believed == "b" {
 				break
 			}
 		}
@@ -87,9 +88,11 @@ func TestAttemptsAreObserved(t *testing.T) {
 func observed(t *testing.T, from *Node, spec *rpc.Spec, key string) []string {
 	t.Helper()
 	seen := &attemptLog{}
-	err := from.Invoke(t.Context(), &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &job{Key: key}, Timeout: waitTimeout, Attempts: seen,
-	})
+	call := &rpc.Call{
+		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &job{Key: key}, Timeout: waitTimeout,
+	}
+	rpcstate.OfCall(call).Attempts = seen
+	err := from.Invoke(t.Context(), call)
 	if err != nil {
 		t.Errorf("%s: %v", key, err)
 	}
@@ -109,7 +112,7 @@ func TestTakeoversAreObserved(t *testing.T) {
 		nodes["b"].Close()
 		eventually(t, "a takeover, or the death of the owner", func() error {
 			got := observed(t, a, safe.Spec(), key)
-			if last := got[len(got)-1]; last != "taken over c " && a.Table().Has("b") {
+			if last := got[len(got)-1]; last != "taken over c " && a.ClusterTable().Has("b") {
 				return fmt.Errorf("%q", got)
 			}
 			return nil
@@ -127,7 +130,7 @@ func TestHedgesAreObserved(t *testing.T) {
 			}
 			return &report{}, ctx.Err()
 		}
-		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
+		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Spill: 1.25, Hedge: 20 * time.Millisecond}))
 		for _, n := range nodes {
 			spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
 		}

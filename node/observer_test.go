@@ -19,8 +19,8 @@ func TestObserver(t *testing.T) {
 		cfg := l.config("eye")
 		cfg.Observer = true
 		eye := l.launch(cfg)
-		if eye.Table().Has("eye") {
-			t.Fatalf("the observer owns keys: %v", eye.Table())
+		if eye.ClusterTable().Has("eye") {
+			t.Fatalf("the observer owns keys: %v", eye.ClusterTable())
 		}
 		eventually(t, "every node knows the observer", func() error {
 			for _, n := range nodes {
@@ -38,7 +38,7 @@ func TestObserver(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, owner := eye.Table().Lookup(key); reply.Node != owner {
+			if _, owner := eye.ClusterTable().Lookup(key); reply.Node != owner {
 				t.Fatalf("%s was answered by %s, want %s", key, reply.Node, owner)
 			}
 			anywhere, err := work.Call(context.Background(), nodes[i%2], &job{Key: key})

@@ -39,7 +39,7 @@ type OwnershipChange struct {
 // timeout. So fn must not call Stop.
 func (n *Node) OnOwnership(service string, fn func(OwnershipChange)) {
 	h := &ownershipHook{service: wire.ServiceID(service), fn: fn}
-	h.table, _ = n.Table().With(nil) // a table without members can always be made
+	h.table, _ = n.ClusterTable().With(nil) // a table without members can always be made
 	n.life.mu.Lock()
 	n.life.hooks = append(n.life.hooks, h)
 	n.life.mu.Unlock()

@@ -53,7 +53,7 @@ func (o *owned) has(t *testing.T, n *Node) {
 		if o.problem != nil {
 			t.Fatal(o.problem)
 		}
-		want := n.Table().Owned(n.Name())
+		want := n.ClusterTable().Owned(n.Name())
 		if len(want) != len(o.holds) || slices.ContainsFunc(want, func(p uint32) bool { return !o.holds[p] }) {
 			return fmt.Errorf("%d partitions, want %d", len(o.holds), len(want))
 		}
@@ -94,7 +94,7 @@ func TestOnOwnership(t *testing.T) {
 			t.Errorf("the hook was told that %v joined, %v left, %v changed", c.Joined, c.Left, c.Changed)
 		}
 		early.mu.Unlock()
-		if !slices.Equal(last.Left, []string{"c"}) || last.Moved < last.Required || last.Required == 0 || last.New != a.Table().Fingerprint().String() {
+		if !slices.Equal(last.Left, []string{"c"}) || last.Moved < last.Required || last.Required == 0 || last.New != a.ClusterTable().Fingerprint().String() {
 			t.Errorf("the last change: %+v", last)
 		}
 		// A leaving node's hook is notified of the loss of all partitions before Stop returns.

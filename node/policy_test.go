@@ -108,7 +108,7 @@ func TestPriorityIsInherited(t *testing.T) {
 		l.do["on"] = func(ctx context.Context, n *Node, req *job) (*report, error) {
 			var opts []rpc.CallOption
 			if len(req.Data) > 0 {
-				opts = append(opts, rpc.AtPriority(rpc.Sheddable))
+				opts = append(opts, rpc.CallPriority(rpc.Sheddable))
 			}
 			return work.Call(ctx, n, &job{Do: "tell"}, append(opts, rpc.Peer("a"))...)
 		}
@@ -119,8 +119,8 @@ func TestPriorityIsInherited(t *testing.T) {
 			want string
 		}{
 			{"", nil, "default"},
-			{"", []rpc.CallOption{rpc.AtPriority(rpc.Critical)}, "critical"},
-			{"own", []rpc.CallOption{rpc.AtPriority(rpc.Critical)}, "sheddable"},
+			{"", []rpc.CallOption{rpc.CallPriority(rpc.Critical)}, "critical"},
+			{"own", []rpc.CallOption{rpc.CallPriority(rpc.Critical)}, "sheddable"},
 		} {
 			got, err := work.Call(t.Context(), a, &job{Do: "on", Data: []byte(c.own)}, append(c.give, rpc.Peer("b"))...)
 			if err != nil || string(got.Data) != c.want {
@@ -161,7 +161,7 @@ func TestEjection(t *testing.T) {
 func TestHedgeP95(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		hedged := rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent(), rpc.Hedge(rpc.HedgeP95))
+		hedged := rpc.NewMethod[job, report]("lab.Safe", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: rpc.HedgeP95}))
 		release := make(chan struct{})
 		var slow atomic.Bool
 		l.do["maybe slow"] = func(ctx context.Context, n *Node, _ *job) (*report, error) {

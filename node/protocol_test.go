@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -46,7 +47,7 @@ func TestProtocolIsPinned(t *testing.T) {
 // placementFacts describes how members are encoded, and which keys they get with default settings.
 func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
-	params := n.Table().Params()
+	params := n.ClusterTable().Params()
 	both := member.NewServices("cart", "example.v1.Orders")
 	event := adminrpc.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
 	for i, meta := range []member.Meta{
@@ -71,7 +72,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 		add("state %d %v", s, s)
 	}
 	for _, key := range []string{"", "a", "user-42", "ключ", "\x00\xff", strings.Repeat("long", 20)} {
-		add("key %+q partition %d", key, n.Table().Partition(key))
+		add("key %+q partition %d", key, n.ClusterTable().Partition(key))
 	}
 	if err := n.router.Apply(&event); err != nil {
 		t.Fatal(err)
@@ -91,7 +92,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 // methodFacts describes the built-in methods, and the messages that members send each other.
 func methodFacts(n *Node) (facts []string) {
 	for _, name := range n.server.Methods() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.Spec(name).Streams()))
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, rpcstate.OfSpec(n.server.Spec(name)).Stream))
 	}
 	var describe func(path string, typ reflect.Type)
 	describe = func(path string, typ reflect.Type) {
@@ -110,10 +111,10 @@ func methodFacts(n *Node) (facts []string) {
 		}
 	}
 	for name, messages := range map[string][2]any{
-		adminrpc.Ping.Name():   {adminrpc.PingRequest{}, adminrpc.PingReply{}},
-		join.Reach.Name():      {join.ReachRequest{}, join.ReachReply{}},
-		handoff.Confirm.Name(): {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
-		handoff.Push.Name():    {handoff.PushRequest{}, handoff.PushReply{}},
+		adminrpc.Ping.Name():       {adminrpc.PingRequest{}, adminrpc.PingReply{}},
+		join.Reach.Name():          {join.ReachRequest{}, join.ReachReply{}},
+		handoff.Confirm.Name():     {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
+		handoff.Push.Spec().Name(): {handoff.PushRequest{}, handoff.PushReply{}},
 	} {
 		describe(name+" request", reflect.TypeOf(messages[0]))
 		describe(name+" reply", reflect.TypeOf(messages[1]))

@@ -83,7 +83,7 @@ func TestUnreachableNodeCannotJoin(t *testing.T) {
 			}
 			return nil
 		})
-		if v := a.Members().Version; len(a.Members().Members) != 1 || a.Table().Len() != 1 {
+		if v := a.Members().Version; len(a.Members().Members) != 1 || a.ClusterTable().Len() != 1 {
 			t.Errorf("the member has %v, version %d", a.Members().Names(), v)
 		}
 	})

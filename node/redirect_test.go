@@ -43,9 +43,9 @@ func TestRedirectIsFollowed(t *testing.T) {
 		injectOwners(t, a, "a", "b")
 		followed := 0
 		for _, key := range keys {
-			_, believed := a.Table().Lookup(key)
+			_, believed := a.ClusterTable().Lookup(key)
 			var who string
-			got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Answered(&who))
+			got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.AnsweredBy(&who))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -115,7 +115,7 @@ func TestHandlerRefusalTriesNextOwner(t *testing.T) {
 			})
 			await(t, "a refusal", refused)
 		}
-		nodes[1].SetServing(false)
+		nodes[1].SetNodeServing(false)
 		wg.Wait()
 	})
 }
@@ -227,7 +227,7 @@ func TestViewChangeInterruptsBackoff(t *testing.T) {
 
 // keyIn returns a key of a partition; empty if there is no such partition.
 func keyIn(n *Node, partition int64) string {
-	table := n.Table()
+	table := n.ClusterTable()
 	for i := 0; partition >= 0 && partition < int64(table.Params().Partitions); i++ {
 		if key := fmt.Sprint("key-", i); int64(table.Partition(key)) == partition {
 			return key
@@ -263,10 +263,10 @@ func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		a, b := nodes[0], nodes[1]
-		partitions := int64(b.Table().Params().Partitions)
+		partitions := int64(b.ClusterTable().Params().Partitions)
 		for p := range partitions {
 			code, hint, fingerprint := ask(t, a, "b", p)
-			owner := b.Table().Owner(uint32(p))
+			owner := b.ClusterTable().Owner(uint32(p))
 			want := rpc.NotOwner
 			if owner == "b" {
 				want, owner = rpc.OK, ""
@@ -274,7 +274,7 @@ func TestOnlyOwnedKeysAreExecuted(t *testing.T) {
 			if code != want || hint != owner {
 				t.Errorf("partition %d: %v, hint %q; want %v, %q", p, code, hint, want, owner)
 			}
-			if refused := fingerprint == uint64(b.Table().Fingerprint()); refused != (want == rpc.NotOwner) {
+			if refused := fingerprint == uint64(b.ClusterTable().Fingerprint()); refused != (want == rpc.NotOwner) {
 				t.Errorf("partition %d: fingerprint %x with %v", p, fingerprint, code)
 			}
 			if ran := l.executed(fmt.Sprint("partition ", p)); (len(ran) == 1) != (want == rpc.OK) {
@@ -301,7 +301,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		key := keysOf(a, "b", 1)[0]
 		other := keysOf(a, "a", 1)[0]
-		partition := int64(a.Table().Partition(key))
+		partition := int64(a.ClusterTable().Partition(key))
 		conn, err := a.router.View().Peers["b"].Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -310,7 +310,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 		for what, m := range map[string]wire.Meta{
 			"of another owner":       {Partition: partition, Key: []byte(other)},
 			"none":                   {Partition: partition},
-			"longer than any":        {Partition: int64(a.Table().Partition(long)), Key: []byte(long)},
+			"longer than any":        {Partition: int64(a.ClusterTable().Partition(long)), Key: []byte(long)},
 			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: wire.ForFailover},
 			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: wire.ForSpill},
 		} {

@@ -65,7 +65,7 @@ func TestOwnershipHookAcrossQuickRestart(t *testing.T) {
 			}
 		}
 		nodes := l.cluster("a", "b", "c")
-		before := nodes[0].Table()
+		before := nodes[0].ClusterTable()
 		hooks := map[string]*ownedSet{"b": watchOwnership(nodes[1]), "c": watchOwnership(nodes[2])}
 		for name, h := range hooks {
 			h.owns(t, name, before)
@@ -77,7 +77,7 @@ func TestOwnershipHookAcrossQuickRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		agree(t, nodes...)
-		if nodes[0].Table().Fingerprint() != before.Fingerprint() {
+		if nodes[0].ClusterTable().Fingerprint() != before.Fingerprint() {
 			t.Error("the table is another one than before")
 		}
 		for name, h := range hooks {
@@ -143,7 +143,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b")
 		a, b := nodes[0], nodes[1]
-		before := a.Table().Fingerprint()
+		before := a.ClusterTable().Fingerprint()
 		stop, calls := keepCalling(t, nodes)
 		for _, name := range []string{"a", "b"} {
 			twin := l.build(l.config(name))
@@ -157,7 +157,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 		if failed := await(t, "the calls", calls); failed != nil {
 			t.Errorf("meanwhile a call failed: %v", failed)
 		}
-		if agree(t, a, b); a.Table().Fingerprint() != before {
+		if agree(t, a, b); a.ClusterTable().Fingerprint() != before {
 			t.Error("the table changed")
 		}
 	})

@@ -25,16 +25,16 @@ func (n *Node) HandleService(service string, fn ServiceFunc) error {
 	return n.server.HandleService(service, fn)
 }
 
-// SetServing announces whether the application can serve. Use it when the process is healthy but
+// SetNodeServing announces whether the application can serve. Use it when the process is healthy but
 // its database, for example, is not. While the application cannot serve, the node owns no keys and
 // gets no calls to rpc.Any. It still routes its own calls, and calls to rpc.Peer still reach it.
-// The change spreads by gossip, so calls may still arrive for a moment. SetServing may be called
+// The change spreads by gossip, so calls may still arrive for a moment. SetNodeServing may be called
 // before Start.
-func (n *Node) SetServing(can bool) error {
+func (n *Node) SetNodeServing(can bool) error {
 	return n.announcer.SetServing(can)
 }
 
-// SetServiceServing is SetServing for one service. A service is what precedes the last dot of a
+// SetServiceServing is SetNodeServing for one service. A service is what precedes the last dot of a
 // method's name: "greeter" for "greeter.Hello", and "example.orders.v1.Orders" for
 // "example.orders.v1.Orders.Get". If this node cannot serve it, the other members that serve it own
 // its keys. If none of them can, they keep its keys, and their handlers return the errors. The
@@ -46,15 +46,16 @@ func (n *Node) SetServiceServing(service string, can bool) error {
 	return n.announcer.SetServiceServing(service, can)
 }
 
-// SetAppStatus publishes the health of the node's app: in Readiness, the metrics, mesh.Ping and
+// SetAppStatus publishes the health of the node's app: in Healthy, the metrics, mesh.Ping and
 // mesh.Activity, and by gossip in mesh.Members of every member. It does not affect routing; use
 // SetServiceServing to move keys away from an unhealthy app. It may be called before Start.
 func (n *Node) SetAppStatus(status admin.AppStatus) { n.announcer.SetApp(status) }
 
-// Readiness is the result of a readiness probe: the node is Ready, it can connect to most members, it agrees
+// Healthy reports whether a load balancer should use the node, and if not, why. /readyz returns it.
+// It requires that the node is Ready, it can connect to most members, it agrees
 // with them on where entities are kept, it can use the store if they can, and its app, if it has one, is healthy. A
 // node that is Ready still routes and forwards calls.
-func (n *Node) Readiness() (ready bool, why string) {
+func (n *Node) Healthy() (ready bool, why string) {
 	ready, why = n.Ready()
 	if problem := n.problem(); ready && problem != "" {
 		return false, problem
@@ -65,7 +66,7 @@ func (n *Node) Readiness() (ready bool, why string) {
 	return ready, why
 }
 
-// ServiceFunc serves the calls of a whole service. req and the reply are encoded: see rpc.Untyped.
+// ServiceFunc serves the calls of a whole service. req and the reply are encoded: see rpc.Encode.
 // req is valid until the function returns. The context has the rpc.Info of the call.
 //
 // As with any handler, the call counts as executed whatever error the function returns, unless it

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -27,7 +28,7 @@ func TestSpill(t *testing.T) {
 			return &report{Node: n.Name(), Data: fmt.Append(nil, info.Spilled)}, nil
 		}
 		nodes := l.cluster("a", "b", "c", "d")
-		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Spill: 1.25}))
+		spread := rpc.NewMethod[job, report]("lab.Spread", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Spill: 1.25}))
 		for _, n := range nodes {
 			spread.Handle(n, func(ctx context.Context, req *job) (*report, error) { return l.serve(ctx, n, req) })
 		}
@@ -39,13 +40,14 @@ func TestSpill(t *testing.T) {
 		}
 		key := keysOwned(a, 1, "b", "c", "d")[0]
 		var wg sync.WaitGroup
+		var from rpc.Caller = a
 		many := func(m rpc.Method[job, report], n int, opts ...rpc.CallOption) map[string]int {
 			var mu sync.Mutex
 			got := make(map[string]int)
 			opts = append(opts, rpc.Key(key), rpc.Timeout(waitTimeout))
 			for range n {
 				wg.Go(func() {
-					r, err := m.Call(t.Context(), a, &job{Do: "wait"}, opts...)
+					r, err := m.Call(t.Context(), from, &job{Do: "wait"}, opts...)
 					if err != nil {
 						t.Error(err)
 						return
@@ -69,19 +71,31 @@ func TestSpill(t *testing.T) {
 		if got := many(spread, 60); got["b"] < 10 || got["c"] < 10 || got["d"] < 1 {
 			t.Errorf("60 calls at once went to %v", got)
 		}
-		if got := many(safe, 60, rpc.Balance(rpc.Bounded)); got["b"] != 60 {
+		from = balanced{a, dispatch.Bounded}
+		if got := many(safe, 60); got["b"] != 60 {
 			t.Errorf("a method whose servers do not agree: %v", got)
 		}
-		if got := many(work, 60, rpc.Balance(rpc.Bounded)); got["b"] != 60 {
+		if got := many(work, 60); got["b"] != 60 {
 			t.Errorf("what is not idempotent: %v", got)
 		}
 		if got := many(spread, 60, rpc.OwnerOnly()); got["b"] != 60 {
 			t.Errorf("owner only: %v", got)
 		}
-		if got := many(spread, 5, rpc.Balance(rpc.Bounded)); got["b"] != 5 {
+		if got := many(spread, 5); got["b"] != 5 {
 			t.Errorf("a few calls: %v", got)
 		}
-		_, err := safe.Call(t.Context(), a, &job{}, rpc.Key(key), rpc.Balance(rpc.LeastLoaded))
+		_, err := safe.Call(t.Context(), balanced{a, rpc.LeastLoaded}, &job{}, rpc.Key(key))
 		wantCode(t, err, rpc.InvalidArgument)
 	})
+}
+
+// balanced sets the balancer of keyed calls, as a forwarded request can.
+type balanced struct {
+	rpc.Caller
+	balancer rpc.Balancer
+}
+
+func (b balanced) Invoke(ctx context.Context, call *rpc.Call) error {
+	call.Dest.Balancer = b.balancer
+	return b.Caller.Invoke(ctx, call)
 }

@@ -148,8 +148,8 @@ func TestStartWaitsForMinMembers(t *testing.T) {
 					return nil
 				})
 				for _, n := range nodes[:2] {
-					if ready, _ := n.Ready(); ready || n.Table().Len() != 0 {
-						t.Errorf("%s is ready (%v) before the third came, with %d owners", n.Name(), ready, n.Table().Len())
+					if ready, _ := n.Ready(); ready || n.ClusterTable().Len() != 0 {
+						t.Errorf("%s is ready (%v) before the third came, with %d owners", n.Name(), ready, n.ClusterTable().Len())
 					}
 				}
 			}

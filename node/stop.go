@@ -323,7 +323,7 @@ func (n *Node) askFingerprints(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	mine := n.Table().Fingerprint().String()
+	mine := n.ClusterTable().Fingerprint().String()
 	for _, r := range results {
 		// Do not wait for members that cannot be reached, only for slow ones. A joining node does
 		// not route by a table yet.

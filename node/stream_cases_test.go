@@ -42,7 +42,7 @@ func streamDeadlines() []streamCase {
 		call []rpc.CallOption
 		ctx  bool
 	}{
-		"method": {opts: []rpc.MethodOption{rpc.DefaultTimeout(soon)}}, "call": {call: []rpc.CallOption{rpc.Timeout(soon)}}, "context": {ctx: true},
+		"method": {opts: []rpc.MethodOption{rpc.MethodTimeout(soon)}}, "call": {call: []rpc.CallOption{rpc.Timeout(soon)}}, "context": {ctx: true},
 	} {
 		read := func(t *testing.T, open opener) string {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -90,7 +90,7 @@ func streamDeadlines() []streamCase {
 		)
 	}
 	return append(all, streamCase{
-		name: "unread behind the deadline", opts: []rpc.MethodOption{rpc.DefaultTimeout(soon)}, timed: true,
+		name: "unread behind the deadline", opts: []rpc.MethodOption{rpc.MethodTimeout(soon)}, timed: true,
 		want: "[0 1 2 3 4 5 6 7 8 9] EOF, EOF | fine",
 		serve: func(_ context.Context, s *rawServer, told chan<- string) error {
 			told <- describeEnd(sendTen(s.Send))

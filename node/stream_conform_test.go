@@ -134,7 +134,7 @@ func conformStreams(t *testing.T, paths map[string][2]*Node, cases []streamCase)
 						})
 					}
 					got += " | " + await(t, "the handler's end", handler)
-					if got = strings.ReplaceAll(got, streams[i].Name(), "M"); got != c.want {
+					if got = strings.ReplaceAll(got, streams[i].Spec().Name(), "M"); got != c.want {
 						t.Errorf("observed %q, want %q", got, c.want)
 					}
 				})
@@ -221,7 +221,7 @@ func streamEnds() []streamCase {
 		call []rpc.CallOption
 		ctx  bool
 	}{
-		"no deadline": {}, "deadline of the method": {opts: []rpc.MethodOption{rpc.DefaultTimeout(waitTimeout)}},
+		"no deadline": {}, "deadline of the method": {opts: []rpc.MethodOption{rpc.MethodTimeout(waitTimeout)}},
 		"deadline of the call": {call: []rpc.CallOption{rpc.Timeout(waitTimeout)}}, "deadline of the context": {ctx: true},
 	} {
 		read := func(t *testing.T, open opener) string {

@@ -28,7 +28,7 @@ var sums = rpc.NewStream[countRequest, countReply]("test.Sums")
 
 func handleSums(n *Node) {
 	sums.Handle(n, func(ctx context.Context, s *rpc.ServerStream[countRequest, countReply]) error {
-		if info, ok := rpc.InfoFrom(ctx); !ok || info.Method != sums.Name() {
+		if info, ok := rpc.InfoFrom(ctx); !ok || info.Method != sums.Spec().Name() {
 			return rpc.Errorf(rpc.Internal, "the context does not know its stream")
 		}
 		sum := 0
@@ -59,7 +59,7 @@ func startStreamCluster(t *testing.T) []*Node {
 }
 
 // openSums opens sums on a node by name.
-func openSums(t *testing.T, c rpc.StreamCaller, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
+func openSums(t *testing.T, c rpc.Caller, opts ...rpc.CallOption) *rpc.ClientStream[countRequest, countReply] {
 	t.Helper()
 	s, err := sums.Open(t.Context(), c, opts...)
 	if err != nil {
@@ -78,7 +78,7 @@ func TestStreamReachesItsNode(t *testing.T) {
 		client := dial(t, a, client.Config{})
 		for _, c := range []struct {
 			name, want string
-			from       rpc.StreamCaller
+			from       rpc.Caller
 			opt        rpc.CallOption
 		}{
 			{"peer", "b", a, rpc.Peer("b")},
@@ -87,9 +87,10 @@ func TestStreamReachesItsNode(t *testing.T) {
 			{"key of its own", "a", a, rpc.Key(keyOf(a, "a"))},
 			{"client", "a", client, rpc.Any(rpc.RoundRobin)},
 		} {
-			s := openSums(t, c.from, c.opt)
-			if s.Peer() != c.want {
-				t.Errorf("%s: served by %s, want %s", c.name, s.Peer(), c.want)
+			var by string
+			s := openSums(t, c.from, c.opt, rpc.AnsweredBy(&by))
+			if by != c.want {
+				t.Errorf("%s: served by %s, want %s", c.name, by, c.want)
 			}
 			go func() {
 				for n := range 1000 {
@@ -153,7 +154,7 @@ func TestStreamOpenErrors(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := startStreamCluster(t)
 		lost := rpc.NewStream[countRequest, countReply]("test.Nobody")
-		asCall := rpc.NewMethod[countRequest, countReply](sums.Name())
+		asCall := rpc.NewMethod[countRequest, countReply](sums.Spec().Name())
 		asStream := rpc.NewStream[job, report](work.Name())
 		for _, where := range []string{"a", "b"} {
 			opt := rpc.Peer(where)
@@ -166,7 +167,7 @@ func TestStreamOpenErrors(t *testing.T) {
 				}
 			}
 		}
-		if _, err := sums.Open(t.Context(), nodes[0], rpc.All()); !errors.Is(err, rpc.InvalidArgument) {
+		if _, err := sums.Open(t.Context(), nodes[0], rpc.Owners("k", 2)); !errors.Is(err, rpc.InvalidArgument) {
 			t.Errorf("to all: %v", err)
 		}
 		if _, err := sums.Open(t.Context(), nodes[0], rpc.Peer("nobody")); !errors.Is(err, rpc.NotFound) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
@@ -201,7 +202,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				calls.Wait()
 				_, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("c"))
 				wantCode(t, err, rpc.Unavailable)
-				if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToAll}); fmt.Sprint(names) != "[a b]" {
+				if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpcstate.ToAll}); fmt.Sprint(names) != "[a b]" {
 					t.Errorf("all are %v", names)
 				}
 				if nodes[0].Stats()["identities_refused"] == 0 {
@@ -265,7 +266,7 @@ func TestJoinWaitsForIdentityChecks(t *testing.T) {
 			return nil
 		})
 		// The node makes no table of a alone, and does not announce that it serves.
-		if table := b.Table(); table.Len() != 0 {
+		if table := b.ClusterTable(); table.Len() != 0 {
 			t.Errorf("b has a table of %v", table.Members())
 		}
 		if m, seen := nodes[0].Members().Find("b"); seen && m.State != membership.StateJoining {

@@ -76,7 +76,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 		some.Handle(c, func(context.Context, *job) (*report, error) { return &report{Node: "c"}, nil })
 		for _, key := range keysOf(b, "c", 20) {
 			injectOwners(t, a, "b", "a")
-			if _, believed := a.Table().Lookup(key); believed != "b" {
+			if _, believed := a.ClusterTable().Lookup(key); believed != "b" {
 				continue
 			}
 			if got, err := some.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil || got.Node != "c" {
@@ -88,7 +88,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 			}
 			for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill} {
 				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: wire.Meta{
-					Partition: int64(b.Table().Partition(key)), Key: []byte(key), Takeover: way,
+					Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key), Takeover: way,
 				}})
 				if err != nil {
 					t.Fatal(err)

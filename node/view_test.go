@@ -72,7 +72,7 @@ func TestLeavingMemberFinishesCalls(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, release, answered := startBlockedCall(t)
 		injectMemberB(a, func(m *member.Info) bool { m.State = membership.StateDraining; return true })
-		if a.Table().Has("b") || a.router.View().Peers["b"] == nil {
+		if a.ClusterTable().Has("b") || a.router.View().Peers["b"] == nil {
 			t.Error("who drains owns keys still, or cannot be called")
 		}
 		injectMemberB(a, removed)
@@ -100,7 +100,7 @@ func TestRestartedMemberGetsNewConnection(t *testing.T) {
 		if peer().Peer != first {
 			t.Error("a new weight made a new connection")
 		}
-		if m, _ := a.Table().Member("b"); m.Weight != 3 {
+		if m, _ := a.ClusterTable().Member("b"); m.Weight != 3 {
 			t.Errorf("the table has the weight %v", m.Weight)
 		}
 		injectMemberB(a, func(m *member.Info) bool { m.Boot++; return true })
@@ -170,8 +170,8 @@ func TestNoServingAfterStop(t *testing.T) {
 		if err := a.joiner.Join(ctx); !first || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("join gives %v", err)
 		}
-		if ready, _ := a.Ready(); ready || a.Table().Len() > 0 {
-			t.Errorf("ready %v with %d owners", ready, a.Table().Len())
+		if ready, _ := a.Ready(); ready || a.ClusterTable().Len() > 0 {
+			t.Errorf("ready %v with %d owners", ready, a.ClusterTable().Len())
 		}
 	})
 }

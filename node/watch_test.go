@@ -38,7 +38,7 @@ func TestWatchResyncsOnFingerprintMismatch(t *testing.T) {
 		l := newHarness(t)
 		l.edit = func(cfg *Config) {
 			cfg.Interceptors.Server = []rpc.ServerInterceptor{func(ctx context.Context, about *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-				if about.Method == adminrpc.Watch.Name() {
+				if about.Method == adminrpc.Watch.Spec().Name() {
 					req = lossyWatch{req.(rpc.RawStream)}
 				}
 				return next(ctx, req)
@@ -100,7 +100,7 @@ func TestSlowWatcherBlocksNobody(t *testing.T) {
 		awaitClientView(t, awake, 3)
 		const changes = 20
 		for i := range changes {
-			if err := nodes[2].SetServing(i%2 == 1); err != nil {
+			if err := nodes[2].SetNodeServing(i%2 == 1); err != nil {
 				t.Fatal(err)
 			}
 			awaitClientView(t, awake, 2+i%2)
@@ -110,7 +110,7 @@ func TestSlowWatcherBlocksNobody(t *testing.T) {
 		}
 		agree(t, append(nodes, l.start("late"))...)
 		events, last := 0, ""
-		for want := nodes[0].Table().Fingerprint().String(); last != want; events++ {
+		for want := nodes[0].ClusterTable().Fingerprint().String(); last != want; events++ {
 			e, err := sleepers[0].Recv()
 			if err != nil {
 				t.Fatalf("after %d events: %v", events, err)
@@ -127,7 +127,7 @@ func TestSlowWatcherBlocksNobody(t *testing.T) {
 				return nil
 			}
 			serving = !serving
-			return errors.Join(errors.New("no stream has stalled"), nodes[2].SetServing(serving))
+			return errors.Join(errors.New("no stream has stalled"), nodes[2].SetNodeServing(serving))
 		})
 		var err error
 		for err == nil {

@@ -89,8 +89,8 @@ func TestAddRejectsInvalidCalls(t *testing.T) {
 			"long key": {Method: "s.M", Key: long[:1025]},
 			"long id":  {Method: "s.M", Key: "k", ID: long[:129]},
 			"timer id": {Method: "s.M", Key: "k", ID: "mesh-timer-x"},
-			"reserved": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"mesh-message": ""}},
-			"metadata": {Method: "s.M", Key: "k", Metadata: rpc.Metadata{"m": long}},
+			"reserved": {Method: "s.M", Key: "k", Metadata: map[string]string{"mesh-message": ""}},
+			"metadata": {Method: "s.M", Key: "k", Metadata: map[string]string{"m": long}},
 		} {
 			if _, err := queuerpc.Send(t.Context(), via, call); rpc.CodeOf(err) != rpc.InvalidArgument || !rpc.NotExecuted(err) {
 				t.Errorf("%s: got %v", name, err)

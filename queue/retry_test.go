@@ -42,7 +42,7 @@ func TestHandlerErrorsBlockKeyOnlyForMinutes(t *testing.T) {
 
 func TestMethodDeclaresItsTimeoutAndRetries(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
-		slow := rpc.NewMethod[struct{}, struct{}]("work.Slow", rpc.DefaultTimeout(2*time.Minute))
+		slow := rpc.NewMethod[struct{}, struct{}]("work.Slow", rpc.MethodTimeout(2*time.Minute))
 		hung := rpc.NewMethod[struct{}, struct{}]("work.Hung", rpc.MessageRetries(2, time.Minute))
 		var runs atomic.Int32
 		work := func(ctx context.Context, _ *struct{}) (*struct{}, error) {

@@ -175,8 +175,8 @@ func TestNotExecuted(t *testing.T) {
 	}
 	for what, call := range map[string]func() error{
 		"timeout": func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Timeout(-1)); return err },
-		"many":    func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, All()); return err },
-		"send":    func() error { return hello().Notify(t.Context(), abortingCaller{}, nil, All()) },
+		"many":    func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Owners("k", 2)); return err },
+		"send":    func() error { return hello().Notify(t.Context(), abortingCaller{}, nil, Owners("k", 2)) },
 		"gather":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Key("k")); return err },
 		"owners":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Owners("k", 0)); return err },
 		"enqueue": func() error { _, err := hello().Send(t.Context(), nil, nil); return err },
@@ -194,11 +194,11 @@ func TestCallReached(t *testing.T) {
 	rpcstate.OfCall(&tracked).TrackCopies()
 	early, late := plain, tracked
 	rpcstate.OfCall(&late).MarkReached()
-	if plain.Reached() || early.Reached() || !tracked.Reached() || !late.Reached() {
+	if rpcstate.OfCall(&plain).Reached() || rpcstate.OfCall(&early).Reached() || !rpcstate.OfCall(&tracked).Reached() || !rpcstate.OfCall(&late).Reached() {
 		t.Error("copies are not tracked")
 	}
 	rpcstate.OfCall(&plain).MarkReached()
-	if !plain.Reached() {
+	if !rpcstate.OfCall(&plain).Reached() {
 		t.Error("a call that was reached does not say so")
 	}
 }

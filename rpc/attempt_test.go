@@ -13,25 +13,25 @@ func TestReachedCoversCopies(t *testing.T) {
 	c := new(Call)
 	rpcstate.OfCall(c).TrackCopies()
 	early, late := *c, *c
-	if c.Reached() {
+	if rpcstate.OfCall(c).Reached() {
 		t.Error("reached before any attempt")
 	}
 	rpcstate.OfCall(&early).MarkReached()
-	if !c.Reached() || !late.Reached() {
+	if !rpcstate.OfCall(c).Reached() || !rpcstate.OfCall(&late).Reached() {
 		t.Error("the attempt at a copy is not seen")
 	}
 	rpcstate.OfCall(&early).TrackCopies() // by another node, which carries the copy
-	if !c.Reached() {
+	if !rpcstate.OfCall(c).Reached() {
 		t.Error("forgotten when the copy was carried elsewhere")
 	}
 	c.release()
 	rpcstate.OfCall(c).TrackCopies()
 	rpcstate.OfCall(&late).MarkReached()
-	if c.Reached() {
+	if rpcstate.OfCall(c).Reached() {
 		t.Error("a copy of an earlier call counts")
 	}
 	rpcstate.OfCall(c).MarkReached()
-	if !c.Reached() {
+	if !rpcstate.OfCall(c).Reached() {
 		t.Error("the attempt at the call itself is not seen")
 	}
 }

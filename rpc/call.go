@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
@@ -18,11 +17,12 @@ type (
 	infoState  = rpcstate.InfoHolder
 )
 
-// Caller sends calls. *node.Node implements it.
+// Caller sends calls. Nodes and clients implement it.
 type Caller interface {
-	// Invoke makes the call and sets call.Reply and call.Peer. Errors are *Error or wrap one.
+	// Invoke makes the call and sets call.Reply and call.Peer. For a Stream it sets call.Stream, once
+	// the serving node has accepted it. Errors are *Error or wrap one.
 	Invoke(ctx context.Context, call *Call) error
-	// Targets resolves a ToAll or ToOwners destination to node names.
+	// Targets resolves the destination of a Gather to node names.
 	Targets(ctx context.Context, dest Dest) ([]string, error)
 }
 
@@ -51,7 +51,7 @@ type Handler struct {
 type Call struct {
 	Spec     *Spec
 	Dest     Dest
-	Metadata Metadata // may be nil; interceptors add to it with SetMetadata
+	Metadata map[string]string // may be nil; interceptors add to it with SetMetadata
 	Timeout  time.Duration
 	OneWay   bool
 	// OwnerOnly disables failover and spilling: only the key's primary owner may serve the call.
@@ -68,15 +68,11 @@ type Call struct {
 	Into  *[]byte // buffer for a reply of type []byte; may be nil
 
 	// Peer is the name of the node that answered, with a reply or an error. It is empty if none
-	// did. See Answered for the answers that do not count.
+	// did. See AnsweredBy for the answers that do not count.
 	Peer string
 	// Stream is the stream opened by Open, and nil for unary calls. An interceptor may wrap it to
 	// observe the messages.
 	Stream RawStream
-
-	// Attempts, if not nil, observes each attempt. Client interceptors may set it, as package
-	// telemetry does.
-	Attempts AttemptObserver
 
 	callState
 }
@@ -87,159 +83,31 @@ var calls = sync.Pool{New: func() any { return new(Call) }}
 // DestKind says how the target nodes of a call are selected.
 type DestKind uint8
 
-// The kinds of destinations.
+// The kinds of destinations of a Call. Gather passes others to Caller.Targets.
 const (
-	ToAny    DestKind = iota // any node
-	ToKey                    // the owner of a key
-	ToPeer                   // one node by name
-	ToAll                    // all nodes
-	ToOwners                 // the first N owners of a key
+	ToAny  DestKind = iota // any node
+	ToKey                  // the owner of a key
+	ToPeer                 // one node by name
 )
-
-// String returns the name of the option that sets this kind of destination.
-func (k DestKind) String() string {
-	return [...]string{"Any", "Key", "Peer", "All", "Owners"}[k]
-}
 
 // Dest is the destination of a call.
 type Dest struct {
-	Kind   DestKind
-	Key    string // ToKey, ToOwners
-	Peer   string // ToPeer
-	N      int    // ToOwners
-	Policy Policy // ToAny, and ToKey: Bounded or empty
-	// Service selects the partition table for ToOwners. Empty means the cluster-wide table.
+	Kind     DestKind
+	Key      string   // ToKey, Owners
+	Peer     string   // ToPeer
+	N        int      // Owners
+	Balancer Balancer // ToAny
+	// Service selects the partition table for Owners. Empty means the cluster-wide table.
 	Service string
-}
-
-func (d *Dest) many() bool { return d.Kind == ToAll || d.Kind == ToOwners }
-
-// Metadata holds key-value pairs that are sent with a call. Keys and values may contain any bytes.
-// The limits are 128 pairs and 52 KiB in total.
-type Metadata map[string]string
-
-type optionKind uint8
-
-const (
-	optDest optionKind = iota
-	optMetadata
-	optTimeout
-	optAnswered
-	optInto
-	optPolicy
-	optOwnerOnly
-	optPriority
-	optID
-	optOnBehalf
-	optAfter
-)
-
-// CallOption configures one call. It is a plain value, so options do not allocate.
-type CallOption struct {
-	kind     optionKind
-	dest     Dest
-	key, val string
-	timeout  time.Duration
-	n        int
-	peer     *string
-	into     *[]byte
-	caller   *Identity
-}
-
-// Key sends the call to the node that owns the key. A key is any string of at most 8 KiB.
-func Key(key string) CallOption { return CallOption{dest: Dest{Kind: ToKey, Key: key}} }
-
-// Peer sends the call to the node with that name.
-func Peer(name string) CallOption { return CallOption{dest: Dest{Kind: ToPeer, Peer: name}} }
-
-// Any sends the call to any node that serves the method. The policy picks the node.
-func Any(policy Policy) CallOption { return CallOption{dest: Dest{Kind: ToAny, Policy: policy}} }
-
-// All sends the call to every member, whether or not it serves the method. Use it with Gather.
-func All() CallOption { return CallOption{dest: Dest{Kind: ToAll}} }
-
-// Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather.
-func Owners(key string, n int) CallOption {
-	return CallOption{dest: Dest{Kind: ToOwners, Key: key, N: n}}
-}
-
-// WithMetadata adds a key and its value to the call's metadata.
-func WithMetadata(key, value string) CallOption {
-	return CallOption{kind: optMetadata, key: key, val: value}
-}
-
-// Timeout limits the call to d, which must be positive. The context's deadline applies as well.
-func Timeout(d time.Duration) CallOption { return CallOption{kind: optTimeout, timeout: d} }
-
-// Answered stores the name of the node that answered in *by, whether with a reply or an error. A
-// redirect does not set *by, nor does a reply that the calling node cannot decode. Gather ignores
-// it.
-func Answered(by *string) CallOption { return CallOption{kind: optAnswered, peer: by} }
-
-// IdempotencyKey sets an idempotency key of 1 to 128 bytes.
-//
-// With Call and Send, a durable entity applies only the first call with the key, and answers later
-// ones with the same result for as long as it retains it. Other methods reject the call with
-// FailedPrecondition. With Enqueue, the key is the id of the durable call, and enqueuing it again
-// does not add a second call.
-func IdempotencyKey(id string) CallOption { return CallOption{kind: optID, val: id} }
-
-// Into provides the buffer for the reply of a method whose Reply is []byte, which saves an
-// allocation. The call overwrites *memory, grows it if necessary, and returns memory as the reply.
-// Do not access the buffer during the call or share it between concurrent calls. Its content is
-// undefined after a failure.
-func Into(memory *[]byte) CallOption { return CallOption{kind: optInto, into: memory} }
-
-func (c *Call) apply(opts []CallOption) error {
-	var policy Policy // applied last, so that the order of the options does not matter
-	for i := range opts {
-		o := &opts[i]
-		switch o.kind {
-		case optDest:
-			c.Dest = o.dest
-		case optMetadata:
-			c.SetMetadata(o.key, o.val)
-		case optTimeout:
-			if o.timeout <= 0 {
-				return reject(InvalidArgument, "%s: a timeout of %v; want a positive one", c.Spec.name, o.timeout)
-			}
-			c.Timeout = o.timeout
-		case optAnswered:
-			rpcstate.OfCall(c).PeerOut = o.peer
-		case optInto:
-			c.Into = o.into
-		case optPolicy:
-			policy = o.dest.Policy
-		case optOwnerOnly:
-			c.OwnerOnly = true
-		case optID:
-			if o.val == "" || len(o.val) > callid.MaxLength {
-				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), callid.MaxLength)
-			}
-			rpcstate.OfCall(c).ID = callid.Key(o.val)
-		case optOnBehalf:
-			c.For = o.caller
-		case optPriority:
-			c.Priority, c.HasPriority = Priority(o.n), true
-		}
-	}
-	if policy != "" {
-		c.Dest.Policy = policy
-	}
-	return nil
 }
 
 // SetMetadata sets a key of the call's metadata to value.
 func (c *Call) SetMetadata(key, value string) {
 	if c.Metadata == nil {
-		c.Metadata = make(Metadata)
+		c.Metadata = make(map[string]string)
 	}
 	c.Metadata[key] = value
 }
-
-// Reached reports whether any attempt of the call, or of a copy made by an interceptor, may have
-// been executed. A client interceptor can check it to decide whether calling next again is safe.
-func (c *Call) Reached() bool { return rpcstate.OfCall(c).Reached() }
 
 func (c *Call) release() {
 	state := rpcstate.OfCall(c).Recycled()

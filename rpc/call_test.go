@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -27,8 +28,7 @@ func TestOptions(t *testing.T) {
 		{"key", []CallOption{Key("k")}, Dest{Kind: ToKey, Key: "k"}},
 		{"empty key", []CallOption{Key("")}, Dest{Kind: ToKey}},
 		{"peer", []CallOption{Peer("b")}, Dest{Kind: ToPeer, Peer: "b"}},
-		{"any", []CallOption{Any(Random)}, Dest{Kind: ToAny, Policy: Random}},
-		{"the last counts", []CallOption{Key("k"), Peer("b")}, Dest{Kind: ToPeer, Peer: "b"}},
+		{"any", []CallOption{Any(Random)}, Dest{Kind: ToAny, Balancer: Random}},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestMetadataOption(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := m.last(t).Metadata, (Metadata{"a": "2", "b": ""}); !maps.Equal(got, want) {
+	if got, want := m.last(t).Metadata, (map[string]string{"a": "2", "b": ""}); !maps.Equal(got, want) {
 		t.Errorf("metadata %v, want %v", got, want)
 	}
 	if _, err := h.Call(t.Context(), m, &greeting{}); err != nil || m.last(t).Metadata != nil {
@@ -100,13 +100,13 @@ func TestAnswered(t *testing.T) {
 		return greet(ctx, req)
 	})
 	who := "nobody"
-	if _, err := h.Call(t.Context(), m, &greeting{}, Peer("dead"), Answered(&who)); err == nil || who != "nobody" {
+	if _, err := h.Call(t.Context(), m, &greeting{}, Peer("dead"), AnsweredBy(&who)); err == nil || who != "nobody" {
 		t.Errorf("nobody answered, but %q did (%v)", who, err)
 	}
-	if _, err := h.Call(t.Context(), m, &greeting{Name: "x"}, Peer("b"), Answered(&who)); err != nil || who != "b" {
+	if _, err := h.Call(t.Context(), m, &greeting{Name: "x"}, Peer("b"), AnsweredBy(&who)); err != nil || who != "b" {
 		t.Errorf("b answered, but %q did (%v)", who, err)
 	}
-	_, err := h.Call(t.Context(), m, &greeting{}, Peer("c"), Answered(&who))
+	_, err := h.Call(t.Context(), m, &greeting{}, Peer("c"), AnsweredBy(&who))
 	if wantCode(t, err, InvalidArgument); who != "c" {
 		t.Errorf("c answered with an error, but %q did", who)
 	}
@@ -118,7 +118,7 @@ func TestDestinations(t *testing.T) {
 	m := &mesh{targets: func(Dest) ([]string, error) { return nil, errors.New("asked for targets") }}
 	h := hello()
 	h.Handle(m, greet)
-	for _, opt := range []CallOption{All(), Owners("k", 2)} {
+	for _, opt := range []CallOption{Owners("k", 2)} {
 		_, err := h.Call(t.Context(), m, &greeting{}, opt)
 		if e := wantCode(t, err, InvalidArgument); !strings.Contains(e.Message, "Gather") {
 			t.Errorf("the error of a Call does not name Gather: %v", e)
@@ -153,7 +153,7 @@ func TestGather(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: wire.ServiceOf(h.Name())}); asked != want {
+	if want := (Dest{Kind: rpcstate.ToOwners, Key: "k", N: 3, Service: wire.ServiceOf(h.Name())}); asked != want {
 		t.Errorf("asked for the targets of %+v, want %+v", asked, want)
 	}
 	for i, want := range []struct {
@@ -168,7 +168,7 @@ func TestGather(t *testing.T) {
 			t.Errorf("the answer of %q stands at %q", r.Reply.Text, r.Peer)
 		}
 	}
-	if _, err := h.Gather(t.Context(), m, &greeting{}); err != nil || asked.Kind != ToAll {
+	if _, err := h.Gather(t.Context(), m, &greeting{}); err != nil || asked.Kind != rpcstate.ToAll {
 		t.Errorf("without a destination it asks for %+v (%v)", asked, err)
 	}
 	m.targets = func(Dest) ([]string, error) { return nil, errors.New("no table yet") }
@@ -247,14 +247,5 @@ func TestSendErrors(t *testing.T) {
 	wantCode(t, err, DeadlineExceeded)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v is no context.DeadlineExceeded", err)
-	}
-}
-
-func TestKindNames(t *testing.T) {
-	t.Parallel()
-	for kind, want := range map[DestKind]string{ToAny: "Any", ToKey: "Key", ToPeer: "Peer", ToAll: "All", ToOwners: "Owners"} {
-		if kind.String() != want {
-			t.Errorf("%d is called %q, want %q", kind, kind, want)
-		}
 	}
 }

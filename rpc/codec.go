@@ -141,18 +141,11 @@ func copyOf(b []byte) *[]byte {
 }
 
 // Encode appends v to dst as msgpack, like a request or reply, except that a []byte is encoded too.
+// It sorts maps by key, so equal values have equal encodings unless they have custom marshallers.
 // Errors are *Error: InvalidArgument if v cannot be encoded or nests deeper than 64 levels, and
 // ResourceExhausted if it exceeds 1 GiB.
 func Encode(dst []byte, v any) ([]byte, error) {
-	return encode(dst, v, rpcstate.Bounds(rpcstate.MaxBody))
-}
-
-// EncodeSorted is Encode with map entries sorted by key. Equal values then have equal encodings,
-// unless their types have custom marshallers.
-func EncodeSorted(dst []byte, v any) ([]byte, error) {
-	b := rpcstate.Bounds(rpcstate.MaxBody)
-	b.Sorted = true
-	return encode(dst, v, b)
+	return encode(dst, v, pack.Bounds{Size: rpcstate.MaxBody, Sorted: true})
 }
 
 // Decode decodes one value written by Encode into v, which must be a pointer. It is safe for

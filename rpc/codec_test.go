@@ -182,10 +182,7 @@ func TestRawPassesThrough(t *testing.T) {
 
 func TestRawOfOtherTypes(t *testing.T) {
 	t.Parallel()
-	spec, err := Untyped("raw")
-	if err != nil {
-		t.Fatal(err)
-	}
+	spec := NewMethod[[]byte, []byte]("raw").Spec()
 	for _, v := range []any{nil, (*[]byte)(nil), new([]byte)} {
 		if b, err := rpcstate.OfSpec(spec).Reply.Encode([]byte("x"), v, 0); err != nil || string(b) != "x" {
 			t.Errorf("%T is encoded as %q, %v; want nothing", v, b, err)

@@ -14,9 +14,11 @@
 // details of its call from InfoFrom. Client interceptors receive a Call, and server interceptors an
 // Info.
 //
-// A node implements Caller, StreamCaller and Registrar, and package queue implements Queue. Spec,
-// Handler, RawStream, DurableCall and DurableOutcome are the untyped values that pass through these
-// interfaces. Applications need them only in gateways and tests.
+// Call waits for the reply. Notify is one-way, and is not stored. Send stores a message, which is delivered
+// later, even across crashes.
+//
+// A node implements Caller and Registrar. Spec, Handler and RawStream are the untyped values that pass
+// through these interfaces. Applications need them only in gateways and tests.
 //
 // # Values
 //

@@ -113,15 +113,15 @@ func ExamplePriority() {
 			<-finish
 		}
 		return page, nil
-	}, node.Config{Limits: node.Limits{Admission: node.Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2}}, Calls: rpc.CallPolicy{Retries: rpc.NoRetries}})
+	}, node.Config{Limits: node.Limits{Admission: node.Admission{Adaptive: true, Min: 2, Initial: 2, Max: 2}}, Calls: rpc.CallPolicy{Retries: rpc.Off}})
 	defer n.Close()
 
 	page, long := "index", "long"
 	go render.Call(ctx, n, &long)
 	<-running
-	_, err := render.Call(ctx, n, &page, rpc.AtPriority(rpc.Sheddable))
+	_, err := render.Call(ctx, n, &page, rpc.CallPriority(rpc.Sheddable))
 	fmt.Println("sheddable:", rpc.CodeOf(err))
-	_, err = render.Call(ctx, n, &page, rpc.AtPriority(rpc.Critical))
+	_, err = render.Call(ctx, n, &page, rpc.CallPriority(rpc.Critical))
 	fmt.Println("critical:", rpc.CodeOf(err))
 	close(finish)
 	// Output:
@@ -212,7 +212,7 @@ func ExampleServerInterceptor() {
 }
 
 // A gateway knows the name of a method, but not its types. It sends and receives msgpack.
-func ExampleUntyped() {
+func ExampleCaller() {
 	greet := rpc.NewMethod[string, string]("greeter.Greet")
 	n := startServing(greet, func(_ context.Context, name *string) (*string, error) {
 		text := "hello " + *name
@@ -220,10 +220,7 @@ func ExampleUntyped() {
 	}, node.Config{})
 	defer n.Close()
 
-	spec, err := rpc.Untyped("greeter.Greet")
-	if err != nil {
-		log.Fatal(err)
-	}
+	spec := rpc.NewMethod[[]byte, []byte]("greeter.Greet").Spec()
 	body, err := rpc.Encode(nil, "alice")
 	if err != nil {
 		log.Fatal(err)
@@ -242,7 +239,7 @@ func ExampleWithInfo() {
 		info, _ := rpc.InfoFrom(ctx)
 		return &info.Caller.Name, nil
 	}
-	ctx, _ := rpc.WithInfo(context.Background(), rpc.Info{Caller: rpc.Identity{Name: "alice"}})
+	ctx, _ := rpc.WithInfo(context.Background(), rpc.Info{Caller: rpc.Identity{Name: "alice"}}, "")
 	name, err := whoami(ctx, nil)
 	fmt.Println(*name, err)
 	// Output: alice <nil>

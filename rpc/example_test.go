@@ -71,7 +71,7 @@ func ExampleMethod_Gather() {
 	b := start(node.Config{Name: "b", Seeds: []string{a.Addr().String()}, Join: node.Join{MinMembers: 2}}, serve)
 	defer b.Close()
 
-	results, err := load.Gather(ctx, b, nil, rpc.All())
+	results, err := load.Gather(ctx, b, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func ExampleStream() {
 func ExampleCallPolicy() {
 	ctx := context.Background()
 	policy := rpc.CallPolicy{Retries: 2, Backoff: time.Millisecond, Timeout: 10 * time.Second}
-	load := rpc.NewMethod[string, string]("shard.Load", rpc.Idempotent(), rpc.WithPolicy(policy))
+	load := rpc.NewMethod[string, string]("shard.Load", rpc.Idempotent(), rpc.MethodPolicy(policy))
 	var attempts atomic.Int32
 	n := start(node.Config{Name: "a"}, func(n *node.Node) {
 		load.Handle(n, func(_ context.Context, shard *string) (*string, error) {
@@ -185,9 +185,9 @@ func ExampleCallPolicy() {
 
 // A call that takes long is sent a second time, to another node. The first answer counts. Here, the
 // first node that is asked does not answer at all.
-func ExampleHedge() {
+func ExampleCallPolicy_hedge() {
 	ctx := context.Background()
-	find := rpc.NewMethod[string, string]("index.Find", rpc.Idempotent(), rpc.Hedge(5*time.Millisecond))
+	find := rpc.NewMethod[string, string]("index.Find", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 5 * time.Millisecond}))
 	var asked atomic.Int32
 	serve := func(n *node.Node) {
 		find.Handle(n, func(ctx context.Context, word *string) (*string, error) {

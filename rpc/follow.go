@@ -34,8 +34,13 @@ const (
 // after the stream's own timeout, and first waits at least the error's RetryAfter. It yields a nil
 // message and the error, and stops, after any other error, if the handler set NeverRetry, if ctx is
 // done, or if c has stopped.
-func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
+func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resume func(last *Out) *In, opts ...CallOption) iter.Seq2[*Out, error] {
 	return func(yield func(*Out, error) bool) {
+		call := Call{Spec: m.spec, Dest: Dest{Kind: ToKey}}
+		if err := call.apply(opFollow, opts); err != nil {
+			yield(nil, err)
+			return
+		}
 		var last *Out
 		var stopped <-chan struct{}
 		if c, ok := c.(interface{ Done() <-chan struct{} }); ok {
@@ -52,7 +57,7 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 				return
 			}
 			e := AsError(err)
-			retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || m.timedOut(opts, time.Since(start)))
+			retryable := e.Code == Unavailable || e.Code == DeadlineExceeded && (!opened || call.timedOut(time.Since(start)))
 			forbidden := e.RetryAfter < 0 && !rpcstate.OfError(e).Unanswered // resume makes it safe to reopen a broken stream
 			if ctx.Err() != nil || !retryable || forbidden {
 				yield(nil, err)
@@ -72,15 +77,13 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c StreamCaller, key string,
 // timedOut reports whether a stream that failed with DeadlineExceeded after elapsed hit its own
 // timeout, as opposed to the handler returning that code. It allows for the server's clock running
 // slightly faster.
-func (m Stream[In, Out]) timedOut(opts []CallOption, elapsed time.Duration) bool {
-	call := Call{Spec: m.spec}
-	_ = call.apply(opts) // already validated by Open
-	timeout := cmp.Or(call.Timeout, m.spec.Policy().Timeout)
+func (c *Call) timedOut(elapsed time.Duration) bool {
+	timeout := cmp.Or(c.Timeout, rpcstate.OfSpec(c.Spec).Policy.Timeout)
 	return timeout > 0 && elapsed >= timeout-timeout/10
 }
 
 // each opens the stream once and passes its messages to yield until that returns false.
-func (m Stream[In, Out]) each(ctx context.Context, c StreamCaller, key string, req *In, opts []CallOption, yield func(*Out) bool) (opened bool, err error) {
+func (m Stream[In, Out]) each(ctx context.Context, c Caller, key string, req *In, opts []CallOption, yield func(*Out) bool) (opened bool, err error) {
 	s, err := m.Open(ctx, c, append(opts[:len(opts):len(opts)], Key(key))...)
 	if err != nil {
 		return false, err

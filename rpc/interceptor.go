@@ -37,8 +37,8 @@ type Info struct {
 	// forwarded it. That is this node if a client asked it to route the call. It is empty if a
 	// client sent the call directly. Use Caller, not Peer, to tell members from clients.
 	Peer     string
-	Metadata Metadata // read only; nil when none was sent
-	Keyed    bool     // the call was sent to the owner of a key
+	Metadata map[string]string // read only; nil when none was sent
+	Keyed    bool              // the call was sent to the owner of a key
 	// Partition is the partition of the key, if Keyed.
 	Partition uint32
 	// Attempt is the number of earlier attempts that may have been executed. If it is not 0, the
@@ -61,9 +61,6 @@ type Info struct {
 // unless Keyed. Key may allocate, so store the result if you need it repeatedly.
 func (i *Info) Key() string { return rpcstate.OfInfo(i).Key() }
 
-// SetKey sets the result of Key. Use it with WithInfo to test handlers.
-func (i *Info) SetKey(key string) { rpcstate.OfInfo(i).SetKey(key) }
-
 // SetRefused declares that the handler did nothing because this node does not currently own the
 // key. The handler must then return an error. The call counts as not executed: a keyed call is
 // retried at the key's current owner until its deadline, even if the method is not idempotent.
@@ -71,9 +68,10 @@ func (i *Info) SetKey(key string) { rpcstate.OfInfo(i).SetKey(key) }
 func (i *Info) SetRefused() { rpcstate.OfInfo(i).SetRefused() }
 
 // WithInfo returns a context that carries a copy of info, and a pointer to that copy. Tests use it
-// to call a handler without a node.
-func WithInfo(ctx context.Context, info Info) (context.Context, *Info) {
+// to call a handler without a node. key is the result of Info.Key.
+func WithInfo(ctx context.Context, info Info, key string) (context.Context, *Info) {
 	c := &rpcstate.ServerContext[Info]{Context: ctx, Info: info}
+	rpcstate.OfInfo(&c.Info).SetKey(key)
 	return c, &c.Info
 }
 
@@ -81,32 +79,4 @@ func WithInfo(ctx context.Context, info Info) (context.Context, *Info) {
 func InfoFrom(ctx context.Context) (*Info, bool) {
 	info, ok := ctx.Value(rpcstate.InfoKey{}).(*Info)
 	return info, ok
-}
-
-// AttemptObserver observes the attempts of a call, for example to trace them. See Call.Attempts.
-type AttemptObserver interface {
-	// Attempted is called after each attempt and each backoff, from any goroutine, and always
-	// before the call returns. It must not block.
-	Attempted(a Attempt)
-}
-
-// Attempt describes one attempt of a call, or the backoff between two attempts.
-type Attempt struct {
-	Began, Ended time.Time
-	// Outcome is one of:
-	//
-	//   - "answered": the handler returned a reply or an error
-	//   - "redirected": the node does not own the key
-	//   - "refused": the node rejected the call, for example because it is overloaded
-	//   - "unsent": the node was unreachable
-	//   - "unknown": the call may or may not have been executed
-	//   - "taken over": a fallback owner answered because the owner is down
-	//   - "relayed": the owner answered through a fallback owner, which could reach it
-	//   - "spilled": a fallback owner answered because the owner is overloaded
-	//   - "waited": not an attempt, but the backoff before the next one
-	Outcome string
-	Node    string // the node that the attempt was sent to; empty for a backoff
-	Owner   string // the owner named in a redirect; may be empty
-	Hedge   bool   // the attempt is a hedge, sent while a slow attempt was still in flight
-	Err     error  // nil if there is a reply, and for a backoff
 }

@@ -19,7 +19,7 @@ func TestInfo(t *testing.T) {
 		other struct{}
 	)
 	parent := context.WithValue(t.Context(), key{}, "value")
-	ctx, info := WithInfo(parent, Info{Method: "a", Peer: "b", Keyed: true, Partition: 7, Attempt: 2})
+	ctx, info := WithInfo(parent, Info{Method: "a", Peer: "b", Keyed: true, Partition: 7, Attempt: 2}, "")
 	derived, cancel := context.WithCancel(context.WithValue(ctx, other{}, 1))
 	defer cancel()
 	if got, ok := InfoFrom(derived); !ok || got != info || got.Partition != 7 {
@@ -28,7 +28,7 @@ func TestInfo(t *testing.T) {
 	if derived.Value(key{}) != "value" {
 		t.Error("the parent's values are lost")
 	}
-	inner, its := WithInfo(ctx, Info{Method: "inner"})
+	inner, its := WithInfo(ctx, Info{Method: "inner"}, "")
 	if got, _ := InfoFrom(inner); got != its {
 		t.Errorf("a call within a call has the info %+v", got)
 	}
@@ -48,7 +48,7 @@ func TestInfoKey(t *testing.T) {
 	if got != "alice" {
 		t.Errorf("the key became %q", got)
 	}
-	info.SetKey("bob")
+	rpcstate.OfInfo(&info).SetKey("bob")
 	if got := info.Key(); got != "bob" {
 		t.Errorf("%q, want bob", got)
 	}
@@ -71,7 +71,7 @@ func TestServerContextPropagatesCancellation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			outer, cancel := parent()
 			defer cancel()
-			ctx, _ := WithInfo(outer, Info{})
+			ctx, _ := WithInfo(outer, Info{}, "")
 			derived, done := context.WithTimeout(ctx, time.Hour)
 			defer done()
 			ran, stopped := make(chan struct{}), false
@@ -151,7 +151,7 @@ func (c *ownContext) cancel() {
 // A thousand derived contexts do not need a goroutine each.
 func TestServerContextNeedsNoGoroutines(t *testing.T) {
 	outer := newOwnContext()
-	ctx, _ := WithInfo(outer, Info{})
+	ctx, _ := WithInfo(outer, Info{}, "")
 	before := runtime.NumGoroutine()
 	var ends []context.CancelFunc
 	for range 1000 {

@@ -64,7 +64,7 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if err != nil {
 		return err
 	}
-	ctx, _ = WithInfo(ctx, Info{Method: call.Spec.Name(), Peer: peer, Metadata: call.Metadata})
+	ctx, _ = WithInfo(ctx, Info{Method: call.Spec.Name(), Peer: peer, Metadata: call.Metadata}, "")
 	reply, err := h.Serve(ctx, req)
 	if err != nil || call.OneWay {
 		return err

@@ -52,7 +52,7 @@ func After(d time.Duration) CallOption { return CallOption{kind: optAfter, timeo
 // message may have been stored. To retry safely, send it with an IdempotencyKey.
 func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts ...CallOption) (id string, err error) {
 	call := Call{Spec: m.spec}
-	if err := call.apply(opts); err != nil {
+	if err := call.apply(opSend, opts); err != nil {
 		return "", err
 	}
 	if call.Dest.Kind != ToKey {

@@ -14,7 +14,6 @@ type Spec struct {
 
 	name       string
 	idempotent bool
-	policy     CallPolicy
 }
 
 // Name returns the method's name, such as "greeter.Hello".
@@ -22,12 +21,6 @@ func (s *Spec) Name() string { return s.name }
 
 // Idempotent reports whether it is safe to execute a call twice.
 func (s *Spec) Idempotent() bool { return s.idempotent }
-
-// Streams reports whether the method is a Stream.
-func (s *Spec) Streams() bool { return rpcstate.OfSpec(s).Stream }
-
-// Policy returns the CallPolicy set by the method's options. Unset fields are zero.
-func (s *Spec) Policy() CallPolicy { return s.policy }
 
 // MethodOption configures a Method or Stream.
 type MethodOption func(*Spec)
@@ -46,48 +39,33 @@ func Inline() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Inline = 
 // that mostly wait, such as long polls.
 func Unlimited() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Unlimited = true } }
 
-// Compression is an algorithm for compressing bodies. The values are part of the wire protocol.
-type Compression uint8
-
-// The compression algorithms. S2 is faster; Zstd compresses better.
-const (
-	NoCompression Compression = iota
-	S2
-	Zstd
-)
-
-// Compress compresses requests and replies of 512 bytes or more, if that makes them smaller. It is
-// off by default, because on a fast network it costs more time than it saves. A body that
-// decompresses to more than the receiver's limit is rejected with ResourceExhausted. Stream
-// messages are not compressed.
-func Compress(how Compression) MethodOption {
-	return func(s *Spec) { rpcstate.OfSpec(s).Compression = uint8(how) }
-}
-
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.
 type Method[Req, Reply any] struct{ spec *Spec }
 
 // NewMethod declares a method. Its name has 1 to 128 printable ASCII characters without spaces, by
 // convention "service.Method". Names that begin with "mesh." are reserved for the mesh itself.
 //
-// NewMethod panics if the name is invalid, or if Req or Reply cannot be encoded. Declare methods as
-// package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
+// NewMethod panics if the name is invalid, an option does not apply, or Req or Reply cannot be encoded.
+// Declare methods as package variables, so that such mistakes show at startup. A type cannot be encoded if it contains
 // funcs, channels, complex numbers, unsafe pointers, two fields with the same name, or maps with
 // pointer keys; the panic names the field. See docs/reference/types.md.
 func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Reply] {
-	return Method[Req, Reply]{typedSpec[Req, Reply](name, opts)}
+	return Method[Req, Reply]{typedSpec[Req, Reply](name, false, opts)}
 }
 
-const badName = "bad method name %q: want 1 to 128 printable ASCII characters without spaces"
-
-// typedSpec returns the Spec of a Method or Stream. It panics on an invalid name or type.
-func typedSpec[Req, Reply any](name string, opts []MethodOption) *Spec {
+// typedSpec returns the Spec of a Method or Stream. It panics on an invalid name, type or option.
+func typedSpec[Req, Reply any](name string, stream bool, opts []MethodOption) *Spec {
 	if !wire.ValidName(name) {
-		panic(fmt.Sprintf("rpc: "+badName, name))
+		panic(fmt.Sprintf("rpc: "+rpcstate.BadName, name))
 	}
 	mustBeEncodable[Req](name, "request")
 	mustBeEncodable[Reply](name, "reply")
-	return newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
+	s := newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
+	rpcstate.OfSpec(s).Stream = stream
+	if problem := s.checkOptions(); problem != "" {
+		panic(fmt.Sprintf("rpc: %s: %s", name, problem))
+	}
+	return s
 }
 
 func newSpec(name string, request, reply rpcstate.Codec, opts []MethodOption) *Spec {
@@ -112,15 +90,6 @@ func newSpec(name string, request, reply rpcstate.Codec, opts []MethodOption) *S
 		o(s)
 	}
 	return s
-}
-
-// Untyped returns the Spec of a method known only by name, as in a gateway. Its requests and
-// replies are encoded bytes (*[]byte); see Encode and Decode.
-func Untyped(name string, opts ...MethodOption) (*Spec, error) {
-	if !wire.ValidName(name) {
-		return nil, Errorf(InvalidArgument, badName, name)
-	}
-	return newSpec(name, rawCodec(), rawCodec(), opts), nil
 }
 
 // Name returns the method's name.
@@ -169,11 +138,8 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 	call := calls.Get().(*Call)
 	defer call.release()
 	call.Spec, call.Req = m.spec, orZero(req)
-	if err := call.apply(opts); err != nil {
+	if err := call.apply(opCall, opts); err != nil {
 		return nil, err
-	}
-	if call.Dest.many() {
-		return nil, reject(InvalidArgument, "%s: Call has one destination; use Gather for rpc.%s", m.spec.name, call.Dest.Kind)
 	}
 	var err error
 	if call.Dest.Kind == ToAny && rpcstate.OfSpec(m.spec).Service == rpcstate.QueueService {
@@ -193,8 +159,8 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 
 // copyInto copies a []byte reply into the caller's buffer, unless it was already read into it.
 func copyInto[Reply any](reply *Reply, into *[]byte) *Reply {
-	b, raw := any(reply).(*[]byte)
-	if !raw || b == into {
+	b := any(reply).(*[]byte)
+	if b == into {
 		return reply
 	}
 	*into = append((*into)[:0], *b...)
@@ -223,11 +189,8 @@ func replyOf[Reply any](call *Call) (*Reply, error) {
 // one-way call counts and logs it.
 func (m Method[Req, Reply]) Notify(ctx context.Context, c Caller, req *Req, opts ...CallOption) error {
 	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
-	if err := call.apply(opts); err != nil {
+	if err := call.apply(opNotify, opts); err != nil {
 		return err
-	}
-	if call.Dest.many() {
-		return reject(InvalidArgument, "%s: Notify has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
 	}
 	if err := c.Invoke(ctx, &call); err != nil {
 		return AsError(err)
@@ -242,22 +205,16 @@ type Result[Reply any] struct {
 	Err   error  // an *Error
 }
 
-// Gather sends req to several nodes at once and waits for all answers. An option sets the
-// destination: All (the default) or Owners. The results are in the order of the nodes' names or,
+// Gather sends req to several nodes at once and waits for all answers. It goes to all members,
+// whether or not they serve the method, or to Owners. The results are in the order of the nodes' names or,
 // for Owners, in the order of the owners with the primary first. A failed call has its error in
 // Result.Err. Gather itself returns an error only if it could make no call at all.
 //
 // Gather starts 64 calls at once, and each further one when another completes or after 2 ms.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
-	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: ToAll}}
-	if err := call.apply(opts); err != nil {
+	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: rpcstate.ToAll}}
+	if err := call.apply(opGather, opts); err != nil {
 		return nil, err
-	}
-	switch d := &call.Dest; {
-	case !d.many():
-		return nil, reject(InvalidArgument, "%s: Gather goes to rpc.All or rpc.Owners; use Call for rpc.%s", m.spec.name, d.Kind)
-	case d.Kind == ToOwners && d.N < 1:
-		return nil, reject(InvalidArgument, "%s: %d owners asked for; want 1 or more", m.spec.name, d.N)
 	}
 	call.Dest.Service = rpcstate.OfSpec(m.spec).Service
 	peers, err := c.Targets(ctx, call.Dest)

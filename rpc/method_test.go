@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 type (
@@ -44,31 +46,22 @@ func TestMethodNames(t *testing.T) {
 		if text, ok := value.(string); !ok || !strings.Contains(text, "bad method name") {
 			t.Errorf("%s: panic with %v", what, value)
 		}
-		if _, err := Untyped(name); CodeOf(err) != InvalidArgument {
-			t.Errorf("%s: Untyped gives %v", what, err)
-		}
 	}
 	for _, name := range []string{"a", "greeter.Hello", strings.Repeat("x", 128), "~!\"/"} {
 		if got := NewMethod[greeting, answer](name); got.Name() != name || got.Spec().Name() != name {
 			t.Errorf("%q is named %q", name, got.Name())
-		}
-		if spec, err := Untyped(name); err != nil || spec.Name() != name {
-			t.Errorf("Untyped %q: %v", name, err)
 		}
 	}
 }
 
 func TestMethodOptions(t *testing.T) {
 	t.Parallel()
-	plain, full := hello().Spec(), hello(Idempotent(), DefaultTimeout(time.Minute)).Spec()
-	if plain.Idempotent() || plain.Policy().Timeout != 0 {
-		t.Errorf("defaults are %v, %v", plain.Idempotent(), plain.Policy().Timeout)
+	plain, full := hello().Spec(), hello(Idempotent(), MethodTimeout(time.Minute)).Spec()
+	if plain.Idempotent() || rpcstate.OfSpec(plain).Policy.Timeout != 0 {
+		t.Errorf("defaults are %v, %v", plain.Idempotent(), rpcstate.OfSpec(plain).Policy.Timeout)
 	}
-	if !full.Idempotent() || full.Policy().Timeout != time.Minute {
-		t.Errorf("options give %v, %v", full.Idempotent(), full.Policy().Timeout)
-	}
-	if spec, err := Untyped("a", Idempotent()); err != nil || !spec.Idempotent() {
-		t.Errorf("Untyped with options: %v", err)
+	if !full.Idempotent() || rpcstate.OfSpec(full).Policy.Timeout != time.Minute {
+		t.Errorf("options give %v, %v", full.Idempotent(), rpcstate.OfSpec(full).Policy.Timeout)
 	}
 }
 

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -20,7 +19,7 @@ import (
 type CallPolicy struct {
 	// Timeout limits unary calls with neither a context deadline nor a Timeout option. Default 5 s.
 	Timeout time.Duration
-	// Retries is the maximum number of retries per call. Default 2; NoRetries disables them.
+	// Retries is the maximum number of retries per call. Default 2; Off disables them.
 	// Retries and hedges share one budget per node: 20% of its calls plus 10 per second.
 	Retries int
 	// Backoff limits the delay before a call that was answered with an error is retried. The limit
@@ -29,36 +28,25 @@ type CallPolicy struct {
 	Backoff, MaxBackoff time.Duration
 	// Hedge is the delay after which an unanswered idempotent call is also sent to another node.
 	// For a keyed call that is the fallback owner, which serves it only if it cannot reach the
-	// owner either. HedgeP95 uses the method's 95th percentile latency. Default NoHedge. Streams,
+	// owner either. HedgeP95 uses the method's 95th percentile latency. Default Off. Streams,
 	// one-way calls and calls made by the handler of a retried call are never hedged.
 	Hedge time.Duration
 	// Spill sends an idempotent keyed call to the fallback owner if the owner has more than Spill
 	// times its share of this node's in-flight calls. 1.25 is a good value. The serving node must
-	// allow it too, in the method's policy or its own. Default NoSpill.
+	// allow it too, in the method's policy or its own. Default Off.
 	Spill float64
 }
 
 // Special values for the fields of CallPolicy and for Error.RetryAfter.
 const (
-	NoRetries                = -1 // CallPolicy.Retries: never retry
-	NoSpill                  = -1 // CallPolicy.Spill: every call goes to the owner
-	NoHedge    time.Duration = -1 // CallPolicy.Hedge: never hedge
+	Off                      = -1 // CallPolicy.Retries, Hedge or Spill: disabled
 	HedgeP95   time.Duration = -2 // CallPolicy.Hedge: hedge after the 95th percentile latency
 	NeverRetry time.Duration = -1 // Error.RetryAfter: do not retry
 )
 
-// Or returns p with its zero fields replaced by those of other.
-func (p CallPolicy) Or(other CallPolicy) CallPolicy {
-	return CallPolicy{
-		Timeout: cmp.Or(p.Timeout, other.Timeout), Retries: cmp.Or(p.Retries, other.Retries),
-		Backoff: cmp.Or(p.Backoff, other.Backoff), MaxBackoff: cmp.Or(p.MaxBackoff, other.MaxBackoff),
-		Hedge: cmp.Or(p.Hedge, other.Hedge), Spill: cmp.Or(p.Spill, other.Spill),
-	}
-}
-
-// DefaultTimeout sets the timeout of calls with neither a context deadline nor a Timeout option.
-func DefaultTimeout(d time.Duration) MethodOption {
-	return func(s *Spec) { s.policy.Timeout = d }
+// MethodTimeout sets the timeout of calls with neither a context deadline nor a Timeout option.
+func MethodTimeout(d time.Duration) MethodOption {
+	return func(s *Spec) { rpcstate.OfSpec(s).Policy.Timeout = d }
 }
 
 // MessageRetries sets how durable calls and timers of the method are retried after its handler has failed
@@ -72,29 +60,25 @@ func MessageRetries(attempts int, backoff time.Duration) MethodOption {
 	}
 }
 
-// WithPolicy sets the method's CallPolicy. Zero fields do not override earlier options.
-func WithPolicy(p CallPolicy) MethodOption {
-	return func(s *Spec) { s.policy = p.Or(s.policy) }
+// MethodPolicy sets the method's CallPolicy. Zero fields do not override earlier options.
+func MethodPolicy(p CallPolicy) MethodOption {
+	return func(s *Spec) { rpcstate.OfSpec(s).Policy = rpcstate.Policy(p).Or(rpcstate.OfSpec(s).Policy) }
 }
 
-// Hedge sets the method's CallPolicy.Hedge. It has no effect unless the method is idempotent.
-func Hedge(after time.Duration) MethodOption { return func(s *Spec) { s.policy.Hedge = after } }
-
-// WithPriority sets the priority of the method's calls.
-func WithPriority(p Priority) MethodOption {
+// MethodPriority sets the priority of the method's calls.
+func MethodPriority(p Priority) MethodOption {
 	return func(s *Spec) { rpcstate.OfSpec(s).Priority = uint8(p) }
 }
 
 // Priority determines which calls an overloaded node rejects first. Calls made by a handler inherit
-// the priority of the call being served, unless AtPriority is given or their method's priority is
-// not PriorityDefault. The values are part of the wire protocol.
+// the priority of the call being served, unless CallPriority is given or their method has one.
+// The zero value is the default, between Critical and Sheddable. The values are part of the wire protocol.
 type Priority uint8
 
 // The priorities.
 const (
-	PriorityDefault Priority = 0
-	Critical        Priority = 1 // rejected last: for interactive requests
-	Sheddable       Priority = 2 // rejected first: for work that can be deferred
+	Critical  Priority = 1 // rejected last: for interactive requests
+	Sheddable Priority = 2 // rejected first: for work that can be deferred
 )
 
 // String returns the priority's name.
@@ -108,27 +92,21 @@ func (p Priority) String() string {
 	return "default"
 }
 
-// Policy names a load-balancing policy.
-type Policy string
+// Balancer names the load-balancing policy of a call to Any.
+type Balancer string
 
-// The load-balancing policies. Bounded is for keyed calls. The others are for Any.
+// The load-balancing policies.
 const (
-	RoundRobin  Policy = "round-robin"  // each node in turn; the default
-	Random      Policy = "random"       // every node is equally likely
-	Weighted    Policy = "weighted"     // in proportion to the weights of the nodes
-	LeastLoaded Policy = "least-loaded" // the better of two nodes, by latency and in-flight calls
-	ZoneFirst   Policy = "zone-first"   // in the caller's own zone, unless that is overloaded
-	// Bounded sends an idempotent keyed call to the fallback owner if the owner is overloaded. It
-	// sets CallPolicy.Spill to 1.25 for one call. The serving node must allow spills.
-	Bounded Policy = "bounded"
+	RoundRobin  Balancer = "round-robin"  // each node in turn; the default
+	Random      Balancer = "random"       // every node is equally likely
+	Weighted    Balancer = "weighted"     // in proportion to the weights of the nodes
+	LeastLoaded Balancer = "least-loaded" // the better of two nodes, by latency and in-flight calls
+	ZoneFirst   Balancer = "zone-first"   // in the caller's own zone, unless that is overloaded
 )
-
-// Balance sets the load-balancing policy of a call. A keyed call accepts only Bounded.
-func Balance(p Policy) CallOption { return CallOption{kind: optPolicy, dest: Dest{Policy: p}} }
 
 // OwnerOnly disables failover and spilling for a keyed call: no fallback owner serves it, even if
 // the owner is unreachable or overloaded.
 func OwnerOnly() CallOption { return CallOption{kind: optOwnerOnly} }
 
-// AtPriority sets the priority of one call.
-func AtPriority(p Priority) CallOption { return CallOption{kind: optPriority, n: int(p)} }
+// CallPriority sets the priority of one call.
+func CallPriority(p Priority) CallOption { return CallOption{kind: optPriority, n: int(p)} }

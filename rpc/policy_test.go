@@ -10,12 +10,12 @@ import (
 
 func TestCallPolicyOr(t *testing.T) {
 	t.Parallel()
-	base := CallPolicy{Timeout: time.Second, Retries: 2, Backoff: 1, MaxBackoff: 2, Hedge: NoHedge, Spill: NoSpill}
-	if got := (CallPolicy{}).Or(base); got != base {
+	base := rpcstate.Policy{Timeout: time.Second, Retries: 2, Backoff: 1, MaxBackoff: 2, Hedge: Off, Spill: Off}
+	if got := (rpcstate.Policy{}).Or(base); got != base {
 		t.Errorf("nothing said: %+v", got)
 	}
-	own := CallPolicy{Timeout: time.Hour, Retries: NoRetries, Hedge: HedgeP95, Spill: 1.5}
-	want := CallPolicy{Timeout: time.Hour, Retries: NoRetries, Backoff: 1, MaxBackoff: 2, Hedge: HedgeP95, Spill: 1.5}
+	own := rpcstate.Policy{Timeout: time.Hour, Retries: Off, Hedge: HedgeP95, Spill: 1.5}
+	want := rpcstate.Policy{Timeout: time.Hour, Retries: Off, Backoff: 1, MaxBackoff: 2, Hedge: HedgeP95, Spill: 1.5}
 	if got := own.Or(base); got != want {
 		t.Errorf("some said: %+v", got)
 	}
@@ -23,15 +23,15 @@ func TestCallPolicyOr(t *testing.T) {
 
 func TestPolicyOptions(t *testing.T) {
 	t.Parallel()
-	s := NewMethod[[]byte, []byte]("t.Policy", DefaultTimeout(time.Second), Hedge(time.Millisecond),
-		WithPolicy(CallPolicy{Retries: 5, Timeout: 2 * time.Second}), WithPriority(Critical), Unlimited()).Spec()
-	if want := (CallPolicy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); s.Policy() != want {
-		t.Errorf("the policy is %+v, want %+v", s.Policy(), want)
+	s := NewMethod[[]byte, []byte]("t.Policy", MethodTimeout(time.Second), Idempotent(), MethodPolicy(CallPolicy{Hedge: time.Millisecond}),
+		MethodPolicy(CallPolicy{Retries: 5, Timeout: 2 * time.Second}), MethodPriority(Critical), Unlimited()).Spec()
+	if want := (rpcstate.Policy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); rpcstate.OfSpec(s).Policy != want {
+		t.Errorf("the policy is %+v, want %+v", rpcstate.OfSpec(s).Policy, want)
 	}
-	if Priority(rpcstate.OfSpec(s).Priority) != Critical || !rpcstate.OfSpec(s).Unlimited || s.Policy().Timeout != 2*time.Second {
-		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(rpcstate.OfSpec(s).Priority), rpcstate.OfSpec(s).Unlimited, s.Policy().Timeout)
+	if Priority(rpcstate.OfSpec(s).Priority) != Critical || !rpcstate.OfSpec(s).Unlimited || rpcstate.OfSpec(s).Policy.Timeout != 2*time.Second {
+		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(rpcstate.OfSpec(s).Priority), rpcstate.OfSpec(s).Unlimited, rpcstate.OfSpec(s).Policy.Timeout)
 	}
-	for p, name := range map[Priority]string{PriorityDefault: "default", Critical: "critical", Sheddable: "sheddable", 9: "default"} {
+	for p, name := range map[Priority]string{0: "default", Critical: "critical", Sheddable: "sheddable", 9: "default"} {
 		if p.String() != name {
 			t.Errorf("priority %d is called %s, want %s", p, p, name)
 		}
@@ -43,11 +43,11 @@ func TestPolicyCallOptions(t *testing.T) {
 	t.Parallel()
 	m := NewMethod[[]byte, []byte]("t.Options")
 	for _, opts := range [][]CallOption{
-		{Key("k"), Balance(Bounded), OwnerOnly(), AtPriority(Sheddable)},
-		{AtPriority(Sheddable), OwnerOnly(), Balance(Bounded), Key("k")},
+		{Key("k"), OwnerOnly(), CallPriority(Sheddable)},
+		{CallPriority(Sheddable), OwnerOnly(), Key("k")},
 	} {
 		_, err := m.Call(context.Background(), callerFunc(func(_ context.Context, c *Call) error {
-			if want := (Dest{Kind: ToKey, Key: "k", Policy: Bounded}); c.Dest != want {
+			if want := (Dest{Kind: ToKey, Key: "k"}); c.Dest != want {
 				t.Errorf("the destination is %+v, want %+v", c.Dest, want)
 			}
 			if !c.OwnerOnly || !c.HasPriority || c.Priority != Sheddable {

@@ -29,16 +29,3 @@ func TestProtocolCodes(t *testing.T) {
 		}
 	}
 }
-
-// docs/reference/protocol.md lists the encodings with the numbers of Compression.
-func TestProtocolEncodings(t *testing.T) {
-	doc, err := os.ReadFile("../docs/reference/protocol.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for how, name := range map[Compression]string{NoCompression: "none", S2: "s2", Zstd: "zstd"} {
-		if row := "\n| " + strconv.Itoa(int(how)) + " | " + name + " | "; !strings.Contains(string(doc), row) {
-			t.Errorf("no row %q", row)
-		}
-	}
-}

@@ -9,13 +9,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
-// StreamCaller opens streams. *node.Node implements it.
-type StreamCaller interface {
-	// Open opens the stream that call describes and stores it in call.Stream. It returns once the
-	// serving node has accepted the stream. Errors are as for Invoke.
-	Open(ctx context.Context, call *Call) error
-}
-
 // RawStream carries the encoded messages of one stream. One goroutine may send while another
 // receives. A RawStream may also have a method MaxMessage() int, which returns the maximum length
 // of a message in bytes. Encoding stops early if a message is much longer.
@@ -44,13 +37,8 @@ type Stream[In, Out any] struct{ spec *Spec }
 // NewStream declares a stream. The rules for names are those of NewMethod, and a stream and a
 // method cannot share a name. NewStream panics in the same cases as NewMethod.
 func NewStream[In, Out any](name string, opts ...MethodOption) Stream[In, Out] {
-	s := typedSpec[In, Out](name, opts)
-	rpcstate.OfSpec(s).Stream = true
-	return Stream[In, Out]{spec: s}
+	return Stream[In, Out]{typedSpec[In, Out](name, true, opts)}
 }
-
-// Name returns the stream's name.
-func (m Stream[In, Out]) Name() string { return m.spec.name }
 
 // Spec returns the stream's Spec.
 func (m Stream[In, Out]) Spec() *Spec { return m.spec }
@@ -62,7 +50,7 @@ func (m Stream[In, Out]) Spec() *Spec { return m.spec }
 func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *ServerStream[In, Out]) error) {
 	err := r.Register(&Handler{Spec: m.spec, Serve: func(ctx context.Context, req any) (any, error) {
 		raw := req.(RawStream)
-		return nil, fn(ctx, &ServerStream[In, Out]{messages[Out, In]{raw: raw, out: &rpcstate.OfSpec(m.spec).Reply, in: &rpcstate.OfSpec(m.spec).Request, name: m.spec.name}})
+		return nil, fn(ctx, &ServerStream[In, Out]{StreamSide[Out, In]{raw: raw, out: &rpcstate.OfSpec(m.spec).Reply, in: &rpcstate.OfSpec(m.spec).Request, name: m.spec.name}})
 	}})
 	if err != nil {
 		panic(err)
@@ -73,25 +61,22 @@ func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *Ser
 // destination, as for Method.Call. ctx bounds the stream's whole lifetime. The caller must close
 // the stream. Errors are *Error. A failure to open is retried like a call. An open stream does not
 // follow its key to a new owner; see Follow.
-func (m Stream[In, Out]) Open(ctx context.Context, c StreamCaller, opts ...CallOption) (*ClientStream[In, Out], error) {
+func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption) (*ClientStream[In, Out], error) {
 	call := Call{Spec: m.spec}
-	if err := call.apply(opts); err != nil {
+	if err := call.apply(opOpen, opts); err != nil {
 		return nil, err
 	}
-	if call.Dest.many() {
-		return nil, reject(InvalidArgument, "%s: a stream has one destination, not rpc.%s", m.spec.name, call.Dest.Kind)
-	}
-	if err := c.Open(ctx, &call); err != nil {
+	if err := c.Invoke(ctx, &call); err != nil {
 		return nil, AsError(err)
 	}
 	return &ClientStream[In, Out]{
-		messages[In, Out]{raw: call.Stream, out: &rpcstate.OfSpec(m.spec).Request, in: &rpcstate.OfSpec(m.spec).Reply, name: m.spec.name}, call.Peer,
+		StreamSide[In, Out]{raw: call.Stream, out: &rpcstate.OfSpec(m.spec).Request, in: &rpcstate.OfSpec(m.spec).Reply, name: m.spec.name},
 	}, nil
 }
 
-// messages is one endpoint of a stream: it encodes Send and decodes Recv. One goroutine may send
-// while another receives.
-type messages[Send, Recv any] struct {
+// StreamSide has the methods that both sides of a stream share. One goroutine may send while
+// another receives.
+type StreamSide[Send, Recv any] struct {
 	raw     RawStream
 	out, in *rpcstate.Codec
 	name    string
@@ -99,7 +84,10 @@ type messages[Send, Recv any] struct {
 	slab    slab   // used by the receiving goroutine
 }
 
-func (m *messages[Send, Recv]) send(msg *Send) error {
+// Send sends a message, and blocks while the flow-control window is full. It does not retain msg.
+// io.EOF means that the other side has closed the stream; a client's Recv then returns the cause.
+// Other errors are *Error.
+func (m *StreamSide[Send, Recv]) Send(msg *Send) error {
 	var b []byte
 	if raw, ok := any(msg).(*[]byte); ok {
 		b = *orZero(raw)
@@ -131,7 +119,9 @@ func messageLimit(raw RawStream) int {
 // maxReusedBuffer is the size in bytes of the largest encoding buffer that a stream keeps.
 const maxReusedBuffer = 64 << 10
 
-func (m *messages[Send, Recv]) recv() (*Recv, error) {
+// Recv returns the next message, or io.EOF after the last one. For a client, io.EOF also means that the
+// stream has succeeded. Other errors are *Error.
+func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
 	b, err := m.raw.Recv()
 	if err != nil {
 		return nil, streamError(err)
@@ -146,10 +136,12 @@ func (m *messages[Send, Recv]) recv() (*Recv, error) {
 	return v.(*Recv), nil
 }
 
-func (m *messages[Send, Recv]) all() iter.Seq2[*Recv, error] {
+// All returns an iterator over the other side's messages. If the stream fails, the last pair is a nil
+// message and the error.
+func (m *StreamSide[Send, Recv]) All() iter.Seq2[*Recv, error] {
 	return func(yield func(*Recv, error) bool) {
 		for {
-			msg, err := m.recv()
+			msg, err := m.Recv()
 			if err == io.EOF {
 				return
 			}
@@ -168,49 +160,18 @@ func streamError(err error) error {
 	return AsError(err)
 }
 
-// ServerStream is the handler's side of a stream. One goroutine may send while another receives.
-type ServerStream[In, Out any] struct{ m messages[Out, In] }
+// ServerStream is the handler's side of a stream.
+type ServerStream[In, Out any] struct{ StreamSide[Out, In] }
 
-// Send sends a message, and blocks while the flow-control window is full. It does not retain msg.
-// io.EOF means that the client has closed the stream. Other errors are *Error.
-func (s *ServerStream[In, Out]) Send(msg *Out) error { return s.m.send(msg) }
-
-// Recv returns the next message. It returns io.EOF after the caller's last one. Other errors are
-// *Error.
-func (s *ServerStream[In, Out]) Recv() (*In, error) { return s.m.recv() }
-
-// All returns an iterator over the client's messages. If the stream fails, the last pair is a nil
-// message and the error.
-func (s *ServerStream[In, Out]) All() iter.Seq2[*In, error] { return s.m.all() }
-
-// ClientStream is the caller's side of a stream. One goroutine may send while another receives.
-type ClientStream[In, Out any] struct {
-	m    messages[In, Out]
-	peer string
-}
-
-// Send sends a message, and blocks while the flow-control window is full. It does not retain msg.
-// io.EOF means that the server has closed the stream; Recv then returns the cause. Other errors are
-// *Error.
-func (s *ClientStream[In, Out]) Send(msg *In) error { return s.m.send(msg) }
-
-// Recv returns the next message. io.EOF means that the stream has completed successfully. Other
-// errors are *Error.
-func (s *ClientStream[In, Out]) Recv() (*Out, error) { return s.m.recv() }
-
-// All returns an iterator over the server's messages. If the stream fails, the last pair is a nil
-// message and the error.
-func (s *ClientStream[In, Out]) All() iter.Seq2[*Out, error] { return s.m.all() }
+// ClientStream is the caller's side of a stream.
+type ClientStream[In, Out any] struct{ StreamSide[In, Out] }
 
 // CloseSend signals that the client will send no more messages. Recv still works.
-func (s *ClientStream[In, Out]) CloseSend() error { return streamError(s.m.raw.CloseSend()) }
+func (s *ClientStream[In, Out]) CloseSend() error { return streamError(s.raw.CloseSend()) }
 
 // Close releases the stream, and cancels it if it is still open. Call it once. It unblocks
 // concurrent calls of Send and Recv.
-func (s *ClientStream[In, Out]) Close() { s.m.raw.Close() }
-
-// Peer returns the name of the node that serves the stream.
-func (s *ClientStream[In, Out]) Peer() string { return s.peer }
+func (s *ClientStream[In, Out]) Close() { s.raw.Close() }
 
 const (
 	slabBytes   = 4 << 10

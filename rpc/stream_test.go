@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // scripted is a RawStream that receives the given messages, and then fails with last.
@@ -47,7 +49,9 @@ type opener struct {
 	err error
 }
 
-func (o opener) Open(_ context.Context, call *Call) error {
+func (opener) Targets(context.Context, Dest) ([]string, error) { return nil, nil }
+
+func (o opener) Invoke(_ context.Context, call *Call) error {
 	call.Stream = o.raw
 	setPeer(call, "b")
 	return o.err
@@ -58,9 +62,10 @@ var numbers = NewStream[any, int]("test.Numbers")
 // open opens numbers over raw.
 func open(t *testing.T, raw RawStream) *ClientStream[any, int] {
 	t.Helper()
-	s, err := numbers.Open(t.Context(), opener{raw: raw})
-	if err != nil || s.Peer() != "b" {
-		t.Fatalf("%v by %s", err, s.Peer())
+	var by string
+	s, err := numbers.Open(t.Context(), opener{raw: raw}, AnsweredBy(&by))
+	if err != nil || by != "b" {
+		t.Fatalf("%v by %s", err, by)
 	}
 	return s
 }
@@ -69,12 +74,12 @@ func open(t *testing.T, raw RawStream) *ClientStream[any, int] {
 func TestStreamOpenErrors(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		caller StreamCaller
+		caller Caller
 		opt    CallOption
 		code   Code
 	}{
 		"timeout":   {opener{}, Timeout(-1), InvalidArgument},
-		"many":      {opener{}, All(), InvalidArgument},
+		"many":      {opener{}, Owners("k", 2), InvalidArgument},
 		"refused":   {opener{err: Unavailable}, Key("k"), Unavailable},
 		"cancelled": {opener{err: context.Canceled}, Key("k"), Canceled},
 	} {
@@ -164,12 +169,12 @@ func TestStreamHandle(t *testing.T) {
 		return s.Send(&n)
 	}
 	numbers.Handle(m, sum)
-	h := m.handlers[numbers.Name()]
+	h := m.handlers[numbers.Spec().Name()]
 	raw := &scripted{in: [][]byte{[]byte("\xa3abc")}}
 	if reply, err := h.Serve(t.Context(), raw); reply != nil || err != nil || len(raw.sent) != 1 || raw.sent[0] != "\x03" {
 		t.Errorf("%v, %v, sent %q", reply, err, raw.sent)
 	}
-	if h.Spec != numbers.Spec() || !h.Spec.Streams() {
+	if h.Spec != numbers.Spec() || !rpcstate.OfSpec(h.Spec).Stream {
 		t.Error("the spec is not that of the stream")
 	}
 	if panicOf(t, func() { numbers.Handle(m, sum) }) == nil {

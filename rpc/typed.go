@@ -62,6 +62,9 @@ func typedCodec[T any]() rpcstate.Codec {
 // mustBeEncodable panics if T cannot be encoded. direction is "request" or "reply".
 func mustBeEncodable[T any](method, direction string) {
 	t := reflect.TypeFor[T]()
+	if t == reflect.TypeFor[[]byte]() { // gateways declare such a method for each call
+		return
+	}
 	err := types().Check(t)
 	if err == nil {
 		return

@@ -32,11 +32,11 @@ func states(t *testing.T, c *sim.Cluster, i int, within time.Duration, over func
 		ready, _ := n.Ready()
 		state := "joining"
 		switch {
-		case ready && n.Table().Len() == 1:
+		case ready && n.ClusterTable().Len() == 1:
 			state = "alone"
 		case ready:
 			state = "serving"
-		case n.Table().Has(n.Name()):
+		case n.ClusterTable().Has(n.Name()):
 			state = "owner, not ready"
 		}
 		if len(seen) == 0 || seen[len(seen)-1] != state {
@@ -115,7 +115,7 @@ func TestIsolatedBootstrapperRejoins(t *testing.T) {
 			change := <-told
 			gained, lost = gained+len(change.Gained), lost+len(change.Lost)
 		}
-		if all := int(c.Node(0).Table().Params().Partitions); gained < all || gained-lost >= all {
+		if all := int(c.Node(0).ClusterTable().Params().Partitions); gained < all || gained-lost >= all {
 			t.Errorf("its hook was told of %d partitions gained and %d lost; there are %d", gained, lost, all)
 		}
 	})

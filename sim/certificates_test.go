@@ -123,7 +123,7 @@ func TestCertificateExpires(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for i := range 2 {
 			n := mesh.Node(i)
-			if names := n.Table().Members(); len(names) != 2 || n.Table().Has("n002") {
+			if names := n.ClusterTable().Members(); len(names) != 2 || n.ClusterTable().Has("n002") {
 				t.Errorf("%s routes by %v", n.Name(), names)
 			}
 			if got := n.Stats()["identities_lapsed"]; got != 1 {
@@ -134,8 +134,8 @@ func TestCertificateExpires(t *testing.T) {
 			}
 		}
 		n := mesh.Node(2)
-		if ready, why := n.Ready(); ready || !strings.Contains(why, "own certificate") || n.Table().Has("n002") {
-			t.Errorf("n002 is ready %v (%s) and routes by %v", ready, why, n.Table().Members())
+		if ready, why := n.Ready(); ready || !strings.Contains(why, "own certificate") || n.ClusterTable().Has("n002") {
+			t.Errorf("n002 is ready %v (%s) and routes by %v", ready, why, n.ClusterTable().Members())
 		}
 		if err := lists(t, mesh, 2, "n002", "expired", "expired"); err != nil {
 			t.Error(err)
@@ -163,7 +163,7 @@ func TestUntrustedCALosesPartitions(t *testing.T) {
 		c.issue("n001", time.Hour)
 		mesh.Eventually(t, 30*time.Second, func() error {
 			for i := range 2 {
-				if table := mesh.Node(i).Table(); table.Has("n002") || table.Len() != 2 {
+				if table := mesh.Node(i).ClusterTable(); table.Has("n002") || table.Len() != 2 {
 					return fmt.Errorf("n00%d routes by %v", i, table.Members())
 				}
 				if err := lists(t, mesh, i, "n002", "expired", "signed by no CA"); err != nil {
@@ -195,7 +195,7 @@ func TestJoinWithUnreachableMember(t *testing.T) {
 		if took := mesh.Now() - begun; took > 20*time.Second {
 			t.Errorf("ready after %v", took)
 		}
-		if table := mesh.Node(3).Table(); table.Len() != 3 || table.Has("n002") {
+		if table := mesh.Node(3).ClusterTable(); table.Len() != 3 || table.Has("n002") {
 			t.Errorf("it routes by %v", table.Members())
 		}
 		heal()

@@ -116,7 +116,7 @@ func TestFollowResumesAfterOwnerCrash(t *testing.T) {
 			return &next
 		}
 		var followers sync.WaitGroup
-		for who, from := range map[string]rpc.StreamCaller{"a member": c.Node(0), "a client": client} {
+		for who, from := range map[string]rpc.Caller{"a member": c.Node(0), "a client": client} {
 			followers.Go(func() {
 				want := 0
 				for got, err := range numbers.Follow(t.Context(), from, key, after) {

@@ -51,7 +51,7 @@ func (c *Cluster) divergence() string {
 		if ready, reason := n.Ready(); !ready {
 			return fmt.Sprintf("%s is not ready: %s", m.Name, reason)
 		}
-		last = n.Table()
+		last = n.ClusterTable()
 		tables[last.Fingerprint()] = append(tables[last.Fingerprint()], m.Name)
 		digest := extension.Of(n).Members().Digest
 		digests[digest] = append(digests[digest], m.Name)

@@ -18,7 +18,7 @@ func owns(c *sim.Cluster, i int) (all, any bool) {
 		if n == nil {
 			continue
 		}
-		has := n.Table().Has(c.Member(i).Name)
+		has := n.ClusterTable().Has(c.Member(i).Name)
 		all, any = all && has, any || has
 	}
 	return all, any
@@ -102,7 +102,7 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 		for range 3 {
 			c.Pause(4)
 			await(t, 20*time.Second, "it is out of the others' tables", func() bool {
-				return !c.Node(0).Table().Has(c.Member(4).Name)
+				return !c.Node(0).ClusterTable().Has(c.Member(4).Name)
 			})
 			c.Resume(4)
 			time.Sleep(3 * time.Second)
@@ -131,7 +131,7 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 		c.MustConverge(t, time.Minute)
 		c.Pause(0)
 		await(t, 20*time.Second, "it is out of the others' tables", func() bool {
-			return !c.Node(1).Table().Has(c.Member(0).Name) && !c.Node(3).Table().Has(c.Member(0).Name)
+			return !c.Node(1).ClusterTable().Has(c.Member(0).Name) && !c.Node(3).ClusterTable().Has(c.Member(0).Name)
 		})
 		c.Pause(3)
 		c.Resume(0)

@@ -19,7 +19,7 @@ func ownedBy(c *sim.Cluster, count int, owners ...int) (keys []string) {
 	for _, i := range owners {
 		want = append(want, c.Member(i).Name)
 	}
-	table := c.Node(owners[0]).Table()
+	table := c.Node(owners[0]).ClusterTable()
 	for i := 0; len(keys) < count; i++ {
 		key := fmt.Sprintf("key-%d", i)
 		if got := table.Owners(table.Partition(key), len(owners), nil); fmt.Sprint(got) == fmt.Sprint(want) {

@@ -29,7 +29,7 @@ var threeNodes = sim.Config{
 
 // ownerOf returns the index of the node that owns a key.
 func ownerOf(c *sim.Cluster, key string) int {
-	_, owner := c.Node(0).Table().Lookup(key)
+	_, owner := c.Node(0).ClusterTable().Lookup(key)
 	for i := range c.Len() {
 		if c.Node(i).Name() == owner {
 			return i
@@ -83,7 +83,7 @@ func ExampleCluster_Crash() {
 			if err != nil {
 				log.Fatal(err)
 			}
-			fmt.Println("served by", *name, "of", caller.Table().Len())
+			fmt.Println("served by", *name, "of", caller.ClusterTable().Len())
 		}
 		ask()
 		c.Crash(owner)

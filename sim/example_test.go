@@ -54,7 +54,7 @@ func Example() {
 				fmt.Println(err)
 				return
 			}
-			fmt.Printf("%s, asked by %s of %d\n", reply.Text, c.Node(from).Name(), c.Node(from).Table().Len())
+			fmt.Printf("%s, asked by %s of %d\n", reply.Text, c.Node(from).Name(), c.Node(from).ClusterTable().Len())
 		}
 		settled()
 		call(0)

@@ -20,7 +20,7 @@ func local(nodes int) sim.Config {
 func awaitTableSize(t *testing.T, c *sim.Cluster, i, count int) {
 	t.Helper()
 	c.Eventually(t, time.Minute, func() error {
-		if n := c.Node(i).Table().Len(); n != count {
+		if n := c.Node(i).ClusterTable().Len(); n != count {
 			return fmt.Errorf("%s sees %d nodes, want %d", c.Member(i).Name, n, count)
 		}
 		return nil

@@ -108,7 +108,7 @@ func TestClient(t *testing.T) {
 			t.Error("a client of a node that is down")
 		}
 		c.MustConverge(t, time.Minute)
-		if n := c.Node(0).Table().Len(); n != 2 {
+		if n := c.Node(0).ClusterTable().Len(); n != 2 {
 			t.Errorf("a client is one of %d members", n)
 		}
 	})

@@ -22,7 +22,7 @@ func TestAllSeedsMove(t *testing.T) {
 			if ready, why := c.Node(i).Ready(); !ready {
 				t.Errorf("node %d is not ready: %s", i, why)
 			}
-			if n := c.Node(i).Table().Len(); n != 3 {
+			if n := c.Node(i).ClusterTable().Len(); n != 3 {
 				t.Errorf("node %d routes by a table of %d", i, n)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -22,14 +23,14 @@ type poisonRequest struct {
 }
 
 var (
-	poison       = rpc.NewMethod[poisonRequest, whereReply]("test.Poison", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: 4}))
+	poison       = rpc.NewMethod[poisonRequest, whereReply]("test.Poison", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Retries: 4}))
 	hedgedPoison = rpc.NewMethod[poisonRequest, whereReply]("test.HedgedPoison",
-		rpc.Idempotent(), rpc.Hedge(10*time.Millisecond), rpc.WithPolicy(rpc.CallPolicy{Retries: 4}))
-	onward = rpc.NewMethod[poisonRequest, whereReply]("test.Onward", rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: 4}))
+		rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Hedge: 10 * time.Millisecond, Retries: 4}))
+	onward = rpc.NewMethod[poisonRequest, whereReply]("test.Onward", rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Retries: 4}))
 
 	singlePoison = rpc.NewMethod[poisonRequest, whereReply]("test.SinglePoison") // not idempotent
 	unrepeated   = rpc.NewMethod[poisonRequest, whereReply]("test.UnrepeatedPoison",
-		rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: rpc.NoRetries}))
+		rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Retries: rpc.Off}))
 	poisonStream = rpc.NewStream[poisonRequest, whereReply]("test.PoisonStream")
 )
 
@@ -94,7 +95,7 @@ func (p *poisoned) serve(i int, n *node.Node) {
 func keyOfOthers(c *sim.Cluster) string {
 	for i := 0; ; i++ {
 		key := fmt.Sprint("key ", i)
-		table := c.Node(0).Table()
+		table := c.Node(0).ClusterTable()
 		owners := table.Owners(table.Partition(key), 4, nil)
 		if !slices.Contains(owners, "n000") && !slices.Contains(owners, "n001") {
 			return key
@@ -237,8 +238,9 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 		q.c = c
 		var lost losses
 		call := rpc.Call{
-			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute, Crashes: &lost,
+			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute,
 		}
+		rpcstate.OfCall(&call).Crashes = &lost
 		for tries := 1; ; tries++ { // each attempt crashes the process that serves it
 			err := c.Node(0).Invoke(t.Context(), &call)
 			if err == nil && tries == 4 {

@@ -62,7 +62,7 @@ func TestPartitionAndPause(t *testing.T) {
 	sim.Test(t, sim.Config{Nodes: 6, Table: testTable, Seed: 4, Profile: membership.Local, Setup: serveWhere}, func(t *testing.T, c *sim.Cluster) {
 		c.Partition([]int{0, 1, 2}, []int{3, 4, 5})
 		c.Eventually(t, time.Minute, func() error {
-			if a, b := c.Node(0).Table().Len(), c.Node(5).Table().Len(); a != 3 || b != 3 {
+			if a, b := c.Node(0).ClusterTable().Len(), c.Node(5).ClusterTable().Len(); a != 3 || b != 3 {
 				return context.DeadlineExceeded
 			}
 			return nil

@@ -71,7 +71,7 @@ func newVariant(b testing.TB, name string, t *Tracer) *variant {
 	v := &variant{name: name, from: start("a", z.Addr().String())}
 	for i := 0; ; i++ {
 		v.key = fmt.Sprint("key-", i)
-		if _, owner := v.from.Table().Lookup(v.key); owner == "z" {
+		if _, owner := v.from.ClusterTable().Lookup(v.key); owner == "z" {
 			return v
 		}
 	}

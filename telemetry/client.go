@@ -18,8 +18,8 @@ func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) e
 	if baggage.FromContext(ctx).Len() > 0 {
 		call.Metadata = withBaggage(ctx, call.Metadata)
 	}
-	if call.Attempts == rpc.AttemptObserver(sampledMarker{}) {
-		call.Attempts = nil
+	if rpcstate.OfCall(call).Attempts == rpcstate.AttemptObserver(sampledMarker{}) {
+		rpcstate.OfCall(call).Attempts = nil
 	} else if !t.shouldSample(ctx, call) {
 		return next(ctx, call)
 	}
@@ -31,8 +31,8 @@ func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) e
 // cheaper.
 func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
 	if t.shouldSample(ctx, call) {
-		if call.Attempts == nil {
-			call.Attempts = sampledMarker{} // Client must not sample again
+		if rpcstate.OfCall(call).Attempts == nil {
+			rpcstate.OfCall(call).Attempts = sampledMarker{} // Client must not sample again
 		}
 		return false
 	}
@@ -42,8 +42,8 @@ func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
 // sampledMarker is stored in Call.Attempts to pass Skip's sampling decision to Client.
 type sampledMarker struct{}
 
-// Attempted implements rpc.AttemptObserver.
-func (sampledMarker) Attempted(rpc.Attempt) {}
+// Attempted implements rpcstate.AttemptObserver.
+func (sampledMarker) Attempted(rpcstate.Attempt) {}
 
 // shouldSample reports whether a call belongs to a sampled trace or is selected to start one.
 func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
@@ -58,7 +58,7 @@ func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
 			return true
 		}
 	}
-	if call.Spec.Streams() || !t.sampleRoot(call.Spec.Name()) {
+	if rpcstate.OfSpec(call.Spec).Stream || !t.sampleRoot(call.Spec.Name()) {
 		return false
 	}
 	_, inHandler := rpc.InfoFrom(ctx) // inside the handler of an unsampled call
@@ -75,10 +75,10 @@ func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker
 		return next(ctx, call)
 	}
 	call.Metadata = withSpan(ctx, call.Metadata)
-	before := call.Attempts
-	call.Attempts = &attemptTracer{tracer: t.tracer, ctx: ctx, next: before}
+	before := rpcstate.OfCall(call).Attempts
+	rpcstate.OfCall(call).Attempts = &attemptTracer{tracer: t.tracer, ctx: ctx, next: before}
 	err := next(ctx, call)
-	call.Attempts = before
+	rpcstate.OfCall(call).Attempts = before
 	if call.Peer != "" {
 		span.SetAttributes(nodeKey.String(call.Peer))
 	}
@@ -93,12 +93,12 @@ func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker
 type attemptTracer struct {
 	tracer   trace.Tracer
 	ctx      context.Context
-	recorded atomic.Bool         // a child span has been recorded
-	next     rpc.AttemptObserver // the call's previous observer; may be nil
+	recorded atomic.Bool              // a child span has been recorded
+	next     rpcstate.AttemptObserver // the call's previous observer; may be nil
 }
 
-// Attempted implements rpc.AttemptObserver.
-func (a *attemptTracer) Attempted(at rpc.Attempt) {
+// Attempted implements rpcstate.AttemptObserver.
+func (a *attemptTracer) Attempted(at rpcstate.Attempt) {
 	if a.next != nil {
 		a.next.Attempted(at)
 	}

@@ -8,7 +8,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // Metadata keys. All but enqueuedKey are defined by the W3C.
@@ -23,7 +22,7 @@ const (
 var w3c = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
 // parentOf returns the parent span context in m, or an invalid one if there is none.
-func parentOf(m rpc.Metadata) trace.SpanContext {
+func parentOf(m map[string]string) trace.SpanContext {
 	if m[parentKey] == "" {
 		return trace.SpanContext{}
 	}
@@ -32,11 +31,11 @@ func parentOf(m rpc.Metadata) trace.SpanContext {
 
 // enqueuer returns the context of the span that enqueued a durable call, or an invalid one for
 // other calls.
-func enqueuer(m rpc.Metadata) trace.SpanContext {
+func enqueuer(m map[string]string) trace.SpanContext {
 	if m[enqueuedKey] == "" {
 		return trace.SpanContext{}
 	}
-	return parentOf(rpc.Metadata{parentKey: m[enqueuedKey]})
+	return parentOf(map[string]string{parentKey: m[enqueuedKey]})
 }
 
 // maxMetadataBytes is the metadata size above which no trace context or baggage is added. Tracing
@@ -45,7 +44,7 @@ const maxMetadataBytes = 32 << 10
 
 // inject returns a copy of m with the propagator's fields added, or m itself if it has too many
 // bytes or pairs. It copies because the application may reuse the map.
-func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapPropagator) rpc.Metadata {
+func inject(ctx context.Context, m map[string]string, propagator propagation.TextMapPropagator) map[string]string {
 	size := 0
 	for key, value := range m {
 		size += len(key) + len(value)
@@ -55,14 +54,14 @@ func inject(ctx context.Context, m rpc.Metadata, propagator propagation.TextMapP
 	}
 	next := maps.Clone(m)
 	if next == nil {
-		next = make(rpc.Metadata, 1)
+		next = make(map[string]string, 1)
 	}
 	propagator.Inject(ctx, propagation.MapCarrier(next))
 	return next
 }
 
 // withSpan returns m with the span in ctx as the parent, if m is small enough for inject.
-func withSpan(ctx context.Context, m rpc.Metadata) rpc.Metadata {
+func withSpan(ctx context.Context, m map[string]string) map[string]string {
 	next := inject(ctx, m, propagation.TraceContext{})
 	if next[stateKey] != "" && trace.SpanContextFromContext(ctx).TraceState().Len() == 0 {
 		delete(next, stateKey) // left over from another trace
@@ -70,6 +69,6 @@ func withSpan(ctx context.Context, m rpc.Metadata) rpc.Metadata {
 	return next
 }
 
-func withBaggage(ctx context.Context, m rpc.Metadata) rpc.Metadata {
+func withBaggage(ctx context.Context, m map[string]string) map[string]string {
 	return inject(ctx, m, propagation.Baggage{})
 }

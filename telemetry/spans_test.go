@@ -27,22 +27,22 @@ func recorded() (*Tracer, *tracetest.SpanRecorder) {
 func TestAttemptsAreSpans(t *testing.T) {
 	t.Parallel()
 	began := time.Now().Add(-time.Minute)
-	answered := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptAnswered, Node: "c"}
-	redirected := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
-	waited := rpc.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptWaited}
+	answered := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptAnswered, Node: "c"}
+	redirected := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
+	waited := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptWaited}
 	hedge := answered
 	hedge.Hedge = true
 	for name, c := range map[string]struct {
-		attempts []rpc.Attempt
+		attempts []rpcstate.Attempt
 		want     [][]attribute.KeyValue // of each span
 	}{
-		"answered at once": {[]rpc.Attempt{answered}, nil},
-		"redirected": {[]rpc.Attempt{redirected, answered}, [][]attribute.KeyValue{
+		"answered at once": {[]rpcstate.Attempt{answered}, nil},
+		"redirected": {[]rpcstate.Attempt{redirected, answered}, [][]attribute.KeyValue{
 			{outcomeKey.String("redirected"), nodeKey.String("b"), ownerKey.String("c"), reasonKey.String("not mine")},
 			{outcomeKey.String("answered"), nodeKey.String("c")},
 		}},
-		"waited": {[]rpc.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
-		"hedged": {[]rpc.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
+		"waited": {[]rpcstate.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
+		"hedged": {[]rpcstate.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
 	} {
 		tracer, spans := recorded()
 		call := &rpc.Call{Spec: inner.Spec()}
@@ -51,13 +51,13 @@ func TestAttemptsAreSpans(t *testing.T) {
 		}
 		_ = tracer.Client(t.Context(), call, func(_ context.Context, call *rpc.Call) error {
 			for _, a := range c.attempts {
-				call.Attempts.Attempted(a)
+				rpcstate.OfCall(call).Attempts.Attempted(a)
 			}
 			return nil
 		})
 		got := spans.Ended()
-		if len(got) != len(c.want)+1 || call.Attempts != nil {
-			t.Errorf("%s: %d spans, and the observer %v is left", name, len(got), call.Attempts)
+		if len(got) != len(c.want)+1 || rpcstate.OfCall(call).Attempts != nil {
+			t.Errorf("%s: %d spans, and the observer %v is left", name, len(got), rpcstate.OfCall(call).Attempts)
 			continue
 		}
 		for i, want := range c.want {
@@ -72,7 +72,7 @@ func TestAttemptsAreSpans(t *testing.T) {
 func TestRejectionsAreSpans(t *testing.T) {
 	t.Parallel()
 	l := newHarness(t, 0, node.Admission{Adaptive: true, Min: 1, Initial: 1, Max: 1})
-	slow := rpc.NewMethod[text, text]("full.Slow", rpc.WithPolicy(rpc.CallPolicy{Retries: 50}))
+	slow := rpc.NewMethod[text, text]("full.Slow", rpc.MethodPolicy(rpc.CallPolicy{Retries: 50}))
 	began, release := make(chan struct{}, 2), make(chan struct{})
 	slow.Handle(l.b, func(ctx context.Context, req *text) (*text, error) {
 		began <- struct{}{}
@@ -124,8 +124,8 @@ func TestServerSpans(t *testing.T) {
 	} {
 		tracer, spans := recorded()
 		c.info.Method, c.info.Peer = inner.Name(), "b"
-		c.info.Metadata = rpc.Metadata{"traceparent": parent, "mesh-enqueued-by": parent}
-		ctx, info := rpc.WithInfo(t.Context(), c.info)
+		c.info.Metadata = map[string]string{"traceparent": parent, "mesh-enqueued-by": parent}
+		ctx, info := rpc.WithInfo(t.Context(), c.info, "")
 		_, _ = tracer.Server(ctx, info, nil, func(context.Context, any) (any, error) { return nil, nil })
 		got := spans.Ended()
 		span := got[len(got)-1]

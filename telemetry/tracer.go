@@ -85,7 +85,7 @@ const (
 )
 
 // startOptions returns the options common to client and server spans.
-func startOptions(kind trace.SpanKind, method string, m rpc.Metadata) []trace.SpanStartOption {
+func startOptions(kind trace.SpanKind, method string, m map[string]string) []trace.SpanStartOption {
 	opts := []trace.SpanStartOption{
 		trace.WithSpanKind(kind), trace.WithAttributes(semconv.RPCSystemNameKey.String("meshnode"), semconv.RPCMethod(method)),
 	}

@@ -16,6 +16,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/membership"
@@ -259,7 +260,7 @@ func TestRatio(t *testing.T) {
 		began := 0
 		for range 100_000 {
 			call := &rpc.Call{Spec: inner.Spec()}
-			if !tracer.Skip(t.Context(), call) && call.Attempts != nil {
+			if !tracer.Skip(t.Context(), call) && rpcstate.OfCall(call).Attempts != nil {
 				began++
 			}
 		}

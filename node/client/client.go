@@ -172,7 +172,7 @@ func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error {
 
 // dispatch makes a call or opens a stream after the interceptors have run.
 func (c *Client) dispatch(ctx context.Context, call *rpc.Call) error {
-	if call.Spec.Streams() {
+	if rpcstate.OfSpec(call.Spec).Stream {
 		return clientError(call, c.open(ctx, call))
 	}
 	return clientError(call, c.invoke(ctx, call))
@@ -184,10 +184,10 @@ func clientError(call *rpc.Call, err error) error {
 		return nil
 	}
 	e := rpc.AsError(err)
-	if call.Reached() && call.Peer == "" && call.Spec != forward.Method.Spec() { // forward marks the inner call
+	if rpcstate.OfCall(call).Reached() && call.Peer == "" && call.Spec != forward.Method.Spec() { // forward marks the inner call
 		e = rpcwire.MarkOutcomeUnknown(call.Spec, e)
 	}
-	return dispatch.MarkNotExecuted(e, !call.Reached())
+	return dispatch.MarkNotExecuted(e, !rpcstate.OfCall(call).Reached())
 }
 
 func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
@@ -219,7 +219,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 		c.forwardUntil.Store(int64(c.router.Now() + forwardPeriod))
 		return c.forward(ctx, call, forwardBy)
 	}
-	return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", call.Dest.Kind)
+	return rpc.Errorf(rpc.InvalidArgument, "the call has many destinations; use Gather")
 }
 
 // callContact sends a call to rpc.Any to the contact node, which serves it itself.
@@ -237,7 +237,6 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	}
 	conn, reply, err := c.exchange(ctx, call, &req)
 	if c.shouldResend(ctx, conn, err) {
-		req.Body, req.Meta.Encoding = body, 0
 		conn, reply, err = c.exchange(ctx, call, &req)
 	}
 	if rpcwire.IsTooLarge(err) {
@@ -258,7 +257,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	if reply.Code != mesh.CodeOK {
 		return dispatch.MarkNotExecuted(rpcwire.ErrorOf(reply), reply.Meta.Refused)
 	}
-	if call.Reply, err = c.codec.DecodeReply(call, reply); err != nil {
+	if call.Reply, err = rpcwire.DecodeReply(call, reply); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil
@@ -270,9 +269,6 @@ func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request
 	conn, err := c.connect(ctx, req.Deadline)
 	if err != nil {
 		return nil, nil, err
-	}
-	if len(req.Body) <= conn.MaxBody() { // the transport rejects a longer body
-		req.Body, _, req.Meta.Encoding = c.codec.Compress(nil, req.Body, rpc.Compression(rpcstate.OfSpec(call.Spec).Compression))
 	}
 	if call.OneWay {
 		return conn, nil, conn.Notify(req)
@@ -338,6 +334,6 @@ func requestMeta(ctx context.Context, call *rpc.Call, deadline time.Time) (wire.
 			return wire.Meta{}, err
 		}
 	}
-	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), rpcstate.OfCall(call).ID.Text(call.Reached()))
+	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()))
 	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: pairs}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
@@ -21,10 +22,10 @@ func TestClientDestinations(t *testing.T) {
 		l := newHarness(t)
 		nodes := l.cluster("a", "b", "c")
 		c := l.dial(nodes[0].Addr().String(), client.Config{Cluster: l.Name()})
-		table := nodes[0].Table()
+		table := nodes[0].ClusterTable()
 		for range 3 {
 			var who string
-			got, err := work.Call(t.Context(), c, &job{}, rpc.Answered(&who))
+			got, err := work.Call(t.Context(), c, &job{}, rpc.AnsweredBy(&who))
 			if err != nil || got.Node != "a" || who != "a" {
 				t.Errorf("to any: %+v by %q, %v", got, who, err)
 			}
@@ -32,7 +33,7 @@ func TestClientDestinations(t *testing.T) {
 		for _, key := range []string{"", "x", "y", "z", "\x00"} {
 			partition, owner := table.Lookup(key)
 			var who string
-			got, err := work.Call(t.Context(), c, &job{Data: []byte("d")}, rpc.Key(key), rpc.Answered(&who))
+			got, err := work.Call(t.Context(), c, &job{Data: []byte("d")}, rpc.Key(key), rpc.AnsweredBy(&who))
 			if err != nil || got.Node != owner || who != owner || !got.Keyed || got.Partition != partition || string(got.Data) != "d" {
 				t.Errorf("to the key %q: %+v by %q, %v; want %s", key, got, who, err, owner)
 			}
@@ -44,7 +45,7 @@ func TestClientDestinations(t *testing.T) {
 		}
 		for _, n := range nodes {
 			var who string
-			got, err := work.Call(t.Context(), c, &job{}, rpc.Peer(n.Name()), rpc.Answered(&who))
+			got, err := work.Call(t.Context(), c, &job{}, rpc.Peer(n.Name()), rpc.AnsweredBy(&who))
 			if err != nil || got.Node != n.Name() || who != n.Name() {
 				t.Errorf("to the peer %s: %+v by %q, %v", n.Name(), got, who, err)
 			}
@@ -77,7 +78,7 @@ func TestClientErrors(t *testing.T) {
 			"any": rpc.Any(""), "key": rpc.Key(keysOf(nodes[0], "b", 1)[0]), "peer": rpc.Peer("b"), "self": rpc.Peer("a"),
 		} {
 			var who string
-			_, err := work.Call(t.Context(), c, &job{Do: "fail"}, to, rpc.Answered(&who))
+			_, err := work.Call(t.Context(), c, &job{Do: "fail"}, to, rpc.AnsweredBy(&who))
 			e := wantCode(t, err, rpc.FailedPrecondition)
 			if e.Message != "not now" || string(e.Detail) != "\x00d" || who == "" {
 				t.Errorf("%s: %q answered %+v", what, who, e)
@@ -105,7 +106,7 @@ func TestClientErrors(t *testing.T) {
 		wantCode(t, err, rpc.InvalidArgument)
 		_, err = c.Targets(t.Context(), rpc.Dest{Kind: rpc.ToKey})
 		wantCode(t, err, rpc.InvalidArgument)
-		wantCode(t, c.Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
+		wantCode(t, c.Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpcstate.ToAll}}), rpc.InvalidArgument)
 	})
 }
 
@@ -133,7 +134,7 @@ func TestClientMetadataAndSend(t *testing.T) {
 			if _, err := work.Call(t.Context(), c, &job{Do: "info"}, to, rpc.WithMetadata("k", "v")); err != nil {
 				t.Fatal(err)
 			}
-			if got := await(t, "the call", seen); !maps.Equal(got.Metadata, rpc.Metadata{"k": "v"}) {
+			if got := await(t, "the call", seen); !maps.Equal(got.Metadata, map[string]string{"k": "v"}) {
 				t.Errorf("%s: %+v", what, got)
 			}
 			if err := work.Notify(t.Context(), c, &job{Do: "info"}, to); err != nil {

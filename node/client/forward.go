@@ -27,13 +27,12 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time
 	return nil
 }
 
-// Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes in dest,
-// which must be of kind rpc.ToAll or rpc.ToOwners.
+// Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes that Gather calls.
 func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	switch dest.Kind {
-	case rpc.ToAll:
+	case rpcstate.ToAll:
 		return c.liveMembers(ctx)
-	case rpc.ToOwners:
+	case rpcstate.ToOwners:
 		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
 		if errors.Is(err, rpc.NotFound) { // no member currently serves the service
 			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
@@ -46,7 +45,7 @@ func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 		}
 		return reply.Owners[0].Owners, nil
 	}
-	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a multi-node destination", dest.Kind)
+	return nil, rpc.Errorf(rpc.InvalidArgument, "not a multi-node destination")
 }
 
 func (c *Client) liveMembers(ctx context.Context) ([]string, error) {

@@ -40,12 +40,13 @@ func TestClientCallsOwnersDirectly(t *testing.T) {
 			if err != nil || got.Node != owner {
 				t.Errorf("%s: %+v, %v; want %s", key, got, err, owner)
 			}
-			s, err := feed.Open(t.Context(), c, rpc.Key(key))
+			var by string
+			s, err := feed.Open(t.Context(), c, rpc.Key(key), rpc.AnsweredBy(&by))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, owner := nodes[1].TableOf(wire.ServiceOf(feed.Name())).Lookup(key); s.Peer() != owner {
-				t.Errorf("stream to %s: %s; want %s", key, s.Peer(), owner)
+			if _, owner := nodes[1].TableOf(wire.ServiceOf(feed.Spec().Name())).Lookup(key); by != owner {
+				t.Errorf("stream to %s: %s; want %s", key, by, owner)
 			}
 			s.Close()
 		}
@@ -108,13 +109,14 @@ func TestContactOnly(t *testing.T) {
 		}
 		_, err := feed.Open(t.Context(), c, rpc.Peer("b"))
 		wantCode(t, err, rpc.InvalidArgument)
-		s, err := feed.Open(t.Context(), c)
+		var by string
+		s, err := feed.Open(t.Context(), c, rpc.AnsweredBy(&by))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.Close()
-		if s.Peer() != "a" {
-			t.Errorf("a stream to any node went to %s", s.Peer())
+		if by != "a" {
+			t.Errorf("a stream to any node went to %s", by)
 		}
 	})
 }
@@ -122,14 +124,14 @@ func TestContactOnly(t *testing.T) {
 func TestFollowWithoutWatch(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		l.deny(adminrpc.Watch.Name())
+		l.deny(adminrpc.Watch.Spec().Name())
 		c := l.dial(l.Start("a").Addr().String(), client.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var last error
 		for _, last = range feed.Follow(ctx, c, "k", func(*int) *int { return nil }) {
 		}
-		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, adminrpc.Watch.Name()) {
+		if e := wantCode(t, last, rpc.PermissionDenied); !strings.Contains(e.Message, adminrpc.Watch.Spec().Name()) {
 			t.Error(e)
 		}
 	})

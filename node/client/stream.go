@@ -23,9 +23,6 @@ func (c *Client) openAtContact(ctx context.Context, req *mesh.Request) (*mesh.Co
 	return conn, s, refused, err
 }
 
-// Open implements [rpc.StreamCaller]. Most code uses a streaming method's Open instead.
-func (c *Client) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
-
 func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 	if err := checkCall(call); err != nil {
 		return err
@@ -63,15 +60,15 @@ func (c *Client) open(ctx context.Context, call *rpc.Call) error {
 // client first waits until it knows the members.
 func (c *Client) openDirect(ctx context.Context, call *rpc.Call) error {
 	if c.contactOnly {
-		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with ContactOnly can open streams only to its contact node, not by rpc.%s",
-			call.Spec.Name(), call.Dest.Kind)
+		return rpc.Errorf(rpc.InvalidArgument, "%s: a client with ContactOnly can open streams only to its contact node, not to a key or a peer",
+			call.Spec.Name())
 	}
 	if err := c.awaitMembers(ctx, c.timeout); err != nil {
 		if c.ctx.Err() != nil {
 			return rpc.Errorf(rpc.Unavailable, "%s: the client is closed", call.Spec.Name())
 		}
 		if refused := context.Cause(c.watchCtx); refused != nil {
-			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams by rpc.%s: %v", call.Spec.Name(), adminrpc.Watch.Name(), call.Dest.Kind, refused)
+			return rpc.Errorf(rpc.CodeOf(refused), "%s: a client needs %s for streams to a key or a peer: %v", call.Spec.Name(), adminrpc.Watch.Spec().Name(), refused)
 		}
 		if ctx.Err() != nil {
 			return contextError(ctx, call)

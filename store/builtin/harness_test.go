@@ -268,7 +268,7 @@ func (c *cluster) awaitReady(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		testkit.Eventually(c.t, 2*time.Minute, name+" to be ready", func() bool {
-			ready, _ := c.Node(name).Readiness()
+			ready, _ := c.Node(name).Healthy()
 			return ready
 		})
 	}
@@ -276,7 +276,7 @@ func (c *cluster) awaitReady(names ...string) {
 
 func (c *cluster) wantNotReady(name string, texts ...string) {
 	c.t.Helper()
-	ready, why := c.Node(name).Readiness()
+	ready, why := c.Node(name).Healthy()
 	if wantText(c.t, why, texts...); ready {
 		c.t.Errorf("%s is ready", name)
 	}

@@ -23,13 +23,8 @@ import (
 	"github.com/meshnode/meshnode/store/builtin"
 )
 
-type speaker interface {
-	rpc.Caller
-	rpc.StreamCaller
-}
-
 // speak sends data to each method of the protocol that takes bytes, and returns the errors.
-func speak(ctx context.Context, caller speaker, data []byte, opts ...rpc.CallOption) map[string]error {
+func speak(ctx context.Context, caller rpc.Caller, data []byte, opts ...rpc.CallOption) map[string]error {
 	errs := map[string]error{}
 	for _, name := range []string{wire.RaftMethod, "mesh.StoreCall"} {
 		_, errs[name] = rpc.NewMethod[[]byte, []byte](name).Call(ctx, caller, &data, opts...)
@@ -59,7 +54,7 @@ func TestOnlyMembersSpeakTheProtocol(t *testing.T) {
 		}
 		defer outsider.Close()
 		for who, test := range map[string]struct {
-			caller speaker
+			caller rpc.Caller
 			opts   []rpc.CallOption
 		}{
 			"a client":           {outsider, []rpc.CallOption{rpc.Peer(leader)}},

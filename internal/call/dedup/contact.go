@@ -34,7 +34,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 			return err
 		}
 		e := rpc.AsError(err)
-		again := rpcstate.OfError(e).Interrupted || call.Reached() && rpcstate.OfError(e).NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
+		again := rpcstate.OfError(e).Interrupted || rpcstate.OfCall(call).Reached() && rpcstate.OfError(e).NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
 		if lost := rpcstate.OfError(e).LostBoot; lost != 0 {
 			if rpcstate.OfCall(call).Crashes != nil || crashed != 0 && crashed != lost {
 				again, e = false, rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
@@ -44,7 +44,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 		if wait := max(e.RetryAfter, 0) + jittered(backoff, deadline); again && wait < time.Until(deadline) && pause.For(ctx, wait) {
 			continue
 		}
-		if call.Reached() && (call.Peer == "" || rpcstate.OfError(e).NotExecuted || again) {
+		if rpcstate.OfCall(call).Reached() && (call.Peer == "" || rpcstate.OfError(e).NotExecuted || again) {
 			return Unknown(call, e)
 		}
 		return e

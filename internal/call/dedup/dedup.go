@@ -129,7 +129,7 @@ func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time
 func needsID(call *rpc.Call) bool {
 	_, message := call.Metadata[rpcstate.ReceiptKey]
 	_, identified := call.Metadata[callid.Metadata]
-	return !message && !identified && !call.OneWay && !call.Spec.Streams()
+	return !message && !identified && !call.OneWay && !rpcstate.OfSpec(call.Spec).Stream
 }
 
 // newID derives an id from the handler that makes the call, or else generates one.
@@ -163,7 +163,7 @@ func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Tim
 	switch {
 	case next.Origin == callid.Forwarded:
 		return e
-	case next.Sent() && call.Reached():
+	case next.Sent() && rpcstate.OfCall(call).Reached():
 		return Unknown(call, rpc.Errorf(e.Code, "%s", e.Message))
 	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals,
 		next.Origin == callid.Derived && next.Sent() && deduplicates:

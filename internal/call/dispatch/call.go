@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -24,10 +25,7 @@ func (c IsolatedCaller) Invoke(ctx context.Context, call *rpc.Call) error {
 	return <-done
 }
 
-// Open implements rpc.StreamCaller. Nodes and clients also open streams through Invoke.
-func (c IsolatedCaller) Open(ctx context.Context, call *rpc.Call) error { return c.Invoke(ctx, call) }
-
-// SetPeer records the name of the node that answered a call, also for the option rpc.Answered.
+// SetPeer records the name of the node that answered a call, also for the option rpc.AnsweredBy.
 func SetPeer(call *rpc.Call, peer string) {
 	call.Peer = peer
 	if out := rpcstate.OfCall(call).PeerOut; out != nil {
@@ -35,9 +33,29 @@ func SetPeer(call *rpc.Call, peer string) {
 	}
 }
 
-// UntypedStream is rpc.Untyped for a stream.
+// NormalPriority is the priority of a call that sets none.
+const NormalPriority rpc.Priority = 0
+
+// Bounded is the only balancer of a keyed call. It sets rpc.CallPolicy.Spill to 1.25 for clients that
+// declare no methods. The serving node must allow spills.
+const Bounded rpc.Balancer = "bounded"
+
+// Untyped returns the Spec of a method known only by name, as in a gateway. Its requests and replies are
+// encoded (*[]byte). Unlike rpc.NewMethod it never panics, so name and opts may come from a client.
+func Untyped(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
+	if !wire.ValidName(name) {
+		return nil, rpc.Errorf(rpc.InvalidArgument, rpcstate.BadName, name)
+	}
+	s := rpc.NewMethod[[]byte, []byte](name).Spec()
+	for _, o := range opts {
+		o(s)
+	}
+	return s, nil
+}
+
+// UntypedStream is Untyped for a stream.
 func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
-	s, err := rpc.Untyped(name, opts...)
+	s, err := Untyped(name, opts...)
 	if err == nil {
 		rpcstate.OfSpec(s).Stream = true
 	}
@@ -45,8 +63,8 @@ func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
 }
 
 // Policies returns the balancing policies that rpc.Any accepts.
-func Policies() []rpc.Policy {
-	return []rpc.Policy{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
+func Policies() []rpc.Balancer {
+	return []rpc.Balancer{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
 }
 
 // AppPrefix starts the caller name of a member's app, as in "app@node-1".

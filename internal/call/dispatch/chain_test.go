@@ -37,7 +37,7 @@ func (m *mesh) Targets(context.Context, rpc.Dest) ([]string, error) { return nil
 
 func (m *mesh) Invoke(ctx context.Context, call *rpc.Call) error {
 	return ChainClient(m.client, func(ctx context.Context, call *rpc.Call) (err error) {
-		ctx, info := rpc.WithInfo(ctx, rpc.Info{Metadata: call.Metadata})
+		ctx, info := rpc.WithInfo(ctx, rpc.Info{Metadata: call.Metadata}, "")
 		call.Reply, err = Guard(func() (any, error) { return ChainServer(ctx, m.server, info, m.h, call.Req) })
 		return err
 	})(ctx, call)
@@ -173,7 +173,7 @@ func TestHandlerError(t *testing.T) {
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	served := func(ctx context.Context) context.Context {
-		ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: "greeter.Hello"})
+		ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: "greeter.Hello"}, "")
 		return ctx
 	}
 	for _, c := range []struct {

@@ -33,8 +33,8 @@ type Request struct {
 	OneWay     bool              `json:"one_way,omitempty"`
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	// Policy picks the node for a call to any node, and is one of dispatch.Policies. With Keyed it may
-	// be rpc.Bounded.
-	Policy    rpc.Policy   `json:"policy,omitempty"`
+	// be dispatch.Bounded.
+	Policy    rpc.Balancer `json:"policy,omitempty"`
 	OwnerOnly bool         `json:"owner_only,omitempty"` // with Keyed: no other owner takes over
 	Priority  rpc.Priority `json:"priority,omitempty"`
 	// Retries, HedgeUS (microseconds, or rpc.HedgeP95) and Spill are fields of rpc.CallPolicy. 0
@@ -51,14 +51,14 @@ type Request struct {
 
 // NewRequest returns the request that forwards call, whose encoded request is body.
 func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
-	policy := call.Spec.Policy()
+	policy := rpcstate.OfSpec(call.Spec).Policy
 	req := &Request{
 		Method: call.Spec.Name(), Body: body, Idempotent: call.Spec.Idempotent(),
 		OneWay: call.OneWay, Metadata: call.Metadata,
 		Keyed: call.Dest.Kind == rpc.ToKey, Key: call.Dest.Key, Peer: call.Dest.Peer,
-		Policy: call.Dest.Policy, OwnerOnly: call.OwnerOnly, Priority: priority,
+		Policy: call.Dest.Balancer, OwnerOnly: call.OwnerOnly, Priority: priority,
 		Retries: policy.Retries, HedgeUS: int64(policy.Hedge), Spill: policy.Spill,
-		ID: rpcstate.OfCall(call).ID.Text(call.Reached()), OwnID: true,
+		ID: rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()), OwnID: true,
 	}
 	if policy.Hedge > 0 {
 		req.HedgeUS = max(policy.Hedge.Microseconds(), 1)
@@ -71,7 +71,7 @@ func (r *Request) options() []rpc.MethodOption {
 	if r.HedgeUS > 0 {
 		policy.Hedge = time.Duration(r.HedgeUS) * time.Microsecond
 	}
-	opts := []rpc.MethodOption{rpc.WithPolicy(policy), rpc.WithPriority(r.Priority)}
+	opts := []rpc.MethodOption{rpc.MethodPolicy(policy), rpc.MethodPriority(r.Priority)}
 	if r.Idempotent {
 		opts = append(opts, rpc.Idempotent())
 	}
@@ -120,20 +120,20 @@ func (r *Request) dest() (rpc.Dest, error) {
 	}
 	switch {
 	case r.Keyed && r.Owners > 0:
-		return rpc.Dest{Kind: rpc.ToOwners, Key: r.Key, N: r.Owners}, nil
+		return rpc.Dest{Kind: rpcstate.ToOwners, Key: r.Key, N: r.Owners}, nil
 	case r.Keyed:
-		return rpc.Dest{Kind: rpc.ToKey, Key: r.Key, Policy: r.Policy}, nil
+		return rpc.Dest{Kind: rpc.ToKey, Key: r.Key, Balancer: r.Policy}, nil
 	case r.Peer != "":
 		return rpc.Dest{Kind: rpc.ToPeer, Peer: r.Peer}, nil
 	case r.All:
-		return rpc.Dest{Kind: rpc.ToAll}, nil
+		return rpc.Dest{Kind: rpcstate.ToAll}, nil
 	}
-	return rpc.Dest{Kind: rpc.ToAny, Policy: r.Policy}, nil
+	return rpc.Dest{Kind: rpc.ToAny, Balancer: r.Policy}, nil
 }
 
 // Call returns the untyped call that r describes.
 func (r *Request) Call() (*rpc.Call, error) {
-	spec, err := rpc.Untyped(r.Method, r.options()...)
+	spec, err := dispatch.Untyped(r.Method, r.options()...)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func serve(ctx context.Context, n Node, self rpc.Identity, req *Request) (*Reply
 	if about, ok := rpc.InfoFrom(ctx); ok && about.Caller != self {
 		call.For = &about.Caller
 	}
-	if call.Dest.Kind == rpc.ToAll || call.Dest.Kind == rpc.ToOwners {
+	if call.Dest.Kind == rpcstate.ToAll || call.Dest.Kind == rpcstate.ToOwners {
 		return forwardMany(ctx, n, call), nil
 	}
 	return &Reply{Answers: []Answer{forwardOne(ctx, n, call)}}, nil

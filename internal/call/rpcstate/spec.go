@@ -1,6 +1,7 @@
 package rpcstate
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/pack"
@@ -19,15 +20,33 @@ type Descriptor struct {
 	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
 	CachedRead bool
 
-	Compression uint8 // an rpc.Compression
-	Priority    uint8 // an rpc.Priority
-	Role        uint8 // the lowest rpc.Role that may call the method; never zero
+	Policy   Policy // zero fields are not set
+	Priority uint8  // an rpc.Priority
+	Role     uint8  // the lowest rpc.Role that may call the method; never zero
 
 	// Attempts and Backoff are set by rpc.MessageRetries.
 	Attempts int
 	Backoff  time.Duration
 
 	Request, Reply Codec
+}
+
+// Policy converts to and from rpc.CallPolicy, which documents the fields.
+type Policy struct {
+	Timeout             time.Duration
+	Retries             int
+	Backoff, MaxBackoff time.Duration
+	Hedge               time.Duration
+	Spill               float64
+}
+
+// Or returns p with its zero fields replaced by those of other.
+func (p Policy) Or(other Policy) Policy {
+	return Policy{
+		Timeout: cmp.Or(p.Timeout, other.Timeout), Retries: cmp.Or(p.Retries, other.Retries),
+		Backoff: cmp.Or(p.Backoff, other.Backoff), MaxBackoff: cmp.Or(p.MaxBackoff, other.MaxBackoff),
+		Hedge: cmp.Or(p.Hedge, other.Hedge), Spill: cmp.Or(p.Spill, other.Spill),
+	}
 }
 
 // Codec encodes and decodes pointers to a method's request or reply type.
@@ -88,3 +107,6 @@ const (
 	// rest of the call, such as its metadata, against their limit.
 	MaxMessage = 16 << 20
 )
+
+// BadName is the format of the error for an invalid method name.
+const BadName = "bad method name %q: want 1 to 128 printable ASCII characters without spaces"

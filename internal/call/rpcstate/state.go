@@ -20,6 +20,8 @@ type CallState struct {
 	// Crashes is notified of the peers that are lost with the call in flight. If it is set, the call
 	// is not retried after such a loss, even if the method is idempotent.
 	Crashes CrashWatch
+	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
+	Attempts AttemptObserver
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
@@ -66,17 +68,40 @@ func (c *CallState) Recycled() CallState {
 	return CallState{shared: c.shared}
 }
 
-// The values of rpc.Attempt.Outcome, which documents them.
+// AttemptObserver observes the attempts of a call, for example to trace them.
+type AttemptObserver interface {
+	// Attempted is called after each attempt and each backoff, from any goroutine, and always
+	// before the call returns. It must not block.
+	Attempted(a Attempt)
+}
+
+// Attempt describes one attempt of a call, or the backoff between two attempts.
+type Attempt struct {
+	Began, Ended time.Time
+	Outcome      string
+	Node         string // the node that the attempt was sent to; empty for a backoff
+	Owner        string // the owner named in a redirect; may be empty
+	Hedge        bool   // the attempt is a hedge, sent while a slow attempt was still in flight
+	Err          error  // nil if there is a reply, and for a backoff
+}
+
+// The values of Attempt.Outcome.
 const (
-	AttemptAnswered   = "answered"
-	AttemptRedirected = "redirected"
-	AttemptRefused    = "refused"
-	AttemptUnsent     = "unsent"
-	AttemptUnknown    = "unknown"
-	AttemptTakenOver  = "taken over"
-	AttemptRelayed    = "relayed"
-	AttemptSpilled    = "spilled"
-	AttemptWaited     = "waited"
+	AttemptAnswered   = "answered"   // the handler returned a reply or an error
+	AttemptRedirected = "redirected" // the node does not own the key
+	AttemptRefused    = "refused"    // the node rejected the call, for example because it is overloaded
+	AttemptUnsent     = "unsent"     // the node was unreachable
+	AttemptUnknown    = "unknown"    // the call may or may not have been executed
+	AttemptTakenOver  = "taken over" // a fallback owner answered because the owner is down
+	AttemptRelayed    = "relayed"    // the owner answered through a fallback owner, which could reach it
+	AttemptSpilled    = "spilled"    // a fallback owner answered because the owner is overloaded
+	AttemptWaited     = "waited"     // not an attempt, but the backoff before the next one
+)
+
+// The values of rpc.DestKind for several nodes. They reach Caller.Targets, but no interceptor.
+const (
+	ToAll    = 3 // all members
+	ToOwners = 4 // the first N owners of a key
 )
 
 // ErrorState holds the fields of an rpc.Error that a handler does not pass on to its caller.

@@ -30,7 +30,7 @@ type Node interface {
 	Close()
 	Stopping() <-chan struct{}
 	Ready() (bool, string)
-	Table() *router.Table
+	ClusterTable() *router.Table
 	Members() *membership.Snapshot
 }
 
@@ -201,13 +201,13 @@ func Agree[N Node](t testing.TB, nodes ...N) {
 
 func disagreement[N Node](nodes []N) error {
 	first, owners := nodes[0], 0
-	members, table := first.Members(), first.Table()
+	members, table := first.Members(), first.ClusterTable()
 	for _, n := range nodes {
 		if ready, why := n.Ready(); !ready {
 			return fmt.Errorf("%s is not ready: %s", n.Name(), why)
 		}
 		// The digest also covers boot ids and services, which a table does not.
-		if n.Members().Digest != members.Digest || n.Table().Fingerprint() != table.Fingerprint() {
+		if n.Members().Digest != members.Digest || n.ClusterTable().Fingerprint() != table.Fingerprint() {
 			return fmt.Errorf("%s has the members %+v, %s has %+v", n.Name(), n.Members().Members, first.Name(), members.Members)
 		}
 		if m, _ := members.Find(n.Name()); m.State == membership.StateServing {

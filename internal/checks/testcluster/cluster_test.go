@@ -45,8 +45,8 @@ func TestRestartKeepsAddress(t *testing.T) {
 		}
 		b := c.Start("b", func(cfg *node.Config) { cfg.Zone = "new" })
 		c.Agree()
-		if m, _ := c.Node("a").Members().Find("b"); b.Addr() != addr || m.Zone != "new" || b.Table().Len() != 2 {
-			t.Errorf("b is %+v with %d owners; want address %v, the zone new and 2 owners", m, b.Table().Len(), addr)
+		if m, _ := c.Node("a").Members().Find("b"); b.Addr() != addr || m.Zone != "new" || b.ClusterTable().Len() != 2 {
+			t.Errorf("b is %+v with %d owners; want address %v, the zone new and 2 owners", m, b.ClusterTable().Len(), addr)
 		}
 		if log := c.Log("b").String(); strings.Count(log, "\n") < 2 {
 			t.Errorf("log of b: %q", log)

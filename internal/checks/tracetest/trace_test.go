@@ -112,7 +112,7 @@ func TestOneTrace(t *testing.T) {
 	c := startCollector(t, overHTTP)
 	a := start(t, c, node.Config{Name: "a"}, func(n *node.Node) { entity.NewHost(n, entity.WithStore(store.NewMemory())) })
 	seeds := []string{a.Addr().String()}
-	b := start(t, c, node.Config{Name: "b", Seeds: seeds}, func(n *node.Node) { _ = n.SetServing(false) })
+	b := start(t, c, node.Config{Name: "b", Seeds: seeds}, func(n *node.Node) { _ = n.SetNodeServing(false) })
 	network := &lossyNetwork{Network: transport.System()}
 	g := start(t, c, node.Config{Name: "g", Seeds: seeds, Observer: true, Network: network}, func(*node.Node) {})
 	eventually(t, "the gateway knows a and b", func() bool {
@@ -120,7 +120,7 @@ func TestOneTrace(t *testing.T) {
 		return known && g.TableOf("shop").Len() == 1
 	})
 	network.dropping.Store(true)
-	if err := b.SetServing(true); err != nil {
+	if err := b.SetNodeServing(true); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "b owns keys", func() bool { return a.TableOf("shop").Len() == 2 && b.TableOf("shop").Len() == 2 })

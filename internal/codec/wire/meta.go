@@ -19,7 +19,7 @@ const (
 	keyOwner       = 9  // on NotOwner replies: owner in the sender's table; on relayed ones: the responding node
 	keyMessage     = 10 // on failed replies: human-readable message
 	keyLength      = 11 // the body follows in data frames: its total length in bytes
-	keyEncoding    = 12 // how the body is compressed
+	keyEncoding    = 12 // no longer sent; a body that claims one is rejected
 	keyTakeover    = 13 // why a call bypasses the owner, or how a takeover served it; see Takeover
 	keyPushback    = 14 // on failed replies: milliseconds to wait before a retry
 	keyLoad        = 15 // on replies: number of calls that the sender is serving, including this one

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -136,7 +137,7 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 
 // CheckMethod returns an error unless an app's kind can have a method with the name, such as "Add".
 func CheckMethod(kind, name string) error {
-	if _, err := rpc.Untyped(kind + "." + name); err != nil || name == "" || strings.Contains(name, ".") {
+	if _, err := dispatch.Untyped(kind + "." + name); err != nil || name == "" || strings.Contains(name, ".") {
 		return fmt.Errorf("bad method name %.128q: want printable ASCII without spaces or dots, at most 128 characters with its kind", name)
 	}
 	if entityrpc.Reserved(name) {

@@ -117,7 +117,7 @@ func (a *attempt) deliverSuspect(header *Header) {
 // deliver calls the target and records the outcome.
 func (a *attempt) deliver(header *Header) {
 	m := &a.message
-	spec, err := rpc.Untyped(m.Method)
+	spec, err := dispatch.Untyped(m.Method)
 	if err != nil {
 		a.record(a.deadLetter(rpc.InvalidArgument, rpc.AsError(err).Message), outcomeDead)
 		return
@@ -136,7 +136,7 @@ func (a *attempt) deliver(header *Header) {
 	a.withLease(func(ctx context.Context) { err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call) })
 	if err != nil {
 		answered := call.Peer != "" && !rpc.NotExecuted(err)
-		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && call.Reached() && a.lost.Load() == nil
+		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && rpcstate.OfCall(call).Reached() && a.lost.Load() == nil
 		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran && known, now: a.store.Now(), upSince: a.upSince}, answered)
 		return
 	}

@@ -12,8 +12,8 @@ import (
 
 // Header is the content of store.Message.Header.
 type Header struct {
-	Metadata rpc.Metadata  `msgpack:"m,omitempty"`
-	Caller   *rpc.Identity `msgpack:"c,omitempty"` // nil means the delivering node
+	Metadata map[string]string `msgpack:"m,omitempty"`
+	Caller   *rpc.Identity     `msgpack:"c,omitempty"` // nil means the delivering node
 	// Timeout is how long after its first failure the message is retried. 0 means the default.
 	Timeout time.Duration `msgpack:"t,omitempty"`
 	// Retention is how long the reply is kept. 0 deletes the message when it is delivered.
@@ -31,8 +31,8 @@ type Header struct {
 // Encode returns the stored form of h for a new message, with a new Nonce.
 func (h *Header) Encode() []byte {
 	h.Nonce = make([]byte, 8)
-	rand.Read(h.Nonce)               // never fails
-	b, _ := rpc.EncodeSorted(nil, h) // all its fields can be encoded
+	rand.Read(h.Nonce)         // never fails
+	b, _ := rpc.Encode(nil, h) // all its fields can be encoded
 	return b
 }
 

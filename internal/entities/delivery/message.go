@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
@@ -55,7 +56,7 @@ func NewMessage(msg rpcstate.Message, sender *rpc.Identity, retention time.Durat
 }
 
 func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
-	if _, err := rpc.Untyped(msg.Method); err != nil {
+	if _, err := dispatch.Untyped(msg.Method); err != nil {
 		return err
 	}
 	switch {
@@ -79,7 +80,7 @@ func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
 	return nil
 }
 
-func fits(metadata rpc.Metadata) bool {
+func fits(metadata map[string]string) bool {
 	size := 0
 	for key, value := range metadata {
 		size += len(key) + len(value)
@@ -91,8 +92,8 @@ func fits(metadata rpc.Metadata) bool {
 // comes from its own metadata, or else from parent, the metadata of the call that enqueues
 // it. A delayed message only links to that trace. If the metadata would become too large, msg
 // stays unchanged.
-func ContinueTrace(msg *rpcstate.Message, parent rpc.Metadata) {
-	traced := rpc.Metadata{}
+func ContinueTrace(msg *rpcstate.Message, parent map[string]string) {
+	traced := map[string]string{}
 	for _, key := range []string{"traceparent", "tracestate", "baggage"} {
 		if value := parent[key]; value != "" {
 			traced[key] = value

@@ -74,14 +74,14 @@ func TestUpdateAfterFailure(t *testing.T) {
 }
 
 func TestContinueTrace(t *testing.T) {
-	parent := rpc.Metadata{"traceparent": "p", "tracestate": "s", "secret": "x"}
+	parent := map[string]string{"traceparent": "p", "tracestate": "s", "secret": "x"}
 	for _, c := range []struct {
 		call rpcstate.Message
-		want rpc.Metadata
+		want map[string]string
 	}{
-		{rpcstate.Message{}, rpc.Metadata{"traceparent": "p", "tracestate": "s", enqueuedBy: "p"}},
-		{rpcstate.Message{Metadata: rpc.Metadata{"traceparent": "own"}}, rpc.Metadata{"traceparent": "own", "tracestate": "s", enqueuedBy: "own"}},
-		{rpcstate.Message{Delay: time.Second}, rpc.Metadata{enqueuedBy: "p"}},
+		{rpcstate.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", enqueuedBy: "p"}},
+		{rpcstate.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", enqueuedBy: "own"}},
+		{rpcstate.Message{Delay: time.Second}, map[string]string{enqueuedBy: "p"}},
 	} {
 		if ContinueTrace(&c.call, parent); !maps.Equal(c.call.Metadata, c.want) {
 			t.Errorf("got %v, want %v", c.call.Metadata, c.want)

@@ -61,9 +61,9 @@ type Event struct {
 
 // Subscribe iterates over the messages of a subscription, starting with one of TypeOpen. It follows
 // the key to its next owner until ctx is done or c stops. It stops after it has yielded an error.
-func Subscribe(ctx context.Context, c rpc.StreamCaller, watch rpc.Stream[WatchRequest, Event], key string, after *Position, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
+func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest, Event], key string, after *Position, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
 	return func(yield func(*Event, error) bool) {
-		s := &subscription{StreamCaller: c}
+		s := &subscription{Caller: c}
 		s.ctx, s.cancel = context.WithCancel(ctx)
 		defer s.cancel()
 		for e, err := range watch.Follow(s.ctx, s, key, func(last *Event) *WatchRequest {
@@ -82,19 +82,19 @@ func Subscribe(ctx context.Context, c rpc.StreamCaller, watch rpc.Stream[WatchRe
 	}
 }
 
-// subscription is the rpc.StreamCaller of one Subscribe. It decides which failures to open the
+// subscription is the rpc.Caller of one Subscribe. It decides which failures to open the
 // stream are retried: none before the subscription was open, and afterwards also those that a
 // deployment causes.
 type subscription struct {
-	rpc.StreamCaller
+	rpc.Caller
 	ctx    context.Context
 	cancel context.CancelFunc
 	opened bool
 }
 
-// Open implements rpc.StreamCaller.
-func (s *subscription) Open(ctx context.Context, call *rpc.Call) error {
-	err := s.StreamCaller.Open(ctx, call)
+// Invoke implements rpc.Caller.
+func (s *subscription) Invoke(ctx context.Context, call *rpc.Call) error {
+	err := s.Caller.Invoke(ctx, call)
 	switch {
 	case err == nil:
 		return nil
@@ -108,7 +108,7 @@ func (s *subscription) Open(ctx context.Context, call *rpc.Call) error {
 
 // Done lets rpc.Stream.Follow notice that the caller has stopped.
 func (s *subscription) Done() <-chan struct{} {
-	if c, ok := s.StreamCaller.(interface{ Done() <-chan struct{} }); ok {
+	if c, ok := s.Caller.(interface{ Done() <-chan struct{} }); ok {
 		return c.Done()
 	}
 	return nil

@@ -52,7 +52,7 @@ func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, S
 
 // Send is rpc.Method.Send for a method that is known only by name.
 func Send(ctx context.Context, c rpc.Caller, m rpcstate.Message) (id string, err error) {
-	if _, err := rpc.Untyped(m.Method); err != nil {
+	if _, err := dispatch.Untyped(m.Method); err != nil {
 		return "", dispatch.MarkNotExecuted(rpc.AsError(err), true)
 	}
 	opts := []rpc.CallOption{rpc.Key(m.Key), rpc.After(m.Delay)}

@@ -29,7 +29,7 @@ func (r *Receipt) Encode() string {
 }
 
 // ReceiptOf returns the receipt in a call's metadata, or nil if the call delivers no message.
-func ReceiptOf(metadata rpc.Metadata) (*Receipt, error) {
+func ReceiptOf(metadata map[string]string) (*Receipt, error) {
 	text, ok := metadata[rpcstate.ReceiptKey]
 	if !ok {
 		return nil, nil

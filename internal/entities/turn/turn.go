@@ -22,7 +22,7 @@ type (
 // for calls that may crash their server: if they take turns, a crash identifies the cause.
 //
 // ctx bounds the wait only. The turn is also released when n stops. Errors are *rpc.Error.
-func Take(ctx context.Context, n rpc.StreamCaller, key string) (done func(), err error) {
+func Take(ctx context.Context, n rpc.Caller, key string) (done func(), err error) {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	waiting := context.AfterFunc(ctx, end)
 	s, err := stream.Open(life, n, rpc.Key(key), rpc.OwnerOnly())
@@ -54,7 +54,7 @@ func Register(n rpc.Registrar) {
 	stream.Handle(n, func(ctx context.Context, s *rpc.ServerStream[turnRequest, turnReply]) error {
 		// A gateway is the peer of its clients' streams.
 		if about, ok := rpc.InfoFrom(ctx); !ok || about.Peer == "" || about.Caller.Name != about.Peer {
-			return rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", stream.Name())
+			return rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", stream.Spec().Name())
 		}
 		select {
 		case taken <- struct{}{}:

@@ -43,9 +43,9 @@ type (
 		// processes. The fingerprint alone does not distinguish a restarted member from its former
 		// process.
 		MembersDigest string `json:"members_digest"`
-		// App is nil if the node has no app. Ready does not depend on it; see Node.Readiness.
+		// App is nil if the node has no app. Ready does not depend on it; see Node.Healthy.
 		App *admin.AppStatus `json:"app,omitempty"`
-		// Problem is why its storage or its connections make the node fail Node.Readiness.
+		// Problem is why its storage or its connections make the node fail Node.Healthy.
 		Problem string `json:"problem,omitempty"`
 		Store   string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
 		Time    int64  `json:"time"`            // on its wall clock, in Unix microseconds
@@ -89,7 +89,7 @@ type (
 	MethodsReply struct {
 		Node    string   `json:"node"`
 		Methods []string `json:"methods"`
-		// These describe one method; see rpc.DefaultTimeout and rpc.MessageRetries.
+		// These describe one method; see rpc.MethodTimeout and rpc.MessageRetries.
 		Timeout  time.Duration `json:"timeout_ns,omitempty"`
 		Attempts int           `json:"attempts,omitempty"`
 		Backoff  time.Duration `json:"backoff_ns,omitempty"`

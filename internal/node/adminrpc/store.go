@@ -12,10 +12,10 @@ var (
 	// StoreRecover restarts the built-in store from its most recent surviving copy, after a majority of its
 	// voters is lost for good. It fails with FailedPrecondition while a majority is reachable, unless an
 	// earlier recovery has left two histories.
-	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.DefaultTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
+	StoreRecover = rpc.NewMethod[StoreRecoverRequest, StoreRecoverReply]("mesh.StoreRecover", rpc.MethodTimeout(10*time.Minute), rpc.Requires(rpc.RoleAdmin))
 	// StoreCompact makes each replica of the built-in store rewrite its database without the free space.
 	// It returns when all are done. Calls continue meanwhile.
-	StoreCompact = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreCompact", rpc.DefaultTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
+	StoreCompact = rpc.NewMethod[struct{}, admin.StoreStatusReply]("mesh.StoreCompact", rpc.MethodTimeout(time.Hour), rpc.Requires(rpc.RoleAdmin))
 )
 
 type (

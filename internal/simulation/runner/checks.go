@@ -89,7 +89,7 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 			ready, since := s.run.control.Ready(i)
 			witnessed = witnessed || ready && since.Before(l.since)
 			m, listed := extension.Of(n).Members().Find(name)
-			if successor := listed && m.Boot != l.boot; !n.Table().Has(name) || successor {
+			if successor := listed && m.Boot != l.boot; !n.ClusterTable().Has(name) || successor {
 				s.dropped[[2]int{i, l.index}] = l.since
 				continue
 			}
@@ -219,7 +219,7 @@ func (r *run) checkFirstTable(i int, old, next *router.Table) {
 		if ready, _ := n.Ready(); !ready || since.IsZero() || now.Sub(since) <= time.Second {
 			continue
 		}
-		if next.Len() > 1 && !n.Table().Has(n.Name()) { // it is a standby
+		if next.Len() > 1 && !n.ClusterTable().Has(n.Name()) { // it is a standby
 			continue
 		}
 		if missed = n.Name(); next.Has(missed) {

@@ -101,7 +101,7 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 			continue
 		}
 		l.ready++
-		l.last = n.Table()
+		l.last = n.ClusterTable()
 		l.tables[l.last.Fingerprint()]++
 		l.digests[extension.Of(n).Members().Digest]++
 		if l.last.Len() != owners && l.missing == "" {

@@ -64,7 +64,7 @@ func toRPC(err error) error {
 
 // Download writes a backup of a node's store to w, and verifies it on the way. It fails with
 // Unimplemented if the node has no store.
-func Download(ctx context.Context, c rpc.StreamCaller, w io.Writer) (Summary, error) {
+func Download(ctx context.Context, c rpc.Caller, w io.Writer) (Summary, error) {
 	stream, err := backupStream.Open(ctx, c)
 	if err != nil {
 		return Summary{}, err
@@ -77,7 +77,7 @@ func Download(ctx context.Context, c rpc.StreamCaller, w io.Writer) (Summary, er
 func Verify(r io.Reader) (Summary, error) { return Read(r, func(store.Item) error { return nil }) }
 
 // Upload runs Restore on a node. It fails with Unimplemented if the node has no store.
-func Upload(ctx context.Context, c rpc.StreamCaller, r io.Reader, want Summary, replace bool) (*Report, error) {
+func Upload(ctx context.Context, c rpc.Caller, r io.Reader, want Summary, replace bool) (*Report, error) {
 	stream, err := restoreStream.Open(ctx, c)
 	if err != nil {
 		return nil, err

@@ -75,7 +75,7 @@ func Register(ctx context.Context, cfg Config) {
 	keyring.Method.Handle(srv, s.stepKeyring)
 	adminrpc.Methods.Handle(srv, func(_ context.Context, req *adminrpc.MethodsRequest) (*adminrpc.MethodsReply, error) {
 		if spec := srv.Spec(req.Describe); spec != nil {
-			return &adminrpc.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
+			return &adminrpc.MethodsReply{Node: cfg.Name, Timeout: rpcstate.OfSpec(spec).Policy.Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
 		}
 		return &adminrpc.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})

@@ -38,7 +38,7 @@ func (cc *clientCall) toAny(ctx context.Context) error {
 // the call, or the call may be retried, it tries the remaining nodes. The outcome is done, or
 // unsent if a later attempt may succeed.
 func (cc *clientCall) tryCandidates(ctx context.Context, v *routing.View) (outcome, error) {
-	set, balancer, err := cc.caller.candidates(v, cc.call.Dest.Policy, cc.call.Spec)
+	set, balancer, err := cc.caller.candidates(v, cc.call.Dest.Balancer, cc.call.Spec)
 	if err != nil {
 		return done, err
 	}
@@ -106,9 +106,9 @@ func (cc *clientCall) withoutTried(set *balance.Set) *balance.Set {
 
 // candidates returns the nodes that may receive a method's calls to rpc.Any, and the balancer that
 // picks one. If no member serves the method, the set is empty, unless servesItself adds this node.
-func (c *Caller) candidates(v *routing.View, policy rpc.Policy, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
+func (c *Caller) candidates(v *routing.View, policy rpc.Balancer, spec *rpc.Spec) (*balance.Set, balance.Balancer, error) {
 	balancer := balance.ByName(string(policy))
-	if balancer == nil || policy == rpc.Bounded {
+	if balancer == nil || policy == dispatch.Bounded {
 		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
 	}
 	set := v.Of(rpcstate.OfSpec(spec).ServiceID).Set

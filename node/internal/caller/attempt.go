@@ -39,7 +39,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	if t.counted = cc.caller.trackLoads.Load(); t.counted {
 		t.peer.Load.Begin()
 	}
-	if !cc.call.Spec.Streams() {
+	if !rpcstate.OfSpec(cc.call.Spec).Stream {
 		if err := cc.encode(); err != nil {
 			if t.counted {
 				t.peer.Load.Done()
@@ -54,7 +54,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	cc.sent++
 	reply, err := cc.exchange(ctx, &t)
 	f, owner, err = cc.conclude(ctx, &t, start, reply, err)
-	if cc.call.Attempts != nil && !dedup.IsRefusal(err) {
+	if rpcstate.OfCall(cc.call).Attempts != nil && !dedup.IsRefusal(err) {
 		cc.observe(&t, start, f, owner, err)
 	}
 	return f, owner, err
@@ -97,12 +97,10 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	req.Method, req.Body, req.Into = cc.call.Spec.Name(), cc.body, cc.call.Into
 	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
 	cc.remaining = 0
-	if cc.limit = conn.MaxBody(); len(cc.body) <= cc.limit { // the transport rejects a longer body
-		req.Body = cc.compress(rpc.Compression(rpcstate.OfSpec(cc.call.Spec).Compression))
-	}
+	cc.limit = conn.MaxBody()
 	cc.writeMeta(&req.Meta, t)
 	switch {
-	case cc.call.Spec.Streams():
+	case rpcstate.OfSpec(cc.call.Spec).Stream:
 		return cc.openStream(ctx, conn, t.name, &req)
 	case cc.call.OneWay:
 		cc.limit = min(cc.limit, mesh.MaxOneWay)
@@ -152,7 +150,7 @@ func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, stri
 	}
 	if reply.Code == mesh.CodeOK {
 		cc.reached = true
-		v, err := cc.caller.codec.DecodeReply(cc.call, reply)
+		v, err := rpcwire.DecodeReply(cc.call, reply)
 		if err != nil {
 			return done, "", rpc.Errorf(rpc.Internal, "reply of %s by %s: %v", cc.call.Spec.Name(), peer, err)
 		}
@@ -268,7 +266,7 @@ func unsafeBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), le
 // literal would cost a copy.
 func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Partition, m.Fingerprint, m.Hops, m.Takeover = t.partition, t.fingerprint, uint8(t.hops), t.takeover
-	m.Attempt, m.Encoding, m.Priority = uint8(min(cc.route.repeats, 255)), cc.encoding, uint8(cc.priority)
+	m.Attempt, m.Priority = uint8(min(cc.route.repeats, 255)), uint8(cc.priority)
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	if t.partition != wire.NoPartition {
 		m.Key = unsafeBytes(cc.call.Dest.Key)

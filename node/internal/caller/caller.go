@@ -72,10 +72,10 @@ type Caller struct {
 
 // New returns a caller. Its waiting calls fail when ctx is done.
 func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
-	cfg.Calls = cfg.Calls.Or(rpc.CallPolicy{
+	cfg.Calls = rpc.CallPolicy(rpcstate.Policy(cfg.Calls).Or(rpcstate.Policy{
 		Timeout: DefaultTimeout, Retries: 2, Backoff: 10 * time.Millisecond, MaxBackoff: time.Second,
-		Hedge: rpc.NoHedge, Spill: rpc.NoSpill,
-	})
+		Hedge: rpc.Off, Spill: rpc.Off,
+	}))
 	c := &Caller{
 		cfg: cfg, ctx: ctx, router: router, server: cfg.Server, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
 		calls: inflight.New(), budget: budget.New(),
@@ -148,18 +148,18 @@ func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err err
 	defer func() {
 		if !returned {
 			broken := panics.New(recover(), failed)
-			err = dispatch.MarkNotExecuted(c.guard.Panicked(broken, "client interceptors", call.Spec.Name()), !call.Reached())
+			err = dispatch.MarkNotExecuted(c.guard.Panicked(broken, "client interceptors", call.Spec.Name()), !rpcstate.OfCall(call).Reached())
 		}
 		if err != nil && call.Stream != nil { // the stream is not returned, so nobody else can close it
 			closeStream(call)
 		}
 	}()
 	failed = c.invoker(ctx, call)
-	if failed == nil && call.Spec.Streams() && call.Stream == nil {
+	if failed == nil && rpcstate.OfSpec(call.Spec).Stream && call.Stream == nil {
 		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
-		err = dispatch.MarkNotExecuted(rpc.AsError(panics.Unguarded{Err: failed}), !call.Reached())
+		err = dispatch.MarkNotExecuted(rpc.AsError(panics.Unguarded{Err: failed}), !rpcstate.OfCall(call).Reached())
 	}
 	returned = true
 	return err
@@ -180,7 +180,7 @@ func (c *Caller) dispatch(ctx context.Context, call *rpc.Call) error {
 	defer c.calls.Leave()
 	cc := clientCall{caller: c, call: call, stats: c.stats.Methods.OfSpec(call.Spec)}
 	if err := cc.run(ctx); err != nil {
-		return c.failed(call, dispatch.MarkNotExecuted(rpc.AsError(err), !call.Reached()))
+		return c.failed(call, dispatch.MarkNotExecuted(rpc.AsError(err), !rpcstate.OfCall(call).Reached()))
 	}
 	return nil
 }
@@ -194,16 +194,16 @@ func (c *Caller) failed(call *rpc.Call, e *rpc.Error) error {
 	return e
 }
 
-// Targets returns the names of the nodes in a multi-node destination: rpc.ToAll or rpc.ToOwners.
+// Targets returns the names of the nodes in a multi-node destination: rpcstate.ToAll or rpcstate.ToOwners.
 func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	if !c.started.Load() || c.calls.IsClosed() {
 		return nil, c.notRunning()
 	}
 	v := c.router.View()
 	switch dest.Kind {
-	case rpc.ToAll:
+	case rpcstate.ToAll:
 		return v.VerifiedNames(), nil
-	case rpc.ToOwners:
+	case rpcstate.ToOwners:
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}
@@ -214,7 +214,7 @@ func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 		}
 		return owners, nil
 	}
-	return nil, rpc.Errorf(rpc.InvalidArgument, "rpc.%s is not a multi-node destination", dest.Kind)
+	return nil, rpc.Errorf(rpc.InvalidArgument, "not a multi-node destination")
 }
 
 // skips reports whether Config.Skip exempts the call from the client interceptors. A panic in Skip

@@ -44,12 +44,10 @@ type clientCall struct {
 
 // request is the request of a call in its encoded form.
 type request struct {
-	body       []byte
-	encoded    bool    // body is set
-	buffer     *[]byte // pooled buffer that holds body; nil if the user owns body
-	compressed []byte  // cached result of compress
-	encoding   uint8   // wire encoding of compressed
-	limit      int     // longest request that the latest peer accepts, in bytes
+	body    []byte
+	encoded bool    // body is set
+	buffer  *[]byte // pooled buffer that holds body; nil if the user owns body
+	limit   int     // longest request that the latest peer accepts, in bytes
 }
 
 // lastAttempt is the result of the most recent attempt.
@@ -71,7 +69,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	cc.priority = rpcwire.PriorityOf(call, served)
 	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
-	cc.unbounded = call.Spec.Streams() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
+	cc.unbounded = rpcstate.OfSpec(call.Spec).Stream && !bounded && call.Timeout == 0 && rpcstate.OfSpec(call.Spec).Policy.Timeout == 0
 	defer cc.release()
 	if ctx.Err() != nil {
 		return cc.contextError(ctx)
@@ -109,11 +107,13 @@ func (cc *clientCall) run(ctx context.Context) error {
 	return err
 }
 
-func (cc *clientCall) policy() rpc.CallPolicy { return cc.call.Spec.Policy().Or(cc.caller.cfg.Calls) }
+func (cc *clientCall) policy() rpcstate.Policy {
+	return rpcstate.OfSpec(cc.call.Spec).Policy.Or(rpcstate.Policy(cc.caller.cfg.Calls))
+}
 
 // retries is policy().Retries, without the cost of the other fields.
 func (cc *clientCall) retries() int {
-	return cmp.Or(cc.call.Spec.Policy().Retries, cc.caller.cfg.Calls.Retries)
+	return cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Retries, cc.caller.cfg.Calls.Retries)
 }
 
 // idText returns the id to send with the next attempt, or "" if the call has none.
@@ -127,7 +127,7 @@ func (cc *clientCall) idText() string {
 // unresolved reports whether the call has an id, and an attempt with it may have been executed.
 func (cc *clientCall) unresolved() bool {
 	id := rpcstate.OfCall(cc.call).ID
-	return id.Sent() && (cc.reached || cc.call.Reached() || id.ID.Retry)
+	return id.Sent() && (cc.reached || rpcstate.OfCall(cc.call).Reached() || id.ID.Retry)
 }
 
 // deliver sends the call to its destination, with a hedge if the policy asks for one.
@@ -145,7 +145,7 @@ func (cc *clientCall) deliver(ctx context.Context) (err error) {
 	case rpc.ToAny:
 		err = cc.toAny(ctx)
 	default:
-		return rpc.Errorf(rpc.InvalidArgument, "a call to rpc.%s has many destinations; use Gather", cc.call.Dest.Kind)
+		return rpc.Errorf(rpc.InvalidArgument, "the call has many destinations; use Gather")
 	}
 	if err != nil && err == cc.oneWayErr { // a remote peer would not report it either
 		cc.caller.router.Endpoint.DropOneWay(cc.call.Spec.Name(), cc.answer.Message)
@@ -174,17 +174,6 @@ func (cc *clientCall) encode() error {
 	*buf = b
 	cc.body, cc.buffer, cc.encoded = b, buf, true
 	return nil
-}
-
-// compress returns the body to send. It compresses the request at most once for all attempts.
-func (cc *clientCall) compress(how rpc.Compression) []byte {
-	if how == rpc.NoCompression {
-		return cc.body
-	}
-	if cc.compressed == nil {
-		cc.compressed, _, cc.encoding = cc.caller.codec.Compress(nil, cc.body, how)
-	}
-	return cc.compressed
 }
 
 // release recycles the call's buffer and marks the call as reached if it may have been executed.

@@ -43,11 +43,11 @@ const (
 // hedgeDelay returns how long to wait for a reply before sending a second attempt, or 0 if the call
 // is not hedged.
 func (cc *clientCall) hedgeDelay() time.Duration {
-	after := cc.call.Spec.Policy().Hedge
+	after := rpcstate.OfSpec(cc.call.Spec).Policy.Hedge
 	if after == 0 {
 		after = cc.caller.cfg.Calls.Hedge
 	}
-	if after == rpc.NoHedge || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || cc.call.Spec.Streams() {
+	if after == rpc.Off || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || rpcstate.OfSpec(cc.call.Spec).Stream {
 		return 0
 	}
 	if cc.hedge != nil && cc.hedge.first == cc { // this is the first of the two attempts
@@ -168,10 +168,11 @@ func (h *hedge) run(ctx context.Context) {
 func (cc *clientCall) hedgeCall() *clientCall {
 	call := &rpc.Call{
 		Spec: cc.call.Spec, Dest: cc.call.Dest, Metadata: cc.call.Metadata, Req: cc.call.Req,
-		OwnerOnly: cc.call.OwnerOnly, For: cc.call.For, Attempts: cc.call.Attempts,
+		OwnerOnly: cc.call.OwnerOnly, For: cc.call.For,
 	}
 	rpcstate.OfCall(call).ID = rpcstate.OfCall(cc.call).ID
 	rpcstate.OfCall(call).Crashes = rpcstate.OfCall(cc.call).Crashes
+	rpcstate.OfCall(call).Attempts = rpcstate.OfCall(cc.call).Attempts
 	return &clientCall{
 		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,
 		request: request{body: cc.body, encoded: true}, route: route{repeats: 1, bypassed: 1, redialed: true}, sent: 1,

@@ -23,7 +23,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
 	}
-	if !cc.call.Spec.Streams() {
+	if !rpcstate.OfSpec(cc.call.Spec).Stream {
 		if err := cc.encodeLocal(); err != nil {
 			return done, err
 		}
@@ -43,7 +43,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 		return done, cc.localReply(&result)
 	case server.Accepted:
 		cc.reached = true
-		if cc.call.Spec.Streams() {
+		if rpcstate.OfSpec(cc.call.Spec).Stream {
 			dispatch.SetPeer(cc.call, c.cfg.Name)
 		}
 		return done, nil
@@ -97,12 +97,10 @@ func (cc *clientCall) encodeLocal() error {
 		return err
 	}
 	limit := cc.caller.codec.Limit
-	fits := len(cc.body) <= limit
-	if cc.call.OneWay && len(cc.body) > mesh.MaxOneWay {
+	if cc.call.OneWay {
 		limit = min(limit, mesh.MaxOneWay)
-		fits = fits && len(cc.compress(rpc.Compression(rpcstate.OfSpec(cc.call.Spec).Compression))) <= limit
 	}
-	if !fits {
+	if len(cc.body) > limit {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)
 	}
 	return nil

@@ -7,13 +7,12 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/rpc"
 )
 
 // observe reports a completed remote attempt to the call's observer. start is relative to the
 // node's start.
 func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner string, err error) {
-	cc.notifyObserver(rpc.Attempt{
+	cc.notifyObserver(rpcstate.Attempt{
 		Began: cc.caller.router.Started.Add(start), Ended: time.Now(), Node: t.name, Owner: owner, Hedge: cc.isHedge,
 		Outcome: cc.attemptOutcome(o, err), Err: err,
 	})
@@ -44,7 +43,7 @@ func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 
 // beginWait returns the start time to pass to endWait, or zero if the call has no observer.
 func (cc *clientCall) beginWait() (began time.Time) {
-	if cc.call.Attempts != nil {
+	if rpcstate.OfCall(cc.call).Attempts != nil {
 		began = time.Now()
 	}
 	return began
@@ -54,14 +53,14 @@ func (cc *clientCall) beginWait() (began time.Time) {
 // instead, because that would move every clientCall to the heap.
 func (cc *clientCall) endWait(began time.Time) {
 	if !began.IsZero() {
-		cc.notifyObserver(rpc.Attempt{Began: began, Ended: time.Now(), Outcome: rpcstate.AttemptWaited, Hedge: cc.isHedge})
+		cc.notifyObserver(rpcstate.Attempt{Began: began, Ended: time.Now(), Outcome: rpcstate.AttemptWaited, Hedge: cc.isHedge})
 	}
 }
 
 // notifyObserver calls the observer, which is user code, and recovers its panics.
-func (cc *clientCall) notifyObserver(a rpc.Attempt) {
+func (cc *clientCall) notifyObserver(a rpcstate.Attempt) {
 	dispatch.GuardTo(func() (any, error) {
-		cc.call.Attempts.Attempted(a)
+		rpcstate.OfCall(cc.call).Attempts.Attempted(a)
 		return nil, nil
 	}, func(_ any, err error) {
 		if p, panicked := err.(*panics.Error); panicked {

@@ -115,7 +115,7 @@ func (c *Caller) askBudget() budgetAnswer {
 // got no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
 // limit their own retries. err may be nil.
 func (cc *clientCall) markIfUnknown(err error) error {
-	if err != nil && rpcstate.OfCall(cc.call).ID.Sent() && (cc.reached || cc.call.Reached()) && (cc.refused || err != error(cc.answer)) {
+	if err != nil && rpcstate.OfCall(cc.call).ID.Sent() && (cc.reached || rpcstate.OfCall(cc.call).Reached()) && (cc.refused || err != error(cc.answer)) {
 		return dedup.Unknown(cc.call, err)
 	}
 	if err == nil || !cc.reached || err == error(cc.answer) || rpcstate.OfCall(cc.call).Crashes != nil {
@@ -130,7 +130,7 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 	policy := cc.policy()
 	for err != nil {
 		answer, ok := err.(*rpc.Error)
-		if !ok || answer != cc.answer || cc.call.Spec.Streams() && !dedup.IsRefusal(answer) {
+		if !ok || answer != cc.answer || rpcstate.OfSpec(cc.call.Spec).Stream && !dedup.IsRefusal(answer) {
 			return err
 		}
 		if dedup.IsRefusal(answer) {

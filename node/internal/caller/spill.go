@@ -3,6 +3,7 @@ package caller
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -19,10 +20,10 @@ func (cc *clientCall) spillFactor() float64 {
 	if cc.call.OwnerOnly || !cc.call.Spec.Idempotent() {
 		return 0
 	}
-	if cc.call.Dest.Policy == rpc.Bounded {
+	if cc.call.Dest.Balancer == dispatch.Bounded {
 		return balance.DefaultFactor
 	}
-	factor := cc.call.Spec.Policy().Spill
+	factor := rpcstate.OfSpec(cc.call.Spec).Policy.Spill
 	if factor == 0 {
 		factor = cc.caller.cfg.Calls.Spill
 	}
@@ -101,8 +102,8 @@ func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition ui
 }
 
 func checkPolicy(call *rpc.Call) error {
-	if p := call.Dest.Policy; p != "" && p != rpc.Bounded {
-		return rpc.Errorf(rpc.InvalidArgument, "no policy for calls with a key is called %q; there is %q", p, rpc.Bounded)
+	if p := call.Dest.Balancer; p != "" && p != dispatch.Bounded {
+		return rpc.Errorf(rpc.InvalidArgument, "no policy for calls with a key is called %q; there is %q", p, dispatch.Bounded)
 	}
 	return nil
 }

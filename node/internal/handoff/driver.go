@@ -52,10 +52,7 @@ type Config struct {
 	Takeovers      bool // fallback owners may serve the service's keys without their state
 
 	Cluster func() Cluster // returns the latest; must not block
-	Mesh    interface {
-		rpc.Caller
-		rpc.StreamCaller
-	}
+	Mesh    rpc.Caller
 	// Guard runs f, which calls State, and then done, even if f panics or exits its goroutine.
 	Guard func(what string, f func() error, done func(error))
 	Stats *stats.Stats

@@ -34,7 +34,7 @@ type (
 )
 
 var (
-	typed = rpc.NewMethod[text, text]("lab.Typed", rpc.Idempotent(), rpc.DefaultTimeout(time.Minute))
+	typed = rpc.NewMethod[text, text]("lab.Typed", rpc.Idempotent(), rpc.MethodTimeout(time.Minute))
 	raw   = rpc.NewMethod[[]byte, []byte]("lab.Raw")
 	mixed = rpc.NewMethod[[]byte, text]("lab.Mixed")
 )

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
@@ -45,12 +46,12 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 	served := g.cfg.Served(method)
 	var methodOpts []rpc.MethodOption
 	if served != nil {
-		methodOpts = append(methodOpts, rpc.DefaultTimeout(served.Policy().Timeout), rpc.WithPriority(rpc.Priority(rpcstate.OfSpec(served).Priority)))
+		methodOpts = append(methodOpts, rpc.MethodTimeout(rpcstate.OfSpec(served).Policy.Timeout), rpc.MethodPriority(rpc.Priority(rpcstate.OfSpec(served).Priority)))
 		if served.Idempotent() {
 			methodOpts = append(methodOpts, rpc.Idempotent())
 		}
 	}
-	p.call.Spec, err = rpc.Untyped(method, methodOpts...)
+	p.call.Spec, err = dispatch.Untyped(method, methodOpts...)
 	if err != nil {
 		return p, err
 	}
@@ -80,7 +81,7 @@ type options struct {
 	dest      rpc.Dest
 	timeout   time.Duration
 	rawOption *bool // nil: not set
-	meta      rpc.Metadata
+	meta      map[string]string
 	// errorMap selects structured errors instead of text.
 	errorMap bool
 }
@@ -162,7 +163,7 @@ func (o *options) set(name string, value []byte) error {
 const reservedMeta = "mesh-"
 
 func (o *options) setMeta(value []byte) error {
-	o.meta = make(rpc.Metadata)
+	o.meta = make(map[string]string)
 	isMap, err := wire.Pairs(value, func(key, value []byte) error {
 		name, named := wire.Text(key)
 		text, ok := wire.Text(value)

@@ -3,11 +3,9 @@
 package rpcwire
 
 import (
-	"errors"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/compress"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -30,14 +28,8 @@ func (c *Codec) Recycle(buf *[]byte) {
 	}
 }
 
-// minCompressed is the smallest body that is worth compressing, in bytes.
-const minCompressed = 512
-
-// Codec compresses and decompresses the message bodies of one node or client, and pools buffers.
-//
-// Invariant: a decompressed body is at most Limit bytes long, whatever the peer sent.
+// Codec holds the size limit and the encoding buffers of one node or client.
 type Codec struct {
-	codec   compress.Codec
 	Limit   int       // in bytes; set before the first call
 	buffers sync.Pool // of *[]byte
 }
@@ -47,47 +39,18 @@ type Codec struct {
 // can name both sizes and the peer.
 func (c *Codec) EncodeLimit() int { return min(2*c.Limit, rpcstate.MaxBody) }
 
-// Compress returns the body to send and its encoding, which is 0 if compression is off or does not
-// pay. It uses buf as scratch space and returns it, possibly grown, for reuse.
-func (c *Codec) Compress(buf []byte, body []byte, compression rpc.Compression) (sent, grown []byte, encoding uint8) {
-	if compression == rpc.NoCompression || len(body) < minCompressed {
-		return body, buf, 0
-	}
-	compressed, err := c.codec.Append(buf[:0], body, compress.Algorithm(compression))
-	if err != nil || len(compressed) >= len(body) {
-		return body, buf, 0
-	}
-	return compressed, compressed, uint8(compression)
-}
-
-// Decompress reverses Compress.
-func (c *Codec) Decompress(body []byte, encoding uint8) ([]byte, error) {
-	if encoding == 0 {
-		return body, nil
-	}
-	out, err := c.codec.Expand(nil, body, compress.Algorithm(encoding), c.Limit)
-	switch {
-	case errors.Is(err, compress.ErrTooLarge):
-		return nil, rpc.Errorf(rpc.ResourceExhausted, "the compressed body expands to more than %d bytes", c.Limit)
-	case err != nil:
-		return nil, rpc.Errorf(rpc.InvalidArgument, "failed to decompress the body: %v", err)
-	}
-	return out, nil
+// UnsupportedEncoding returns the error for a body whose frame claims an encoding. Version 0.1 could
+// compress bodies.
+func UnsupportedEncoding(encoding uint8) error {
+	return rpc.Errorf(rpc.InvalidArgument, "the body has the unsupported encoding %d; send it uncompressed", encoding)
 }
 
 // DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it
-// came in parts, was compressed, or was read directly into call.Into.
-func (c *Codec) DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
+// came in parts or was read directly into call.Into.
+func DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {
-		body, err := c.Decompress(reply.Body, encoding)
-		if err != nil {
-			return nil, err
-		}
-		if rpcstate.OfSpec(spec).Reply.Raw {
-			return &body, nil
-		}
-		return rpcstate.OfSpec(spec).Reply.Decode(body)
+		return nil, UnsupportedEncoding(encoding)
 	}
 	if rpcstate.OfSpec(spec).Reply.Raw {
 		if call.Into != nil {

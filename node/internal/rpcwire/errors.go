@@ -47,7 +47,7 @@ func ErrorOf(reply *mesh.Reply) *rpc.Error {
 }
 
 // RequestTooLong returns the error for a request that exceeds a peer's size limit. length and limit
-// are in bytes, before compression.
+// are in bytes.
 func RequestTooLong(spec *rpc.Spec, length, limit int, peer string) *rpc.Error {
 	return rpc.Errorf(rpc.ResourceExhausted, "the request of %s (%d bytes) exceeds the limit of %d bytes for calls to %s",
 		spec.Name(), length, limit, peer).After(rpc.NeverRetry)

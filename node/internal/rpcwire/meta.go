@@ -19,7 +19,7 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 	if call.HasPriority {
 		return call.Priority
 	}
-	if p := rpc.Priority(rpcstate.OfSpec(call.Spec).Priority); p != rpc.PriorityDefault || parent == nil {
+	if p := rpc.Priority(rpcstate.OfSpec(call.Spec).Priority); p != dispatch.NormalPriority || parent == nil {
 		return p
 	}
 	return parent.Priority
@@ -63,7 +63,7 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 	deadline, hasDeadline := ctx.Deadline()
 	timeout := call.Timeout
 	if timeout == 0 && !hasDeadline {
-		if timeout = call.Spec.Policy().Timeout; timeout == 0 {
+		if timeout = rpcstate.OfSpec(call.Spec).Policy.Timeout; timeout == 0 {
 			timeout = fallback
 		}
 	}
@@ -77,7 +77,7 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 
 // WithChain returns the metadata for a call that a handler makes. It adds the chain of entity turns
 // that are blocked on the handler, so that an entity can detect a call cycle through any method.
-func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) rpc.Metadata {
+func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) map[string]string {
 	if parent == nil || call.OneWay {
 		return call.Metadata
 	}
@@ -97,7 +97,7 @@ func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) rpc.Metada
 			chain += rpcstate.ChainDetached + "\x00"
 		}
 	}
-	metadata := make(rpc.Metadata, len(call.Metadata)+1)
+	metadata := make(map[string]string, len(call.Metadata)+1)
 	maps.Copy(metadata, call.Metadata)
 	metadata[rpcstate.ChainMetadata] = chain
 	return metadata
@@ -114,12 +114,12 @@ func SetCaller(m *wire.Meta, caller *rpc.Identity) {
 	}
 }
 
-// MetadataOf copies wire pairs into an rpc.Metadata. It returns nil if there are none.
-func MetadataOf(pairs []wire.Pair) rpc.Metadata {
+// MetadataOf copies wire pairs into an map[string]string. It returns nil if there are none.
+func MetadataOf(pairs []wire.Pair) map[string]string {
 	if len(pairs) == 0 {
 		return nil
 	}
-	m := make(rpc.Metadata, len(pairs))
+	m := make(map[string]string, len(pairs))
 	for _, p := range pairs {
 		m[string(p.Key)] = string(p.Value)
 	}
@@ -127,7 +127,7 @@ func MetadataOf(pairs []wire.Pair) rpc.Metadata {
 }
 
 // PairsOf is the inverse of MetadataOf.
-func PairsOf(m rpc.Metadata) []wire.Pair {
+func PairsOf(m map[string]string) []wire.Pair {
 	if len(m) == 0 {
 		return nil
 	}

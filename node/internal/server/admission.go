@@ -23,7 +23,7 @@ func (s *Server) CollectAdmission(sink *metrics.Sink) {
 	s.limiters.each(func(service string, l *admission.Limiter) { sink.Gauge(float64(l.InFlight()), service) })
 	sink.Family("meshnode_admission_refused_total", "Calls rejected because a service reached meshnode_admission_limit, by priority. An increase means overload.", "service", "priority")
 	s.limiters.each(func(service string, l *admission.Limiter) {
-		for _, p := range []rpc.Priority{rpc.PriorityDefault, rpc.Critical, rpc.Sheddable} {
+		for _, p := range []rpc.Priority{dispatch.NormalPriority, rpc.Critical, rpc.Sheddable} {
 			sink.Counter(l.Refused(admission.Priority(p)), service, p.String())
 		}
 	})
@@ -39,7 +39,7 @@ type limiters struct {
 // admission control.
 func (s *Server) admissionClass(spec *rpc.Spec) *admission.Class {
 	service := wire.ServiceOf(spec.Name())
-	if s.cfg.Admission == nil || rpcstate.OfSpec(spec).Inline || spec.Streams() || rpcstate.OfSpec(spec).Unlimited || service == "mesh" {
+	if s.cfg.Admission == nil || rpcstate.OfSpec(spec).Inline || rpcstate.OfSpec(spec).Stream || rpcstate.OfSpec(spec).Unlimited || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()

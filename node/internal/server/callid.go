@@ -37,13 +37,13 @@ func (req *LocalRequest) checkID(h *handler) *rpc.Error {
 }
 
 // metadata returns the metadata that the handler of a local call sees.
-func (req *LocalRequest) metadata() rpc.Metadata {
+func (req *LocalRequest) metadata() map[string]string {
 	m := copyMetadata(req.Call.Metadata)
 	if req.ID == "" {
 		return m
 	}
 	if m == nil {
-		m = make(rpc.Metadata, 1)
+		m = make(map[string]string, 1)
 	}
 	m[callid.Metadata] = req.ID
 	return m

@@ -56,7 +56,7 @@ func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContex
 	if key.Keyed && in.Inline() { // the read buffer is valid as long as the context
 		rpcstate.OfInfo(&ctx.Info).BorrowKey(in.Meta.Key)
 	} else if key.Keyed {
-		ctx.Info.SetKey(string(in.Meta.Key))
+		rpcstate.OfInfo(&ctx.Info).SetKey(string(in.Meta.Key))
 	}
 	return ctx
 }

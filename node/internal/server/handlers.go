@@ -40,7 +40,7 @@ func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
 	wrapped.hotKeys = s.stats.HotKeys.Of(rpcstate.OfSpec(h.Spec).Service)
 	// Streams are excluded: their handler may block in Recv until the call completes.
-	if len(s.cfg.Interceptors) > 0 && !h.Spec.Streams() {
+	if len(s.cfg.Interceptors) > 0 && !rpcstate.OfSpec(h.Spec).Stream {
 		wrapped.Handler, wrapped.intercepted = dispatch.BindToCall(h), true
 	}
 	return wrapped
@@ -178,7 +178,7 @@ func (s *Server) HandleService(service string, fn ServiceFunc) error {
 // HandleAll serves every method of service. It calls create to get the handler for a method.
 func (s *Server) HandleAll(service string, create func(*rpc.Spec) *rpc.Handler) error {
 	err := s.handlers.addService(service, func(method string) *handler {
-		spec, err := rpc.Untyped(method)
+		spec, err := dispatch.Untyped(method)
 		if err != nil {
 			return nil
 		}

@@ -181,7 +181,7 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 		meta.Aborted = s.aborts(c.h)
 		_ = in.Reply(uint64(e.Code), meta, e.Detail)
 	default:
-		s.replyBody(in, c.h, &c.key, c.body, rpcstate.OfInfo(&c.ctx.Info).Consumed)
+		s.replyBody(in, &c.key, c.body, rpcstate.OfInfo(&c.ctx.Info).Consumed)
 	}
 	if c.buffer != nil {
 		s.codec.Recycle(c.buffer)
@@ -190,7 +190,7 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 		late := c.h.intercepted && (e != nil || c.ctx.Runs.Abandoned()) // an interceptor may still call next
 		if c.ctx.call.Reset() && !late {
 			c.ctx.Info.Metadata = nil
-			c.ctx.Info.SetKey("")
+			rpcstate.OfInfo(&c.ctx.Info).SetKey("")
 		} else { // another goroutine may still use the context
 			in.Scratch = nil
 		}
@@ -229,7 +229,7 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		code = e.Code
 	}
 	if count := t.h.stats.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) {
-		if t.h.Spec.Streams() { // a stream is mostly idle, so its duration is not load
+		if rpcstate.OfSpec(t.h.Spec).Stream { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}
 		t.h.hotKeys.Add(t.server.router.Now(), t.info.Key(), elapsed)

@@ -62,7 +62,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	switch {
 	case h == nil:
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s", s.unservedMessage(call.Spec.Name(), req.Key))}
-	case h.Spec.Streams() != call.Spec.Streams():
+	case rpcstate.OfSpec(h.Spec).Stream != rpcstate.OfSpec(call.Spec).Stream:
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
 	if call.For != nil { // the node's own calls always have the admin role
@@ -79,7 +79,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}
-	if h.Spec.Streams() {
+	if rpcstate.OfSpec(h.Spec).Stream {
 		return s.openLocal(ctx, req, h)
 	}
 	place, ok := s.awaitPlace(ctx, req, h)
@@ -168,7 +168,7 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
 	if key.Keyed {
-		c.Info.SetKey(call.Dest.Key)
+		rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	}
 }
 

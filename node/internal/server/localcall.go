@@ -159,7 +159,7 @@ func replyTooLong(length, limit int) *rpc.Error {
 }
 
 // copyMetadata returns a copy of m, or nil if m is empty, as a remote handler would receive it.
-func copyMetadata(m rpc.Metadata) rpc.Metadata {
+func copyMetadata(m map[string]string) map[string]string {
 	if len(m) == 0 {
 		return nil
 	}

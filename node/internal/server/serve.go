@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -43,7 +44,7 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 		s.refuseUnserved(in)
 		return
 	}
-	if h.Spec.Streams() != (in.Stream() != nil) {
+	if rpcstate.OfSpec(h.Spec).Stream != (in.Stream() != nil) {
 		refusal := s.refusal(s.router.View(), "%s is %s", h.Spec.Name(), describeKind(h.Spec))
 		_ = in.Reply(uint64(rpc.Unimplemented), refusal, nil)
 		return
@@ -57,7 +58,7 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 		call.key.Release()
 		return
 	}
-	if h.Spec.Streams() {
+	if rpcstate.OfSpec(h.Spec).Stream {
 		s.serveStream(in, h, call.key)
 		return
 	}
@@ -80,20 +81,17 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 }
 
 func describeKind(spec *rpc.Spec) string {
-	if spec.Streams() {
+	if rpcstate.OfSpec(spec).Stream {
 		return "a streaming method; open a stream instead of calling it"
 	}
 	return "a unary method; call it instead of opening a stream"
 }
 
-// decodeRequest decompresses and decodes a call's request. A raw request is not copied: it aliases
+// decodeRequest decodes a call's request. A raw request is not copied: it aliases
 // the call's buffer, which the handler owns until it returns.
 func (s *Server) decodeRequest(spec *rpc.Spec, in *mesh.Incoming) (any, error) {
 	if in.Meta.Encoding != 0 {
-		var err error
-		if in.Body, err = s.codec.Decompress(in.Body, in.Meta.Encoding); err != nil {
-			return nil, err
-		}
+		return nil, rpcwire.UnsupportedEncoding(in.Meta.Encoding)
 	}
 	if rpcstate.OfSpec(spec).Request.Raw {
 		return &in.Body, nil
@@ -114,27 +112,15 @@ func (s *Server) encodeFailure(h *handler, err error) *rpc.Error {
 	return rpc.Errorf(rpc.Internal, "the reply cannot be encoded")
 }
 
-// replyBody sends an encoded reply, compressed if the method asks for it. As a fast path, an
-// uncompressed reply omits the metadata if the call is inline, or is keyed and served by its owner,
-// unless the handler has consumed a message.
-func (s *Server) replyBody(in *mesh.Incoming, h *handler, key *Key, body []byte, consumed bool) {
-	compression := rpc.Compression(rpcstate.OfSpec(h.Spec).Compression)
-	if len(body) > in.MaxReply() {
-		compression = rpc.NoCompression // the transport will reject it as too large anyway
-	}
-	if compression == rpc.NoCompression && !consumed && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
+// replyBody sends an encoded reply. As a fast path, it omits the metadata if the call is inline, or is
+// keyed and served by its owner, unless the handler has consumed a message.
+func (s *Server) replyBody(in *mesh.Incoming, key *Key, body []byte, consumed bool) {
+	if !consumed && (key.Keyed && key.Takeover == wire.ServedByOwner || in.Inline()) {
 		_ = in.Reply(mesh.CodeOK, nil, body)
 		return
 	}
 	meta := in.ReplyMeta()
 	meta.Takeover, meta.Load, meta.Consumed = key.Takeover, uint32(s.router.Endpoint.Serving()), consumed
-	if compression == rpc.NoCompression {
-		_ = in.Reply(mesh.CodeOK, meta, body)
-		return
-	}
-	buf := s.codec.Buffer()
-	defer s.codec.Recycle(buf)
-	body, *buf, meta.Encoding = s.codec.Compress(*buf, body, compression)
 	_ = in.Reply(mesh.CodeOK, meta, body)
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,7 +109,7 @@ func NoTakeover(owner string) string {
 // idempotent and its service hands off no state. A handler may rely on running on the owner, so
 // this node must opt in too, through the method's policy or the node's default.
 func (s *Server) allowsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && spec.Policy().Or(rpc.CallPolicy{Spill: s.cfg.Spill}).Spill > 0 && s.cfg.Handoffs.Of(rpcstate.OfSpec(spec).ServiceID) == nil
+	return spec.Idempotent() && cmp.Or(rpcstate.OfSpec(spec).Policy.Spill, s.cfg.Spill) > 0 && s.cfg.Handoffs.Of(rpcstate.OfSpec(spec).ServiceID) == nil
 }
 
 // relay forwards a call to an owner that this node can reach but the caller cannot, and passes the

@@ -42,7 +42,7 @@ const (
 	MergeConflicts                    // keys that had changed in both copies
 	Panics                            // panics and runtime.Goexit calls in application code
 	PoisonCalls                       // calls abandoned because nodes crashed serving them
-	BadBodies                         // requests that could not be decompressed or decoded
+	BadBodies                         // requests that could not be decoded
 	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
 	CallersRefused                    // forwarded or durable calls rejected as not from a member
 	CallsDenied                       // calls whose caller lacked the required role
@@ -85,7 +85,7 @@ var counters = [counterCount]struct{ name, help string }{
 	MergeConflicts:     {"merge_conflicts", "Keys that had changed in both copies of a merged partition. Any increase may mean overwritten writes; for entities, the log names the keys."},
 	Panics:             {"panics", "Handlers, interceptors and hooks that panicked or called runtime.Goexit; their callers received Internal. Any increase is a bug; the log has the stack."},
 	PoisonCalls:        {"poison_calls", "Outgoing calls abandoned because two nodes crashed while serving them. Any increase suggests requests that crash the server; the log names the method and the key."},
-	BadBodies:          {"bad_bodies", "Requests that could not be decompressed or decoded. An increase means mismatched request types or a broken encoder."},
+	BadBodies:          {"bad_bodies", "Requests that could not be decoded. An increase means mismatched request types or a broken encoder."},
 	KeyedUnserved:      {"keyed_unserved", "Keyed calls for a key that this node owns but a method that it does not serve. Either no member serves the service, or its members register different methods."},
 	CallersRefused:     {"callers_refused", "Forwarded calls rejected because the sender is not trusted to act for the original caller. Any increase means an unverified member or a spoofed identity."},
 	CallsDenied:        {"calls_denied", "Calls rejected because the caller lacks the role that the method requires. An increase means a misconfigured or misused credential; the log names the caller."},

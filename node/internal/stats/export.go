@@ -19,7 +19,7 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {
 		m.eachOutgoing(func(kind rpc.DestKind, code string, count uint64) {
-			s.Counter(count, roleClient, m.name, code, kind.String())
+			s.Counter(count, roleClient, m.name, code, [...]string{"Any", "Key", "Peer", "All", "Owners"}[kind])
 		})
 	}
 	s.Family(calls, callsHelp, "role", "method", "code")

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,7 +24,7 @@ const (
 	// codeCount is the size of ByCode: one counter per known code, indexed by the code, and one for
 	// all others.
 	codeCount = int(rpc.NotOwner) + 2
-	destKinds = int(rpc.ToOwners) + 1
+	destKinds = int(rpcstate.ToOwners) + 1
 )
 
 // ByCode counts calls by status code.
@@ -118,7 +119,7 @@ func (m *Methods) sorted() []*Method {
 
 // TraceOf returns the trace id from the traceparent entry of m, or "" if the entry is missing,
 // malformed or not sampled. m may be untrusted input.
-func TraceOf(m rpc.Metadata) string {
+func TraceOf(m map[string]string) string {
 	if len(m) == 0 {
 		return ""
 	}

@@ -58,7 +58,7 @@ func TestTraceOf(t *testing.T) {
 		"00-" + id + "-00f067aa0ba902b7-01": id, "00-" + id + "-00f067aa0ba902b7-03": id, "00-" + id + "-00f067aa0ba902b7-00": "",
 		"00-" + id + "-00f067aa0ba902b7": "", "": "", "00-" + id[:31] + "\xff-00f067aa0ba902b7-01": "",
 	} {
-		if got := TraceOf(rpc.Metadata{"traceparent": parent}); got != want {
+		if got := TraceOf(map[string]string{"traceparent": parent}); got != want {
 			t.Errorf("%q is of the trace %q, want %q", parent, got, want)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
@@ -75,7 +76,7 @@ const callExample = `  meshnode call mesh.Ping --any
 type callFlags struct {
 	key, peer  string
 	all        bool
-	any        rpc.Policy
+	any        rpc.Balancer
 	timeout    time.Duration
 	meta       []string
 	idempotent bool
@@ -98,7 +99,7 @@ func newCall(a *cli.App) *cobra.Command {
 			switch {
 			case len(args) == 0:
 				return errors.New("no method given; name one, as in 'meshnode call mesh.Ping --any'")
-			case len(policyArgument(args, new(rpc.Policy))) > 2:
+			case len(policyArgument(args, new(rpc.Balancer))) > 2:
 				return fmt.Errorf("unexpected argument %q; the request is one argument: put it in quotes", args[2])
 			}
 			return nil
@@ -161,7 +162,7 @@ func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra
 
 // buildRequest converts the flags and args (method, optional JSON) into a mesh.Forward request.
 func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (*forward.Request, error) {
-	if _, err := rpc.Untyped(args[0]); err != nil {
+	if _, err := dispatch.Untyped(args[0]); err != nil {
 		return nil, cli.Usagef("%s", rpc.AsError(err).Message)
 	}
 	req := &forward.Request{Method: args[0], Idempotent: f.idempotent}
@@ -244,7 +245,7 @@ func declaredTimeout(ctx context.Context, c rpc.Caller, req *forward.Request) ti
 	}
 	ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 	defer cancel()
-	owners, err := c.Targets(ctx, rpc.Dest{Kind: rpc.ToOwners, Key: req.Key, N: 1, Service: service})
+	owners, err := c.Targets(ctx, rpc.Dest{Kind: rpcstate.ToOwners, Key: req.Key, N: 1, Service: service})
 	if err != nil {
 		return 0
 	}
@@ -283,7 +284,7 @@ func runCall(ctx context.Context, a *cli.App, req *forward.Request, timeout time
 	}
 	answer, err := forward.Sender{Caller: c, IDs: new(dedup.Methods)}.Send(ctx, call, req.Priority, time.Now().Add(timeout))
 	if err != nil {
-		return cli.CallFailure(err, !call.Reached())
+		return cli.CallFailure(err, !rpcstate.OfCall(call).Reached())
 	}
 	return printAnswer(a, toJSON(answer))
 }

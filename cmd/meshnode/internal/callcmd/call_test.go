@@ -96,7 +96,7 @@ func testCallID(t *testing.T) {
 }
 
 func testCall(t *testing.T, nodes []*node.Node) {
-	_, owner := nodes[0].Table().Lookup("alice")
+	_, owner := nodes[0].ClusterTable().Lookup("alice")
 	for _, c := range []struct {
 		args []string
 		node string // the expected one; empty: any
@@ -130,7 +130,7 @@ func testCall(t *testing.T, nodes []*node.Node) {
 }
 
 func ownerOf(nodes []*node.Node, key string) string {
-	_, owner := nodes[0].Table().Lookup(key)
+	_, owner := nodes[0].ClusterTable().Lookup(key)
 	return owner
 }
 

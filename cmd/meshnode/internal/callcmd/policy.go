@@ -72,7 +72,7 @@ func parseRetries(text string) (int, error) {
 	}
 	n, err := cli.ParseCount(0, 100)(text)
 	if err == nil && n == 0 {
-		return rpc.NoRetries, nil
+		return rpc.Off, nil
 	}
 	return n, err
 }
@@ -89,7 +89,7 @@ func parseSpill(text string) (float64, error) {
 }
 
 func parsePriority(text string) (rpc.Priority, error) {
-	for _, p := range []rpc.Priority{rpc.PriorityDefault, rpc.Critical, rpc.Sheddable} {
+	for _, p := range []rpc.Priority{dispatch.NormalPriority, rpc.Critical, rpc.Sheddable} {
 		if text == p.String() || text == "" {
 			return p, nil
 		}
@@ -106,20 +106,20 @@ func policyNames() []string {
 	return names
 }
 
-func parsePolicy(text string) (rpc.Policy, error) {
+func parsePolicy(text string) (rpc.Balancer, error) {
 	if names := policyNames(); text != "" && !slices.Contains(names, text) {
 		return "", cli.WantOneOf(names)
 	}
-	return rpc.Policy(text), nil
+	return rpc.Balancer(text), nil
 }
 
 // policyArgument supports "--any least-loaded", which pflag parses as a positional argument because
 // the flag's value is optional. It stores the policy in given and returns the other arguments.
 // Policy names are not valid JSON, so they cannot be confused with a request.
-func policyArgument(args []string, given *rpc.Policy) []string {
+func policyArgument(args []string, given *rpc.Balancer) []string {
 	for i, arg := range args {
 		if i > 0 && slices.Contains(policyNames(), arg) {
-			*given = rpc.Policy(arg)
+			*given = rpc.Balancer(arg)
 			return slices.Delete(slices.Clone(args), i, i+1)
 		}
 	}

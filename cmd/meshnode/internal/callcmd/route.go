@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -48,7 +49,7 @@ func newRoute(a *cli.App) *cobra.Command {
 			if f.keys == "" {
 				return cli.Usagef("no keys; name a file with --keys FILE, or --keys - for standard input")
 			}
-			if _, err := rpc.Untyped(f.method); err != nil {
+			if _, err := dispatch.Untyped(f.method); err != nil {
 				return cli.Usagef("--method: %s", rpc.AsError(err).Message)
 			}
 			return runRoute(ctx, a, f)

@@ -171,7 +171,7 @@ func StartCluster(t *testing.T, size int) []*node.Node {
 	}
 	wg.Wait()
 	for _, n := range nodes {
-		WaitFor(t, func() bool { return n.Table().Len() == size && n.Members().Digest == nodes[0].Members().Digest })
+		WaitFor(t, func() bool { return n.ClusterTable().Len() == size && n.Members().Digest == nodes[0].Members().Digest })
 	}
 	return nodes
 }

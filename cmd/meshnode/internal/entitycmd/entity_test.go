@@ -117,7 +117,7 @@ func TestWatch(t *testing.T) {
 
 func TestCallUsesDeclaredTimeout(t *testing.T) {
 	f := newFixture(t)
-	left := entity.NewMethod[struct{}, bool](entity.New[struct{}]("slow"), "HasMinutes", rpc.WithPolicy(rpc.CallPolicy{Timeout: time.Hour}))
+	left := entity.NewMethod[struct{}, bool](entity.New[struct{}]("slow"), "HasMinutes", rpc.MethodPolicy(rpc.CallPolicy{Timeout: time.Hour}))
 	left.Handle(entity.NewHost(f.node), func(ctx *entity.Context, _, _ *struct{}) (*bool, error) {
 		deadline, _ := ctx.Deadline()
 		return new(time.Until(deadline) > time.Minute), nil

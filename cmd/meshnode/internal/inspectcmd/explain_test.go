@@ -23,7 +23,7 @@ import (
 )
 
 func testExplain(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
-	table := nodes[0].Table()
+	table := nodes[0].ClusterTable()
 	_, owner := table.Lookup("alice")
 	x := clitest.Decode[explanation](t, meshnode.MustRun(t, "explain", "alice", "-o", "json"))
 	if !x.Agree || len(x.Groups) != 1 || len(x.Groups[0].Members) != len(nodes) || len(x.Silent) != 0 {
@@ -46,7 +46,7 @@ func testRing(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 		t.Errorf("got %+v", r)
 	}
 	text := meshnode.MustRun(t, "ring")
-	for _, want := range []string{"spread 1.0", "CAPACITY", "REQUIRED", nodes[0].Table().Fingerprint().String(), "joined"} {
+	for _, want := range []string{"spread 1.0", "CAPACITY", "REQUIRED", nodes[0].ClusterTable().Fingerprint().String(), "joined"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

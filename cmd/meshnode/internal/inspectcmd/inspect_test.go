@@ -163,7 +163,7 @@ func testHealth(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 }
 
 func testOwner(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
-	table := nodes[0].Table()
+	table := nodes[0].ClusterTable()
 	keys := []string{"alice", "bob", "a b", "", "käse\t"}
 	owners := clitest.Decode[[]adminrpc.KeyOwner](t, meshnode.MustRun(t, append([]string{"owner", "--owners", "2", "-o", "json"}, keys...)...))
 	for i, o := range owners {
@@ -187,7 +187,7 @@ func testLeave(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 		t.Errorf("leave printed %q", out)
 	}
 	<-leaver.Done()
-	clitest.WaitFor(t, func() bool { return nodes[0].Table().Len() == 2 && nodes[1].Table().Len() == 2 })
+	clitest.WaitFor(t, func() bool { return nodes[0].ClusterTable().Len() == 2 && nodes[1].ClusterTable().Len() == 2 })
 	out := meshnode.MustRun(t, "leave", "--addr", nodes[0].Addr().String(), "--wait", "-o", "json")
 	if got := clitest.Decode[adminrpc.LeaveReply](t, out); got.Node != "n1" {
 		t.Errorf("leave printed %q", out)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -37,11 +38,11 @@ func methodsOf(service string) methods {
 	const timeout = 24 * time.Hour             // every call needs a timeout; Config.Timeout is the real limit
 	membersOnly := rpc.Requires(rpc.RoleAdmin) // the caller sets Mesh-Key and X-Forwarded-For
 	call := func(opts ...rpc.MethodOption) rpc.Method[[]byte, []byte] {
-		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, membersOnly, rpc.DefaultTimeout(timeout))...)
+		return rpc.NewMethod[[]byte, []byte](service+".ProxyCall", append(opts, membersOnly, rpc.MethodTimeout(timeout))...)
 	}
 	return methods{
 		call:      call(),
-		retryable: call(rpc.Idempotent(), rpc.WithPolicy(rpc.CallPolicy{Retries: 1})),
+		retryable: call(rpc.Idempotent(), rpc.MethodPolicy(rpc.CallPolicy{Retries: 1})),
 		stream:    rpc.NewStream[segment, segment](service+".ProxyStream", membersOnly),
 		fetch:     rpc.NewStream[segment, segment](service+".ProxyFetch", membersOnly),
 	}
@@ -52,7 +53,7 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 	x.encode(&x.req)
 	call := &rpc.Call{Spec: p.methods.call.Spec(), Dest: dest, Req: &x.scratch.out, Into: &x.scratch.reply}
 	if x.attempts.executed < p.retries(x) {
-		call.Spec, call.Attempts = p.methods.retryable.Spec(), &x.attempts
+		call.Spec, rpcstate.OfCall(call).Attempts = p.methods.retryable.Spec(), &x.attempts
 	}
 	err := p.cfg.Node.Invoke(ctx, call)
 	if x.node = call.Peer; err != nil {
@@ -101,12 +102,13 @@ func (p *Proxy) forwardStream(ctx context.Context, x *exchange, dest rpc.Dest) e
 func (p *Proxy) openStream(ctx context.Context, x *exchange, method rpc.Stream[segment, segment], to rpc.CallOption, start func(*pipe) error) error {
 	bodyCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, cancel)()
-	stream, err := method.Open(bodyCtx, p.cfg.Node, to)
+	var peer string
+	stream, err := method.Open(bodyCtx, p.cfg.Node, to, rpc.AnsweredBy(&peer))
 	if err != nil {
 		cancel()
 		return err
 	}
-	x.node = stream.Peer()
+	x.node = peer
 	s := &pipe{stream: stream, closeWrite: stream.CloseSend, close: sync.OnceFunc(func() { stream.Close(); cancel() })}
 	if err = start(s); err == nil {
 		err = p.readResponse(bufio.NewReader(s), x)

@@ -41,8 +41,8 @@ type attempts struct {
 	unpinned  bool      // the session's node has left the service's table
 }
 
-// Attempted implements rpc.AttemptObserver. It counts the node's attempts with an unknown outcome.
-func (a *attempts) Attempted(at rpc.Attempt) {
+// Attempted implements rpcstate.AttemptObserver. It counts the node's attempts with an unknown outcome.
+func (a *attempts) Attempted(at rpcstate.Attempt) {
 	if at.Outcome == rpcstate.AttemptUnknown {
 		a.executed++
 	}
@@ -207,7 +207,7 @@ func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
 	}
 	// A request that has crashed one app would crash another, so its retry waits for the restart. Meanwhile
 	// that node is in the cluster-wide table but not in the service's table.
-	restarting := a.droppedBy != "" && p.cfg.Node.Table().Has(a.droppedBy)
+	restarting := a.droppedBy != "" && p.cfg.Node.ClusterTable().Has(a.droppedBy)
 	node := ""
 	switch {
 	case x.key != "":

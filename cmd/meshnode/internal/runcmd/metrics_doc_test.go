@@ -82,7 +82,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if err := b.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	clitest.WaitFor(t, func() bool { return a.Table().Len() == 2 })
+	clitest.WaitFor(t, func() bool { return a.ClusterTable().Len() == 2 })
 	if _, err := adminrpc.Ping.Call(t.Context(), a, &adminrpc.PingRequest{}, rpc.Peer("b")); err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ func notifySystemd(n *node.Node, socket string) {
 	send := func(state string) { _, _ = conn.Write([]byte(state)) } // systemd times out if it is lost
 	defer send("STOPPING=1\nSTATUS=draining")
 	for sent := ""; ; {
-		ready, why := n.Readiness()
+		ready, why := n.Healthy()
 		if ready {
 			break
 		}

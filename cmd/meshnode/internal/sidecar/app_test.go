@@ -155,7 +155,7 @@ func TestHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := <-got
-	partition, _ := n.Table().Lookup("käse 100%\n")
+	partition, _ := n.ClusterTable().Lookup("käse 100%\n")
 	for name, want := range map[string]string{
 		"Mesh-Key": "k%C3%A4se%20100%25%0A", "Mesh-Partition": strconv.FormatUint(uint64(partition), 10), "Mesh-Meta-Shop": "7",
 		"Mesh-Caller": "cli", "Mesh-Caller-Verified": "false", "Mesh-Attempt": "0", "Traceparent": "00-1-2-01", "Baggage": "a=%20", "Tracestate": "", "Content-Type": "application/json",

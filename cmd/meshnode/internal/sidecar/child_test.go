@@ -121,7 +121,7 @@ func (c *childTest) expect(from, until time.Duration, reason string) {
 	c.Helper()
 	began := time.Now()
 	for <-time.After(from); time.Since(began) < until; <-time.After(23 * time.Millisecond) {
-		if ready, why := c.node.Readiness(); ready != (reason == "") || why != reason {
+		if ready, why := c.node.Healthy(); ready != (reason == "") || why != reason {
 			c.Fatalf("after %v: ready is %v, %q; want the reason %q", time.Since(began), ready, why, reason)
 		}
 	}

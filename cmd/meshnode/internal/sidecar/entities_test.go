@@ -337,7 +337,7 @@ func TestManifestChanges(t *testing.T) {
 	forBothStores(t, func(e *entityTest) {
 		e.manifest.Store(`{"kinds": [{"name": "counter", "expires": "1m"}]}`)
 		a := e.start("a")
-		_, why := a.Readiness()
+		_, why := a.Healthy()
 		e.expect(why, "invalid manifest: kinds[0].expires: unknown member")
 		e.manifest.Store(`{"kinds": [{"name": "counter", "storage": STORAGE, "expire": "1m", "methods": [{"name": "Hang", "timeout": "1s"}]}, {"name": "old", "storage": STORAGE}]}`)
 		time.Sleep(2 * time.Second)
@@ -358,7 +358,7 @@ func TestManifestChanges(t *testing.T) {
 func TestAppWithoutManifest(t *testing.T) {
 	forBothStores(t, func(e *entityTest) {
 		e.manifest.Store("")
-		_, why := e.start("a").Readiness()
+		_, why := e.start("a").Healthy()
 		e.expect(why, "needs --entity")
 		e.kinds = []appproto.Kind{{Name: "counter", Memory: e.memory}}
 		e.expect(e.call(e.start("b"), "Add", "k", ""), "1")

@@ -14,7 +14,7 @@ import (
 
 func (e *entityTest) expectNotReady(n *node.Node, reason string) {
 	e.Helper()
-	if ready, why := n.Readiness(); ready || !strings.Contains(why, reason) {
+	if ready, why := n.Healthy(); ready || !strings.Contains(why, reason) {
 		e.Errorf("ready: %v, %q; want the reason %q", ready, why, reason)
 	}
 }

@@ -74,7 +74,7 @@ func checkReplace(path string, next backup.Summary) error {
 	return cli.Failf(rpc.FailedPrecondition, "%s %s; it is unchanged; choose another file, or replace it with --force", path, why)
 }
 
-func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string, force bool) error {
+func writeBackup(ctx context.Context, a *cli.App, c rpc.Caller, path string, force bool) error {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return cli.Usagef("%s is not a regular file", path)
 	}
@@ -108,7 +108,7 @@ func writeBackup(ctx context.Context, a *cli.App, c rpc.StreamCaller, path strin
 	}{summary, p.done}, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(p.done)))
 }
 
-func restore(ctx context.Context, a *cli.App, c rpc.StreamCaller, path string, force bool) error {
+func restore(ctx context.Context, a *cli.App, c rpc.Caller, path string, force bool) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

@@ -129,7 +129,7 @@ func (l *loader) call(due time.Time, key, id string, isOnce bool) {
 	if isOnce {
 		method = l.once
 	}
-	_, owner := l.n.Table().Lookup(key)
+	_, owner := l.n.ClusterTable().Lookup(key)
 	o := outcome{began: due, owner: owner}
 	reply, err := method.Call(ctx, l.n, &Request{Key: key, ID: id}, rpc.Key(key))
 	o.ended = time.Now()

@@ -102,7 +102,7 @@ type options struct {
 func methods(hedge time.Duration) (safe, once rpc.Method[Request, Reply]) {
 	opts := []rpc.MethodOption{rpc.Idempotent()}
 	if hedge > 0 {
-		opts = append(opts, rpc.Hedge(hedge))
+		opts = append(opts, rpc.MethodPolicy(rpc.CallPolicy{Hedge: hedge}))
 	}
 	return rpc.NewMethod[Request, Reply]("chaos.Safe", opts...), rpc.NewMethod[Request, Reply]("chaos.Once")
 }

@@ -77,7 +77,7 @@ func (s *server) owns(ctx context.Context, partition uint32) bool {
 	ctx, cancel := context.WithTimeout(ctx, moveGrace)
 	defer cancel()
 	for {
-		if s.n.Table().Owner(partition) == s.n.Name() {
+		if s.n.ClusterTable().Owner(partition) == s.n.Name() {
 			return true
 		}
 		late, changed := s.lost.recently(partition)
