@@ -1,12 +1,12 @@
 package rpc
 
 import (
+	"bytes"
 	"cmp"
 	"encoding"
 	"errors"
-	"fmt"
 	"reflect"
-	"strings"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -29,34 +29,25 @@ func (library) Registered(t reflect.Type) bool {
 	case plain == t:
 		return false
 	}
-	got, want := observe(t), observe(plain)
-	if hasUnmarshaler(t) {
-		return got.encoded != want.encoded
+	if probe(t) != probe(plain) {
+		return true
 	}
-	return got != want
+	// The probes are an integer, nil, a boolean, a map, an array and a string.
+	return !hasUnmarshaler(t) && slices.ContainsFunc([]byte{0x01, 0xc0, 0xc2, 0x80, 0x90, 0xa0}, func(b byte) bool {
+		return accepts(t, b) != accepts(plain, b)
+	})
 }
 
-// observation is how the library treats a type.
-type observation struct {
-	encoded string    // the encoded zero value, or "error: " and the reason
-	decoded [3]string // the errors for three probe inputs; empty if accepted
+// accepts reports whether the library decodes the one-byte value b into a t.
+func accepts(t reflect.Type, b byte) bool {
+	defer func() { _ = recover() }() // registered functions may panic
+	d := msgpack.NewDecoder(bytes.NewReader([]byte{b}))
+	d.SetCustomStructTag(fallbackTag)
+	return d.DecodeValue(reflect.New(t).Elem()) == nil
 }
 
-func observe(t reflect.Type) observation {
-	o := observation{encoded: probe(t)}
-	for i, b := range [...]byte{0x01, 0xc0, 0x80} {
-		if err := probeDecode(t, b); err != nil {
-			o.decoded[i] = textOf(err)
-		}
-	}
-	return o
-}
-
-// textOf returns an error's text without the type's name, which always differs.
-func textOf(err error) string {
-	text, _, _ := strings.Cut(err.Error(), "(unsupported ")
-	return text
-}
+// unencodable stands for the encoding of a value that has none. msgpack never uses this byte.
+const unencodable = "\xc1"
 
 // maxProbeBytes is how many bytes of a value's encoding are compared.
 const maxProbeBytes = 4 << 10
@@ -100,7 +91,7 @@ func isRecursive(t reflect.Type, onPath map[reflect.Type]bool) bool {
 	return false
 }
 
-// probe returns the library's encoding of a zero value of t, or "error: " and the reason.
+// probe returns the library's encoding of a zero value of t, or unencodable.
 func probe(t reflect.Type) string {
 	encoded, failure := encodeZero(t, false)
 	return cmp.Or(failure, encoded)
@@ -112,7 +103,7 @@ func encodeZero(t reflect.Type, arrays bool) (encoded, failure string) {
 	var s limitedWriter
 	defer func() {
 		if p := recover(); p != nil { // registered functions may panic
-			encoded, failure = string(s.buf), "error: panic"
+			encoded, failure = string(s.buf), unencodable
 		}
 	}()
 	e := msgpack.NewEncoder(&s)
@@ -120,20 +111,9 @@ func encodeZero(t reflect.Type, arrays bool) (encoded, failure string) {
 	e.UseArrayEncodedStructs(arrays)
 	e.SetCustomStructTag(fallbackTag)
 	if err := e.EncodeValue(reflect.New(t).Elem()); err != nil && !errors.Is(err, errProbeLimit) {
-		failure = "error: " + textOf(err)
+		failure = unencodable
 	}
 	return string(s.buf), failure
-}
-
-func probeDecode(t reflect.Type, b byte) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %s", panicText(p))
-		}
-	}()
-	d := msgpack.NewDecoder(strings.NewReader(string([]byte{b})))
-	d.SetCustomStructTag(fallbackTag)
-	return d.DecodeValue(reflect.New(t).Elem())
 }
 
 // hasMarshaler reports whether t implements a marshaler interface of package encoding.
@@ -152,7 +132,7 @@ func hasUnmarshaler(t reflect.Type) bool {
 func marshalled(t reflect.Type) (encoded string) {
 	defer func() {
 		if p := recover(); p != nil {
-			encoded = "error: panic"
+			encoded = unencodable
 		}
 	}()
 	v := reflect.New(t)
@@ -167,7 +147,7 @@ func marshalled(t reflect.Type) (encoded string) {
 		b, err = v.Interface().(encoding.TextMarshaler).MarshalText()
 	}
 	if err != nil {
-		return "error: " + textOf(err)
+		return unencodable
 	}
 	return binOf(b)
 }

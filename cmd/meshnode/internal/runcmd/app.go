@@ -30,7 +30,6 @@ type AppFlags struct {
 	services []string
 	kinds    []string
 	health   string
-	format   string
 	command  []string
 	proxy    proxyFlags
 	watch    WatchFlags
@@ -41,7 +40,6 @@ func (f *AppFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.url, "app", "", "forward calls to the HTTP app at this `url`, such as http://127.0.0.1:3000 (h2c://… for gRPC)")
 	f.addServe(cmd)
 	f.watch.Add(cmd)
-	cli.ChoiceFlag(cmd, &f.format, "app-format", "", formatJSON, "`format` of requests to the app: json or msgpack; it may reply in either", formatJSON, formatMsgpack)
 }
 
 // AddRouting adds the flags that select the calls and requests an app receives: --entity,
@@ -70,12 +68,6 @@ func (f *AppFlags) RoutingArgs() (args []string) {
 
 // Routed reports whether --route or --affinity is set, so that the node needs a proxy.
 func (f *AppFlags) Routed() bool { return f.proxy.routed() }
-
-// Values of --app-format.
-const (
-	formatJSON    = "json"
-	formatMsgpack = "msgpack"
-)
 
 // addServe adds the flags for the app's kinds, services and health check.
 func (f *AppFlags) addServe(cmd *cobra.Command) {
@@ -205,7 +197,7 @@ func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node,
 		network = s.child.Gate(network)
 	}
 	var err error
-	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Msgpack: f.format == formatMsgpack, Health: f.health, Network: network, Logger: cfg.Logger}); err != nil {
+	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Health: f.health, Network: network, Logger: cfg.Logger}); err != nil {
 		return cli.Usagef("--app %w", err)
 	}
 	if err := s.app.Register(n); err != nil {

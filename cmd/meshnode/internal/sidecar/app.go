@@ -35,7 +35,6 @@ type Config struct {
 	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS
 	Services []string // the services that the app implements
 	Proxied  string   // the proxy's service; empty: none
-	Msgpack  bool     // send requests as msgpack instead of JSON
 	Health   string   // health check path, which must return 2xx; if empty, a TCP connect is used
 	Network  transport.Network
 	Logger   zerolog.Logger
@@ -127,10 +126,9 @@ const (
 // call forwards one call to the app. The app may respond with JSON or msgpack.
 func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, error) {
 	defer a.Track()()
-	media, text := mediaMsgpack, body
+	var text []byte
 	err := wire.Scan(body, wire.MaxDepth)
-	if err == nil && !a.cfg.Msgpack {
-		media = mediaJSON
+	if err == nil {
 		text, err = jsonpack.ToJSON(body)
 	}
 	if err != nil {
@@ -140,8 +138,8 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%v", err)
 	}
-	r.Header.Set("Content-Type", media)
-	r.Header.Set("Accept", media)
+	r.Header.Set("Content-Type", mediaJSON)
+	r.Header.Set("Accept", mediaJSON)
 	setInfoHeaders(ctx, r.Header)
 	defer a.setEpoch(ctx, method, r.Header)()
 	resp, err := a.client.Do(r)
