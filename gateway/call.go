@@ -31,7 +31,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	}
 	streamed := streamedType(r.Header)
 	out, err := replyFormat(r.Header, in)
-	if err != nil && (streamed == "" || params.durable) {
+	if err != nil && (streamed == "" || params.message) {
 		return err
 	}
 	spec, err := params.spec(r.PathValue("method"), false)
@@ -51,7 +51,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	if err != nil {
 		return err
 	}
-	if params.durable {
+	if params.message {
 		if key != nil && params.id == "" {
 			params.id = key.ID.Token
 		}
@@ -162,7 +162,7 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 // if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
 func (g *Gateway) send(w http.ResponseWriter, r *http.Request, params *callParams, out format, m rpcstate.Message) error {
 	caller := g.callerFor(r)
-	if err := requireRole(identityOf(r), rpc.RoleCall, "a durable call"); err != nil {
+	if err := requireRole(identityOf(r), rpc.RoleCall, "a message"); err != nil {
 		return err
 	}
 	m.ID, m.Key, m.Metadata, m.Delay = params.id, params.dest.Key, params.metadata, params.delay
@@ -191,7 +191,7 @@ type acceptedCall struct {
 	ID string `json:"id"`
 }
 
-// writeAccepted responds with 202: the durable call is stored but has not completed.
+// writeAccepted responds with 202: the message is stored but has not completed.
 func writeAccepted(w http.ResponseWriter, id string) error {
 	w.Header().Set("Location", "/v1/queue/call?id="+url.QueryEscape(id))
 	writeBody(w, http.StatusAccepted, "application/json", marshal(acceptedCall{id}))

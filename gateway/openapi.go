@@ -143,7 +143,7 @@ func (rt *route) responses(method string) object {
 		body[mediaNDJSON] = object{"schema": object{"type": "string", "description": `A streamed reply: any number of lines {"chunk": …}, and then {"reply": …} or {"error": Problem}.`}}
 		body[mediaEvents] = object{"schema": object{"type": "string", "description": "A streamed reply: any number of events chunk, and then reply or error."}}
 		all := ok(body)
-		all["202"] = object{"description": "The durable call is stored and still pending.", "content": content("application/json", schemaRef("Accepted"))}
+		all["202"] = object{"description": "The message is stored and still pending.", "content": content("application/json", schemaRef("Accepted"))}
 		return all
 	case method == http.MethodPost:
 		return object{"204": object{"description": "Success."}}

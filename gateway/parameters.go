@@ -44,8 +44,8 @@ func parameters() []parameter {
 		{name: "hedge", summary: "Also send an idempotent call to another node if there is no reply after this delay. p95 uses the 95th percentile latency."},
 		{name: "priority", summary: "The priority under overload: sheddable calls are rejected first, critical calls last.", choices: []string{"critical", "default", "sheddable"}},
 		{name: "owner-only", summary: "Only the owner of the key may serve the call. Disables failover.", choices: flag},
-		{name: "durable", summary: "Persist the call before responding, so that it survives crashes. The value is its id, which deduplicates calls."},
-		{name: "delay", summary: "Delay a durable call by this duration, such as 90s or 72h. The response does not wait for it."},
+		{name: "durable", summary: "Send the call as a message, which is stored and survives crashes. The value is its id, which deduplicates messages."},
+		{name: "delay", summary: "Delay a message by this duration, such as 90s or 72h. The response does not wait for it."},
 		{name: "call-id", summary: "EXPIRY:TOKEN, a Unix time in seconds and a random token. A durable entity applies one call with this id until it expires."},
 		{name: "retry", summary: "An earlier attempt with this call-id had an unknown outcome. The call is refused unless it can be deduplicated.", choices: flag},
 	}
@@ -72,9 +72,9 @@ type callParams struct {
 	hedge      time.Duration
 	idempotent bool
 	ownerOnly  bool
-	durable    bool
+	message    bool
 	id         string
-	delay      time.Duration // of a durable call
+	delay      time.Duration // of a message
 	priority   rpc.Priority
 	callID     callid.ID
 	retry      bool
@@ -194,7 +194,7 @@ func (p *callParams) set(name, value string) (err error) {
 	case "priority":
 		p.priority, err = parsePriority(value)
 	case "durable":
-		if p.durable, p.id = true, value; len(value) > callid.MaxLength {
+		if p.message, p.id = true, value; len(value) > callid.MaxLength {
 			return fmt.Errorf("an id of %d bytes; want at most %d", len(value), callid.MaxLength)
 		}
 		if value == "true" || value == "false" { // all such calls would share one id
@@ -262,14 +262,14 @@ func (p *callParams) check() error {
 		return badRequest("owner-only is about the owner of a key; give a key")
 	case p.hedge != 0 && !p.idempotent:
 		return badRequest("hedge may have a call executed twice; add idempotent if that does no harm")
-	case p.durable && p.dest.Kind != rpc.ToKey:
-		return badRequest("a durable call goes to the owner of a key; give a key")
+	case p.message && p.dest.Kind != rpc.ToKey:
+		return badRequest("a message goes to the owner of a key; give a key")
 	case p.callID.Token != "" && p.dest.Kind != rpc.ToKey:
 		return badRequest("call-id identifies a call to an entity; give a key")
-	case p.delay != 0 && !p.durable:
-		return badRequest("only a durable call can wait; add durable")
-	case p.durable && (p.hedge != 0 || p.ownerOnly || p.idempotent || p.priority != 0):
-		return badRequest("a durable call is tried until it expires; idempotent, hedge, priority and owner-only are for other calls")
+	case p.delay != 0 && !p.message:
+		return badRequest("only a message can wait; add durable")
+	case p.message && (p.hedge != 0 || p.ownerOnly || p.idempotent || p.priority != 0):
+		return badRequest("a message is tried until it expires; idempotent, hedge, priority and owner-only are for other calls")
 	}
 	return nil
 }

@@ -188,7 +188,7 @@ func TestAccessMatrix(t *testing.T) {
 				for _, key := range []string{"eu-1", "us-1"} {
 					for endpoint, call := range caller.endpoints(t.Context(), key) {
 						before, err := c.runs.Load(), call()
-						time.Sleep(200 * time.Millisecond) // for the delivery of a durable call
+						time.Sleep(200 * time.Millisecond) // for the delivery of a message
 						denied := strings.Contains(fmt.Sprint(err), "PermissionDenied") && c.runs.Load() == before
 						if want := slices.Contains(strings.Fields(allowed[name+" "+key]), strings.Fields(endpoint)[0]); want && err != nil || !want && !denied {
 							t.Errorf("%s calls %s with %s at node %d: %v after %d runs; want allowed: %v", name, endpoint, key, entry, err, c.runs.Load()-before, want)

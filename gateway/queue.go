@@ -111,12 +111,12 @@ func (g *Gateway) showCall(w http.ResponseWriter, r *http.Request, q url.Values)
 
 func requiredID(q url.Values) (string, error) {
 	if q.Get("id") == "" {
-		return "", badRequest("no call; add ?id=ID")
+		return "", badRequest("no message; add ?id=ID")
 	}
 	return q.Get("id"), nil
 }
 
-// updateCall returns the handler that applies a method of queue.Queue to the call with the id, or to all
+// updateCall returns the handler that applies a method of queue.Queue to the message with the id, or to all
 // that match a filter. If needsForce is set, a filter only counts them without the parameter force.
 func (g *Gateway) updateCall(update func(*queue.Queue, context.Context, string) error, needsForce bool) func(http.ResponseWriter, *http.Request, url.Values) error {
 	return func(w http.ResponseWriter, r *http.Request, q url.Values) error {

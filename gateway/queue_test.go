@@ -21,7 +21,7 @@ func addStore(t *testing.T, n *node.Node) {
 }
 
 // The gateway's own node has no store.
-func TestDurableCallsUseStore(t *testing.T) {
+func TestMessagesUseStore(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{})
 		send := func(method, path string, status int, want string) response {

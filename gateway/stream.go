@@ -21,8 +21,8 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	if err != nil {
 		return err
 	}
-	if params.durable || params.hedge != 0 {
-		return badRequest("a stream is neither durable nor hedged")
+	if params.message || params.hedge != 0 {
+		return badRequest("a stream is neither stored nor hedged")
 	}
 	spec, err := params.spec(r.PathValue("method"), true)
 	if err != nil {

@@ -200,7 +200,7 @@ func TestGatherAll(t *testing.T) {
 }
 
 // Send returns before the handler has, and the handler outlives the sender's context.
-func TestSend(t *testing.T) {
+func TestNotify(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		release, ended := make(chan struct{}), make(chan error, 32)

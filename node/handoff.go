@@ -82,7 +82,7 @@ type Arrival struct {
 // deadline. Keyed streams fail with Unavailable.
 //
 // Call OnHandoff once for a service, before Start, on all nodes that serve it. A crash loses the
-// state of the node's partitions. docs/how-to/hand-off-state.md has the details.
+// state of the node's partitions. docs/how-to/state-handoff.md has the details.
 func (n *Node) OnHandoff(service string, h Handoff) error {
 	switch {
 	case !routing.ValidService(service) || service == routing.MeshName:

@@ -59,7 +59,7 @@ func (s *counterStore) handoff(t testing.TB) Handoff {
 	}
 }
 
-// serveCounters makes a node serve the counts of its keys, and hand them over.
+// serveCounters makes a node serve the counts of its keys, and hand them off.
 func serveCounters(t testing.TB, n *Node, edit ...func(*Handoff)) *counterStore {
 	s := &counterStore{of: map[uint32]map[string]int{}}
 	h := s.handoff(t)

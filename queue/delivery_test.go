@@ -27,7 +27,7 @@ func TestRetriesKeepOrder(t *testing.T) {
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a", "b", "c")
 		for _, id := range numbered("m", 4) {
-			c.enqueue(via, "k", id)
+			c.send(via, "k", id)
 		}
 		c.must(c.await(via, "m3", time.Second))
 		if got := c.received(""); !slices.Equal(got, []string{"m0", "m0", "m0", "m1", "m2", "m3"}) {
@@ -52,7 +52,7 @@ func TestDelayedCallsArePunctual(t *testing.T) {
 		for i := range 50 {
 			due := time.Now().Add(time.Duration(1+i*37%50*73) * time.Millisecond)
 			ids = append(ids, due.Format(time.RFC3339Nano))
-			c.enqueue(via, "k", ids[i], rpc.After(time.Until(due)))
+			c.send(via, "k", ids[i], rpc.After(time.Until(due)))
 		}
 		for _, id := range ids {
 			c.must(c.await(via, id, time.Minute))
@@ -65,7 +65,7 @@ func TestLongCallIsDeliveredOnce(t *testing.T) {
 		return sleep(ctx, 20*time.Second)
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a", "b")
-		c.enqueue(via, "k", "long")
+		c.send(via, "k", "long")
 		if c.must(c.await(via, "long", 22*time.Second)); len(c.received("")) != 1 {
 			t.Errorf("received %q", c.received(""))
 		}
@@ -82,10 +82,10 @@ func TestGracefulLeaveStrandsNothing(t *testing.T) {
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a")
 		for _, id := range numbered("", 10) {
-			c.enqueue(via, "k"+id, "running"+id)
-			c.enqueue(via, "k"+id, "blocked"+id)
-			c.enqueue(via, "k"+id, "later"+id, rpc.After(3*time.Second))
-			c.enqueue(via, "s"+id, "stuck"+id)
+			c.send(via, "k"+id, "running"+id)
+			c.send(via, "k"+id, "blocked"+id)
+			c.send(via, "k"+id, "later"+id, rpc.After(3*time.Second))
+			c.send(via, "s"+id, "stuck"+id)
 		}
 		time.Sleep(100 * time.Millisecond)
 		c.must(c.Stop("a"))
@@ -117,7 +117,7 @@ func TestOutageDoesNotUseUpTimeout(t *testing.T) {
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a")
 		for _, id := range []string{"flaky", "failing"} {
-			c.enqueue(via, id, id, rpc.After(time.Second), rpc.Timeout(5*time.Second))
+			c.send(via, id, id, rpc.After(time.Second), rpc.Timeout(5*time.Second))
 		}
 		c.store.Set(faultstore.Faults{Stalled: true})
 		time.Sleep(time.Minute)
@@ -170,7 +170,7 @@ func TestSlowTargetsGetBackPressure(t *testing.T) {
 		}
 		_, err := c.memory.Commit(t.Context(), []store.Txn{txn})
 		c.must(err)
-		c.enqueue(via, "k", "fast")
+		c.send(via, "k", "fast")
 		c.must(c.await(via, "fast", 2*time.Second))
 		if n := running.Load(); n < 256 || n > 800 {
 			t.Errorf("%d calls to the slow service are running", n)
@@ -216,8 +216,8 @@ func TestPoisonCallBecomesDeadLetter(t *testing.T) {
 					}
 				}
 				for i, id := range numbered("innocent", 20) {
-					if c.enqueue(via, id, id); i == 10 {
-						c.enqueue(via, key, "poison")
+					if c.send(via, id, id); i == 10 {
+						c.send(via, key, "poison")
 					}
 				}
 				time.Sleep(2 * time.Minute)
@@ -244,7 +244,7 @@ func TestPoisonCallSparesRemainingNodes(t *testing.T) {
 		return sleep(ctx, time.Hour)
 	}, func(t *testing.T, c *cluster) {
 		names := []string{"a", "b", "c", "d", "e", "f"}
-		c.enqueue(c.start(names...), "k", "poison")
+		c.send(c.start(names...), "k", "poison")
 		var dead []store.Message
 		for deadline := time.Now().Add(5 * time.Minute); len(dead) == 0 && time.Now().Before(deadline); time.Sleep(time.Second) {
 			var err error
@@ -266,7 +266,7 @@ func TestRepeatedCrashesMakeNoDeadLetters(t *testing.T) {
 		c.start(names...)
 		via, ids := c.dial("a"), numbered("m", 300)
 		for i, id := range ids {
-			c.enqueue(via, id, id, rpc.After(time.Second+time.Duration(i)*100*time.Millisecond))
+			c.send(via, id, id, rpc.After(time.Second+time.Duration(i)*100*time.Millisecond))
 		}
 		for i := range 15 {
 			time.Sleep(time.Second)

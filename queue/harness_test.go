@@ -105,8 +105,8 @@ func (c *cluster) wantCode(err error, want rpc.Code) {
 	}
 }
 
-// enqueue enqueues a call to echo whose id is its request.
-func (c *cluster) enqueue(via rpc.Caller, key, req string, opts ...rpc.CallOption) {
+// send sends a message to echo whose id is its request.
+func (c *cluster) send(via rpc.Caller, key, req string, opts ...rpc.CallOption) {
 	c.t.Helper()
 	_, err := echo.Send(c.t.Context(), via, &req, append(opts, rpc.Key(key), rpc.IdempotencyKey(req))...)
 	c.must(err)

@@ -20,18 +20,18 @@ const (
 
 // Message describes a message, or a timer of a durable entity. Times are on the store's clock.
 type Message struct {
-	ID       string    `json:"id"`
-	Method   string    `json:"method"`
-	Key      string    `json:"key"`
-	Timer    string    `json:"timer,omitempty"`  // the timer's name; empty for a message
-	Caller   string    `json:"caller,omitempty"` // who enqueued it, as in rpc.Identity.String
-	State    State     `json:"state"`
-	Enqueued time.Time `json:"enqueued"`
-	Due      time.Time `json:"due"`
+	ID     string    `json:"id"`
+	Method string    `json:"method"`
+	Key    string    `json:"key"`
+	Timer  string    `json:"timer,omitempty"`  // the timer's name; empty for a message
+	Caller string    `json:"caller,omitempty"` // who sent it, as in rpc.Identity.String
+	State  State     `json:"state"`
+	Sent   time.Time `json:"enqueued"`
+	Due    time.Time `json:"due"`
 	// Blocked means that the message waits for an earlier pending message to its service and key.
 	Blocked bool `json:"blocked,omitempty"`
 	// Attempts is how often a node has claimed the message. If it is 0, the message has not run since it
-	// was enqueued or retried.
+	// was sent or retried.
 	Attempts    int       `json:"attempts"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"` // zero unless pending and not blocked
 	// Code and Error describe the latest failure. Code is rpc.OK if there is none.
@@ -57,8 +57,8 @@ type Query struct {
 
 // Page is the result of List.
 type Page struct {
-	Calls []Message `json:"calls"`          // oldest first, with Error truncated to 512 bytes
-	Next  uint64    `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
+	Messages []Message `json:"calls"`          // oldest first, with Error truncated to 512 bytes
+	Next     uint64    `json:"next,omitempty"` // the After of the next page; 0 if this is the last one
 }
 
 // Status counts the messages and timers that are pending or dead. The counts saturate at 10,000.
@@ -74,7 +74,7 @@ type Status struct {
 
 // CallID identifies the message or the tick of a timer that a handler is serving. It returns false for
 // an ordinary call. Every delivery has the same value, so a handler can use it to detect duplicates. It is
-// the same as entity.Context.CallID, and is not the id with which the message was enqueued.
+// the same as entity.Context.CallID, and is not the id with which the message was sent.
 func CallID(ctx context.Context) (id string, ok bool) {
 	info, ok := rpc.InfoFrom(ctx)
 	if !ok {

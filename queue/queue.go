@@ -5,7 +5,7 @@
 //	message, err := queue.New(n).Show(ctx, id)
 //
 // A durable entity applies a message exactly once. Any other handler receives it at least once; see
-// CallID. At least one node needs a store: see entity.WithStore and docs/how-to/enqueue-messages.md.
+// CallID. At least one node needs a store: see entity.WithStore and docs/how-to/send-messages.md.
 package queue
 
 import (
@@ -64,7 +64,7 @@ func (q *Queue) Select(ctx context.Context, query Query) (ids []string, err erro
 		if err != nil {
 			return nil, err
 		}
-		for _, message := range page.Calls {
+		for _, message := range page.Messages {
 			if message.Timer == "" || message.State == Dead {
 				ids = append(ids, message.ID)
 			}
@@ -91,7 +91,7 @@ func (q *Queue) Cancel(ctx context.Context, id string) (*Message, error) {
 	return methods.Cancel.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
 }
 
-// Retry enqueues a dead letter again, behind the pending messages to its key and with a new timeout.
+// Retry sends a dead letter again, behind the pending messages to its key and with a new timeout.
 // It needs rpc.RoleAdmin, and fails with FailedPrecondition if the message is not a dead letter.
 func (q *Queue) Retry(ctx context.Context, id string) error {
 	_, err := methods.Retry.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})

@@ -20,7 +20,7 @@ func TestAnyCallerAnswersForAnyCall(t *testing.T) {
 		c.retention = 10 * time.Second
 		queues := []rpc.Caller{c.start("a", "b", "bare"), c.Node("bare"), c.dial("bare")}
 		for i, id := range numbered("call", len(queues)) {
-			c.enqueue(queues[i], "k", id)
+			c.send(queues[i], "k", id)
 			for _, via := range queues {
 				c.must(c.await(via, id, 200*time.Millisecond))
 			}
@@ -46,7 +46,7 @@ func TestSameIDMeansSameCall(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		via, id := c.start("a"), "once"
 		for range 2 {
-			c.enqueue(via, "k", id)
+			c.send(via, "k", id)
 			c.must(c.await(via, id, time.Second))
 		}
 		_, err := echo.Send(t.Context(), via, &id, rpc.Key("other"), rpc.IdempotencyKey(id))
@@ -74,8 +74,8 @@ func TestRetriedAddStoresOneCall(t *testing.T) {
 		}
 		c.store.Set(faultstore.Faults{})
 		page, err := queue.New(via).List(t.Context(), queue.Query{})
-		if c.must(err); len(page.Calls) != 20 || accepted < 15 {
-			t.Errorf("%d calls are stored and %d were accepted, of 20", len(page.Calls), accepted)
+		if c.must(err); len(page.Messages) != 20 || accepted < 15 {
+			t.Errorf("%d calls are stored and %d were accepted, of 20", len(page.Messages), accepted)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestHandlerSeesIDCallerAndMetadata(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("bare", "a")
-		c.enqueue(via, "k", "id", rpc.OnBehalf(alice), rpc.WithMetadata("m", "v"))
+		c.send(via, "k", "id", rpc.OnBehalf(alice), rpc.WithMetadata("m", "v"))
 		c.must(c.await(via, "id", time.Second))
 		_, err := echo.Call(t.Context(), c.Node("a"), nil)
 		c.must(err)
@@ -156,7 +156,7 @@ func TestRoles(t *testing.T) {
 				}
 			}
 		}
-		// A call keeps the role of its enqueuer.
+		// A call keeps the role of its sender.
 		via := as{c.Node("a"), rpc.RoleCall}
 		id, err := queuerpc.Send(t.Context(), via, rpcstate.Message{Method: "mesh.Leave", Key: "k", Body: []byte{0x80}})
 		c.must(err)
@@ -172,9 +172,9 @@ func TestCancelRetryDrop(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *cluster) {
 		ctx, via := t.Context(), c.start("a")
-		c.enqueue(via, "k", "first")
-		c.enqueue(via, "k", "second")
-		c.enqueue(via, "k", "later", rpc.After(time.Hour))
+		c.send(via, "k", "first")
+		c.send(via, "k", "second")
+		c.send(via, "k", "later", rpc.After(time.Hour))
 		for id, want := range map[string]string{"first": "being delivered", "second": "blocked", "later": "due at"} {
 			short, cancel := context.WithTimeout(ctx, time.Second)
 			_, err := queuerpc.Await(short, via, id)
@@ -210,18 +210,18 @@ func TestCancelRetryDrop(t *testing.T) {
 func TestListPages(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		via, want := c.start("a"), numbered("later", 6)
-		c.enqueue(via, "k", "done")
+		c.send(via, "k", "done")
 		c.must(c.await(via, "done", time.Second))
 		for _, id := range want {
-			c.enqueue(via, "k", id, rpc.After(time.Hour))
-			c.enqueue(via, "other", "other"+id, rpc.After(time.Hour))
+			c.send(via, "k", id, rpc.After(time.Hour))
+			c.send(via, "other", "other"+id, rpc.After(time.Hour))
 		}
 		var got []string
 		query := queue.Query{State: queue.Pending, Service: "queue", Key: "k", Limit: 3}
 		for range 2 {
 			page, err := queue.New(via).List(t.Context(), query)
 			c.must(err)
-			for _, call := range page.Calls {
+			for _, call := range page.Messages {
 				got = append(got, call.ID)
 			}
 			query.After = page.Next
@@ -236,7 +236,7 @@ func TestAwaitSurvivesNodesAndStore(t *testing.T) {
 	run(t, nil, func(t *testing.T, c *cluster) {
 		c.start("a", "b")
 		via := c.dial("a")
-		c.enqueue(via, "k", "id", rpc.After(20*time.Second))
+		c.send(via, "k", "id", rpc.After(20*time.Second))
 		time.AfterFunc(time.Second, func() { c.Crash("a") })
 		time.AfterFunc(10*time.Second, func() { c.store.Set(faultstore.Faults{Stalled: true}) })
 		time.AfterFunc(30*time.Second, func() { c.store.Set(faultstore.Faults{}) })
@@ -254,8 +254,8 @@ func TestDeliveryContinuesTrace(t *testing.T) {
 	}, func(t *testing.T, c *cluster) {
 		c.start("a")
 		via := traced{c.Node("a")}
-		c.enqueue(via, "k", "now")
-		c.enqueue(via, "k", "later", rpc.After(time.Second))
+		c.send(via, "k", "now")
+		c.send(via, "k", "later", rpc.After(time.Second))
 		c.must(c.await(via, "now", time.Second))
 		c.must(c.await(via, "later", 2*time.Second))
 	})

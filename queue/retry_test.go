@@ -24,8 +24,8 @@ func TestHandlerErrorsBlockKeyOnlyForMinutes(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a")
-		c.enqueue(via, "k", "bug")
-		c.enqueue(via, "k", "next", rpc.Timeout(10*time.Second)) // it waits for much longer
+		c.send(via, "k", "bug")
+		c.send(via, "k", "next", rpc.Timeout(10*time.Second)) // it waits for much longer
 		_, err := echo.Send(t.Context(), via, nil, rpc.Key("other"), rpc.After(5*365*24*time.Hour))
 		c.must(err)
 		time.Sleep(30 * time.Second)
@@ -80,7 +80,7 @@ func TestSelectOrdersCallsForRetryAndDrop(t *testing.T) {
 	}, func(t *testing.T, c *cluster) {
 		via := c.start("a")
 		for _, id := range []string{"dead1", "dead2", "stuck1", "stuck2"} {
-			c.enqueue(via, "k", id)
+			c.send(via, "k", id)
 		}
 		time.Sleep(time.Second)
 		for query, want := range map[queue.Query][]string{

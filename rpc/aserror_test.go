@@ -176,10 +176,10 @@ func TestNotExecuted(t *testing.T) {
 	for what, call := range map[string]func() error{
 		"timeout": func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Timeout(-1)); return err },
 		"many":    func() error { _, err := hello().Call(t.Context(), abortingCaller{}, nil, Owners("k", 2)); return err },
-		"send":    func() error { return hello().Notify(t.Context(), abortingCaller{}, nil, Owners("k", 2)) },
+		"notify":  func() error { return hello().Notify(t.Context(), abortingCaller{}, nil, Owners("k", 2)) },
 		"gather":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Key("k")); return err },
 		"owners":  func() error { _, err := hello().Gather(t.Context(), abortingCaller{}, nil, Owners("k", 0)); return err },
-		"enqueue": func() error { _, err := hello().Send(t.Context(), nil, nil); return err },
+		"send":    func() error { _, err := hello().Send(t.Context(), nil, nil); return err },
 	} {
 		if err := call(); CodeOf(err) != InvalidArgument || !NotExecuted(err) {
 			t.Errorf("%s: %v, %v", what, err, NotExecuted(err))

@@ -112,7 +112,7 @@ func TestAnswered(t *testing.T) {
 	}
 }
 
-// Call and Send accept one destination, Gather several.
+// Call and Notify accept one destination, Gather several.
 func TestDestinations(t *testing.T) {
 	t.Parallel()
 	m := &mesh{targets: func(Dest) ([]string, error) { return nil, errors.New("asked for targets") }}
@@ -240,7 +240,7 @@ func TestGatherFromMany(t *testing.T) {
 	}
 }
 
-func TestSendErrors(t *testing.T) {
+func TestNotifyErrors(t *testing.T) {
 	t.Parallel()
 	m := &mesh{fail: map[string]error{"b": context.DeadlineExceeded}}
 	err := hello().Notify(t.Context(), m, &greeting{}, Peer("b"))

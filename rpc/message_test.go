@@ -53,26 +53,26 @@ func TestSendJoinsTransactionOfContext(t *testing.T) {
 
 // A request that no queue can accept is refused as soon as it has grown too long. Not parallel: it
 // measures the allocations of the process.
-func TestLongDurableCall(t *testing.T) {
+func TestLongMessage(t *testing.T) {
 	doubled := []any{"x"}
 	for range 40 {
 		doubled = []any{doubled, doubled}
 	}
 	var q fakeQueue
 	anything := NewMethod[any, string]("message.Any")
-	enqueue := func(v any) (err error) {
+	send := func(v any) (err error) {
 		_, err = anything.Send(t.Context(), &q, &v, Key("k"))
 		return err
 	}
 	var err error
-	took := allocated(func() { err = enqueue(doubled) })
+	took := allocated(func() { err = send(doubled) })
 	if e := AsError(err); !errors.Is(err, ResourceExhausted) || e.RetryAfter != NeverRetry || !NotExecuted(err) {
 		t.Errorf("2^40 strings: %v", err)
 	}
 	if took > 128<<20 {
 		t.Errorf("it takes %d MiB to refuse them", took>>20)
 	}
-	if err := enqueue(make([]byte, 16<<20-100)); err != nil || len(q.call.Body) < 16<<20-100 {
+	if err := send(make([]byte, 16<<20-100)); err != nil || len(q.call.Body) < 16<<20-100 {
 		t.Errorf("almost 16 MiB: %v", err)
 	}
 }
@@ -94,7 +94,7 @@ func TestAwait(t *testing.T) {
 }
 
 // A queue gets everything that the options say of the call.
-func TestEnqueueOptions(t *testing.T) {
+func TestSendOptions(t *testing.T) {
 	t.Parallel()
 	var q fakeQueue
 	m := NewMethod[string, string]("message.Text")

@@ -49,7 +49,7 @@ func MethodTimeout(d time.Duration) MethodOption {
 	return func(s *Spec) { rpcstate.OfSpec(s).Policy.Timeout = d }
 }
 
-// MessageRetries sets how durable calls and timers of the method are retried after its handler has failed
+// MessageRetries sets how messages and timers of the method are retried after its handler has failed
 // or timed out. They are given up after that many attempts; the default is 12. The first retry waits for
 // up to backoff, by default 100 ms. That doubles until it reaches one minute or 64 times backoff, whichever
 // is more. Failures because a node, an app or the store is unavailable or overloaded do not count. A call

@@ -2,7 +2,7 @@ package store
 
 import "time"
 
-// Message is a stored call: a durable call, or a timer of an entity.
+// Message is a stored call: one that was sent, or a timer of an entity.
 //
 // Invariant: among the pending Ordered messages of one target, all but the one with the lowest Seq
 // are Blocked. No other message is.
@@ -14,7 +14,7 @@ type Message struct {
 	Method  string
 	Body    []byte // the encoded request
 	Header  []byte // opaque to the store
-	Timer   string // the name of the target's timer; empty for a durable call
+	Timer   string // the name of the target's timer; empty unless it is one
 	Ordered bool   // it is delivered only after the earlier Ordered messages of its target
 	// Due is the earliest time of delivery. If it is zero, Commit sets it to Delay from now.
 	Due   time.Time

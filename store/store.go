@@ -1,4 +1,4 @@
-// Package store defines the storage contract of durable entities and durable calls, and implements
+// Package store defines the storage contract of durable entities and messages, and implements
 // it in memory. Package store/postgres implements it on PostgreSQL, and store/storetest is the
 // conformance suite for any implementation.
 //
@@ -6,7 +6,7 @@
 //
 //   - the state of each entity, with a version for optimistic concurrency control;
 //   - the results of calls, by call id, so that a retry returns the first result;
-//   - messages: durable calls and timers, each with a target and a due time.
+//   - messages, including timers, each with a target and a due time.
 //
 // Apps only open a store and pass it to entity.WithStore. The rest of this package is meant for those
 // who implement one, and is not yet stable: any minor version may add methods to Store or change its types.
@@ -86,7 +86,7 @@ var (
 	// ErrUnavailable means that the store cannot be reached, or has not answered in time.
 	ErrUnavailable = errors.New("store unavailable")
 	// ErrNoQuorum accompanies ErrUnavailable or ErrFull if a replicated store has lacked a majority
-	// for longer than a failover takes. Durable calls then fail at once, instead of retrying until
+	// for longer than a failover takes. Calls to durable entities then fail at once, instead of retrying until
 	// their deadline.
 	ErrNoQuorum = errors.New("store has no quorum")
 	// ErrNotInitialized accompanies ErrUnavailable if the database answers, but holds no store.

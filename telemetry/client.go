@@ -39,7 +39,7 @@ func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
 	return baggage.FromContext(ctx).Len() == 0
 }
 
-// sampledMarker is stored in Call.Attempts to pass Skip's sampling decision to Client.
+// sampledMarker is stored in CallState.Attempts to pass Skip's sampling decision to Client.
 type sampledMarker struct{}
 
 // Attempted implements rpcstate.AttemptObserver.
@@ -50,11 +50,11 @@ func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
 	if current := trace.SpanFromContext(ctx).SpanContext(); current.HasTraceID() {
 		return current.IsSampled()
 	}
-	if len(call.Metadata) > 0 { // the gateway and durable calls pass the parent in metadata
+	if len(call.Metadata) > 0 { // the gateway and messages pass the parent in metadata
 		if parent := parentOf(call.Metadata); parent.IsValid() {
 			return parent.IsSampled()
 		}
-		if enqueuer(call.Metadata).IsSampled() {
+		if sender(call.Metadata).IsSampled() {
 			return true
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // storeRoundTrip is the duration of each operation of a counters' store.
 const storeRoundTrip = 20 * time.Millisecond
 
-// counters is a traced node with a durable kind. Add increments a counter. Send enqueues an Add
+// counters is a traced node with a durable kind. Add increments a counter. Send sends an Add
 // with the given delay.
 type counters struct {
 	*node.Node

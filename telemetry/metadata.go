@@ -10,12 +10,12 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
-// Metadata keys. All but enqueuedKey are defined by the W3C.
+// Metadata keys. All but senderKey are defined by the W3C.
 const (
-	parentKey   = "traceparent"
-	stateKey    = "tracestate"
-	baggageKey  = "baggage"
-	enqueuedKey = "mesh-enqueued-by" // the traceparent of the span that enqueued a durable call
+	parentKey  = "traceparent"
+	stateKey   = "tracestate"
+	baggageKey = "baggage"
+	senderKey  = "mesh-enqueued-by" // the traceparent of the span that sent a message
 )
 
 // w3c propagates the W3C trace context and baggage.
@@ -29,17 +29,17 @@ func parentOf(m map[string]string) trace.SpanContext {
 	return trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), propagation.MapCarrier(m)))
 }
 
-// enqueuer returns the context of the span that enqueued a durable call, or an invalid one for
+// sender returns the context of the span that sent a message, or an invalid one for
 // other calls.
-func enqueuer(m map[string]string) trace.SpanContext {
-	if m[enqueuedKey] == "" {
+func sender(m map[string]string) trace.SpanContext {
+	if m[senderKey] == "" {
 		return trace.SpanContext{}
 	}
-	return parentOf(map[string]string{parentKey: m[enqueuedKey]})
+	return parentOf(map[string]string{parentKey: m[senderKey]})
 }
 
 // maxMetadataBytes is the metadata size above which no trace context or baggage is added. Tracing
-// must not push a call over a size limit, and a durable call's limit is lower than the node's.
+// must not push a call over a size limit, and a message's limit is lower than the node's.
 const maxMetadataBytes = 32 << 10
 
 // inject returns a copy of m with the propagator's fields added, or m itself if it has too many

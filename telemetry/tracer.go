@@ -89,7 +89,7 @@ func startOptions(kind trace.SpanKind, method string, m map[string]string) []tra
 	opts := []trace.SpanStartOption{
 		trace.WithSpanKind(kind), trace.WithAttributes(semconv.RPCSystemNameKey.String("meshnode"), semconv.RPCMethod(method)),
 	}
-	if by := enqueuer(m); by.IsValid() {
+	if by := sender(m); by.IsValid() {
 		opts = append(opts, trace.WithLinks(trace.Link{SpanContext: by}))
 	}
 	return opts

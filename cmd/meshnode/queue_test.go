@@ -34,13 +34,13 @@ func startWithStore(t *testing.T, flags ...string) (node *clitest.Process, expec
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	_, expect := startSingle(t, t.TempDir())
-	expect(`call mesh.Echo {"data":"hi"} --key k --durable --id one`, 0, `"data":"hi"`)
-	expect(`call mesh.Echo {"data":"other"} --key k --durable --id one`, cli.ExitFailure, "another")
+	expect(`call mesh.Echo {"data":"hi"} --key k --send --id one`, 0, `"data":"hi"`)
+	expect(`call mesh.Echo {"data":"other"} --key k --send --id one`, cli.ExitFailure, "another")
 	expect("queue show one", 0, `"data": "hi"`)
-	expect(`call mesh.Explain {"service":"unknown"} --key k --durable --id bad`, cli.ExitFailure, "bad is a dead letter")
-	expect("call mesh.Echo --key k --durable --delay 1h --id later", 0, "later")
-	expect("call mesh.Echo --key k --durable --delay 1h --id never -o json", 0, `"id": "never"`)
-	expect("call mesh.Echo --key k --durable --id later --timeout 50ms", cli.ExitFailure, "queue show later")
+	expect(`call mesh.Explain {"service":"unknown"} --key k --send --id bad`, cli.ExitFailure, "bad is a dead letter")
+	expect("call mesh.Echo --key k --send --delay 1h --id later", 0, "later")
+	expect("call mesh.Echo --key k --send --delay 1h --id never -o json", 0, `"id": "never"`)
+	expect("call mesh.Echo --key k --send --id later --timeout 50ms", cli.ExitFailure, "queue show later")
 	expect("queue list --state pending --service mesh --key k", 0, "due at")
 	expect("queue list --key k", cli.ExitUsage, "requires --service")
 	expect("queue list -n 1", 0, "continue with --after")
@@ -50,20 +50,20 @@ func TestQueue(t *testing.T) {
 	expect("queue status", 0, "dead letters")
 	expect("queue status -o json", 0, `"dead": 2`)
 	expect("queue retry later", 0, "pending again")
-	expect("call mesh.Echo --key k --durable --id later", 0, `"node":"a"`)
+	expect("call mesh.Echo --key k --send --id later", 0, `"node":"a"`)
 	expect("queue drop never", 0, "dropped")
 	expect("queue show never -o json", cli.ExitFailure, `"NotFound"`)
 	expect("queue drop", cli.ExitUsage, "either an id or --state")
-	expect("call mesh.Echo --key \x1b[2J --durable --delay 7d --id \u009b[2J", 0, "")
+	expect("call mesh.Echo --key \x1b[2J --send --delay 7d --id \u009b[2J", 0, "")
 	expect("queue status -o json", 0, `"scheduled": 1`)
 	if out := expect("queue list", 0, "[2J") + expect("queue list -o json", 0, `\u009b[2J`); strings.ContainsAny(out, "\x1b\u009b") {
 		t.Errorf("escape codes in %q", out)
 	}
 	expect("queue drop --state pending --service mesh --key= --force", cli.ExitUsage, "empty")
-	expect("queue drop --state pending --service mesh", 0, "1 call matches; to drop them, add --force")
-	expect("queue drop --state pending --method mesh.Other --force", 0, "0 calls are dropped")
-	expect("queue drop --state pending --force", 0, "1 call is dropped")
-	expect("queue retry --state dead --method mesh.Explain", 0, "1 call is pending again")
+	expect("queue drop --state pending --service mesh", 0, "1 message matches; to drop them, add --force")
+	expect("queue drop --state pending --method mesh.Other --force", 0, "0 messages are dropped")
+	expect("queue drop --state pending --force", 0, "1 message is dropped")
+	expect("queue retry --state dead --method mesh.Explain", 0, "1 message is pending again")
 }
 
 // A call to a misspelled method stays pending and blocks its key. The commands show both.
@@ -75,21 +75,21 @@ func TestPendingCallShowsItsError(t *testing.T) {
 			return strings.Contains(meshnode.MustRun(t, "queue", "list", "--state", state, "--addr", node.Addr(t)), want)
 		}
 	}
-	expect("call mesh.Echo --peer a --durable", cli.ExitUsage, "--key")
-	expect("call mesh.Ecko --key k --durable --no-wait --id typo", 0, "typo")
-	expect("call mesh.Echo --key k --durable --no-wait --id behind", 0, "behind")
+	expect("call mesh.Echo --peer a --send", cli.ExitUsage, "--key")
+	expect("call mesh.Ecko --key k --send --no-wait --id typo", 0, "typo")
+	expect("call mesh.Echo --key k --send --no-wait --id behind", 0, "behind")
 	clitest.WaitFor(t, lists("pending", "Unimplemented"))
 	expect("queue show behind -o json", 0, `"blocked": true`)
 	expect("queue cancel typo", 0, "typo")
-	expect("call mesh.Echo --key k --durable --id behind", 0, `"node":"a"`)
-	expect("call mesh.Ecko --key k --durable --no-wait --expire 50ms --id late", 0, "late")
+	expect("call mesh.Echo --key k --send --id behind", 0, `"node":"a"`)
+	expect("call mesh.Ecko --key k --send --no-wait --expire 50ms --id late", 0, "late")
 	clitest.WaitFor(t, lists("dead", "still failing after 50ms"))
 }
 
-func TestDurableCallWithoutStore(t *testing.T) {
+func TestMessageWithoutStore(t *testing.T) {
 	t.Parallel()
 	_, expect := startWithStore(t, "--data-dir", t.TempDir())
-	expect("call mesh.Echo --key k --durable", cli.ExitFailure, "--store")
+	expect("call mesh.Echo --key k --send", cli.ExitFailure, "--store")
 	expect("queue status", cli.ExitFailure, "--store")
 }
 
@@ -116,7 +116,7 @@ func TestNodeServesWhileDatabaseIsDown(t *testing.T) {
 	}
 	node, expect := startWithStore(t, "--cluster", "shop", "--store", "postgres://mesh:secret-in-url@127.0.0.1:1/db", "--store-password-file", file)
 	expect("call mesh.Ping --any", 0, "")
-	expect("call mesh.Echo --key k --durable", cli.ExitFailure, "store unavailable")
+	expect("call mesh.Echo --key k --send", cli.ExitFailure, "store unavailable")
 	node.MustStop(t)
 	if log := node.Stderr.String(); strings.Contains(log, "secret") || !strings.Contains(log, "meshnode_shop") || !strings.Contains(log, "store operation failed") {
 		t.Errorf("the log:\n%s", log)

@@ -29,9 +29,9 @@ func startSingle(t *testing.T, dir string) (*clitest.Process, expectFunc) {
 
 // fillStore stores a completed call, a dead letter and a pending call.
 func fillStore(expect expectFunc) {
-	expect(`call mesh.Echo {"data":"hi"} --key k --durable --id done`, 0, `"data":"hi"`)
-	expect(`call mesh.Explain {"service":"unknown"} --key k --durable --id dead`, cli.ExitFailure, "dead letter")
-	expect("call mesh.Echo --key k --durable --delay 1h --id later", 0, "later")
+	expect(`call mesh.Echo {"data":"hi"} --key k --send --id done`, 0, `"data":"hi"`)
+	expect(`call mesh.Explain {"service":"unknown"} --key k --send --id dead`, cli.ExitFailure, "dead letter")
+	expect("call mesh.Echo --key k --send --delay 1h --id later", 0, "later")
 }
 
 // wantFilled checks the calls of fillStore. The first has run on the node a.
@@ -40,7 +40,7 @@ func wantFilled(expect expectFunc) {
 	expect("queue list --state dead", 0, "unknown")
 	expect("queue list --state pending", 0, "due at")
 	expect("queue retry dead", 0, "pending again")
-	expect(`call mesh.Explain {"service":"unknown"} --key k --durable --id dead`, cli.ExitFailure, "dead letter")
+	expect(`call mesh.Explain {"service":"unknown"} --key k --send --id dead`, cli.ExitFailure, "dead letter")
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -82,11 +82,11 @@ func TestBackupAndRestore(t *testing.T) {
 	expect("store restore "+file+".cut", cli.ExitFailure, "nothing was restored")
 	expect("store backup "+file, cli.ExitFailure, "but the store is empty")
 	expect("store backup "+file+".cut", cli.ExitFailure, "it is unchanged")
-	expect("call mesh.Echo --key k --durable --delay 1h --id early", 0, "early")
+	expect("call mesh.Echo --key k --send --delay 1h --id early", 0, "early")
 	expect("store backup "+file, cli.ExitFailure, "is a backup of the store")
 	expect("store restore "+file, cli.ExitFailure, "--force")
 	expect("store restore --force "+file, 0, "restored 0 entities, 0 call results and 3 messages")
-	expect("queue show early", cli.ExitFailure, "no durable call")
+	expect("queue show early", cli.ExitFailure, "no message")
 	wantFilled(expect)
 	expect("store backup --force "+file, 0, "3 messages")
 	expect("store compact", 0, "compacted all copies from")
@@ -106,7 +106,7 @@ func TestDataDirectoryRemembersItsStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	node, expect := startWithStore(t, "--store", "builtin", "--store-replicas", "1", "--data-dir", data)
-	expect("call mesh.Echo --key k --durable", cli.ExitFailure, "belongs to the store 00000000000000aa")
+	expect("call mesh.Echo --key k --send", cli.ExitFailure, "belongs to the store 00000000000000aa")
 	expect("health --ready", cli.ExitFailure, "store-id")
 	node.MustStop(t)
 	if err := os.Remove(filepath.Join(data, "store-id")); err != nil {

@@ -135,7 +135,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The store operations of {{ $labels.instance }} fail: {{ $labels.cause }}.'
-          description: 'Calls to durable entities fail, and timers and durable calls wait.'
+          description: 'Calls to durable entities fail, and timers and messages wait.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorefailing
       - alert: MeshnodeStoreNoLeader
         expr: sum by (job) (meshnode_raft_leader) == 0
@@ -144,7 +144,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The built-in store has no leader.'
-          description: 'Calls to durable entities fail, and timers and durable calls wait.'
+          description: 'Calls to durable entities fail, and timers and messages wait.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorenoleader
       - alert: MeshnodeStoreRefusing
         expr: meshnode_raft_refusing == 1
@@ -206,7 +206,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The store has {{ $value }} dead letters.'
-          description: 'These durable calls and timers are not retried until an operator requests it.'
+          description: 'These messages and timers are not retried until an operator requests it.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeadletters
       - alert: MeshnodeDeliveriesLate
         expr: max by (job) (meshnode_queue_oldest_due_seconds) > 60
@@ -214,7 +214,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A durable call or timer has waited {{ $value | humanizeDuration }} for delivery.'
+          summary: 'A message or timer has waited {{ $value | humanizeDuration }} for delivery.'
           description: 'The nodes do not keep up with the messages that are due.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliverieslate
       - alert: MeshnodeDeliveriesFailing
@@ -223,7 +223,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Deliveries of durable calls or timers keep failing.'
+          summary: 'Deliveries of messages or timers keep failing.'
           description: 'A failing call blocks the later calls to its key.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliveriesfailing
       - alert: MeshnodeReloadFailing

@@ -225,7 +225,7 @@ tests:
           - exp_labels: {job: meshnode, instance: b, cause: read_only, severity: critical}
             exp_annotations:
               summary: 'The store operations of b fail: read_only.'
-              description: 'Calls to durable entities fail, and timers and durable calls wait.'
+              description: 'Calls to durable entities fail, and timers and messages wait.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorefailing
       - eval_time: 1h
         alertname: MeshnodeStoreNoLeader
@@ -233,7 +233,7 @@ tests:
           - exp_labels: {job: other, severity: critical}
             exp_annotations:
               summary: 'The built-in store has no leader.'
-              description: 'Calls to durable entities fail, and timers and durable calls wait.'
+              description: 'Calls to durable entities fail, and timers and messages wait.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorenoleader
       - eval_time: 1h
         alertname: MeshnodeStoreRefusing
@@ -297,14 +297,14 @@ tests:
           - exp_labels: {job: meshnode, severity: warning}
             exp_annotations:
               summary: 'The store has 2 dead letters.'
-              description: 'These durable calls and timers are not retried until an operator requests it.'
+              description: 'These messages and timers are not retried until an operator requests it.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeadletters
       - eval_time: 1h
         alertname: MeshnodeDeliveriesLate
         exp_alerts:
           - exp_labels: {job: meshnode, severity: warning}
             exp_annotations:
-              summary: 'A durable call or timer has waited 1h 0m 0s for delivery.'
+              summary: 'A message or timer has waited 1h 0m 0s for delivery.'
               description: 'The nodes do not keep up with the messages that are due.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliverieslate
       - eval_time: 1h
@@ -312,7 +312,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: meshnode, severity: warning}
             exp_annotations:
-              summary: 'Deliveries of durable calls or timers keep failing.'
+              summary: 'Deliveries of messages or timers keep failing.'
               description: 'A failing call blocks the later calls to its key.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliveriesfailing
       - eval_time: 1h

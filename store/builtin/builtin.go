@@ -194,7 +194,7 @@ func signal(c chan<- struct{}) {
 }
 
 // Close stops the replica, and returns when its files are closed. Call it after the node has
-// stopped: only a node that leaves gracefully hands over the leadership. Further calls do nothing.
+// stopped: only a node that leaves gracefully hands off the leadership. Further calls do nothing.
 func (s *Store) Close() {
 	s.cancel()
 	s.workers.Wait()

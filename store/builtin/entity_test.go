@@ -75,7 +75,7 @@ func TestWithoutMajorityOnlyDurableCallsFail(t *testing.T) {
 			for _, key := range []string{"loaded", "k1", "k2", "k3", "k4"} {
 				failsFast(key, 8*time.Second, func(ctx context.Context) error { _, err := a.durable.Call(ctx, x, key, new(1)); return err })
 			}
-			failsFast("enqueue", 8*time.Second, func(ctx context.Context) error {
+			failsFast("send", 8*time.Second, func(ctx context.Context) error {
 				_, err := a.durable.Send(ctx, x, "k1", new(1))
 				return err
 			})
@@ -132,13 +132,13 @@ func TestNoCallFailsWhenTheLeaderDies(t *testing.T) {
 			for ; !stopped.Load(); time.Sleep(500 * time.Millisecond) {
 				id, err := a.durable.Send(t.Context(), x, "queued", new(1), rpc.Timeout(30*time.Second))
 				if ids = append(ids, id); err != nil {
-					t.Errorf("enqueue: %v", err)
+					t.Errorf("send: %v", err)
 				}
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			if sum, err := a.durable.Await(ctx, x, ids[len(ids)-1]); err != nil || *sum != len(ids) {
-				t.Errorf("the last of %d enqueued calls: %v, %v", len(ids), sum, err)
+				t.Errorf("the last of %d messages: %v, %v", len(ids), sum, err)
 			}
 		})
 		stop := c.writer("x", 250*time.Millisecond)

@@ -15,7 +15,7 @@ import (
 var errNotReplaced = errors.New("no spare has taken over this node's copy of the store, so keep its data directory; " +
 	"before you discard a machine, run 'meshnode drain'")
 
-// leave delays the exit of a voter's node until the leadership is handed over. If the other voters could
+// leave delays the exit of a voter's node until the leadership is handed off. If the other voters could
 // not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but time
 // runs out or the store has no leader. Without a spare it only warns, because waiting cannot help.
 func (s *Store) leave(ctx context.Context) error {

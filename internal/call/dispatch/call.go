@@ -70,7 +70,7 @@ func Policies() []rpc.Balancer {
 // AppPrefix starts the caller name of a member's app, as in "app@node-1".
 const AppPrefix = "app@"
 
-// Principal returns the name under which a caller owns its idempotency keys and the ids of its durable calls.
+// Principal returns the name under which a caller owns its idempotency keys and the ids of its messages.
 // All members and their apps share the empty name, and so do all callers if there are no credentials.
 func Principal(caller rpc.Identity) string {
 	if caller.Member || strings.HasPrefix(caller.Name, AppPrefix) || caller.Name == "" && caller.Role == rpc.RoleAdmin {

@@ -103,7 +103,7 @@ const (
 	// MaxMetadataBytes is the maximum total length of a call's metadata keys and values. It leaves
 	// space for the rest of the frame header.
 	MaxMetadataBytes = 52 << 10
-	// MaxMessage is the maximum length of a durable call's request in bytes. Queues also count the
+	// MaxMessage is the maximum length of a message's request in bytes. Queues also count the
 	// rest of the call, such as its metadata, against their limit.
 	MaxMessage = 16 << 20
 )

@@ -43,7 +43,7 @@ func TestConsole(t *testing.T) {
 		run  func(*testing.T, *cluster, *tab)
 	}{
 		{"keyboard", keyboard},
-		{"durable", durable},
+		{"messages", messages},
 		{"store", builtinStore},
 		{"no entities", noKinds},
 		{"layouts", layouts},
@@ -152,14 +152,14 @@ func keyboard(t *testing.T, c *cluster, b *tab) {
 	b.picture("SCREENSHOTS", "console-keys.png")
 }
 
-// durable retries dead letters, one with the mouse and one with the keyboard.
-func durable(t *testing.T, c *cluster, b *tab) {
+// messages retries dead letters, one with the mouse and one with the keyboard.
+func messages(t *testing.T, c *cluster, b *tab) {
 	for _, id := range []string{"order-17", "order-18"} {
 		if got := c.status("POST", c.urls[1]+"/v1/call/order.Place?key=alice&durable="+id, `{"item":"tea"}`, "Prefer", "respond-async"); got != 202 {
-			t.Fatalf("a durable call: status %d", got)
+			t.Fatalf("a message: status %d", got)
 		}
 	}
-	b.show("durable", 1280, 860, "light")
+	b.show("messages", 1280, 860, "light")
 	b.until("the dead letters", `document.querySelectorAll('[data-call]').length == 2`)
 	if got := b.text(`[data-call="order-17"]`); !strings.Contains(got, "the shop is closed") || !strings.Contains(got, "1 attempt") {
 		t.Errorf("the dead letter: %s", got)

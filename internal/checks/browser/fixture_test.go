@@ -133,14 +133,14 @@ func pastEvents(n int) (events []overview.Event) {
 	return events
 }
 
-// writeCalls answers with a full page of durable calls in the requested state.
+// writeCalls answers with a full page of messages in the requested state.
 func writeCalls(w http.ResponseWriter, r *http.Request) {
 	limit, _ := strconv.Atoi(r.FormValue("limit"))
 	page := queue.Page{Next: uint64(limit)}
 	for i := range limit {
 		at := time.Now().Add(time.Duration(i-limit) * time.Minute)
-		page.Calls = append(page.Calls, queue.Message{
-			ID: fmt.Sprint("order-", i), Method: "order.Place", Key: fmt.Sprint("user-", i), State: queue.State(r.FormValue("state")), Enqueued: at, Due: at,
+		page.Messages = append(page.Messages, queue.Message{
+			ID: fmt.Sprint("order-", i), Method: "order.Place", Key: fmt.Sprint("user-", i), State: queue.State(r.FormValue("state")), Sent: at, Due: at,
 			Attempts: 3, Code: rpc.FailedPrecondition, Error: "the card of this customer has expired",
 		})
 	}

@@ -62,7 +62,7 @@ func layouts(t *testing.T, _ *cluster, b *tab) {
 
 // checkLayouts checks the views that need no entities.
 func checkLayouts(t *testing.T, b *tab, prefix string) {
-	checkViews(t, b, prefix, screens, map[string]string{"cluster": ".figures .spark", "keys?key=alice": ".owners", "traffic": ".plot .area", "events": ".events i", "durable": ".choice small", "store": "[data-replica]"})
+	checkViews(t, b, prefix, screens, map[string]string{"cluster": ".figures .spark", "keys?key=alice": ".owners", "traffic": ".plot .area", "events": ".events i", "messages": ".choice small", "store": "[data-replica]"})
 }
 
 // checkViews checks each view on each screen: nothing is cut off, and axe-core finds nothing. views

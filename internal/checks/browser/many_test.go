@@ -57,7 +57,7 @@ func TestManyMembers(t *testing.T) {
 		})
 		t.Logf("%s: with %d events in a second, the longest frame takes %.0f ms", view, eventRate, longest)
 	}
-	b.show("durable", 1280, 860, "light")
+	b.show("messages", 1280, 860, "light")
 	b.until("a page of calls", `document.querySelectorAll('[data-call]').length == 50`)
 	b.do(chromedp.Click(".calls + button"))
 	b.until("another page", `document.querySelectorAll('[data-call]').length == 100`)

@@ -30,7 +30,7 @@ type Outcome uint8
 const (
 	Rejected Outcome = iota // the call has no effect
 	Unknown                 // it takes effect at most once, at any time after its start
-	Accepted                // it takes effect once, at any time after its start, like a durable call
+	Accepted                // it takes effect once, at any time after its start, like a message
 	Acked                   // it has taken effect once, and Length is its reply
 )
 

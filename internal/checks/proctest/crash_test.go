@@ -59,7 +59,7 @@ func (c *crash) killAtRandom(kills int) {
 }
 
 // Nodes that process transfers are killed at random. Every acknowledged transfer must be applied
-// exactly once or become a dead letter. Durable calls from one client to one account, and the
+// exactly once or become a dead letter. Messages from one client to one account, and the
 // messages between two accounts, must be applied in order.
 func TestCrash(t *testing.T) { checkTransfers(t, onBuiltin(t)) }
 

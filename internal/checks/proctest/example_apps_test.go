@@ -118,9 +118,9 @@ func TestExampleShop(t *testing.T) {
 		awaitMatch(t, "^200", statusAndBody(web+path))
 	}
 	awaitMatch(t, "^404 $", statusAndBody(web+"/v1/call/stock.Release?key=mug"))
-	// Forwarded, the first header would enqueue the call, and the second would crash the web server.
+	// Forwarded, the first header would send a message, and the second would crash the web server.
 	if out := mustExecute(t, time.Minute, "curl", "-si", "-d", "null", "-H", "Mesh-Durable: x", "-H", "Trailer: x", web+"/v1/call/cart.Get?key=a"); strings.HasPrefix(out, "HTTP/1.1 202") {
-		t.Errorf("a visitor enqueued a call:\n%s", out)
+		t.Errorf("a visitor sent a message:\n%s", out)
 	}
 
 	const workers = 10

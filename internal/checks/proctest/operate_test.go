@@ -84,7 +84,7 @@ func TestOperateWithoutDowntime(t *testing.T) {
 		t.Errorf("%d plain calls ran %d times", o.plainCalls.Load(), o.plainRuns.Load())
 	}
 	var sum int64
-	eventually(t, time.Minute, func() bool { // durable calls may be pending
+	eventually(t, time.Minute, func() bool { // messages may be pending
 		sum = 0
 		for _, key := range keysOf(operatedKeys) {
 			count, err := countMethod.Call(t.Context(), o.shop, new(0), rpc.Key(key))
@@ -165,7 +165,7 @@ func (o *operated) cli(args ...string) string {
 }
 
 // load makes up to rate calls per second. Of 40, 8 go to a plain method that is not idempotent, 3 to a
-// durable entity, 1 is a durable call, and the rest are echoes.
+// durable entity, 1 is a message, and the rest are echoes.
 func (o *operated) load(rate int) (stop func()) {
 	const callers = 100
 	running, wg, stop := background(o.t)

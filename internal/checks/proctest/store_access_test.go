@@ -132,7 +132,7 @@ func (o *storeObserver) awaitVoters(removed ...string) (voters []admin.StoreNode
 	return voters
 }
 
-// messages returns up to 1000 durable calls and timers that have a status.
+// messages returns up to 1000 messages and timers that have a status.
 func (o *storeObserver) messages(status store.Status) ([]store.Message, error) {
 	ctx, cancel := context.WithTimeout(o.t.Context(), time.Second)
 	defer cancel()
@@ -147,7 +147,7 @@ func (o *storeObserver) deadLetters() (dead []store.Message) {
 	return dead
 }
 
-// undelivered returns an error unless all durable calls and timers are delivered.
+// undelivered returns an error unless all messages and timers are delivered.
 func (o *storeObserver) undelivered() error {
 	pending, err := o.messages(store.Pending)
 	if len(pending) > 0 {

@@ -269,7 +269,7 @@ func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
 	}
 	timers, messages := load.addChildren(logs)
 	report := linearize.Check(load.history.Ops(), logs, time.Minute)
-	t.Logf("%d calls acknowledged, %d rejected, %d unknown; %d durable calls, %d timers, %d messages: %d lost, %d doubled, %d violations",
+	t.Logf("%d calls acknowledged, %d rejected, %d unknown; %d messages from clients, %d timers, %d from entities: %d lost, %d doubled, %d violations",
 		outcomes[linearize.Acked], outcomes[linearize.Rejected], outcomes[linearize.Unknown], outcomes[linearize.Accepted],
 		timers, messages, len(report.Lost), len(report.Doubled), len(report.Violations))
 	if err := report.Err(); err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// A durable call whose handler exits its process becomes a dead letter after a few crashes. The
-// calls that are enqueued meanwhile are applied once, including those behind it on the same key.
+// A message whose handler exits its process becomes a dead letter after a few crashes. The
+// calls that are sent meanwhile are applied once, including those behind it on the same key.
 func TestStorePoisonCall(t *testing.T) { checkPoisonCall(t, onBuiltin(t), freeAddrs(t, 4)) }
 
 func TestStorePoisonCallOnPostgres(t *testing.T) { checkPoisonCall(t, onPostgres(t), freeAddrs(t, 4)) }
@@ -37,7 +37,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 		if crashes += c.restartExited(poisonStatus); ctx.Err() != nil {
 			t.Fatalf("no dead letter after %d crashes", crashes)
 		}
-		for range 2 { // after an error, the same id is enqueued again
+		for range 2 { // after an error, the same id is sent again
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
 			_, err := appendLog.Send(attempt, c.n, &logEntry{ID: uint64(innocent)}, rpc.Key(fmt.Sprint("log-", innocent%keys)), rpc.IdempotencyKey(fmt.Sprint(innocent)))
 			cancel()

@@ -44,7 +44,7 @@ type member struct {
 	provider *sdktrace.TracerProvider
 }
 
-// start starts a node that exports spans to c. Its order handler enqueues a durable parcel call.
+// start starts a node that exports spans to c. Its order handler sends a parcel message.
 func start(t *testing.T, c *collector, cfg node.Config, prepare func(n *node.Node)) *member {
 	t.Helper()
 	exporter, err := otlptracehttp.New(t.Context(), otlptracehttp.WithEndpointURL(c.url+"/v1/traces"))
@@ -107,7 +107,7 @@ func (c *lossyConn) ReadFrom(p []byte) (int, net.Addr, error) {
 }
 
 // A single trace must span the HTTP request, the forward from a stale owner to the current one, and
-// the durable call that the handler enqueues.
+// the message that the handler sends.
 func TestOneTrace(t *testing.T) {
 	c := startCollector(t, overHTTP)
 	a := start(t, c, node.Config{Name: "a"}, func(n *node.Node) { entity.NewHost(n, entity.WithStore(store.NewMemory())) })

@@ -264,9 +264,9 @@ func (a *attempt) record(u store.Update, result outcome) {
 			Msg("gave up a tick of a periodic timer; it goes on with the next")
 	case u.To == store.Dead:
 		a.deadLog.Error().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
-			Msg("durable call or timer became a dead letter")
+			Msg("message or timer became a dead letter")
 	case result == outcomeFailed:
 		a.log.Warn().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).Dur("retry_ms", u.Delay).
-			Msg("failed to deliver a durable call or timer")
+			Msg("failed to deliver a message or timer")
 	}
 }

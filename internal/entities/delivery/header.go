@@ -1,4 +1,4 @@
-// Package delivery delivers the messages of a store: durable calls and timers. Every node with a
+// Package delivery delivers the messages of a store, including timers. Every node with a
 // store claims due messages, and calls their targets through the mesh.
 package delivery
 

@@ -18,7 +18,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// The limits of a durable call. They leave space for the metadata that its delivery adds.
+// The limits of a message. They leave space for the metadata that its delivery adds.
 const (
 	maxMetadataBytes = 48 << 10
 	maxMetadataPairs = wire.MaxPairs - 8
@@ -28,15 +28,15 @@ const (
 const timerPrefix = "mesh-timer-"
 
 // TimerID returns the message id of an entity's timer. Setting the timer again replaces the
-// message. No durable call may have such an id, because it would keep the timer from being stored.
+// message. No other message may have such an id, because it would keep the timer from being stored.
 func TimerID(target store.EntityID, name string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", target.Kind, target.Key, name))
 	return timerPrefix + base64.RawURLEncoding.EncodeToString(sum[:15])
 }
 
-// enqueuedBy is the metadata key of the traceparent of the enqueuing span. Package telemetry links
+// sentBy is the metadata key of the traceparent of the sending span. Package telemetry links
 // the spans of the delivery to it.
-const enqueuedBy = "mesh-enqueued-by"
+const sentBy = "mesh-enqueued-by"
 
 // NewMessage returns the stored form of msg, with a random id unless it has one. It is delivered on behalf
 // of sender; nil means a member. NewMessage fails with InvalidArgument if msg can never be delivered.
@@ -61,7 +61,7 @@ func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
 	}
 	switch {
 	case msg.Key == "" || len(msg.Key) > store.MaxKey:
-		return rpc.Errorf(rpc.InvalidArgument, "a durable call has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
+		return rpc.Errorf(rpc.InvalidArgument, "a message has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
 	case len(msg.ID) > callid.MaxLength:
 		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(msg.ID), callid.MaxLength)
 	case strings.HasPrefix(msg.ID, timerPrefix):
@@ -70,7 +70,7 @@ func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
 		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(sender.Name), maxCallerName)
 	}
 	for key := range msg.Metadata {
-		if strings.HasPrefix(key, "mesh-") && key != enqueuedBy {
+		if strings.HasPrefix(key, "mesh-") && key != sentBy {
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata key %.64q is reserved", key)
 		}
 	}
@@ -88,8 +88,8 @@ func fits(metadata map[string]string) bool {
 	return size <= maxMetadataBytes && len(metadata) <= maxMetadataPairs
 }
 
-// ContinueTrace makes the delivery of msg a part of the enqueuer's W3C trace. The trace context
-// comes from its own metadata, or else from parent, the metadata of the call that enqueues
+// ContinueTrace makes the delivery of msg a part of the sender's W3C trace. The trace context
+// comes from its own metadata, or else from parent, the metadata of the call that sends
 // it. A delayed message only links to that trace. If the metadata would become too large, msg
 // stays unchanged.
 func ContinueTrace(msg *rpcstate.Message, parent map[string]string) {
@@ -100,8 +100,8 @@ func ContinueTrace(msg *rpcstate.Message, parent map[string]string) {
 		}
 	}
 	maps.Copy(traced, msg.Metadata)
-	if span := cmp.Or(traced[enqueuedBy], traced["traceparent"]); span != "" {
-		traced[enqueuedBy] = span
+	if span := cmp.Or(traced[sentBy], traced["traceparent"]); span != "" {
+		traced[sentBy] = span
 	}
 	if msg.Delay > 0 {
 		delete(traced, "traceparent")

@@ -31,11 +31,11 @@ type stats struct {
 }
 
 func (s *stats) collect(sink *metrics.Sink) {
-	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a durable call or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
+	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
 	for i, name := range outcomes {
 		sink.Counter(s.outcomes[i].Load(), name)
 	}
-	sink.Family("meshnode_queue_lateness_seconds", "Time from when a durable call or timer was due to its first attempt, including the wait for earlier calls to its key.")
+	sink.Family("meshnode_queue_lateness_seconds", "Time from when a message or timer was due to its first attempt, including the wait for earlier messages to its key.")
 	sink.Histogram(&s.lateness)
 }
 
@@ -87,13 +87,13 @@ func (g *backlogGauges) collect(s *metrics.Sink) {
 	if b == nil {
 		return
 	}
-	s.Family("meshnode_queue_due_messages", "Durable calls and timers in the store that are ready and that no node has claimed, up to 10,000. All nodes report the same store, so aggregate with max. Absent while the store is down.")
+	s.Family("meshnode_queue_due_messages", "Messages and timers in the store that are ready and that no node has claimed, up to 10,000. All nodes report the same store, so aggregate with max. Absent while the store is down.")
 	s.Gauge(float64(b.Due))
-	s.Family("meshnode_queue_blocked_messages", "Durable calls that wait behind an earlier call to their key, up to 10,000. Growth means that a key's handler fails or is too slow.")
+	s.Family("meshnode_queue_blocked_messages", "Messages that wait behind an earlier message to their key, up to 10,000. Growth means that a key's handler fails or is too slow.")
 	s.Gauge(float64(b.Blocked))
-	s.Family("meshnode_queue_scheduled_messages", "Durable calls and timers that wait for their time or a retry, or are being delivered, up to 10,000.")
+	s.Family("meshnode_queue_scheduled_messages", "Messages and timers that wait for their time or a retry, or are being delivered, up to 10,000.")
 	s.Gauge(float64(b.Scheduled))
-	s.Family("meshnode_queue_oldest_due_seconds", "How long the oldest ready durable call or timer has waited for a node to claim it. Steady growth means that delivery cannot keep up.")
+	s.Family("meshnode_queue_oldest_due_seconds", "How long the oldest ready message or timer has waited for a node to claim it. Steady growth means that delivery cannot keep up.")
 	if b.Oldest.IsZero() {
 		s.Gauge(0)
 	} else {

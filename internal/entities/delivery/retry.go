@@ -20,8 +20,8 @@ const (
 	defaultAttempts = 12
 	// defaultTimeout is the default of Header.Timeout.
 	defaultTimeout = 24 * time.Hour
-	// rolloutTimeout is how long a call is retried while no node serves its method. It is also how
-	// long any call is still retried after an outage.
+	// rolloutTimeout is how long a message is retried while no node serves its method. It is also how
+	// long any message is still retried after an outage.
 	rolloutTimeout = 10 * time.Minute
 )
 

@@ -79,9 +79,9 @@ func TestContinueTrace(t *testing.T) {
 		call rpcstate.Message
 		want map[string]string
 	}{
-		{rpcstate.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", enqueuedBy: "p"}},
-		{rpcstate.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", enqueuedBy: "own"}},
-		{rpcstate.Message{Delay: time.Second}, map[string]string{enqueuedBy: "p"}},
+		{rpcstate.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", sentBy: "p"}},
+		{rpcstate.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", sentBy: "own"}},
+		{rpcstate.Message{Delay: time.Second}, map[string]string{sentBy: "p"}},
 	} {
 		if ContinueTrace(&c.call, parent); !maps.Equal(c.call.Metadata, c.want) {
 			t.Errorf("got %v, want %v", c.call.Metadata, c.want)

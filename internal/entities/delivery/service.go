@@ -44,7 +44,7 @@ func (s *service) register(r rpc.Registrar) {
 	methods.Show.Handle(r, s.show)
 	methods.List.Handle(r, s.list)
 	methods.Status.Handle(r, s.status)
-	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: "the call was canceled"}
+	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: "the message was canceled"}
 	methods.Cancel.Handle(r, s.updater(store.Update{To: store.Dead, Progress: canceled}))
 	methods.Retry.Handle(r, s.updater(store.Update{To: store.Pending}))
 	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done}))
@@ -66,7 +66,7 @@ func storeError(err error) error {
 
 func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, error) {
 	if req.ID == "" {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a durable call needs an id")
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a message needs an id")
 	}
 	var sender *rpc.Identity
 	if info, ok := rpc.InfoFrom(ctx); ok {
@@ -90,16 +90,16 @@ func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, er
 	old, err := s.load(ctx, m.ID)
 	switch {
 	case errors.Is(err, rpc.NotFound):
-		return nil, rpc.Errorf(rpc.Unavailable, "an earlier call with the id %q has just been deleted; try again", m.ID)
+		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", m.ID)
 	case err != nil:
 		return nil, err
 	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a call with another caller, method, key or request", m.ID)
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", m.ID)
 	}
 	return &struct{}{}, nil
 }
 
-// isSentBy reports whether caller has enqueued m. nil stands for a member.
+// isSentBy reports whether caller has sent m. nil stands for a member.
 func isSentBy(m *store.Message, caller *rpc.Identity) bool {
 	header, _ := headerOf(m) // a malformed one is a member's
 	member := &rpc.Identity{Member: true}
@@ -118,10 +118,10 @@ func (s *service) load(ctx context.Context, id string) (*store.Message, error) {
 			return value.Message, nil
 		}
 	}
-	return nil, rpc.Errorf(rpc.NotFound, "no durable call has the id %.128q", id)
+	return nil, rpc.Errorf(rpc.NotFound, "no message has the id %.128q", id)
 }
 
-// isVisible reports whether the access policy would let the handler's caller enqueue m.
+// isVisible reports whether the access policy would let the handler's caller send m.
 func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 	info, ok := rpc.InfoFrom(ctx)
 	return ok && s.policy.Allows(info.Caller, m.Method, m.Target.Key)
@@ -131,7 +131,7 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 func (s *service) describe(m *store.Message) *queue.Message {
 	call := &queue.Message{
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
-		Enqueued: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
+		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
 	}
 	if m.Status == store.Pending {
 		if call.Blocked = m.Blocked; !m.Blocked {
@@ -150,7 +150,7 @@ func (s *service) show(ctx context.Context, req *rpcstate.MessageRef) (*queue.Me
 		return nil, err
 	}
 	if !s.isVisible(ctx, m) {
-		return nil, rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow the method and key of the durable call %q", m.ID)
+		return nil, rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow the method and key of the message %q", m.ID)
 	}
 	call := s.describe(m)
 	if m.Status != store.Pending {
@@ -184,7 +184,7 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 	if err != nil {
 		return nil, storeError(err)
 	}
-	page := &queue.Page{Calls: []queue.Message{}}
+	page := &queue.Page{Messages: []queue.Message{}}
 	if len(messages) > limit {
 		messages, page.Next = messages[:limit], messages[limit-1].Seq
 	}
@@ -195,7 +195,7 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 		}
 		call := s.describe(m)
 		call.Error = strings.ToValidUTF8(call.Error[:min(len(call.Error), maxListedError)], "")
-		page.Calls = append(page.Calls, *call)
+		page.Messages = append(page.Messages, *call)
 	}
 	return page, nil
 }
@@ -218,7 +218,7 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 				return nil, err
 			}
 			if m.Status == store.Done || m.Status == change.To {
-				return nil, rpc.Errorf(rpc.FailedPrecondition, "the durable call %q is already %s", m.ID, states[m.Status])
+				return nil, rpc.Errorf(rpc.FailedPrecondition, "the message %q is already %s", m.ID, states[m.Status])
 			}
 			u := change
 			u.ID, u.Seq, u.From = m.ID, m.Seq, m.Status
@@ -231,7 +231,7 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 			}
 			if info, ok := rpc.InfoFrom(ctx); ok {
 				s.audit.Info().Str("action", info.Method).Str("caller", info.Caller.Name).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
-					Msg("admin changed a durable call")
+					Msg("admin changed a message")
 			}
 			// A node may have claimed the message since the load, so its Attempts may be stale.
 			if m.Status, m.Progress = u.To, u.Progress; u.To == store.Dead {

@@ -9,8 +9,8 @@ import (
 )
 
 // Start serves the methods of package queue on n, and delivers the messages of c's store until n
-// stops. Call it once, before n starts. c must work until n has stopped. A delivered durable
-// call keeps its id and its reply for retention.
+// stops. Call it once, before n starts. c must work until n has stopped. A delivered message
+// keeps its id and its reply for retention.
 func Start(n *node.Node, c *storeclient.Client, retention time.Duration) {
 	s := &service{store: c, retention: retention, policy: extension.Of(n).Policy, audit: n.Logger()}
 	s.register(n)

@@ -157,7 +157,7 @@ func TestDeadMemberMayReturn(t *testing.T) {
 }
 
 // A member is cut off while it drains, until gossip has forgotten it. A stale alive message in
-// StateServing is rejected. It may still come back to hand over what it has.
+// StateServing is rejected. It may still come back to hand off what it has.
 func TestDeadWhileDraining(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {

@@ -232,7 +232,7 @@ func (q *recvQueue) swap() (recvState, error) {
 	return recvEmpty, nil
 }
 
-// parkLocked hands the receiver's buffers over to mu, so that releaseBuffers can free them.
+// parkLocked hands the receiver's buffers off to mu, so that releaseBuffers can free them.
 func (q *recvQueue) parkLocked() {
 	q.draining = nil
 	if !q.partial {

@@ -69,7 +69,7 @@ func (w *writer) put(body []byte, alone bool) error {
 }
 
 // TestWriterKeepsFramesWhole writes frames from many goroutines, some of which write by themselves.
-// Frames must arrive whole and in the order of their goroutine, and the count of bytes handed over
+// Frames must arrive whole and in the order of their goroutine, and the count of bytes handed off
 // must be exact.
 func TestWriterKeepsFramesWhole(t *testing.T) {
 	seed := seeded(t).Uint64()

@@ -50,7 +50,7 @@ func (v *View) peerByIdentity(p mesh.Identity) *Peer {
 }
 
 // Vouches reports whether p is a member that is verified, or was until its certificate expired.
-// Such a peer may make durable calls, and its connections may outlive their certificate: either a
+// Such a peer may send messages, and its connections may outlive their certificate: either a
 // newer one has verified it, or it must still hand off its partitions.
 func (r *Router) Vouches(p mesh.Identity) bool {
 	known := r.view.Load().peerByIdentity(p)

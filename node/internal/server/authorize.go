@@ -27,7 +27,7 @@ func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Ide
 		s.auditLog.Info().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Bool("verified", caller.Verified).
 			Str("key", key[:min(len(key), maxLoggedKey)]).Msg("admin call")
 	}
-	if required == rpc.RoleCall && method != enqueueMethod {
+	if required == rpc.RoleCall && method != sendMethod {
 		return s.Policy.Check(caller, method, key)
 	}
 	return nil
@@ -36,9 +36,9 @@ func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Ide
 // maxLoggedKey is the length in bytes at which the audit log truncates keys. Those of durable entities fit.
 const maxLoggedKey = 1024
 
-// enqueueMethod is exempt from the policy check in authorize: its handler checks the call that it
-// enqueues.
-const enqueueMethod = "mesh.queue.Add"
+// sendMethod is exempt from the policy check in authorize: its handler checks the call that it
+// sends.
+const sendMethod = "mesh.queue.Add"
 
 func denialMessage(method string, required rpc.Role, caller rpc.Identity) string {
 	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, required, caller, caller.Role)

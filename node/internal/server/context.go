@@ -166,10 +166,10 @@ func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
 	return false
 }
 
-// authorizeDurable reports whether a call may proceed, and rejects durable calls from non-members,
+// authorizeMessage reports whether a call may proceed, and rejects messages from non-members,
 // which could otherwise reuse the ID of another caller's call. The handler cannot check this
 // itself, because a relay hides the sender.
-func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
+func (s *Server) authorizeMessage(in *mesh.Incoming) bool {
 	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == rpcstate.ReceiptKey })
 	if !delivers || s.router.Vouches(in.Peer()) {
 		return true
@@ -180,9 +180,9 @@ func (s *Server) authorizeDurable(in *mesh.Incoming) bool {
 	s.stats.Add(stats.CallersRefused)
 	v := s.router.View()
 	if in.PeerName() == "" {
-		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for members; enqueue the call instead", rpcstate.ReceiptKey), nil)
+		_ = in.Reply(uint64(rpc.PermissionDenied), s.refusal(v, "metadata key %s is reserved for members; send a message instead", rpcstate.ReceiptKey), nil)
 	} else { // the node may have just joined, so let it retry
-		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s accepts durable calls from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
+		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s accepts messages from members only, and does not know %s as one yet", s.cfg.Name, in.PeerName()), nil)
 	}
 	return false
 }

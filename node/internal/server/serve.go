@@ -132,7 +132,7 @@ func (s *Server) admit(in *mesh.Incoming, h *handler, key *Key) bool {
 	if (in.Meta.Caller != 0 || len(s.cfg.Interceptors) > 0) && h.Spec != join.Reach.Spec() {
 		s.awaitMember(in)
 	}
-	if in.Meta.Caller != 0 && !s.trustsForwarder(in) || len(in.Meta.User) > 0 && !s.authorizeDurable(in) || !s.authorizeRemote(in, h.Spec) {
+	if in.Meta.Caller != 0 && !s.trustsForwarder(in) || len(in.Meta.User) > 0 && !s.authorizeMessage(in) || !s.authorizeRemote(in, h.Spec) {
 		return false
 	}
 	if in.Meta.Partition == wire.NoPartition {

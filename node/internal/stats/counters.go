@@ -44,7 +44,7 @@ const (
 	PoisonCalls                       // calls abandoned because nodes crashed serving them
 	BadBodies                         // requests that could not be decoded
 	KeyedUnserved                     // calls to keys of this node for methods that it does not serve
-	CallersRefused                    // forwarded or durable calls rejected as not from a member
+	CallersRefused                    // forwarded or messages rejected as not from a member
 	CallsDenied                       // calls whose caller lacked the required role
 
 	IdentitiesProven  // successful identity verifications of members

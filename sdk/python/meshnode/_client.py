@@ -110,7 +110,7 @@ class AsyncClient:
     async def send(
         self, method: str, key: str, request: Any = None, *, delay: Duration | None = None, id: str | None = None, timeout: float | None = None
     ) -> str:
-        """Store a durable call, which the cluster delivers despite crashes, and return its id.
+        """Send a message, which the cluster delivers despite crashes, and return its id.
 
         It needs a store. Sending the same id again adds no second call; the default is random.
         """

@@ -94,7 +94,7 @@ class Client:
         return Stream(self._client.stream(method, key, request, timeout=timeout, idempotency_key=idempotency_key))
 
     def send(self, method: str, key: str, request: Any = None, *, delay: Duration | None = None, id: str | None = None, timeout: float | None = None) -> str:
-        """Store a durable call and return its id. See AsyncClient.send."""
+        """Send a message and return its id. See AsyncClient.send."""
         return _wait(self._client.send(method, key, request, delay=delay, id=id, timeout=timeout))
 
     def subscribe(self, kind: str, key: str, *, after: str | None = None) -> Generator[Notice, None, None]:

@@ -106,7 +106,7 @@ export class Client<E extends Entity = Entity> {
     };
   }
 
-  /** Stores a durable call, which the cluster delivers despite crashes, and returns its id. It needs a store. */
+  /** Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a store. */
   async send<N extends MethodName<E>>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, SendOptions>): Promise<string> {
     const { id = randomToken(), delay, timeout, signal } = args[1] ?? {};
     if (!id) throw new TypeError("the id is empty");

@@ -52,24 +52,24 @@ The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, oth
 extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
 not msgpack is printed as base64, with "raw":true.
 
-With --durable, the call is persisted in the cluster's store before it is acknowledged,
+With --send, a message is persisted in the cluster's store before it is acknowledged,
 and delivered despite crashes: exactly once to a durable entity, and at least once to
 any other handler. The command waits up to --timeout for the result. With --no-wait or
---delay it prints the call's id and exits.
+--delay it prints the message's id and exits.
 
 With -o json the output is {"node","reply","elapsed_us"}, with the latency measured
 by the node at --addr. With --all it is an array of these (one per line in text
 mode). A failed entry has "error" instead of "reply" and makes the exit status 1.
 An error is {"code","message","not_executed"}. not_executed is true if the call is
-known not to have executed, so it is safe to retry. It is false once a durable call
+known not to have executed, so it is safe to retry. It is false once a message
 has been persisted.`
 
 const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Ping --any least-loaded
   meshnode call mesh.Echo '{"data":"hello"}' --key alice
   meshnode call mesh.Echo '{"data":"hello"}' --key alice --idempotent --hedge p95
-  meshnode call mesh.Echo '{"data":"hello"}' --key alice --durable --id order-17
-  meshnode call cart.Remind --key alice --durable --delay 24h
+  meshnode call mesh.Echo '{"data":"hello"}' --key alice --send --id order-17
+  meshnode call cart.Remind --key alice --send --delay 24h
   meshnode call mesh.Ping --all -o json | jq -r '.[].reply.fingerprint'
   echo '{"keys":["alice"],"n":1}' | meshnode call mesh.Owner - --peer node-2 --timeout 500ms`
 
@@ -81,7 +81,7 @@ type callFlags struct {
 	meta       []string
 	idempotent bool
 	policy     policyFlags
-	durable    bool
+	send       bool
 	id         string
 	noWait     bool
 	expire     time.Duration
@@ -115,7 +115,7 @@ func newCall(a *cli.App) *cobra.Command {
 			if err != nil {
 				return cli.CallFailure(err, true)
 			}
-			if f.durable {
+			if f.send {
 				return cli.CallFailure(send(ctx, a, req, f), false)
 			}
 			return cli.CallFailure(runCall(ctx, a, req, f.timeout, cmd.Flags().Changed("timeout")), false)
@@ -142,11 +142,11 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags.VarP(&cli.List{Items: &f.meta, Check: checkPair}, "meta", "m", "send `key=value` as call metadata; repeatable")
 	flags.BoolVar(&f.idempotent, "idempotent", false, "mark the call as safe to execute twice, so it is retried when its outcome is unknown")
 	f.policy.add(cmd)
-	flags.BoolVar(&f.durable, "durable", false, "persist the call first, so it survives crashes")
-	flags.StringVar(&f.id, "id", "", "idempotency `key` of a call to a durable entity, or id of a durable call; generated if omitted")
-	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a durable call this `duration` after its first failure", cli.ParseTimeout)
-	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a durable call by this `duration`", cli.ParseDuration)
-	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a durable call instead of waiting for its result")
+	flags.BoolVar(&f.send, "send", false, "send a message, which is stored and survives crashes")
+	flags.StringVar(&f.id, "id", "", "idempotency `key` of a call to a durable entity, or id of a message; generated if omitted")
+	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a message this `duration` after its first failure", cli.ParseTimeout)
+	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a message by this `duration`", cli.ParseDuration)
+	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a message instead of waiting for its result")
 }
 
 // completeMethods provides shell completion for the built-in methods.
@@ -172,7 +172,7 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 	if err := f.policy.apply(req); err != nil {
 		return nil, err
 	}
-	if !f.durable && cmd.Flags().Changed("id") {
+	if !f.send && cmd.Flags().Changed("id") {
 		if f.id == "" || len(f.id) > callid.MaxLength {
 			return nil, cli.Usagef("--id has %d bytes; want 1 to %d", len(f.id), callid.MaxLength)
 		}
@@ -227,7 +227,7 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 // send stores req, which must have a key.
 func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
-		return cli.Usagef("--durable requires --key")
+		return cli.Usagef("--send requires --key")
 	}
 	if len(f.id) > callid.MaxLength {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)

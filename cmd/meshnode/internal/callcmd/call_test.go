@@ -212,16 +212,16 @@ func testRequest(t *testing.T) {
 // commands do not.
 func testNotExecuted(t *testing.T) {
 	for args, want := range map[string]any{
-		"call no.Such --any":                          true,
-		"call test.Who --peer nobody":                 true,
-		"call test.Who @no-such-file --any":           true,
-		"call test.Who --any --addr 127.0.0.1:1":      true,
-		"call test.Who --key a --durable":             true, // the node has no store
-		"call test.Who -k a --durable -a 127.0.0.1:1": true,
-		"call test.Picky --peer n2":                   false,
-		"call test.Picky --all":                       false,
-		"call no.Such --all":                          true,
-		"route --keys - --addr 127.0.0.1:1":           nil,
+		"call no.Such --any":                       true,
+		"call test.Who --peer nobody":              true,
+		"call test.Who @no-such-file --any":        true,
+		"call test.Who --any --addr 127.0.0.1:1":   true,
+		"call test.Who --key a --send":             true, // the node has no store
+		"call test.Who -k a --send -a 127.0.0.1:1": true,
+		"call test.Picky --peer n2":                false,
+		"call test.Picky --all":                    false,
+		"call no.Such --all":                       true,
+		"route --keys - --addr 127.0.0.1:1":        nil,
 	} {
 		r := meshnode.Run(t, "", strings.Fields(args+" -o json")...)
 		if got := clitest.Decode[map[string]map[string]any](t, r.Stderr)["error"]["not_executed"]; got != want {

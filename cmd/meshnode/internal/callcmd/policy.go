@@ -126,18 +126,18 @@ func policyArgument(args []string, given *rpc.Balancer) []string {
 	return args
 }
 
-// validate rejects flags that conflict with --durable or require it, and a misspelled --any policy.
+// validate rejects flags that conflict with --send or require it, and a misspelled --any policy.
 func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
-	if !f.durable {
+	if !f.send {
 		for _, name := range []string{"expire", "delay", "no-wait"} {
 			if cli.Given(cmd, name) {
-				return cli.Usagef("--%s requires --durable", name)
+				return cli.Usagef("--%s requires --send", name)
 			}
 		}
 	} else {
 		for _, name := range []string{"hedge", "spill", "retries", "priority", "owner-only", "idempotent"} {
 			if cli.Given(cmd, name) {
-				return cli.Usagef("--%s cannot be used with --durable: a durable call always goes to the owner and is retried until it expires", name)
+				return cli.Usagef("--%s cannot be used with --send: a message always goes to the owner and is retried until it expires", name)
 			}
 		}
 		if (f.noWait || f.delay > 0) && cli.Given(cmd, "timeout") {

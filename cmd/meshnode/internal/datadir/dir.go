@@ -26,7 +26,7 @@ const (
 	keyringName  = "keyring.json"
 )
 
-// outboxName is the subdirectory in which earlier versions kept durable calls.
+// outboxName is the subdirectory in which earlier versions kept messages.
 const outboxName = "outbox"
 
 // Errors of this package. They are wrapped with the path. Compare them with errors.Is.
@@ -77,7 +77,7 @@ func Open(cfg Config) (*Dir, error) {
 	}
 	outbox := filepath.Join(path, outboxName)
 	if _, err := os.Lstat(outbox); err == nil {
-		return nil, fmt.Errorf("%w: %s holds the durable calls of an earlier version, which this version cannot deliver; nothing was changed. "+
+		return nil, fmt.Errorf("%w: %s holds the messages of an earlier version, which this version cannot deliver; nothing was changed. "+
 			"Run the earlier version until 'meshnode outbox status' shows no pending or delayed calls, and check its dead letters. "+
 			"Then move that subdirectory out of %s, and start this version with --store", ErrOldFormat, outbox, path)
 	}

@@ -98,7 +98,7 @@ const (
 	nextRequest connAction = iota
 	closeNow
 	closeAfterLinger // the client may still be sending
-	handedOver       // to a tunnel or the HTTP/2 server
+	handedOff        // to a tunnel or the HTTP/2 server
 )
 
 func (c *clientConn) serve() {
@@ -107,14 +107,14 @@ func (c *clientConn) serve() {
 		if r := recover(); r != nil {
 			c.p.cfg.Logger.Error().Interface("panic", r).Bytes("stack", debug.Stack()).Msg("the proxy panicked while serving a request")
 		}
-		if action != handedOver {
+		if action != handedOff {
 			_ = c.Close()
 		}
 	}()
 	for first := true; action == nextRequest && c.awaitRequest(); first = false {
 		if first && c.isH2() {
 			c.p.server.h2In.add(&h2Conn{c})
-			action = handedOver
+			action = handedOff
 		} else {
 			action = c.serveRequest()
 		}
@@ -154,7 +154,7 @@ func (c *clientConn) serveRequest() connAction {
 	}
 	if x.resp.Status == http.StatusSwitchingProtocols {
 		c.startTunnel(x)
-		return handedOver
+		return handedOff
 	}
 	defer p.release(x)
 	unread := err != nil || body != nil && !body.complete.Load()

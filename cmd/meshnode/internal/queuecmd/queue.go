@@ -1,5 +1,5 @@
-// Package queuecmd implements the queue command, which inspects and manages the durable calls in a
-// cluster's store, and the enqueuing for call --durable.
+// Package queuecmd implements the queue command, which inspects and manages the messages in a
+// cluster's store, and call --send.
 package queuecmd
 
 import (
@@ -21,21 +21,21 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-const queueLong = `Inspects the durable calls and timers in the cluster's store, and manages dead
+const queueLong = `Inspects the messages and timers in the cluster's store, and manages dead
 letters. Any node can answer, provided that one runs with --store.
 
-A call is pending until it is delivered. It is then done, and keeps its reply for the
-node's --store-retention. A call that fails permanently or too often, or is canceled, is
+A message is pending until it is delivered. It is then done, and keeps its reply for the
+node's --store-retention. A message that fails permanently or too often, or is canceled, is
 dead: it stays until you 'retry' or 'drop' it.
 
-Undelayed calls to one key are delivered in order, so a failing call blocks the later
-ones. To find it, list the pending calls of that key: it is the first, and REASON has
+Undelayed messages to one key are delivered in order, so a failing message blocks the later
+ones. To find it, list the pending messages of that key: it is the first, and REASON has
 its latest error.
 
-Documentation: docs/how-to/enqueue-calls.md`
+Documentation: docs/how-to/send-messages.md`
 
-const statusLong = `Counts the calls and timers. Due ones wait for a node to deliver them. Blocked ones wait
-behind an earlier call to their key. Scheduled ones wait for their time or a retry, or are
+const statusLong = `Counts the messages and timers. Due ones wait for a node to deliver them. Blocked ones wait
+behind an earlier message to their key. Scheduled ones wait for their time or a retry, or are
 being delivered.`
 
 const queueExample = `  meshnode queue status
@@ -46,7 +46,7 @@ const queueExample = `  meshnode queue status
 
 // Commands returns the queue command.
 func Commands(a *cli.App) []*cobra.Command {
-	parent := cli.Parent(&cobra.Command{Use: "queue", Short: "Inspect durable calls and manage dead letters", Long: queueLong, Example: queueExample})
+	parent := cli.Parent(&cobra.Command{Use: "queue", Short: "Inspect messages and manage dead letters", Long: queueLong, Example: queueExample})
 	add := func(cmd *cobra.Command, body func(context.Context, *queue.Queue, []string) error) *cobra.Command {
 		cmd.RunE = a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error { return body(ctx, queue.New(c), args) })
 		a.AnyAddrFlag(cmd)
@@ -61,26 +61,26 @@ func Commands(a *cli.App) []*cobra.Command {
 
 	var query queue.Query
 	cmd := add(&cobra.Command{
-		Use: "list", Short: "List calls and timers, oldest first", Args: cli.NoArgs,
+		Use: "list", Short: "List messages and timers, oldest first", Args: cli.NoArgs,
 		Example: "  meshnode queue list --state dead\n  meshnode queue list --state pending --service cart --key alice",
 	}, func(ctx context.Context, q *queue.Queue, _ []string) error { return list(ctx, a, q, query) })
 	addFilter(cmd, &query, "pending", "done", "dead")
-	cli.Flag(cmd, &query.Limit, "limit", "n", "100", "list at most `n` calls", cli.ParseCount(1, 1000))
+	cli.Flag(cmd, &query.Limit, "limit", "n", "100", "list at most `n` messages", cli.ParseCount(1, 1000))
 	cmd.Flags().Uint64Var(&query.After, "after", 0, "continue at this `position`, which the previous page has printed")
 
 	for _, sub := range []struct {
 		name, short string
 		body        func(context.Context, *cli.App, *queue.Queue, string) error
 	}{
-		{"show", "Show a call's request, and its reply or error, as JSON", show},
-		{"cancel", "Cancel a pending call, making it a dead letter", cancel},
+		{"show", "Show a message's request, and its reply or error, as JSON", show},
+		{"cancel", "Cancel a pending message, making it a dead letter", cancel},
 	} {
 		add(&cobra.Command{Use: sub.name + " ID", Short: sub.short, Example: "  meshnode queue " + sub.name + " order-17", Args: oneID},
 			func(ctx context.Context, q *queue.Queue, args []string) error { return sub.body(ctx, a, q, args[0]) })
 	}
 	for _, c := range []*change{
-		{name: "retry", short: "Enqueue dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry, force: true},
-		{name: "drop", short: "Delete dead letters, or cancel and delete pending calls", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
+		{name: "retry", short: "Send dead letters again", done: "pending again", state: "pending", apply: (*queue.Queue).Retry, force: true},
+		{name: "drop", short: "Delete dead letters, or cancel and delete pending messages", done: "dropped", state: "dropped", apply: (*queue.Queue).Drop},
 	} {
 		c.addFlags(add(c.command(), func(ctx context.Context, q *queue.Queue, args []string) error { return c.run(ctx, a, q, args) }))
 	}
@@ -88,16 +88,16 @@ func Commands(a *cli.App) []*cobra.Command {
 }
 
 func addFilter(cmd *cobra.Command, query *queue.Query, states ...string) {
-	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "only calls in this `state`: "+strings.Join(states, ", "), states...)
+	cli.ChoiceFlag(cmd, (*string)(&query.State), "state", "s", "", "only messages in this `state`: "+strings.Join(states, ", "), states...)
 	nonEmpty := func(text string) (string, error) {
 		if text == "" { // an unset variable must not widen the filter
 			return "", errors.New("it is empty")
 		}
 		return text, nil
 	}
-	cli.Flag(cmd, &query.Service, "service", "", "", "only calls to this `service` or entity kind", nonEmpty)
-	cli.Flag(cmd, &query.Key, "key", "k", "", "only calls to this `key`; requires --service", nonEmpty)
-	cli.Flag(cmd, &query.Method, "method", "", "", "only calls of this `method`, such as cart.Add", nonEmpty)
+	cli.Flag(cmd, &query.Service, "service", "", "", "only messages to this `service` or entity kind", nonEmpty)
+	cli.Flag(cmd, &query.Key, "key", "k", "", "only messages to this `key`; requires --service", nonEmpty)
+	cli.Flag(cmd, &query.Method, "method", "", "", "only messages of this `method`, such as cart.Add", nonEmpty)
 }
 
 func oneID(cmd *cobra.Command, args []string) error {
@@ -138,8 +138,8 @@ func list(ctx context.Context, a *cli.App, q *queue.Queue, query queue.Query) er
 		return err
 	}
 	t := render.NewTable("ID", "STATE", "METHOD", "KEY", ">AGE", ">ATTEMPTS", "REASON")
-	for _, call := range page.Calls {
-		age := render.Duration(max(time.Since(call.Enqueued), 0))
+	for _, call := range page.Messages {
+		age := render.Duration(max(time.Since(call.Sent), 0))
 		t.Add(call.ID, string(call.State), call.Method, call.Key, age, strconv.Itoa(call.Attempts), call.Reason())
 	}
 	if page.Next != 0 && !a.JSON() {
@@ -171,7 +171,7 @@ func cancel(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
 	return a.Print(call, id+" is canceled; unless its target is a durable entity, an attempt may have had an effect")
 }
 
-// change is a command that changes one call, or all that match a filter.
+// change is a command that changes one message, or all that match a filter.
 type change struct {
 	name, short string
 	done, state string // describe the result, for people and in JSON
@@ -195,7 +195,7 @@ func (c *change) addFlags(cmd *cobra.Command) {
 		return
 	}
 	addFilter(cmd, &c.filter, "pending", "dead")
-	cmd.Flags().BoolVar(&c.force, "force", false, "drop the calls that match a filter, instead of counting them")
+	cmd.Flags().BoolVar(&c.force, "force", false, "drop the messages that match a filter, instead of counting them")
 }
 
 func (c *change) run(ctx context.Context, a *cli.App, q *queue.Queue, args []string) error {
@@ -206,13 +206,13 @@ func (c *change) run(ctx context.Context, a *cli.App, q *queue.Queue, args []str
 		}
 		return a.Print(map[string]string{"id": args[0], "state": c.state}, args[0]+" is "+c.done)
 	case len(args) == 1 || c.filter.State == "":
-		return cli.Usagef("give either an id or --state; 'meshnode queue list' shows the calls")
+		return cli.Usagef("give either an id or --state; 'meshnode queue list' shows the messages")
 	}
 	ids, err := q.Select(ctx, c.filter)
 	if err != nil {
 		return err
 	} else if !c.force {
-		return a.Print(map[string]int{"matched": len(ids), "changed": 0}, render.Plural(len(ids), "call matches", "calls match")+"; to drop them, add --force")
+		return a.Print(map[string]int{"matched": len(ids), "changed": 0}, render.Plural(len(ids), "message matches", "messages match")+"; to drop them, add --force")
 	}
 	tried := 0
 	n, err := queuerpc.UpdateAll(ctx, ids, func(ctx context.Context, id string) error {
@@ -224,5 +224,5 @@ func (c *change) run(ctx context.Context, a *cli.App, q *queue.Queue, args []str
 	if err != nil {
 		return err
 	}
-	return a.Print(map[string]int{"matched": len(ids), "changed": n}, render.Plural(n, "call is", "calls are")+" "+c.done)
+	return a.Print(map[string]int{"matched": len(ids), "changed": n}, render.Plural(n, "message is", "messages are")+" "+c.done)
 }

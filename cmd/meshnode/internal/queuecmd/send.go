@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Send stores a durable call through the node at --addr. If wait is set, it waits up to timeout
+// Send stores a message through the node at --addr. If wait is set, it waits up to timeout
 // for the reply and prints it; otherwise it prints the message's id.
 func Send(ctx context.Context, a *cli.App, m rpcstate.Message, wait bool, timeout time.Duration) error {
 	c, err := a.Dial(ctx)

@@ -76,7 +76,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 
 	f.store.add(cmd)
 	flags.StringVarP(&f.dataDir, "data-dir", "d", "", "persist the node's identity, its known peers and its copy of the built-in store in this `directory`")
-	cli.GroupFlags(cmd, "Storage and durable calls")
+	cli.GroupFlags(cmd, "Storage and messages")
 
 	flags.StringVar(&f.gossipKey, "gossip-key", "", "encrypt gossip with this base64 `key` from 'meshnode keygen', or @file; a second key after it only decrypts")
 	f.tls.AddTo(cmd)

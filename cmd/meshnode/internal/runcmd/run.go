@@ -40,7 +40,7 @@ in-flight requests. A second signal makes it exit immediately with status 130.
 With --data-dir the node persists its identity and its known peers. After a restart it
 rejoins those peers without --join, and never starts a second cluster.
 
-With --store, the node can serve durable kinds and deliver durable calls. All nodes that have
+With --store, the node can serve durable kinds and deliver messages. All nodes that have
 a store must use the same one. With --store builtin, the nodes that have a --data-dir
 replicate it. With any store, run 'meshnode store init' once when they are up; only a node
 with no seeds and --store-replicas 1 does that itself. Other calls continue while the store is down.

@@ -268,7 +268,7 @@ func TestResetStreamIsNotRetried(t *testing.T) {
 	}
 }
 
-func TestDurableCallHasItsIDAndNoInternalMetadata(t *testing.T) {
+func TestMessageHasItsIDAndNoInternalMetadata(t *testing.T) {
 	t.Parallel()
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })

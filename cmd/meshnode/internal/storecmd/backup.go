@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const backupLong = `Writes all entities, call results, durable calls and timers, as of one instant, to FILE.
+const backupLong = `Writes all entities, call results, messages and timers, as of one instant, to FILE.
 Calls continue meanwhile. The file is compressed and checksummed, but not encrypted; only
 you can read it. It replaces an existing FILE only once it is complete and verified. Without
 --force, FILE must be a backup of the same store, and is not replaced by an empty one.`
@@ -28,7 +28,7 @@ you can read it. It replaces an existing FILE only once it is complete and verif
 const restoreLong = `Verifies FILE, and then copies it into the cluster's store, which must be empty unless
 you give --force. The backup may come from another kind of store.
 
-Until the restore is complete, the nodes reject durable calls and deliver no messages. If
+Until the restore is complete, the nodes reject calls to durable entities and deliver no messages. If
 it is interrupted, run it again with the same file.`
 
 func addBackupCommands(a *cli.App, add addFunc) {

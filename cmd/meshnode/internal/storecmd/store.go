@@ -24,7 +24,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const storeLong = `Operates the store that holds durable entities, durable calls and timers. --addr must
+const storeLong = `Operates the store that holds durable entities, messages and timers. --addr must
 name a node that runs with --store.
 
 compact and recover are for the built-in store. backup and restore work with any store, so

@@ -2,7 +2,7 @@ import { render } from 'preact'
 import { useState } from 'preact/hooks'
 import { setToken } from './api'
 import { Cluster } from './cluster'
-import { Durable } from './durable'
+import { Messages } from './messages'
 import { Entities } from './entities'
 import { Events } from './events'
 import { plural, time } from './format'
@@ -13,13 +13,13 @@ import { Traffic } from './traffic'
 import type { Member } from './types'
 import './style.css'
 
-const views: { name: string; title: string; more?: string; icon: string }[] = [
+const views: { name: string; title: string; icon: string }[] = [
   { name: 'cluster', title: 'Cluster', icon: 'M12 3a9 9 0 1 0 9 9h-9zM15 3.500a9 9 0 0 1 5.500 5.500H15z' },
   { name: 'keys', title: 'Keys', icon: 'M14.500 3a6.500 6.500 0 0 0-6.100 8.700L3 17v4h4v-2.500h2.500V16H12l.9-.9A6.500 6.500 0 1 0 14.500 3zm2 6a1.500 1.500 0 1 1 0-3 1.500 1.500 0 0 1 0 3z' },
   { name: 'traffic', title: 'Traffic', icon: 'M3 20v-7h4v7zm7 0V4h4v16zm7 0V9h4v11z' },
   { name: 'events', title: 'Events', icon: 'M5 4a2 2 0 1 1 0 4 2 2 0 0 1 0-4zm0 6a2 2 0 1 1 0 4 2 2 0 0 1 0-4zm0 6a2 2 0 1 1 0 4 2 2 0 0 1 0-4zM10 5h11v2H10zm0 6h11v2H10zm0 6h11v2H10z' },
   { name: 'entities', title: 'Entities', icon: 'M3 3h8v8H3zm10 0h8v8h-8zM3 13h8v8H3zm10 0h8v8h-8z' },
-  { name: 'durable', title: 'Durable', more: ' calls', icon: 'M4 4h16v11h-5l-1.500 3h-3L9 15H4zm2 2v7h12V6zM4 19h16v2H4z' },
+  { name: 'messages', title: 'Messages', icon: 'M4 4h16v11h-5l-1.500 3h-3L9 15H4zm2 2v7h12V6zM4 19h16v2H4z' },
   { name: 'store', title: 'Store', icon: 'M4 3h16v5H4zm0 6.500h16v5H4zM4 16h16v5H4z' },
 ]
 
@@ -43,14 +43,14 @@ function App() {
           {views.map((v) => (
             <a key={v.name} href={'#' + v.name} aria-current={v === view ? 'page' : undefined}>
               <svg viewBox="0 0 24 24" aria-hidden="true"><path d={v.icon} /></svg>
-              <span>{v.title}{v.more && <i>{v.more}</i>}</span>
+              <span>{v.title}</span>
             </a>
           ))}
         </nav>
         <span class={'link ' + link} role="status">{{ connecting: 'Connecting', live: 'Live', lost: 'Connection lost', refused: 'No access' }[link]}</span>
       </header>
       <main id="content" tabIndex={-1}>
-        <h1 class="hidden">{view.title}{view.more}</h1>
+        <h1 class="hidden">{view.title}</h1>
         {link === 'refused' ? <Access /> : <Content view={view.name} words={new URLSearchParams(words)} />}
       </main>
     </>
@@ -75,7 +75,7 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
       {view === 'traffic' && <Traffic {...state} mesh={mesh} />}
       {view === 'events' && <Events events={events} />}
       {view === 'entities' && <Entities words={words} />}
-      {view === 'durable' && <Durable />}
+      {view === 'messages' && <Messages />}
       {view === 'store' && <Store />}
     </>
   )

@@ -109,7 +109,7 @@ export interface Explanation {
   silent: { node: string; error: string }[]
 }
 
-export interface DurableCall {
+export interface Message {
   id: string
   method: string
   key: string
@@ -122,7 +122,7 @@ export interface DurableCall {
 }
 
 export interface QueuePage {
-  calls: DurableCall[]
+  calls: Message[]
   next?: number
 }
 

@@ -63,7 +63,7 @@ func (w *worker) deposit(ctx context.Context) {
 }
 
 // load starts transfers until working is done, and waits for their outcomes until ctx is done. One
-// burst in four uses calls with idempotency keys, and the others use durable calls.
+// burst in four uses calls with idempotency keys, and the others use messages.
 func (w *worker) load(ctx, working context.Context) {
 	var all sync.WaitGroup
 	for payer := range payers {
@@ -81,7 +81,7 @@ func (w *worker) load(ctx, working context.Context) {
 					if !durable {
 						_, err := bank.Debit.Call(ctx, w.n, t.From, t, rpc.IdempotencyKey(t.ID))
 						recordOutcome(ctx, t, err)
-					} else if w.enqueue(ctx, t) && i == burst-1 { // Await polls, so only some are awaited
+					} else if w.send(ctx, t) && i == burst-1 { // Await polls, so only some are awaited
 						pending <- struct{}{}
 						all.Go(func() {
 							defer func() { <-pending }()
@@ -96,10 +96,10 @@ func (w *worker) load(ctx, working context.Context) {
 	all.Wait()
 }
 
-// enqueue makes a durable call, and reports whether it was acknowledged.
-func (w *worker) enqueue(ctx context.Context, t *bank.Transfer) bool {
+// send sends a message, and reports whether it was acknowledged.
+func (w *worker) send(ctx context.Context, t *bank.Transfer) bool {
 	if w.bug == earlyReceipt {
-		record(t, check.Enqueued)
+		record(t, check.Sent)
 		pause.For(ctx, bugWindow)
 	}
 	if _, err := bank.Debit.Send(ctx, w.n, t.From, t, rpc.IdempotencyKey(t.ID)); err != nil {
@@ -107,7 +107,7 @@ func (w *worker) enqueue(ctx context.Context, t *bank.Transfer) bool {
 		return false
 	}
 	if w.bug != earlyReceipt {
-		record(t, check.Enqueued)
+		record(t, check.Sent)
 	}
 	return true
 }

@@ -138,7 +138,7 @@ func (s *Situation) Plan() Change {
 	slices.SortFunc(surplus, s.compare)
 	// Unwanted voters stay until their replacements are promoted.
 	keep := min(max(s.Target-len(voters), 0), len(surplus))
-	if len(surplus) > 0 && surplus[0].ID == s.Leader { // it hands over once another voter exists
+	if len(surplus) > 0 && surplus[0].ID == s.Leader { // it hands off once another voter exists
 		keep = max(keep, 1)
 	}
 	for _, r := range surplus[keep:] {
@@ -178,7 +178,7 @@ func (s *Situation) IsSettled() bool {
 
 func isHealthyVoter(r Replica) bool { return r.Voter && r.isHealthy() }
 
-// successor returns the voter that a leaving or cordoned leader hands over to, or 0. It prefers the newest,
+// successor returns the voter that a leaving or cordoned leader hands off to, or 0. It prefers the newest,
 // because machines are usually replaced oldest first, and a change of the leader restarts all copying.
 func (s *Situation) successor() uint64 {
 	var leader Replica

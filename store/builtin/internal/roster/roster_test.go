@@ -95,7 +95,7 @@ func TestPlan(t *testing.T) {
 		{"leave that does not", 5, "a b,leaving c d e f,spare", ""},
 		{"copy goes on after the exit", 3, "a b,down c d,learner,behind", ""},
 		{"leader completes the copy that the quorum needs", 3, "a,leaving b c,down d,learner,behind", ""},
-		{"and then hands over to it", 3, "a,leaving b c,down d,learner", "-c+d; lead d"},
+		{"and then hands off to it", 3, "a,leaving b c,down d,learner", "-c+d; lead d"},
 		{"only voter leaves", 1, "a,leaving b,spare", "learn b; +b; lead b; -a"},
 		{"cordoned leader", 3, "a,cordoned b c d,spare", "lead c; learn d; -a+d"},
 		{"cordoned without a spare", 3, "a b,cordoned c", ""},

@@ -13,8 +13,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// Receipt records the answer that a client got for a transfer. The id of the transfer's durable
-// call, if it has one, must be the transfer's.
+// Receipt records the answer that a client got for a transfer. The id of the transfer's
+// message, if it has one, must be the transfer's.
 type Receipt struct {
 	bank.Transfer
 	Status Status `json:"status"`
@@ -25,9 +25,9 @@ type Status string
 
 // The statuses.
 const (
-	Enqueued Status = "enqueued" // it must be applied once, or be a dead letter
-	Applied  Status = "applied"  // it must be applied once
-	Refused  Status = "refused"  // it must not be applied
+	Sent    Status = "sent"    // it must be applied once, or be a dead letter
+	Applied Status = "applied" // it must be applied once
+	Refused Status = "refused" // it must not be applied
 )
 
 // Audit waits until no message is pending, and then checks the accounts in s. The clients must have

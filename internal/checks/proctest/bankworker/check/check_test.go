@@ -36,7 +36,7 @@ func commit(t *testing.T, s store.Store, txn store.Txn) {
 	}
 }
 
-func enqueue(t *testing.T, s store.Store, id string) {
+func send(t *testing.T, s store.Store, id string) {
 	t.Helper()
 	commit(t, s, store.Txn{Send: []store.Message{{ID: id, Target: store.EntityID{Kind: "account", Key: "alice"}, Method: bank.Debit.Name()}}})
 }
@@ -60,7 +60,7 @@ func (b *books) save(t *testing.T) store.Store {
 		commit(t, s, store.Txn{Changes: []store.Change{{Entity: store.EntityID{Kind: "account", Key: name}, Op: store.Put, State: state}}})
 	}
 	for _, id := range b.dead {
-		enqueue(t, s, id)
+		send(t, s, id)
 		values, err := s.Load(t.Context(), []store.Read{{Message: id}})
 		if err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func TestAuditFindsPlantedFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := &books{
 				alice: []bank.Transfer{deposit, first, second}, bob: []bank.Transfer{first, second}, dead: []string{tooMuch.ID},
-				receipts: []Receipt{{deposit, Applied}, {first, Enqueued}, {tooMuch, Enqueued}, {second, Enqueued}, {tooMuch, Refused}},
+				receipts: []Receipt{{deposit, Applied}, {first, Sent}, {tooMuch, Sent}, {second, Sent}, {tooMuch, Refused}},
 			}
 			test.plant(b)
 			report, err := Audit(t.Context(), b.save(t), b.receipts)
@@ -120,7 +120,7 @@ func TestAuditFindsPlantedFaults(t *testing.T) {
 func TestAuditFailsWhileMessagesArePending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := store.NewMemory()
-		enqueue(t, s, first.ID)
+		send(t, s, first.ID)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if report, err := Audit(ctx, s); !errors.Is(err, context.DeadlineExceeded) {

@@ -139,22 +139,22 @@ func (a *audit) checkCredits(name string, journal []bank.Transfer) {
 	}
 }
 
-// checkReceipts checks the receipts of one client. Its enqueued transfers from one account must be
+// checkReceipts checks the receipts of one client. Its sent transfers from one account must be
 // debited in order.
 func (a *audit) checkReceipts(receipts []Receipt, dead map[string]bool) {
 	latest := map[string]entry{} // by payer
 	for _, r := range receipts {
 		switch debit, applied := a.debits[r.ID]; {
-		case !applied && (r.Status == Refused || r.Status == Enqueued && dead[r.ID]):
+		case !applied && (r.Status == Refused || r.Status == Sent && dead[r.ID]):
 		case !applied:
 			a.add(Lost, "%+v was %s, but is in no journal", r.Transfer, r.Status)
 		case r.Status == Refused:
 			a.add(Unwanted, "%+v was refused", r.Transfer)
 		case debit.Transfer != r.Transfer:
 			a.add(Mismatch, "%+v was applied as %+v", r.Transfer, debit.Transfer)
-		case r.Status != Enqueued || r.From == "":
+		case r.Status != Sent || r.From == "":
 		case debit.position < latest[r.From].position:
-			a.add(Reordered, "%+v was debited before %s, but enqueued after it", r.Transfer, latest[r.From].ID)
+			a.add(Reordered, "%+v was debited before %s, but sent after it", r.Transfer, latest[r.From].ID)
 		default:
 			latest[r.From] = debit
 		}

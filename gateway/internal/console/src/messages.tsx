@@ -2,7 +2,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { get, post, query, Refused } from './api'
 import { Confirm } from './confirm'
 import { count, day, plural, time } from './format'
-import type { DurableCall, QueuePage, QueueStatus } from './types'
+import type { Message, QueuePage, QueueStatus } from './types'
 
 const pollInterval = 3000 // in milliseconds; longer if the store is slow
 const pageSize = 50
@@ -11,24 +11,24 @@ const maxCount = 10_000 // where the counts of the status saturate
 
 const tabs = [
   { name: 'dead', title: 'Dead letters', none: 'There are no dead letters.' },
-  { name: 'pending', title: 'Pending', none: 'No call or timer is pending.' },
+  { name: 'pending', title: 'Pending', none: 'No message or timer is pending.' },
 ] as const
 
 type Tab = (typeof tabs)[number]['name']
 
 const verbs = {
-  retry: { label: 'Retry', question: 'Retry this call?', done: 'is pending again', effect: 'Unless its target is a durable entity, an earlier attempt may have had an effect.' },
-  drop: { label: 'Drop', question: 'Delete this call?', done: 'is deleted', effect: 'It is not delivered again, and cannot be restored.' },
-  cancel: { label: 'Stop', question: 'Stop delivering this call?', done: 'is canceled', effect: 'It becomes a dead letter, which you can retry.' },
+  retry: { label: 'Retry', question: 'Retry this message?', done: 'is pending again', effect: 'Unless its target is a durable entity, an earlier attempt may have had an effect.' },
+  drop: { label: 'Drop', question: 'Delete this message?', done: 'is deleted', effect: 'It is not delivered again, and cannot be restored.' },
+  cancel: { label: 'Stop', question: 'Stop delivering this message?', done: 'is canceled', effect: 'It becomes a dead letter, which you can retry.' },
 }
 
 interface Action {
   verb: keyof typeof verbs
-  call: DurableCall
+  call: Message
 }
 
-// useCalls polls the status and the oldest calls of a tab. A change of revision polls at once.
-function useCalls(tab: Tab, revision: number, limit: number) {
+// useMessages polls the status and the oldest messages of a tab. A change of revision polls at once.
+function useMessages(tab: Tab, revision: number, limit: number) {
   const [result, setResult] = useState<{ tab: Tab; status: QueueStatus; page: QueuePage }>()
   const [error, setError] = useState<Error>()
   useEffect(() => {
@@ -54,13 +54,13 @@ function useCalls(tab: Tab, revision: number, limit: number) {
   return { status: result?.status, page: result?.tab === tab ? result.page : undefined, error }
 }
 
-export function Durable() {
+export function Messages() {
   const [tab, setTab] = useState<Tab>('dead')
   const [revision, setRevision] = useState(0)
   const [action, setAction] = useState<Action>()
   const [notice, setNotice] = useState('')
   const [limit, setLimit] = useState(pageSize)
-  const { status, page, error } = useCalls(tab, revision, limit)
+  const { status, page, error } = useMessages(tab, revision, limit)
   const apply = async ({ verb, call }: Action) => {
     setAction(undefined)
     try {
@@ -74,7 +74,7 @@ export function Durable() {
   if (error instanceof Refused && error.status === 501) {
     return (
       <section class="panel">
-        <h2>Durable calls</h2>
+        <h2>Messages</h2>
         <p class="empty">No node has a store. Start one with <code>--store builtin</code>.</p>
       </section>
     )
@@ -84,7 +84,7 @@ export function Durable() {
   return (
     <section class="panel">
       <header>
-        <h2>Durable calls</h2>
+        <h2>Messages</h2>
         <fieldset class="choice">
           <legend class="hidden">Show</legend>
           {tabs.map((t) => (
@@ -98,7 +98,7 @@ export function Durable() {
       <p role="status" class="said">{notice}</p>
       {error && <p class="problem" role="alert">{error.message}</p>}
       <ul class="calls">
-        {page?.calls.map((call) => <Call key={call.id} call={call} ask={setAction} />)}
+        {page?.calls.map((call) => <Row key={call.id} call={call} ask={setAction} />)}
       </ul>
       {page?.next && limit < maxListed && <button type="button" class="plain" onClick={() => setLimit(limit + pageSize)}>Show more</button>}
       {!page && !error && <p class="empty">Loading.</p>}
@@ -112,9 +112,9 @@ export function Durable() {
   )
 }
 
-function Call({ call, ask }: { call: DurableCall; ask: (a: Action) => void }) {
+function Row({ call, ask }: { call: Message; ask: (a: Action) => void }) {
   const offered: Action['verb'][] = call.state === 'dead' ? ['retry', 'drop'] : ['cancel']
-  const reason = call.blocked ? 'Blocked by an earlier call to its key.' : call.error
+  const reason = call.blocked ? 'Blocked by an earlier message to its key.' : call.error
   return (
     <li data-call={call.id}>
       <div>
