@@ -131,7 +131,7 @@ func TestTickets(t *testing.T) {
 				t.Errorf("%s: %d %s; want %d", name, a.StatusCode, a.body, c.status)
 			}
 		}
-		for role, target := range map[rpc.Role]string{rpc.RoleRead: target, rpc.RoleAdmin: "/v1/stream/mesh.Turn?peer=a"} {
+		for role, target := range map[rpc.Role]string{rpc.RoleRead: target, rpc.RoleAdmin: "/v1/stream/mesh.HandoffPush?peer=a"} {
 			if a := l.send("GET", l.urls[1]+l.ticket(t, role, target), ""); !strings.Contains(a.body, "requires the role") {
 				t.Errorf("a ticket of the role %s opens %s: %s", role, target, a.body)
 			}

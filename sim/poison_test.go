@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -191,19 +190,6 @@ func TestPoisonCallsOfHandlers(t *testing.T) {
 	}
 }
 
-// losses records, for each process whose connection a call lost, a check whether it crashed.
-type losses []func(*sim.Cluster) bool
-
-func (l *losses) Running() func() { return func() {} }
-
-func (l *losses) Lost(peer string, boot uint64) {
-	*l = append(*l, func(c *sim.Cluster) bool {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		return extension.Of(c.Node(0)).HasExited(ctx, peer, boot)
-	})
-}
-
 // A graceful restart, an unresponsive or partitioned node, or a single crash does not mark a call
 // as poison: it is retried.
 func TestCallsThatAreNotPoison(t *testing.T) {
@@ -236,18 +222,18 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 	q := &poisoned{how: (*sim.Cluster).Crash, most: 3}
 	sim.Test(t, q.sixNodes(), func(t *testing.T, c *sim.Cluster) {
 		q.c = c
-		var lost losses
 		call := rpc.Call{
 			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute,
 		}
-		rpcstate.OfCall(&call).Crashes = &lost
 		for tries := 1; ; tries++ { // each attempt crashes the process that serves it
+			var loss rpcstate.Loss
+			rpcstate.OfCall(&call).Loss = &loss
 			err := c.Node(0).Invoke(t.Context(), &call)
 			if err == nil && tries == 4 {
 				break
 			}
-			if rpc.CodeOf(err) != rpc.Unavailable || rpc.NotExecuted(err) || int(q.ran.Load()) != tries || len(lost) != tries || !lost[tries-1](c) {
-				t.Fatalf("a call whose caller has a bound of its own: %v after %d, %d lost", err, q.ran.Load(), len(lost))
+			if rpc.CodeOf(err) != rpc.Unavailable || rpc.NotExecuted(err) || int(q.ran.Load()) != tries || !loss.Disconnected.Load() || !loss.Exited.Load() {
+				t.Fatalf("a call whose caller has a bound of its own: %v after %d, exited: %v", err, q.ran.Load(), loss.Exited.Load())
 			}
 		}
 	})

@@ -36,7 +36,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 		e := rpc.AsError(err)
 		again := rpcstate.OfError(e).Interrupted || rpcstate.OfCall(call).Reached() && rpcstate.OfError(e).NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
 		if lost := rpcstate.OfError(e).LostBoot; lost != 0 {
-			if rpcstate.OfCall(call).Crashes != nil || crashed != 0 && crashed != lost {
+			if crashed != 0 && crashed != lost {
 				again, e = false, rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
 			}
 			crashed = lost

@@ -5,14 +5,6 @@ import (
 	"sync/atomic"
 )
 
-// CrashWatch is notified of the peers that a call may have crashed, so that its owner can detect
-// poison calls. Lost is called from any goroutine.
-type CrashWatch interface {
-	// Lost is called if the connection to a peer closes while the call is in flight there. The peer
-	// has not necessarily crashed. boot distinguishes incarnations of the peer.
-	Lost(peer string, boot uint64)
-}
-
 // InfoKey is the context key of a handler's *rpc.Info.
 type InfoKey struct{}
 

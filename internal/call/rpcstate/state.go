@@ -17,15 +17,21 @@ type CallState struct {
 	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
 	// Consumed is the HandlerState.Consumed of a successful call.
 	Consumed bool
-	// Crashes is notified of the peers that are lost with the call in flight. If it is set, the call
-	// is not retried after such a loss, even if the method is idempotent.
-	Crashes CrashWatch
+	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
+	// retried after its connection broke, even if the method is idempotent.
+	Loss *Loss
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
 	Attempts AttemptObserver
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
 	shared     *sharedState
+}
+
+// Loss reports what happened to the node that served a failed call. Copies of the call share it.
+type Loss struct {
+	Disconnected atomic.Bool // the connection broke with the call in flight
+	Exited       atomic.Bool // and the node's process has exited
 }
 
 // sharedState is shared by a CallState and its copies.

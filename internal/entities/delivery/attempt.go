@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -14,8 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
-	"github.com/meshnode/meshnode/internal/entities/turn"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -28,12 +25,9 @@ const (
 	earlyTolerance = 500 * time.Millisecond
 	// maxCrashes is the number of crashes at which a suspect (see attempt) becomes a dead letter.
 	maxCrashes = 3
-	// turnKey names the best-effort lock (package turn) that all suspects share, because one crash
-	// makes suspects of messages to any target.
-	turnKey = "delivery"
-	// turnTimeout is how long a suspect waits for the lock before it is postponed.
+	// turnTimeout is how long a suspect waits for the turn before it is postponed.
 	turnTimeout = 10 * time.Second
-	// firstTurn is how long a suspect holds the lock in its first delivery. Any crash creates many
+	// firstTurn is how long a suspect holds the turn in its first delivery. Any crash creates many
 	// such suspects, and slow ones must not delay the rest.
 	firstTurn = 100 * time.Millisecond
 )
@@ -50,17 +44,9 @@ type attempt struct {
 	message store.Message
 	upSince time.Time // see failure.upSince
 
-	crashes int                     // the stored Crashes, including this attempt's
-	lost    atomic.Pointer[process] // set if the connection closed with the call in flight
+	crashes int // the stored Crashes, including this attempt's
+	loss    rpcstate.Loss
 }
-
-type process struct {
-	name string
-	boot uint64
-}
-
-// Lost implements rpcstate.CrashWatch.
-func (a *attempt) Lost(peer string, boot uint64) { a.lost.Store(&process{peer, boot}) }
 
 func (a *attempt) run(congested bool) {
 	m := &a.message
@@ -92,19 +78,19 @@ func (a *attempt) deliverSuspect(header *Header) {
 	a.withLease(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, turnTimeout)
 		defer cancel()
-		release, err = turn.Take(ctx, dispatch.IsolatedCaller{Caller: a.node}, turnKey)
+		release, err = takeTurn(ctx, a.node)
 	})
 	switch {
 	case err == nil:
 		release = sync.OnceFunc(release)
 		defer release()
-	case isPermanent(rpc.AsError(err)): // an interceptor rejects the stream; run without the lock
+	case isPermanent(rpc.AsError(err)) && !errors.Is(err, rpc.NotFound): // an interceptor rejects the stream; run without the turn
 		release = func() {}
 	default:
 		a.postpone(min(backoff(&a.message, minBackoff, a.message.Attempts), lease))
 		return
 	}
-	limit := attemptTimeout + lease // a node that has lost its store must not keep the lock
+	limit := attemptTimeout + lease // a node that has lost its store must not keep the turn
 	if a.crashes++; a.crashes == 1 {
 		limit = firstTurn
 	}
@@ -128,7 +114,7 @@ func (a *attempt) deliver(header *Header) {
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
 		Metadata: maps.Clone(header.Metadata), For: header.Caller,
 	}
-	rpcstate.OfCall(call).Crashes = a
+	rpcstate.OfCall(call).Loss = &a.loss
 	call.SetMetadata(rpcstate.ReceiptKey, receipt.Encode())
 	if m.Attempts == 1 {
 		a.stats.lateness.Observe(max(a.store.Now().Sub(m.Due), 0))
@@ -136,7 +122,7 @@ func (a *attempt) deliver(header *Header) {
 	a.withLease(func(ctx context.Context) { err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call) })
 	if err != nil {
 		answered := call.Peer != "" && !rpc.NotExecuted(err)
-		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && rpcstate.OfCall(call).Reached() && a.lost.Load() == nil
+		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && rpcstate.OfCall(call).Reached() && !a.loss.Disconnected.Load()
 		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran && known, now: a.store.Now(), upSince: a.upSince}, answered)
 		return
 	}
@@ -159,7 +145,7 @@ func (a *attempt) fail(f *failure, answered bool) {
 		return
 	}
 	u := f.update()
-	if lost := a.lost.Load(); lost != nil && extension.Of(a.node).HasExited(a.ctx, lost.name, lost.boot) {
+	if a.loss.Exited.Load() {
 		u.Claimed, u.Crashes = true, a.crashes
 	} else if !answered { // the attempt neither clears a suspect nor counts against it
 		u.Claimed, u.Crashes = m.Claimed, m.Crashes

@@ -14,6 +14,7 @@ import (
 func Start(n *node.Node, c *storeclient.Client, retention time.Duration) {
 	s := &service{store: c, retention: retention, policy: extension.Of(n).Policy, audit: n.Logger()}
 	s.register(n)
+	serveTurns(n)
 	d := newDispatcher(n, c)
 	n.OnDrain(d.drain)
 	extension.Of(n).Metrics.Add(d.stats.collect)

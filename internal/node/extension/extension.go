@@ -69,8 +69,6 @@ type Routing interface {
 	AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error
 	// History returns the latest table changes, oldest first.
 	History() []adminrpc.TableChange
-	// HasExited reports whether a process has exited or is no longer a member. It may probe it.
-	HasExited(ctx context.Context, name string, boot uint64) bool
 	// DampedUntil returns when the node's flap damping hold-down expires, or the zero time.
 	DampedUntil() time.Time
 	// Now returns the time since the node was created.

@@ -93,6 +93,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	err := cc.deliver(ctx)
 	if err != nil {
 		err = cc.markIfUnknown(cc.retryErrors(ctx, err))
+		cc.reportLoss()
 		if dedup.IsRefusal(err) { // the sender of a forwarded call sends it again
 			return err
 		}

@@ -45,13 +45,29 @@ func (v *crashSet) all() []process {
 
 // recordCrash records that p may have crashed: its connection broke while it served the call.
 func (cc *clientCall) recordCrash(p process) {
-	if rpcstate.OfCall(cc.call).Crashes != nil {
-		rpcstate.OfCall(cc.call).Crashes.Lost(p.name, p.boot)
-	}
 	if cc.crashes == nil {
 		cc.crashes = new(crashSet)
 	}
 	cc.crashes.add(p)
+}
+
+// exited returns the names of the processes that have exited. It may probe them.
+func (c *Caller) exited(ctx context.Context, processes []process) (names []string) {
+	for _, p := range processes {
+		if c.router.Links.HasExited(ctx, p.name, p.boot) {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
+// reportLoss fills in the CallState.Loss of a failed call. Its probe may outlast the call's deadline.
+func (cc *clientCall) reportLoss() {
+	if loss := rpcstate.OfCall(cc.call).Loss; loss != nil && cc.crashes != nil {
+		broken := cc.crashes.all()
+		loss.Disconnected.Store(len(broken) > 0)
+		loss.Exited.Store(len(cc.caller.exited(cc.caller.ctx, broken)) > 0)
+	}
 }
 
 // checkPoison returns an error if the call must not be retried because it may be crashing the
@@ -61,7 +77,7 @@ func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
 		return nil
 	}
 	broken := cc.crashes.all()
-	if rpcstate.OfCall(cc.call).Crashes != nil && len(broken) > 0 { // the owner of the CrashWatch decides on retries
+	if rpcstate.OfCall(cc.call).Loss != nil && len(broken) > 0 { // the message is delivered again later
 		return rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %v", cc.call.Spec.Name(), cause)
 	}
 	if len(broken) < maxCrashes {
@@ -69,12 +85,7 @@ func (cc *clientCall) checkPoison(ctx context.Context, cause error) *rpc.Error {
 	}
 	ctx, cancel := context.WithDeadline(ctx, cc.deadline)
 	defer cancel()
-	var down []string
-	for _, p := range broken {
-		if cc.caller.router.Links.HasExited(ctx, p.name, p.boot) {
-			down = append(down, p.name)
-		}
-	}
+	down := cc.caller.exited(ctx, broken)
 	if len(down) < maxCrashes {
 		if ctx.Err() != nil {
 			return rpc.AsError(cc.contextError(ctx))

@@ -171,7 +171,7 @@ func (cc *clientCall) hedgeCall() *clientCall {
 		OwnerOnly: cc.call.OwnerOnly, For: cc.call.For,
 	}
 	rpcstate.OfCall(call).ID = rpcstate.OfCall(cc.call).ID
-	rpcstate.OfCall(call).Crashes = rpcstate.OfCall(cc.call).Crashes
+	rpcstate.OfCall(call).Loss = rpcstate.OfCall(cc.call).Loss
 	rpcstate.OfCall(call).Attempts = rpcstate.OfCall(cc.call).Attempts
 	return &clientCall{
 		caller: cc.caller, call: call, stats: cc.stats, priority: cc.priority, deadline: cc.deadline, nested: true,

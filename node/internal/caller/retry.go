@@ -112,13 +112,13 @@ func (c *Caller) askBudget() budgetAnswer {
 }
 
 // markIfUnknown applies rpcwire.MarkOutcomeUnknown to err if the call may have been executed but
-// got no reply, so that the user does not retry it. Calls with a CrashWatch are exempt because they
+// got no reply, so that the user does not retry it. Deliveries of messages are exempt because they
 // limit their own retries. err may be nil.
 func (cc *clientCall) markIfUnknown(err error) error {
 	if err != nil && rpcstate.OfCall(cc.call).ID.Sent() && (cc.reached || rpcstate.OfCall(cc.call).Reached()) && (cc.refused || err != error(cc.answer)) {
 		return dedup.Unknown(cc.call, err)
 	}
-	if err == nil || !cc.reached || err == error(cc.answer) || rpcstate.OfCall(cc.call).Crashes != nil {
+	if err == nil || !cc.reached || err == error(cc.answer) || rpcstate.OfCall(cc.call).Loss != nil {
 		return err
 	}
 	return rpcwire.MarkOutcomeUnknown(cc.call.Spec, rpc.AsError(err))

@@ -119,11 +119,6 @@ func (r *Router) Go(f func()) { r.tasks.Go(f) }
 // History implements extension.Routing.
 func (r *Router) History() []adminrpc.TableChange { return r.Journal.History() }
 
-// HasExited implements extension.Routing.
-func (r *Router) HasExited(ctx context.Context, name string, boot uint64) bool {
-	return r.Links.HasExited(ctx, name, boot)
-}
-
 // SetCluster must be called before c starts.
 func (r *Router) SetCluster(c *gossip.Cluster) { r.cluster.Store(c) }
 
