@@ -103,7 +103,7 @@ func (n *Node) collectGossip(s *metrics.Sink) {
 	if cluster == nil {
 		return
 	}
-	stats := cluster.Stats()
+	stats, blocked := cluster.Stats()
 	const sent, received = "sent", "received"
 	s.Family("meshnode_gossip_packets_total", "Gossip packets, by direction. A receive rate of 0 means that UDP is blocked.", "direction")
 	s.Counter(stats.PacketsSent, sent)
@@ -114,5 +114,5 @@ func (n *Node) collectGossip(s *metrics.Sink) {
 	s.Family("meshnode_gossip_strain", "Local health score of the failure detector: 0 while this node's probes are acknowledged in time and no member suspects it. A sustained higher value means that this node or its network is too slow for gossip.")
 	s.Gauge(float64(stats.HealthScore))
 	s.Family("meshnode_gossip_blocked_members", "Live members that are reachable over TCP but not UDP. A value above 0 means that a firewall blocks UDP.")
-	s.Gauge(float64(stats.Blocked))
+	s.Gauge(float64(blocked))
 }

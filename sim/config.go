@@ -13,12 +13,10 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// DefaultStagger is the default of Config.Stagger.
-const DefaultStagger = 20 * time.Millisecond
-
 const (
-	defaultNodes = 3
-	defaultSeeds = 3
+	defaultStagger = 20 * time.Millisecond
+	defaultNodes   = 3
+	defaultSeeds   = 3
 )
 
 // Config configures a simulation. The zero value is three nodes in one data centre.
@@ -36,7 +34,7 @@ type Config struct {
 	Zones []string
 	// Table holds the parameters of the ownership table.
 	Table router.Params
-	// Stagger is the time between the starts of two nodes. 0: DefaultStagger; negative: all nodes
+	// Stagger is the time between the starts of two nodes. 0: 20 ms; negative: all nodes
 	// start at once.
 	Stagger time.Duration
 	// Seeds limits a node's seeds, which are the first other nodes that were started. 0: three.
@@ -64,7 +62,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Nodes < 0 || c.Nodes > maxNodes {
 		return c, fmt.Errorf("sim: %d nodes; want 1 to %d", c.Nodes, maxNodes)
 	}
-	c.Link, c.Stagger = cmp.Or(c.Link, DefaultLink()), cmp.Or(c.Stagger, DefaultStagger)
+	c.Link, c.Stagger = cmp.Or(c.Link, DefaultLink()), cmp.Or(c.Stagger, defaultStagger)
 	if c.Seeds <= 0 {
 		c.Seeds = defaultSeeds
 	}

@@ -18,32 +18,18 @@ var (
 	ErrTLSRequired = connerr.ErrTLSRequired
 	// ErrNoTLS means that the other node is not configured for TLS.
 	ErrNoTLS = connerr.ErrNoTLS
-	// ErrTLS means that a TLS handshake failed. ErrTLSVersion, ErrTLSProtocol and all certificate
-	// errors wrap it.
+	// ErrTLS means that a TLS handshake failed. All certificate errors wrap it.
 	ErrTLS = connerr.ErrTLS
-	// ErrCertificate means that a certificate was rejected. The next five errors wrap it.
+	// ErrCertificate means that a certificate was rejected. The next two errors wrap it.
 	ErrCertificate = connerr.ErrCertificate
-	// ErrNoCertificate means that a client has no certificate.
-	ErrNoCertificate = connerr.ErrNoCertificate
 	// ErrUnknownCA means that no trusted CA has signed the certificate.
 	ErrUnknownCA = connerr.ErrUnknownCA
 	// ErrCertificateExpired means that the certificate has expired, or is not valid yet.
 	ErrCertificateExpired = connerr.ErrCertificateExpired
-	// ErrCertificateName means that the certificate does not contain the expected node name.
-	ErrCertificateName = connerr.ErrCertificateName
-	// ErrCertificateUse means that the certificate is restricted to another use, for example a
-	// client certificate presented by a node.
-	ErrCertificateUse = connerr.ErrCertificateUse
-	// ErrTLSVersion means that the other side does not support TLS 1.3.
-	ErrTLSVersion = connerr.ErrTLSVersion
-	// ErrTLSProtocol means that the other side speaks another protocol over TLS.
-	ErrTLSProtocol = connerr.ErrTLSProtocol
 	// ErrTooManyConns means that a node at MaxConns rejected or evicted the connection.
 	ErrTooManyConns = connerr.ErrTooManyConns
 	// ErrHandshakeTimeout means that a dial or a handshake timed out.
 	ErrHandshakeTimeout = connerr.ErrHandshakeTimeout
-	// ErrIdle means that an idle or unresponsive connection was retired. The next call dials again.
-	ErrIdle = connerr.ErrIdle
 	// ErrShutdown means that a node is stopping or a connection is draining. Accepted calls go on.
 	ErrShutdown = connerr.ErrShutdown
 )

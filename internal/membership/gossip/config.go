@@ -57,7 +57,7 @@ type Config struct {
 	GossipKey []byte
 	// SecondaryKey also decrypts gossip, during a rotation of GossipKey. It may be nil.
 	SecondaryKey []byte
-	// Budget limits inbound connections across a node's listeners. Package node sets it. It may be nil.
+	// Budget limits inbound connections across a node's listeners. It may be nil.
 	Budget *connlimit.Budget
 	// Damping is the longest hold-down for a flapping member; see DampedUntil. Zero means 5
 	// minutes, and a negative value disables damping.
@@ -106,12 +106,6 @@ func (cfg *Config) validate() error {
 		return err
 	}
 	switch {
-	case cfg.Network == nil:
-		return bad("no Network")
-	case cfg.Packets == nil:
-		return bad("no Packets")
-	case cfg.Identify == nil:
-		return bad("no Identify")
 	case !endpoint.ValidAddr(cfg.Advertise):
 		return bad("advertised address %v is not a reachable ip:port", cfg.Advertise)
 	case cfg.Meta.Boot == 0:

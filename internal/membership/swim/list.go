@@ -205,7 +205,7 @@ func (l *List) stopped() bool { return l.transport.ctx.Err() != nil }
 type Stats struct {
 	PacketsSent, PacketsReceived uint64
 	BytesSent, BytesReceived     uint64
-	HealthScore                  int
+	HealthScore                  int // 0 is healthy; the probe interval is multiplied by HealthScore+1
 }
 
 // Stats returns the current counters.

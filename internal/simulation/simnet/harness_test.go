@@ -191,3 +191,17 @@ const reset = syscall.ECONNRESET
 
 // advance sleeps in virtual time.
 func advance(d time.Duration) { <-time.After(d) }
+
+// Running reports whether a process runs on the host.
+func (h *Host) Running() bool {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	return h.runningLocked()
+}
+
+// Link returns the current state of the direction from one host to another.
+func (n *Net) Link(from, to *Host) Link {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.linkLocked(from, to).rules
+}

@@ -60,13 +60,6 @@ func (h *Host) Traffic() Traffic {
 	return h.cpu.bytes
 }
 
-// Running reports whether a process runs on the host.
-func (h *Host) Running() bool {
-	h.net.mu.Lock()
-	defer h.net.mu.Unlock()
-	return h.runningLocked()
-}
-
 func (h *Host) runningLocked() bool { return h.stack != nil }
 
 // Boot starts a process on the host and returns its network. If a process is still running, Boot

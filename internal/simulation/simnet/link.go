@@ -69,13 +69,6 @@ func (n *Net) RemoveRule(id RuleID) {
 	n.retryLocked()
 }
 
-// Link returns the current state of the direction from one host to another.
-func (n *Net) Link(from, to *Host) Link {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.linkLocked(from, to).rules
-}
-
 // Reaches reports whether the link between the hosts carries streams and a process runs on to.
 func (n *Net) Reaches(from, to *Host) bool {
 	n.mu.Lock()

@@ -1,6 +1,5 @@
 // Package mesh implements the mesh protocol: calls and streams, multiplexed in both directions over
-// framed connections. It is the connection core of package node, not an API for applications, and
-// may change in any release. docs/reference/protocol.md specifies the wire format.
+// framed connections. docs/reference/protocol.md specifies the wire format.
 //
 // An Endpoint owns all connections of a process. It performs handshakes, passes inbound calls to a
 // Handler, and drains on shutdown. A Peer maintains one lazily dialled Conn to another process.

@@ -114,7 +114,7 @@ type Handlers struct {
 	IsMember func(netip.Addr) bool
 	// Refused, if not nil, is called for each rejected connection.
 	Refused func(Refusal)
-	// Budget limits inbound connections across a node's listeners. Package node sets it. It may be nil.
+	// Budget limits inbound connections across a node's listeners. It may be nil.
 	Budget *connlimit.Budget
 }
 

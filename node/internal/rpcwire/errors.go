@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/transport/connerr"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -98,7 +99,7 @@ func LossOf(err error) Loss {
 		return Unresponsive
 	}
 	for _, rejection := range []error{
-		transport.ErrShutdown, mesh.ErrStopped, transport.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
+		transport.ErrShutdown, mesh.ErrStopped, connerr.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
 		mesh.ErrTooManyBytes, transport.ErrTooManyConns, mesh.ErrWriteQueueFull,
 		mesh.ErrBodyTooLarge, mesh.ErrStalled,
 	} {
