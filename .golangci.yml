@@ -62,11 +62,11 @@ linters:
         # Layers. A package imports only its own layer and lower ones; tests are exempt.
         #
         #   6  cmd
-        #   5  sim
-        #   4  entity, store/builtin, gateway, prom, telemetry
+        #   5  sim, internal/simulation/{runner,report,scenario,exact}
+        #   4  entity, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
         #   3  node, node/client
-        #   2  membership, admin, node/internal, internal
-        #   1  certs, router, rpc, store, transport
+        #   2  membership, admin, node/internal, the rest of internal
+        #   1  certs, router, rpc, store, transport, internal/{base,call,codec,transport}
         #
         # The rules add up: each one covers a layer and all layers below it. The compiler already
         # keeps cmd private.
@@ -78,68 +78,97 @@ linters:
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/simulation/runner/**"
+            - "!${base-path}/internal/simulation/report/**"
+            - "!${base-path}/internal/simulation/scenario/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
-            - &sim {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/simulation/runner, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/simulation/report, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/simulation/scenario, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/simulation/exact, desc: it is in a higher layer}
         layers-1-to-3:
           files:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
             - "${base-path}/store/**"
-            - "!${base-path}/store/builtin/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
             - "${base-path}/admin/**"
             - "${base-path}/node/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
+            - "!${base-path}/internal/entities/**"
+            - "!${base-path}/internal/storage/monitor/**"
+            - "!${base-path}/internal/storage/backup/**"
+            - "!${base-path}/store/builtin/**"
+            - "!${base-path}/internal/simulation/runner/**"
+            - "!${base-path}/internal/simulation/report/**"
+            - "!${base-path}/internal/simulation/scenario/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
-            - &entity {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
-            - &gateway {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
-            - &prom {pkg: github.com/meshnode/meshnode/prom, desc: it is in a higher layer}
-            - &telemetry {pkg: github.com/meshnode/meshnode/telemetry, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/queue, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/prom, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/telemetry, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/entities, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/storage/monitor, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/storage/backup, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/store/builtin, desc: it is in a higher layer}
         layers-1-to-2:
           files:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
             - "${base-path}/store/**"
-            - "!${base-path}/store/builtin/**"
             - "${base-path}/transport/**"
             - "${base-path}/membership/**"
             - "${base-path}/admin/**"
             - "${base-path}/node/internal/**"
             - "${base-path}/internal/**"
             - "!${base-path}/internal/checks/**"
-            - "!${base-path}/internal/checks/testcluster/**"
-            - "!${base-path}/internal/observability/overview/**"
-            - "!${base-path}/internal/entities/delivery/**"
+            - "!${base-path}/internal/entities/**"
             - "!${base-path}/internal/storage/monitor/**"
+            - "!${base-path}/internal/storage/backup/**"
+            - "!${base-path}/store/builtin/**"
+            - "!${base-path}/internal/simulation/runner/**"
+            - "!${base-path}/internal/simulation/report/**"
+            - "!${base-path}/internal/simulation/scenario/**"
             - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
-            - &node {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
-            - &client {pkg: github.com/meshnode/meshnode/node/client, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/node/client, desc: it is in a higher layer}
         layer-1:
           files:
             - "${base-path}/certs/**"
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
             - "${base-path}/store/**"
-            - "!${base-path}/store/builtin/**"
             - "${base-path}/transport/**"
+            - "${base-path}/internal/base/**"
+            - "${base-path}/internal/codec/**"
+            - "${base-path}/internal/transport/**"
+            - "${base-path}/internal/call/**"
+            - "!${base-path}/store/builtin/**"
             - "!$test"
           deny:
-            - &membership {pkg: github.com/meshnode/meshnode/membership, desc: it is in a higher layer}
-            - &admin {pkg: github.com/meshnode/meshnode/admin, desc: it is in a higher layer}
-        # Within node: routing, handoff, server, caller, from the bottom up.
+            - {pkg: github.com/meshnode/meshnode/membership, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/admin, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/membership, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/internal/node, desc: it is in a higher layer}
+        # Within node: routing (with journal, announce and join), handoff, server, caller, from the bottom up.
         node-routing:
           files:
+            - "${base-path}/node/internal/journal/**"
             - "${base-path}/node/internal/routing/**"
+            - "${base-path}/node/internal/announce/**"
+            - "${base-path}/node/internal/join/**"
             - "!$test"
           deny:
             - &handoff {pkg: github.com/meshnode/meshnode/node/internal/handoff, desc: it is in a higher layer}
@@ -160,6 +189,7 @@ linters:
             - *caller
         transport:
           files:
+            - "${base-path}/internal/transport/**"
             - "${base-path}/transport/**"
             - "!$test"
           deny:
@@ -197,14 +227,12 @@ linters:
           files:
             - $all
             - "!${base-path}/internal/checks/**"
-            - "!${base-path}/internal/checks/testcluster/**"
             - "!${base-path}/cmd/meshnode/internal/clitest/**"
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/internal/checks, desc: product code must not import test support or examples}
-            - {pkg: github.com/meshnode/meshnode/internal/checks/testcluster, desc: product code must not import test support or examples}
             - {pkg: github.com/meshnode/meshnode/examples, desc: product code must not import test support or examples}
         no-io:
           files:
@@ -215,7 +243,6 @@ linters:
             - "${base-path}/internal/traffic/**"
             - "${base-path}/internal/base/workerpool/**"
             - "${base-path}/internal/simulation/report/**"
-            - "!${base-path}/node/internal/mprpc/**"
             - "!$test"
           deny:
             - {pkg: net$, desc: this package does no I/O}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -19,6 +20,8 @@ func TestCoverage(t *testing.T) {
 	if err != nil {
 		t.Fatalf("this test needs a coverage profile: run .ci/run full test: %v", err)
 	}
+	private := regexp.MustCompile(`(^|/)(internal|cmd|examples)(/|$)`)
+	core := regexp.MustCompile(`^internal/(transport/(mesh|portmux)|membership/gossip|simulation/(runner|report|scenario))$`)
 	total, covered := map[string]int{}, map[string]int{} // statements by package
 	_, blocks, _ := strings.Cut(string(profile), "\n")   // skip the mode line
 	for line := range strings.Lines(blocks) {
@@ -28,7 +31,7 @@ func TestCoverage(t *testing.T) {
 			t.Fatalf("%q: %v", line, err)
 		}
 		pkg := strings.TrimPrefix(path.Dir(position), "github.com/meshnode/meshnode/")
-		if slices.ContainsFunc(strings.Split(pkg, "/"), func(dir string) bool { return dir == "internal" || dir == "cmd" || dir == "examples" }) {
+		if private.MatchString(pkg) && !core.MatchString(pkg) {
 			continue
 		}
 		total[pkg] += statements
