@@ -43,7 +43,7 @@ func TestInto(t *testing.T) {
 		t.Errorf("%q, %v", memory, err)
 	}
 	length := NewMethod[[]byte, int]("test.Length")
-	if _, err := length.Call(t.Context(), replies("x"), nil, Into(&memory)); CodeOf(err) != Internal {
+	if _, err := length.Call(t.Context(), replies("x"), nil); CodeOf(err) != Internal {
 		t.Errorf("bytes where a number belongs: %v", err)
 	}
 }

@@ -75,7 +75,7 @@ func TestPanicText(t *testing.T) {
 		"1.5":      1.5,
 		"cause":    errors.New("cause"),
 		"NotFound": rpc.NotFound, "NotFound: x": rpc.Errorf(rpc.NotFound, "x"),
-		"Any": rpc.ToAny,
+		"critical": rpc.Critical,
 		"a value of type map[string]interface {}":                circle,
 		"a value of type []interface {}":                         list,
 		"an error (*testkit.LazyError) that unwraps without end": loop,
