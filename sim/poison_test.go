@@ -118,7 +118,10 @@ func TestPoisonCalls(t *testing.T) {
 	// Without a destination, the call goes to the key.
 	call := func(m rpc.Method[poisonRequest, whereReply], to ...rpc.CallOption) func(context.Context, *sim.Cluster, string) error {
 		return func(ctx context.Context, c *sim.Cluster, key string) error {
-			opts := append([]rpc.CallOption{rpc.Timeout(20 * time.Second), rpc.Key(key)}, to...)
+			opts := append([]rpc.CallOption{rpc.Timeout(20 * time.Second)}, to...)
+			if len(to) == 0 {
+				opts = append(opts, rpc.Key(key))
+			}
 			_, err := m.Call(ctx, c.Node(0), &poisonRequest{Key: key}, opts...)
 			return err
 		}
