@@ -232,6 +232,6 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		if rpcstate.OfSpec(t.h.Spec).Stream { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}
-		t.h.hotKeys.Add(t.server.router.Now(), t.info.Key(), elapsed)
+		t.h.hotKeys.Add(t.server.router.Now(), rpcstate.OfInfo(t.info).Key(), elapsed) // inlined, unlike Info.Key, so it does not allocate
 	}
 }
