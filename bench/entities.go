@@ -39,7 +39,7 @@ type entityPeer interface {
 type counter struct{ N int }
 
 var (
-	counters = entity.New[counter]("counter")
+	counters = entity.New[counter]("counter", entity.InMemory())
 	count    = entity.NewMethod[int, int](counters, "Count")
 )
 

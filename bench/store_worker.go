@@ -61,7 +61,7 @@ type usage struct {
 }
 
 var (
-	accounts    = entity.New[account]("account", entity.Durable())
+	accounts    = entity.New[account]("account")
 	update      = entity.NewMethod[struct{}, int](accounts, "Update")
 	showAccount = entity.NewMethod[struct{}, account](accounts, "Show")
 	arm         = entity.NewMethod[armRequest, struct{}](accounts, "Arm")

@@ -128,8 +128,8 @@ func TestCachedReadAfterLostCommitReply(t *testing.T) {
 	})
 }
 
-func serveShow(h *harness) entity.Method[Account, struct{}, int] {
-	show := entity.NewMethod[struct{}, int](h.kind, "Show", entity.CachedRead())
+func serveShow(h *harness) entity.Query[Account, struct{}, int] {
+	show := entity.NewQuery[struct{}, int](h.kind, "Show", entity.CachedRead())
 	h.extra = func(*node.Node) {
 		show.Handle(h.host, func(_ *entity.Context, a *Account, _ *struct{}) (*int, error) { return &a.Balance, nil })
 	}
@@ -154,7 +154,7 @@ func TestShortDeadlineDoesNotPostponeRefresh(t *testing.T) {
 // Each attempt of a timer reads the current state of another entity.
 func TestRetriedTimerRepeatsNestedRead(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
-		h.define("set", func(ctx *entity.Context) error { return h.do.After(ctx, 0, new("poll")) })
+		h.define("set", func(ctx *entity.Context) error { return h.do.SetTimer(ctx, h.do.Name(), entity.After(0), new("poll")) })
 		h.actions["poll"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 			if got, err := h.do.Call(ctx, n, "other", new("read")); err != nil || *got == "0" {
 				return "", errors.New("not yet")

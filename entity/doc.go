@@ -11,7 +11,7 @@
 //		Add   = entity.NewMethod[string, int](Carts, "Add")
 //	)
 //
-//	host := entity.NewHost(n) // on each node, before it starts
+//	host := entity.NewHost(n, entity.WithStore(s)) // on each node, before it starts
 //	Add.Handle(host, func(ctx *entity.Context, cart *Cart, item *string) (*int, error) {
 //		cart.Items = append(cart.Items, *item)
 //		count := len(cart.Items)
@@ -20,13 +20,10 @@
 //
 //	count, err := Add.Call(ctx, n, "alice", &item) // from any node
 //
-// An entity is created by its first call. Its handlers need no locks, because only one of them runs
-// at a time. Different entities run concurrently.
+// An entity is created by the first call that changes it. Its methods need no locks, because only one of
+// them runs at a time. A [Query] only reads, and runs concurrently with them.
 //
-// # Durability
-//
-// By default an entity lives in the memory of one process. It moves when members join or leave, and
-// is lost if its process crashes. With the option [Durable], it lives in the host's store, and each
-// call is a transaction: what was acknowledged is never lost or applied twice. Handlers are the
-// same for both. See docs/concepts/entities.md.
+// Each call is a transaction: its changes to the state, its timers, its messages and its events take
+// effect together, or not at all. A kind is durable unless it has the option [InMemory]: what was
+// acknowledged is never lost or applied twice. See docs/concepts/entities.md.
 package entity

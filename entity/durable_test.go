@@ -72,7 +72,7 @@ func TestFailedCallChangesNothing(t *testing.T) {
 		change := func(ctx *entity.Context, a *Account) {
 			a.Balance = 99
 			_, err := h.add.Send(ctx, nil, "y", new(1))
-			if err := errors.Join(err, h.add.After(ctx, 0, new(1))); err != nil {
+			if err := errors.Join(err, h.add.SetTimer(ctx, h.add.Name(), entity.After(0), new(1))); err != nil {
 				t.Error(err)
 			}
 		}
@@ -250,7 +250,7 @@ func TestStoreOutage(t *testing.T) {
 	} {
 		t.Run(text, func(t *testing.T) {
 			runDurable(t, func(t *testing.T, h *harness) {
-				show := entity.NewMethod[struct{}, int](h.kind, "Show", entity.CachedRead())
+				show := entity.NewQuery[struct{}, int](h.kind, "Show", entity.CachedRead())
 				h.extra = func(*node.Node) {
 					show.Handle(h.host, func(_ *entity.Context, a *Account, _ *struct{}) (*int, error) { return &a.Balance, nil })
 				}
@@ -268,7 +268,7 @@ func TestStoreOutage(t *testing.T) {
 				if got := h.deposit(n, "x", 1); got != 6 { // it outlasts the outage
 					t.Errorf("balance %d; want 6", got)
 				}
-				if attempts := h.host.Reruns("account"); attempts > 100 {
+				if attempts := metric(n, "_rollbacks_total"); attempts > 100 {
 					t.Errorf("%d reruns; want a backoff", attempts)
 				}
 			})
@@ -278,7 +278,7 @@ func TestStoreOutage(t *testing.T) {
 
 func TestReadsSeeWritesOfOtherNodes(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
-		show := entity.NewMethod[bool, int](h.kind, "Show", entity.CachedRead())
+		show := entity.NewQuery[bool, int](h.kind, "Show", entity.CachedRead())
 		h.extra = func(*node.Node) {
 			show.Handle(h.host, func(ctx *entity.Context, a *Account, write *bool) (*int, error) {
 				if *write {
@@ -296,7 +296,7 @@ func TestReadsSeeWritesOfOtherNodes(t *testing.T) {
 		}
 		for range 2 { // before and after the entity is in memory
 			_, err := show.Call(t.Context(), n, "x", new(true))
-			wantError(t, err, rpc.FailedPrecondition, "cached read")
+			wantError(t, err, rpc.FailedPrecondition, "is a query")
 			h.deposit(n, "x", 1)
 		}
 		h.put(t, "x", 1, Account{Balance: 7})

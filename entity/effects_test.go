@@ -27,18 +27,18 @@ func TestNamedTimers(t *testing.T) {
 		h.actions["read"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { return fmt.Sprint(a.Balance), nil }
 		h.define("set", func(ctx *entity.Context) error {
 			return errors.Join(
-				h.add.SetTimer(ctx, "once", entity.In(time.Second), new(1)),
+				h.add.SetTimer(ctx, "once", entity.After(time.Second), new(1)),
 				h.add.SetTimer(ctx, "past", entity.At(time.Time{}), new(2)),
 				h.add.SetTimer(ctx, "at", entity.At(time.Now().Add(2*time.Second)), new(4)),
-				h.add.SetTimer(ctx, "replaced", entity.In(time.Second), new(-1000)),
-				h.add.SetTimer(ctx, "canceled", entity.In(time.Second), new(-1000)),
+				h.add.SetTimer(ctx, "replaced", entity.After(time.Second), new(-1000)),
+				h.add.SetTimer(ctx, "canceled", entity.After(time.Second), new(-1000)),
 				h.add.SetTimer(ctx, "every", entity.Every(3*time.Second), new(100)),
 			)
 		})
 		h.define("change", func(ctx *entity.Context) error {
 			ctx.CancelTimer("canceled")
 			ctx.CancelTimer("unknown")
-			return h.add.SetTimer(ctx, "replaced", entity.In(2*time.Second), new(10))
+			return h.add.SetTimer(ctx, "replaced", entity.After(2*time.Second), new(10))
 		})
 		h.define("stop", func(ctx *entity.Context) error { ctx.CancelTimer("every"); return nil })
 		n := h.start("a")
@@ -66,7 +66,7 @@ func TestInvalidTimers(t *testing.T) {
 				wantError(t, h.add.SetTimer(ctx, "t", when, nil), rpc.InvalidArgument, text)
 			}
 			for _, name := range []string{"", "mesh-expiry", strings.Repeat("n", 257)} {
-				wantError(t, h.add.SetTimer(ctx, name, entity.In(0), nil), rpc.InvalidArgument, "timer name")
+				wantError(t, h.add.SetTimer(ctx, name, entity.After(0), nil), rpc.InvalidArgument, "timer name")
 			}
 			return nil
 		})
@@ -107,7 +107,7 @@ func TestTimerContinuesAfterHandlerError(t *testing.T) {
 			case a.Balance == 5:
 				ctx.CancelTimer("tick")
 			case ctx.Key() == "rearms itself":
-				return "", h.do.SetTimer(ctx, "tick", entity.In(time.Second), new("tick"))
+				return "", h.do.SetTimer(ctx, "tick", entity.After(time.Second), new("tick"))
 			case a.Balance == 1:
 				return "", h.do.SetTimer(ctx, "tick", entity.Every(time.Second), new("tick"))
 			}
@@ -127,12 +127,12 @@ func TestTimersChangedDuringStall(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		var takeovers sync.Map
 		h.define("set", func(ctx *entity.Context) error {
-			return h.add.SetTimer(ctx, "old", entity.In(10*time.Second), new(100))
+			return h.add.SetTimer(ctx, "old", entity.After(10*time.Second), new(100))
 		})
 		h.define("swap", func(ctx *entity.Context) error {
-			takeovers.Store(ctx.Info().Failover, true)
+			takeovers.Store(isFailover(ctx), true)
 			ctx.CancelTimer("old")
-			return h.add.SetTimer(ctx, "new", entity.In(10*time.Second), new(1))
+			return h.add.SetTimer(ctx, "new", entity.After(10*time.Second), new(1))
 		})
 		quickProbes := func(cfg *node.Config) { cfg.Limits.ProbeTimeout = 50 * time.Millisecond }
 		a, _, owner := h.Start("a", quickProbes), h.Start("b", quickProbes), h.Start("c", quickProbes)
@@ -161,9 +161,11 @@ func TestTimersChangedDuringStall(t *testing.T) {
 // A cancel wins against a tick that is already in the mailbox, even if both share a commit.
 func TestCancelOfDueTimer(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
-		h.define("set", func(ctx *entity.Context) error { return h.add.After(ctx, time.Second, new(1)) })
+		h.define("set", func(ctx *entity.Context) error {
+			return h.add.SetTimer(ctx, h.add.Name(), entity.After(time.Second), new(1))
+		})
 		h.define("slow", func(ctx *entity.Context) error { time.Sleep(2 * time.Second); return nil })
-		h.define("cancel", func(ctx *entity.Context) error { h.add.Cancel(ctx); return nil })
+		h.define("cancel", func(ctx *entity.Context) error { ctx.CancelTimer(h.add.Name()); return nil })
 		n := h.start("a")
 		h.act(t, n, "x", "set")
 		slowStore(h)
@@ -178,7 +180,9 @@ func TestCancelOfDueTimer(t *testing.T) {
 
 func TestTimerWaitsForTheStore(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
-		h.define("set", func(ctx *entity.Context) error { return h.add.After(ctx, time.Second, new(1)) })
+		h.define("set", func(ctx *entity.Context) error {
+			return h.add.SetTimer(ctx, h.add.Name(), entity.After(time.Second), new(1))
+		})
 		n := h.start("a")
 		h.act(t, n, "x", "set")
 		h.faults.Set(faultstore.Faults{Down: true})

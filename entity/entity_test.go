@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
@@ -76,19 +77,16 @@ func TestMailbox(t *testing.T) {
 			}()
 			return ended
 		}
-		waiting := func(want int) {
-			testkit.Eventually(t, timeout, "calls wait", func() bool { return h.host.Waiting("account", "x") == want })
-		}
 		ctx := t.Context()
 		calls := []<-chan error{do(ctx, "wait")}
 		testkit.Await(t, timeout, "the first call", began)
 		calls = append(calls, do(ctx, "first"))
-		waiting(1)
+		synctest.Wait()
 		brief, cancel := context.WithCancel(ctx)
 		gone := do(brief, "second")
-		waiting(2)
+		synctest.Wait()
 		calls = append(calls, do(ctx, "third"))
-		waiting(3)
+		synctest.Wait()
 		if err := testkit.Await(t, timeout, "a refusal", do(ctx, "first")); rpc.CodeOf(err) != rpc.ResourceExhausted {
 			t.Errorf("a full mailbox: %v", err)
 		}
@@ -96,7 +94,7 @@ func TestMailbox(t *testing.T) {
 		if err := testkit.Await(t, timeout, "the canceled call", gone); rpc.CodeOf(err) != rpc.Canceled {
 			t.Errorf("canceled: %v", err)
 		}
-		waiting(2)
+		synctest.Wait()
 		if got := h.deposit(n, "y", 1); got != 1 { // others go on
 			t.Errorf("got %d", got)
 		}

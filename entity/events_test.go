@@ -22,12 +22,14 @@ import (
 func (h *harness) withEvents() {
 	h.actions["count"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 		a.Balance++
-		return "", ctx.Publish(a.Balance)
+		return "", h.publish(ctx, a.Balance)
 	}
-	h.actions["announce"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) { return "", ctx.Publish(a.Balance) }
-	h.actions["forget"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+	h.actions["announce"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
+		return "", h.publish(ctx, a.Balance)
+	}
+	h.actions["delete"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
 		ctx.Delete()
-		return "", ctx.Publish(0)
+		return "", h.publish(ctx, 0)
 	}
 }
 
@@ -52,7 +54,7 @@ type subscription struct {
 	t    testing.TB
 	mu   sync.Mutex
 	seen []string
-	last entity.Event
+	last entity.Notice[any]
 }
 
 func (h *harness) subscribe(n *node.Node, key, after string) *subscription {
@@ -61,15 +63,17 @@ func (h *harness) subscribe(n *node.Node, key, after string) *subscription {
 	var wg sync.WaitGroup
 	h.t.Cleanup(func() { cancel(); wg.Wait() })
 	wg.Go(func() {
-		for e, err := range h.kind.Subscribe(ctx, n, key, after) {
-			var value int
+		for e, err := range h.events.Subscribe(ctx, n, key, after) {
 			text := fmt.Sprint("open:", e.Seq)
 			if err != nil {
 				text = err.Error()
 			} else if e.Gap {
 				text = fmt.Sprintf("gap(%d):%d", e.Missed, e.Seq)
-			} else if rpc.Decode(e.Data, &value) == nil {
-				text = fmt.Sprintf("%d=%d", e.Seq, value)
+			} else if e.Event != nil {
+				text = fmt.Sprintf("%d=%v", e.Seq, *e.Event)
+			}
+			if e.Transient {
+				text = "~" + text
 			}
 			s.mu.Lock()
 			s.seen, s.last = append(s.seen, text), e
@@ -116,7 +120,7 @@ func TestEventsFollowTheKey(t *testing.T) {
 		h.mustDo(a, key, "count")
 		remote.expect("open:0 1=1 2=1 3=2 4=3")
 		h.subscribe(a, key, resumeFrom).expect("open:2 gap(1):3 4=3") // the new owner never had event 3
-		h.mustDo(a, key, "forget")
+		h.mustDo(a, key, "delete")
 		h.mustDo(a, key, "count")
 		remote.expect("open:0 1=1 2=1 3=2 4=3 5=0 gap(0):0 1=1")
 	})
@@ -185,7 +189,7 @@ func TestEventsArePublishedOnlyAfterCommit(t *testing.T) {
 		h := newDurableHarness(t)
 		h.withEvents()
 		h.actions["fail"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			return "", errors.Join(ctx.Publish(7), rpc.Errorf(rpc.NotFound, "no"))
+			return "", errors.Join(h.publish(ctx, 7), rpc.Errorf(rpc.NotFound, "no"))
 		}
 		a := h.start("a")
 		s := h.subscribe(a, "k", "")
@@ -244,12 +248,12 @@ func (h *harness) setServing(n *node.Node, can bool) {
 func TestSlowSubscriberDoesNotDelayEntity(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		h.actions["big"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			return "", ctx.Publish(make([]byte, 200<<10))
+			return "", h.publish(ctx, make([]byte, 200<<10))
 		}
 		a := h.start("a")
 		const count = 100
 		received, missed := uint64(0), uint64(0)
-		for e, err := range h.kind.Subscribe(t.Context(), a, "k", "") {
+		for e, err := range h.events.Subscribe(t.Context(), a, "k", "") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -262,7 +266,7 @@ func TestSlowSubscriberDoesNotDelayEntity(t *testing.T) {
 					t.Errorf("the calls took %v", time.Since(began))
 				}
 			}
-			if missed += e.Missed; e.Data != nil {
+			if missed += e.Missed; e.Event != nil {
 				received++
 			}
 			if e.Seq == count {
@@ -278,8 +282,8 @@ func TestSlowSubscriberDoesNotDelayEntity(t *testing.T) {
 func TestPublishAndSubscribeErrors(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		h.actions["limits"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			large, unencodable, accepted := ctx.Publish(make([]byte, 256<<10)), ctx.Publish(func() {}), 0
-			for ; ctx.Publish(1) == nil; accepted++ {
+			large, unencodable, accepted := h.publish(ctx, make([]byte, 256<<10)), h.publish(ctx, func() {}), 0
+			for ; h.publish(ctx, 1) == nil; accepted++ {
 			}
 			return fmt.Sprint(rpc.CodeOf(large), " ", rpc.CodeOf(unencodable), " ", accepted), nil
 		}
@@ -290,7 +294,7 @@ func TestPublishAndSubscribeErrors(t *testing.T) {
 		if got := h.subscribe(a, "k", "?").String(); !strings.HasPrefix(got, "InvalidArgument") {
 			t.Errorf("a bad id: %s", got)
 		}
-		for _, err := range entity.New[int]("unknown").Subscribe(t.Context(), a, "k", "") {
+		for _, err := range entity.NewEvents[int](entity.New[int]("unknown")).Subscribe(t.Context(), a, "k", "") {
 			if !errors.Is(err, rpc.Unimplemented) {
 				t.Errorf("an unknown kind: %v", err)
 			}
@@ -301,7 +305,7 @@ func TestPublishAndSubscribeErrors(t *testing.T) {
 func TestListAndInspectBothKinds(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		h.actions["timer"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-			return "", errors.Join(h.add.SetTimer(ctx, "interest", entity.Every(time.Hour), new(1)), ctx.Publish(1))
+			return "", errors.Join(h.add.SetTimer(ctx, "interest", entity.Every(time.Hour), new(1)), h.publish(ctx, 1))
 		}
 		a, _ := h.start("a"), h.start("b")
 		h.Agree()

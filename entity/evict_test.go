@@ -12,15 +12,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-func TestForget(t *testing.T) {
+func TestDelete(t *testing.T) {
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, h *harness) {
-		h.actions["forget"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { ctx.Delete(); return "", nil }
+		h.actions["delete"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { ctx.Delete(); return "", nil }
 		n := h.start("a")
 		h.deposit(n, "x", 5)
-		h.act(t, n, "x", "forget")
-		if keys := activeKeys(t, h, n); len(keys) != 0 {
-			t.Errorf("left in memory: %v", keys)
+		h.act(t, n, "x", "delete")
+		if count := metric(n, ""); count != 0 {
+			t.Errorf("left in memory: %v", count)
 		}
 		if got := h.deposit(n, "x", 1); got != 1 {
 			t.Errorf("balance %d; want 1", got)
@@ -38,7 +38,7 @@ func TestIdle(t *testing.T) {
 		}
 		n := h.start("a")
 		h.deposit(n, "x", 5)
-		testkit.Eventually(t, timeout, "it is evicted", func() bool { return len(h.host.Active("account")) == 0 })
+		testkit.Eventually(t, timeout, "it is evicted", func() bool { return metric(n, "") == 0 })
 		if got := h.deposit(n, "x", 1); got != want {
 			t.Errorf("%d; want %d", got, want)
 		}
@@ -64,8 +64,8 @@ func TestMaxEntities(t *testing.T) {
 				h.deposit(n, fmt.Sprint(i), 1)
 			}
 		}
-		if keys := activeKeys(t, h, n); len(keys) != 10 {
-			t.Errorf("%d in memory", len(keys))
+		if count := metric(n, ""); count != 10 {
+			t.Errorf("%d in memory", count)
 		}
 		for i := range 100 {
 			if got := h.deposit(n, fmt.Sprint(i), 1); got != 3 {

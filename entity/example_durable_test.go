@@ -14,7 +14,7 @@ import (
 
 // A cart survives its node. Repeating a call with the same idempotency key has no further effect.
 func ExampleDurable() {
-	carts := entity.New[Cart]("cart", entity.Durable())
+	carts := entity.New[Cart]("cart")
 	addItem := entity.NewMethod[string, int](carts, "Add")
 	clearCart := entity.NewMethod[struct{}, struct{}](carts, "Clear")
 
@@ -27,7 +27,7 @@ func ExampleDurable() {
 		host := entity.NewHost(n, entity.WithStore(db))
 		addItem.Handle(host, func(ctx *entity.Context, cart *Cart, item *string) (*int, error) {
 			cart.Items = append(cart.Items, *item)
-			return new(len(cart.Items)), clearCart.SetTimer(ctx, "abandoned", entity.In(72*time.Hour), nil)
+			return new(len(cart.Items)), clearCart.SetTimer(ctx, "abandoned", entity.After(72*time.Hour), nil)
 		})
 		clearCart.Handle(host, func(ctx *entity.Context, _ *Cart, _ *struct{}) (*struct{}, error) {
 			ctx.Delete()

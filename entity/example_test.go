@@ -15,7 +15,7 @@ type Cart struct {
 }
 
 var (
-	carts   = entity.New[Cart]("cart")
+	carts   = entity.New[Cart]("cart", entity.InMemory())
 	addItem = entity.NewMethod[string, int](carts, "Add")
 )
 

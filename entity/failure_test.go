@@ -76,15 +76,22 @@ func TestIdleKeepsActiveEntities(t *testing.T) {
 func TestTimerThatPanics(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
-	h.actions["ring"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; panic("no") }
+	var rings atomic.Int64
+	h.actions["ring"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+		a.Balance++
+		rings.Add(1)
+		panic("no")
+	}
 	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		_ = h.add.After(ctx, 24*time.Hour, nil)
-		return "", h.do.After(ctx, time.Second, new("ring"))
+		_ = h.add.SetTimer(ctx, h.add.Name(), entity.After(24*time.Hour), nil)
+		return "", h.do.SetTimer(ctx, h.do.Name(), entity.After(time.Second), new("ring"))
 	}
 	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
 		h.act(t, c.Node(0), "x", "after")
 		time.Sleep(time.Minute)
-		h.wantBalance(t, c.Node(0), "x", 1)
+		if h.wantBalance(t, c.Node(0), "x", 0); rings.Load() != 1 {
+			t.Errorf("it ran %d times", rings.Load())
+		}
 	})
 }
 
@@ -136,7 +143,7 @@ func TestQueuedCallsFollowHandoff(t *testing.T) {
 	})
 }
 
-// Handlers that never return lose only their own entities, however many partitions they are in.
+// Handlers that never return lose no committed state, however many partitions they are in.
 func TestStuckHandlersDoNotBlockHandoff(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
@@ -150,7 +157,7 @@ func TestStuckHandlersDoNotBlockHandoff(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		_ = c.Stop(1) // it says that calls were cut short
-		for _, key := range keys[50:] {
+		for _, key := range keys {
 			h.wantBalance(t, c.Node(0), key, 5)
 		}
 	})
@@ -172,12 +179,13 @@ func TestTakeoverStateExpires(t *testing.T) {
 		create func(testing.TB, ...entity.Option) *harness
 		later  time.Duration
 		want   int
-	}{"durable": {newDurableHarness, 20 * time.Second, 106}, "in memory": {newHarness, 3 * time.Minute, 0}} {
+		opts   []entity.Option
+	}{"durable": {newDurableHarness, 20 * time.Second, 106, nil}, "in memory": {newHarness, 3 * time.Minute, 0, []entity.Option{entity.Takeovers()}}} {
 		t.Run(name, func(t *testing.T) {
-			h := test.create(t, entity.Takeovers())
+			h := test.create(t, test.opts...)
 			h.actions["after"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
 				a.Balance++
-				return fmt.Sprint(ctx.Info().Failover), h.add.After(ctx, time.Hour, nil)
+				return fmt.Sprint(isFailover(ctx)), h.add.SetTimer(ctx, h.add.Name(), entity.After(time.Hour), nil)
 			}
 			sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {
 				key := h.fundedKeys(t, c.Node(2), 1)[0]
@@ -252,19 +260,22 @@ func TestEvictionUnderMemoryPressure(t *testing.T) {
 		keys := h.fundedKeys(t, n, 10)
 		time.Sleep(time.Minute)
 		h.wantBalance(t, n, keys[0], 5)
-		if active := h.active(n); len(active) != 10 {
+		if active := metric(n, ""); active != 10 {
 			t.Errorf("without a limit: %v", active)
 		}
 		runtime.GC()
 		limit := debug.SetMemoryLimit(1)
 		defer debug.SetMemoryLimit(limit)
 		c.Eventually(t, 2*time.Second, func() error {
-			if active := h.active(n); len(active) != 1 || active[0] != keys[0] {
+			if active := metric(n, ""); active != 5 {
 				return fmt.Errorf("with a limit: %v", active)
 			}
 			return nil
 		})
 		debug.SetMemoryLimit(limit)
-		h.wantBalance(t, n, keys[9], 5)
+		if h.wantBalance(t, n, keys[0], 5); metric(n, "_created_total") != 10 {
+			t.Error("the entity that was used last was evicted")
+		}
+		h.wantBalance(t, n, keys[1], 5)
 	})
 }

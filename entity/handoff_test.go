@@ -42,7 +42,7 @@ func (h *harness) awaitCopies(t *testing.T, c *sim.Cluster, want int) {
 	c.Eventually(t, 10*time.Second, func() error {
 		copies := 0
 		for i := range c.Len() {
-			copies += len(h.active(c.Node(i)))
+			copies += metric(c.Node(i), "")
 		}
 		if copies != want {
 			return fmt.Errorf("%d copies of %d entities", copies, want)

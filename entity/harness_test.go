@@ -1,15 +1,14 @@
 package entity_test
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"sync"
+	"strings"
 	"testing"
 	"time"
-	"weak"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
@@ -58,10 +57,17 @@ type harness struct {
 	client     rpc.ClientInterceptor // of each node; may be nil
 	nodes      []*node.Node
 	host       *entity.Host // of the latest node
-	hosts      sync.Map     // name of the node → weak.Pointer[entity.Host]
+	events     entity.Events[any]
+	say        entity.StreamingMethod[Account, struct{}, string, string]
+	balance    entity.Query[Account, struct{}, int]
 }
 
+// newHarness returns a harness whose kind is in memory.
 func newHarness(t testing.TB, opts ...entity.Option) *harness {
+	return harnessWith(t, append(opts, entity.InMemory()))
+}
+
+func harnessWith(t testing.TB, opts []entity.Option) *harness {
 	h := &harness{t: t, partitions: 1 << 10, kind: entity.New[Account]("account", opts...), actions: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
 	h.Cluster = testcluster.New(t, node.New, h.defaults)
 	h.Setup = func(n *node.Node) {
@@ -72,12 +78,15 @@ func newHarness(t testing.TB, opts ...entity.Option) *harness {
 	}
 	h.add = entity.NewMethod[int, Account](h.kind, "Add")
 	h.do = entity.NewMethod[string, string](h.kind, "Do")
+	h.say = entity.NewStreamingMethod[struct{}, string, string](h.kind, "Say")
+	h.balance = entity.NewQuery[struct{}, int](h.kind, "Balance")
+	h.events = entity.NewEvents[any](h.kind)
 	return h
 }
 
 // newDurableHarness returns a harness whose kind is durable. All nodes share one store.
 func newDurableHarness(t testing.TB, opts ...entity.Option) *harness {
-	h := newHarness(t, append(opts, entity.Durable())...)
+	h := harnessWith(t, opts)
 	h.faults = faultstore.New(store.NewMemory(), 1)
 	h.store = h.faults
 	return h
@@ -92,8 +101,12 @@ func forBothKinds(t *testing.T, test func(t *testing.T, h *harness), opts ...ent
 
 // serve registers the harness's methods with a node.
 func (h *harness) serve(n *node.Node) *entity.Host {
-	host := entity.NewHost(n, entity.WithStore(h.store), entity.Retention(retention))
-	h.hosts.Store(n.Name(), weak.Make(host)) // weak, so that stopped nodes can be collected
+	var opts []entity.HostOption
+	if h.store != nil {
+		opts = append(opts, entity.WithStore(h.store), entity.Retention(retention))
+	}
+	host := entity.NewHost(n, opts...)
+	h.balance.Handle(host, func(_ *entity.Context, a *Account, _ *struct{}) (*int, error) { return &a.Balance, nil })
 	h.add.Handle(host, func(ctx *entity.Context, a *Account, amount *int) (*Account, error) {
 		before := a.Balance
 		if h.pause > 0 {
@@ -142,13 +155,23 @@ func (h *harness) deposit(n *node.Node, key string, amount int) int {
 	return a.Balance
 }
 
-func activeKeys(t testing.TB, h *harness, n *node.Node) (keys []string) {
-	for key, err := range h.kind.Keys(t.Context(), n) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		keys = append(keys, key)
+func (h *harness) publish(ctx *entity.Context, event any) error { return h.events.Publish(ctx, &event) }
+
+func isFailover(ctx context.Context) bool {
+	info, _ := rpc.InfoFrom(ctx)
+	return info.Failover
+}
+
+// metric returns the value of meshnode_entities, followed by suffix, for the harness's kind.
+func metric(n *node.Node, suffix string) (value int) {
+	if n == nil { // it is down
+		return 0
 	}
-	slices.Sort(keys)
-	return keys
+	var text strings.Builder
+	_ = n.WriteMetrics(&text)
+	_, rest, _ := strings.Cut(text.String(), "meshnode_entities"+suffix+`{kind="account"} `)
+	if _, err := fmt.Sscan(rest, &value); err != nil {
+		panic(err)
+	}
+	return value
 }

@@ -1,129 +1,152 @@
 package entity
 
 import (
+	"bytes"
+	"cmp"
+	"fmt"
 	"reflect"
-	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/entity/internal/statecodec"
+	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 )
 
-// Default limits of a kind.
-const (
-	DefaultMailbox     = 1000
-	DefaultMaxEntities = 10_000_000
-	DefaultIdle        = 10 * time.Minute // of a durable kind
-)
-
-// Kind is a type of entity, such as "cart". S is the state of one entity, and must be encodable by
-// package rpc. Kinds are immutable.
-type Kind[S any] struct{ *kind }
+// Kind is a type of entity, such as "cart". S is the state of one entity. Kinds are safe for concurrent use.
+type Kind[S any] struct{ kind *kind }
 
 // kind is a Kind without its type parameter.
 type kind struct {
-	name           string
-	builtin        entityrpc.Methods
-	durable        bool
-	expire         time.Duration
-	schema         uint32
-	idle           time.Duration
-	mailbox        int
-	maxEntities    int
-	interruptAfter time.Duration
-	takeovers      bool
-	check          *bool // see CheckState; nil means only in sim.Test
-
-	newState      func() any
-	hasMarshaller func() bool                                  // reports whether encoding a state may run application code
-	initialHash   func() uint64                                // returns the hash of a new state
-	migrate       func(from uint32, state []byte) (any, error) // see Schema; may be nil
-	resolve       func(key string, newer, older any) any       // see Merge; may be nil
+	cfg       runtime.KindConfig
+	codec     *statecodec.Codec
+	builtin   entityrpc.Methods
+	eventType atomic.Value // the reflect.Type of NewEvents
 }
+
+// require panics if a declaration is invalid.
+func (k *kind) require(ok bool, format string, args ...any) {
+	if !ok {
+		panic(fmt.Sprintf("entity: %s: %s", k.cfg.Name, fmt.Sprintf(format, args...)))
+	}
+}
+
+// New declares a kind. name is its service name, such as "cart" for the methods cart.Add and cart.Show.
+//
+// The kind is durable unless it has the option InMemory. It then needs a host with a store, and its keys
+// have at most 1,024 bytes. A handler may run more than once for one call, but only one run is committed.
+//
+// Each run gets a freshly decoded S, so its cost grows with the state. New panics if S cannot be encoded,
+// or has fields that would be lost, such as unexported ones. To drop a field on purpose, tag it
+// `msgpack:"-"`. If only a value shows such a loss, as with a struct in a field of type any, the call that
+// wrote it fails with Internal. Both messages name the field. New also panics if an option does not apply.
+func New[S any](name string, opts ...Option) Kind[S] {
+	k := &kind{cfg: runtime.KindConfig{Name: name, Durable: true}}
+	err := entityrpc.CheckKind(name)
+	if err == nil {
+		k.codec, err = statecodec.New[S](name)
+	}
+	k.require(err == nil, "%v", err)
+	k.builtin, k.cfg.NewState = entityrpc.Of(name), k.codec.Initial
+	for _, o := range opts {
+		o(k)
+	}
+	cfg, moves := &k.cfg, &k.cfg.Memory
+	k.require(!cfg.Durable || moves.Merge == nil && !moves.Takeovers && moves.InterruptAfter == 0,
+		"Merge, Takeovers and InterruptAfter need InMemory, because a durable kind has no handoff")
+	k.require(min(cfg.Expire, cfg.Idle, moves.InterruptAfter) >= 0 && min(cfg.MaxQueued, cfg.MaxEntities) >= 0, "an option has a negative value")
+	return Kind[S]{k}
+}
+
+// Name returns the name of the kind.
+func (k Kind[S]) Name() string { return k.kind.cfg.Name }
 
 // Option configures a Kind.
 type Option func(*kind)
 
-// Durable keeps the kind's entities in the host's store; see WithStore. Each call is then a
-// transaction: its changes to the state, its timers, its messages and its reply are committed
-// together before the caller gets the reply, or not at all. A handler may run more than once for
-// one call, but only one run is committed. A key has at most store.MaxKey bytes.
-func Durable() Option { return func(k *kind) { k.durable = true } }
+// InMemory keeps the kind's entities only in the memory of their owners, so it needs no store. They move
+// when members join or leave, and are lost if their process crashes. Calls are not deduplicated.
+func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 
-// Expire deletes a durable entity, with its timers, once its state has not changed for d. It applies
-// to states that are written while the option is set, and ends when you remove the option. New panics
-// if the kind is not Durable.
-func Expire(d time.Duration) Option { return func(k *kind) { k.expire = d } }
+// Expire deletes an entity, with its timers, once its state has not changed for d. It applies to states
+// that are written while the option is set, and ends when you remove the option.
+func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } }
 
 // Idle evicts an entity from memory once it has had no call for d. A durable entity is reloaded by
-// its next call; the default is DefaultIdle. An in-memory entity loses its state, but is not
-// evicted while it has a timer; the default is never.
-func Idle(d time.Duration) Option { return func(k *kind) { k.idle = d } }
+// its next call; the default is 10 minutes. An in-memory entity loses its state, but is not
+// evicted while it has a timer, including that of Expire; the default is never.
+func Idle(d time.Duration) Option { return func(k *kind) { k.cfg.Idle = d } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with
-// ResourceExhausted. The default is DefaultMailbox.
-func Mailbox(calls int) Option { return func(k *kind) { k.mailbox = calls } }
+// ResourceExhausted. The default is 1,000.
+func Mailbox(calls int) Option { return func(k *kind) { k.cfg.MaxQueued = calls } }
 
 // MaxEntities limits how many entities of the kind a node holds in memory. At the limit, a
 // durable kind evicts an idle entity. If it cannot, or is not durable, calls to new entities fail
-// with ResourceExhausted. Handoffs may exceed the limit. The default is DefaultMaxEntities.
-func MaxEntities(entities int) Option { return func(k *kind) { k.maxEntities = entities } }
+// with ResourceExhausted. Handoffs may exceed the limit. The default is 10 million.
+func MaxEntities(entities int) Option { return func(k *kind) { k.cfg.MaxEntities = entities } }
 
-// InterruptAfter sets how long a handoff waits before it cancels the running calls and redirects
-// the queued ones to the new owner. It still waits for the handlers to return. The default is
-// node.DefaultInterruptAfter.
-func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.interruptAfter = d } }
+// InterruptAfter sets how long the handoff of an in-memory kind waits before it cancels the running calls
+// and redirects the queued ones to the new owner. It still waits for the handlers to return. The default
+// is 5 s.
+func InterruptAfter(d time.Duration) Option { return func(k *kind) { k.cfg.Memory.InterruptAfter = d } }
 
-// Takeovers lets a key's fallback owner serve it as soon as the owner is unreachable. Otherwise
+// Takeovers lets a fallback owner serve an in-memory entity as soon as the owner is unreachable. Otherwise
 // calls wait until the owner is declared dead (several seconds). The entity starts with a new
 // state on the fallback owner, and changes made there are lost if the owner turns out to be alive.
 // Durable kinds always allow takeovers, and lose no state.
-func Takeovers() Option { return func(k *kind) { k.takeovers = true } }
+func Takeovers() Option { return func(k *kind) { k.cfg.Memory.Takeovers = true } }
 
-// CheckState sets whether the state is encoded, decoded and compared after every call. If it would
-// not survive a handoff, the call fails with Internal, and the error and the log name the field.
-// The check is slow and meant for development. By default it runs only in sim.Test, where it also
-// fails the test.
-func CheckState(on bool) Option { return func(k *kind) { k.check = &on } }
-
-// New declares a kind. name is its service name, such as "cart" for the methods cart.Add and
-// cart.Show.
+// Merge sets how to resolve a conflict, in which an in-memory entity has changed on two nodes. That can
+// happen after a network partition, or after a node was wrongly declared dead. fn receives both
+// states, ordered by their last change, and returns the state to keep; nil means newer. It may
+// modify and return either. The states may have a common history. If fn panics, both copies are
+// kept and the merge is retried.
 //
-// New panics if S cannot be encoded, or has fields that would be lost when an entity moves, such as
-// unexported ones. To drop a field on purpose, tag it `msgpack:"-"`.
-func New[S any](name string, opts ...Option) Kind[S] {
-	spec := rpc.NewMethod[S, S](name + ".State").Spec() // panics on a bad name or type
-	if err := (stateCheck{}).check(reflect.TypeFor[S](), name); err != nil {
-		panic("entity: " + err.Error())
+// Without Merge, or if either state cannot be decoded, the newer state wins. Every conflict is
+// counted and logged.
+func Merge[S any](fn func(key string, newer, older *S) *S) Option {
+	return func(k *kind) {
+		requireState[S](k, "Merge")
+		k.cfg.Memory.Merge = func(key string, newer, older backend.State) (backend.State, error) {
+			a, errNewer := k.codec.Decode(&newer)
+			b, errOlder := k.codec.Decode(&older)
+			if errNewer != nil || errOlder != nil {
+				return newer, nil
+			}
+			merged, _, err := k.codec.Encode(cmp.Or(fn(key, a.(*S), b.(*S)), a.(*S)), newer)
+			if err != nil {
+				return merged, err
+			}
+			return merged, nil
+		}
 	}
-	k := newKind(name, func() any { return new(S) })
-	k.hasMarshaller = rpcstate.OfSpec(spec).Reply.Custom
-	for _, o := range opts {
-		o(k)
-	}
-	if k.expire > 0 && !k.durable {
-		panic("entity: Expire needs Durable; use Idle for the in-memory kind " + name)
-	}
-	if k.durable && k.idle == 0 {
-		k.idle = DefaultIdle
-	}
-	return Kind[S]{k}
 }
 
-func newKind(name string, newState func() any) *kind {
-	k := &kind{name: name, builtin: entityrpc.Of(name), schema: 1, mailbox: DefaultMailbox, maxEntities: DefaultMaxEntities, newState: newState}
-	k.initialHash = sync.OnceValue(func() uint64 {
-		state, _ := k.encodeGuarded(nil, k.newState())
-		return stateHash(state)
-	})
-	return k
+// Schema sets the version of the state's shape, from 1, which is the default. Raise it whenever you remove,
+// rename or reinterpret a field.
+//
+// migrate converts a state with the lower version from; decode it with rpc.Decode into the type
+// that it had then. It runs for every call until the entity's next change stores the result. If migrate is
+// nil, an old state is decoded as it is, and loses the fields that S lacks.
+//
+// A node never damages a state that it does not fully understand. It rejects calls to a state with
+// a higher version. It also rejects changes to a state with the same version that has a
+// field which S lacks. Both errors are Unavailable, because an upgrade resolves them.
+func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, error)) Option {
+	return func(k *kind) {
+		requireState[S](k, "Schema")
+		k.require(version > 0, "schema versions start at 1")
+		if k.codec.Schema = version; migrate != nil {
+			k.codec.Migrate = func(from uint32, state []byte) (any, error) {
+				migrated, err := migrate(from, bytes.Clone(state))
+				return cmp.Or(migrated, new(S)), err
+			}
+		}
+	}
 }
 
-func (k *kind) decode(encoded []byte) (any, error) {
-	state := k.newState()
-	return state, rpc.Decode(encoded, state)
+func requireState[S any](k *kind, option string) {
+	k.require(reflect.TypeFor[S]() == k.codec.Type, "%s for %v, but the state is %v", option, reflect.TypeFor[S](), k.codec.Type)
 }
-
-// Name returns the name of the kind.
-func (k Kind[S]) Name() string { return k.name }

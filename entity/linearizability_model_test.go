@@ -52,16 +52,18 @@ const periodicTicks = 3
 type journalKind struct {
 	append  entity.Method[journal, appendRequest, appendReply]
 	length  entity.Method[journal, struct{}, int]
+	peek    entity.Query[journal, struct{}, int] // the same as length
 	fire    entity.Method[journal, timerEvent, struct{}]
 	receive entity.Method[journal, journalMessage, struct{}]
 }
 
 func newJournalKind() *journalKind {
-	// Eviction makes entities reload. The state check would take most of the run's time.
-	kind := entity.New[journal]("journal", entity.Durable(), entity.Idle(10*time.Second), entity.CheckState(false))
+	// Eviction makes entities reload.
+	kind := entity.New[journal]("journal", entity.Idle(10*time.Second))
 	return &journalKind{
 		append:  entity.NewMethod[appendRequest, appendReply](kind, "Append"),
 		length:  entity.NewMethod[struct{}, int](kind, "Length"),
+		peek:    entity.NewQuery[struct{}, int](kind, "Peek"),
 		fire:    entity.NewMethod[timerEvent, struct{}](kind, "Fire"),
 		receive: entity.NewMethod[journalMessage, struct{}](kind, "Receive"),
 	}
@@ -72,6 +74,7 @@ func (k *journalKind) serve(host *entity.Host, caller rpc.Caller) {
 		return k.handleAppend(ctx, caller, j, req)
 	})
 	k.length.Handle(host, func(_ *entity.Context, j *journal, _ *struct{}) (*int, error) { return new(len(j.Log)), nil })
+	k.peek.Handle(host, func(_ *entity.Context, j *journal, _ *struct{}) (*int, error) { return new(len(j.Log)), nil })
 	k.fire.Handle(host, func(ctx *entity.Context, j *journal, set *timerEvent) (*struct{}, error) {
 		j.Timers = append(j.Timers, timerEvent{Action: "fire", Name: set.Name, ID: set.ID, At: time.Now().UnixMicro()})
 		ticks := 0
@@ -101,7 +104,7 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 		j.Timers = append(j.Timers, timerEvent{Action: "cancel", Name: req.Timer})
 		ctx.CancelTimer(req.Timer)
 	} else if req.Timer != "" {
-		set, when := timerEvent{Action: "set", Name: req.Timer, ID: req.ID, Ticks: 1, At: time.Now().Add(req.Delay).UnixMicro()}, entity.In(req.Delay)
+		set, when := timerEvent{Action: "set", Name: req.Timer, ID: req.ID, Ticks: 1, At: time.Now().Add(req.Delay).UnixMicro()}, entity.After(req.Delay)
 		if req.Periodic {
 			set.Ticks, when = periodicTicks, entity.Every(req.Delay)
 		}

@@ -218,7 +218,11 @@ func (s *simulation) read(r *rand.Rand, key string) {
 	ctx, cancel := callContext(r)
 	defer cancel()
 	op := linearize.Op{Key: key, Call: int64(s.cluster.Now())}
-	length, err := s.kind.length.Call(ctx, s.randomCaller(r), key, nil)
+	call := s.kind.length.Call
+	if r.IntN(2) == 0 {
+		call = s.kind.peek.Call
+	}
+	length, err := call(ctx, s.randomCaller(r), key, nil)
 	if op.Return, op.Outcome = int64(s.cluster.Now()), linearize.OutcomeOf(err); err == nil {
 		op.Length = *length
 	}

@@ -137,12 +137,12 @@ func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 			key := h.fundedKeys(t, a, 1)[0]
 			losing.Store(true)
 			a.SetNodeServing(false)
-			testkit.Eventually(t, timeout, "b has imported it", func() bool { return len(h.active(b)) == 1 })
+			testkit.Eventually(t, timeout, "b has imported it", func() bool { return metric(b, "") == 1 })
 			h.Cut("a", "b")
 			a.SetNodeServing(true)
 			h.Agree(a)
 			h.Agree(b)
-			if len(h.active(a)) == 0 {
+			if metric(a, "") == 0 {
 				t.Fatal("the ack has arrived")
 			}
 			h.deposit(h.Node(writer), key, 1)

@@ -3,27 +3,34 @@ package entity
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Method is a typed method of a Kind. It is immutable.
+// Method is a typed method of a Kind: it may change its entity. It is immutable.
 type Method[S, Req, Reply any] struct {
 	kind *kind
 	rpc  rpc.Method[Req, Reply]
 }
 
-// NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it
-// with the entity's key. Options and panics are those of rpc.NewMethod. rpc.Inline is not allowed,
-// because calls block in the entity's mailbox. The names ActiveKeys, DeleteState, DeleteTimer,
-// InspectState, ListStates and WatchEvents are reserved.
+// NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it with the
+// entity's key. Options and panics are those of rpc.NewMethod, except that rpc.Inline does not apply. The
+// names DeleteState, DeleteTimer, InspectState, ListStates and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
-	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.name+"."+name, opts...)}
-	rpcstate.OfSpec(m.rpc.Spec()).Durable = k.durable
-	if rpcstate.OfSpec(m.rpc.Spec()).Inline {
-		panic("entity: " + m.Name() + " cannot be inline, because its handler waits for its turn")
-	}
+	m := declare[Req, Reply](k, name, opts)
+	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).CachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
+	return m
+}
+
+func declare[Req, Reply, S any](k Kind[S], name string, opts []rpc.MethodOption) Method[S, Req, Reply] {
+	k.kind.require(name != "" && !strings.Contains(name, ".") && !entityrpc.Reserved(name), "the name %q is empty, has a dot, or is reserved", name)
+	ofKind := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = k.kind.cfg.Durable }
+	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.Name()+"."+name, append([]rpc.MethodOption{ofKind}, opts...)...)}
+	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).Inline, "%s cannot be inline, because its calls may wait", name)
 	return m
 }
 
@@ -32,9 +39,6 @@ func (m Method[S, Req, Reply]) Name() string { return m.rpc.Name() }
 
 // RPC returns the underlying rpc.Method.
 func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
-
-// Kind returns the name of the method's kind.
-func (m Method[S, Req, Reply]) Kind() string { return m.kind.name }
 
 // Call calls the method on the entity with the given key, on whichever node owns it. Errors are
 // those of rpc.Method.Call, and ResourceExhausted if the entity is overloaded.
@@ -51,93 +55,103 @@ func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key strin
 	return m.rpc.Call(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
-// Send makes a one-way call. See rpc.Method.Send. If it is executed, it runs before the calls to
-// the same entity that are made through c after Send has returned.
+// Notify makes a one-way call, which is not stored and may be dropped. If it is executed, it runs before
+// the entity's methods that you call through c afterwards. In a handler it is not part of the
+// transaction; use Send there. See rpc.Method.Notify.
 func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
 	return m.rpc.Notify(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
-// Enqueue makes a durable call and returns its id. See rpc.Method.Enqueue.
+// Send stores a message for the entity, and returns its id. See rpc.Method.Send.
+//
+// With a handler's context, the message is sent if and only if the handler's call commits, and c may be
+// nil. Its reply is discarded. An in-memory kind does not store it: it is delivered at most once, has at
+// most 64 KiB, and cannot be delayed.
 func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
 	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
 
-// Await waits for the reply of a durable call.
+// Await waits for the reply to a message. See rpc.Method.Await.
 func (m Method[S, Req, Reply]) Await(ctx context.Context, c rpc.Caller, id string) (*Reply, error) {
 	return m.rpc.Await(ctx, c, id)
 }
 
-// CachedRead is an option for a method that only reads. A durable kind then serves it from the last
-// committed state in memory, without waiting for other calls or for the store, so it keeps working
-// while the store is down. It sees all changes made through the same node. It may miss changes made
-// through other nodes for a second, or for as long as the store is down or takes more than 100 ms
-// to respond. A handler that changes anything fails with FailedPrecondition.
-func CachedRead() rpc.MethodOption { return func(s *rpc.Spec) { rpcstate.OfSpec(s).CachedRead = true } }
-
-// Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival
-// order. fn may modify state and return parts of it, because the reply is encoded before the next
-// call starts. It must not use state after it returns. It may retain req, even a []byte.
-//
-// If fn returns an error, a durable kind rolls back its changes, and an in-memory kind keeps them.
+// Handle registers fn as the method's handler on h. Each entity runs one call at a time, in arrival order.
+// fn gets its own copy of the state, which it may modify until it returns, and return parts of. If it fails
+// or panics, or its caller gives up first, the call changes nothing.
 //
 // Handle panics if h already serves the method, or if the kind is durable and h has no store.
 func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
-	r := h.registryOf(m.kind)
-	r.declare(m.rpc.Spec())
-	if r.durable {
-		r.handleDurable(&durableMethod{spec: m.rpc.Spec(), zeroReply: func() any { return new(Reply) }, run: func(c *Context, state, req any) (any, error) {
-			reply, err := fn(c, state.(*S), req.(*Req))
-			if reply == nil {
-				reply = new(Reply)
-			}
-			return reply, err
-		}})
-		return
-	}
-	m.rpc.Handle(mailboxRegistrar{h.node}, func(ctx context.Context, req *Req) (*Reply, error) {
-		queued := queuedOf(ctx)
-		c, err := r.begin(ctx, queued)
-		if c == nil || err != nil {
-			return nil, err
+	h.handle(m.kind, m.untyped(fn))
+}
+
+// untyped wraps a handler, which works on values, for the runtime, which has the encoded state.
+func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, error)) *runtime.Method {
+	m.kind.require(fn != nil, "the handler of %s is nil", m.Name())
+	codec := m.kind.codec
+	return &runtime.Method{Spec: m.rpc.Spec(), NewReply: func() any { return new(Reply) }, Handle: func(r *runtime.Run, req any) (any, error) {
+		before := r.State()
+		state, invalid := codec.Decode(&before)
+		if invalid != nil {
+			return nil, r.StateError(invalid)
 		}
-		if err := c.prepare(queued); err != nil {
-			return nil, err
-		}
-		if raw, borrowed := any(req).(*[]byte); borrowed { // it may become part of the state
+		if raw, borrowed := req.(*[]byte); borrowed { // the handler may cache it
 			*raw = slices.Clone(*raw)
 		}
-		c.running = true
-		reply, err := fn(c, c.entity.state.(*S), req)
-		c.running = false
-		_ = c.closeChunks(nil)                      // the state has changed in any case
-		if r.checked && (err != nil || !c.forget) { // the state is kept
-			if fault := c.checkState(c.entity.state); fault != nil {
-				err = fault
-			}
+		reply, err := fn(&Context{r, r}, state.(*S), req.(*Req))
+		if reply == nil {
+			reply = new(Reply)
 		}
-		c.apply(err == nil)
+		if err != nil || r.Deleted() {
+			return reply, err
+		}
+		if after, changed, invalid := codec.Encode(state, before); invalid != nil {
+			err = r.StateError(invalid)
+		} else if changed {
+			err = r.SetState(after)
+		}
 		return reply, err
-	})
+	}}
 }
 
-func (r *registry) durableHandler(m *durableMethod) *rpc.Handler {
-	return &rpc.Handler{
-		Spec: m.spec, Mailbox: true, StoreClock: r.clock,
-		Serve: func(ctx context.Context, req any) (any, error) { return r.serveDurable(ctx, m, req) },
+// Query is a typed query of a Kind: it reads an entity without taking its turn. Queries run concurrently
+// with each other and with a method, on the last committed state. Those of a durable kind are
+// linearizable, and cost one read from the store. A Query is immutable.
+type Query[S, Req, Reply any] struct{ method Method[S, Req, Reply] }
+
+// NewQuery declares a query of a kind, like NewMethod. It is always rpc.Idempotent.
+func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Query[S, Req, Reply] {
+	m := declare[Req, Reply](k, name, append(slices.Clip(opts), rpc.Idempotent()))
+	spec := rpcstate.OfSpec(m.rpc.Spec())
+	k.kind.require(spec.Attempts == 0 && spec.Backoff == 0, "rpc.MessageRetries does not apply to the query %s", name)
+	return Query[S, Req, Reply]{m}
+}
+
+// CachedRead lets a query of a durable kind read the state in its owner's memory, so that it keeps
+// working while the store is down. It sees all changes made through the same node. It may miss changes made
+// through other nodes for a second, or for as long as the store is down or takes more than 100 ms
+// to respond. Any other declaration with this option panics.
+func CachedRead() rpc.MethodOption {
+	return func(s *rpc.Spec) {
+		if rpcstate.OfSpec(s).CachedRead = true; !rpcstate.OfSpec(s).Durable {
+			panic("entity: CachedRead applies to the queries of durable kinds, not to " + s.Name())
+		}
 	}
 }
 
-func (r *registry) handleDurable(m *durableMethod) {
-	if err := r.host.node.Register(r.durableHandler(m)); err != nil {
-		panic(err)
-	}
+// Name returns the full name of the query, such as "cart.Show".
+func (q Query[S, Req, Reply]) Name() string { return q.method.Name() }
+
+// Call queries the entity with the given key. One that does not exist has the zero state. Errors are those
+// of rpc.Method.Call. A handler may query any entity, and sees its own as it was before the call.
+func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
+	return q.method.Call(ctx, c, key, req, opts...)
 }
 
-// mailboxRegistrar sets rpc.Handler.Mailbox on the handlers that it registers.
-type mailboxRegistrar struct{ rpc.Registrar }
-
-// Register implements rpc.Registrar.
-func (m mailboxRegistrar) Register(h *rpc.Handler) error {
-	h.Mailbox = true
-	return m.Registrar.Register(h)
+// Handle registers fn like Method.Handle. If fn modifies the state, or attempts any other effect, the
+// query fails with FailedPrecondition.
+func (q Query[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
+	m := q.method.untyped(fn)
+	m.Query = true
+	h.handle(q.method.kind, m)
 }

@@ -126,9 +126,9 @@ func TestNodeWithAnotherStorageClassServesNothing(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		a, _ := h.start("a"), h.start("b")
 		h.depositAll(a, 1)
-		other, texts := entity.New[Account]("account"), []string{"is in memory on this node", "durable on a, b"}
+		other, texts := entity.New[Account]("account", entity.InMemory()), []string{"is in memory on this node", "durable on a, b"}
 		if h.store == nil {
-			other, texts = entity.New[Account]("account", entity.Durable()), []string{"is durable on this node", "in memory on a, b"}
+			other, texts = entity.New[Account]("account"), []string{"is durable on this node", "in memory on a, b"}
 		}
 		h.Setup = func(n *node.Node) {
 			var opts []entity.HostOption

@@ -27,9 +27,12 @@ func testTimers(t *testing.T) {
 	h := newHarness(t)
 	amount := 1
 	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		return "", h.add.After(ctx, 500*time.Millisecond, &amount)
+		return "", h.add.SetTimer(ctx, h.add.Name(), entity.After(500*time.Millisecond), &amount)
 	}
-	h.actions["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { h.add.Cancel(ctx); return "", nil }
+	h.actions["cancel"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+		ctx.CancelTimer(h.add.Name())
+		return "", nil
+	}
 	var timerCalls atomic.Int64
 	h.client = func(ctx context.Context, call *rpc.Call, next rpc.Invoker) error {
 		if call.Metadata["mesh-entity-timer"] != "" && timerCalls.Add(1)%4 == 1 {
@@ -110,25 +113,16 @@ func TestEntitiesMove(t *testing.T) {
 	}
 	close(stop)
 	callers.Wait()
-	if keys := activeKeys(t, h, first); len(keys) != 1600 {
-		t.Errorf("%d entities", len(keys))
-	}
-	var sum int
-	if err := h.add.Broadcast(t.Context(), first, new(int), func(key string, a *Account, err error) {
+	var count, sum int
+	for e, err := range h.kind.List(t.Context(), first, "") {
 		if err != nil {
-			t.Errorf("%s: %v", key, err)
-			return
+			t.Fatal(err)
 		}
-		sum += a.Balance
-	}); err != nil || int64(sum) != calls.Load() {
-		t.Errorf("%d of %d changes, %v", sum, calls.Load(), err)
+		count, sum = count+1, sum+h.deposit(first, e.Key, 0)
 	}
-	defer func() {
-		if recover() != "enough" {
-			t.Error("a panic in Broadcast's done did not reach its caller")
-		}
-	}()
-	_ = h.add.Broadcast(t.Context(), first, new(int), func(string, *Account, error) { panic("enough") })
+	if count != 1600 || int64(sum) != calls.Load() {
+		t.Errorf("%d entities with %d of %d changes", count, sum, calls.Load())
+	}
 }
 
 // New panics for state types that would lose data in a handoff.
@@ -146,13 +140,13 @@ func TestNewRejectsLossyStateTypes(t *testing.T) {
 		cache      int `msgpack:"-"`
 	}
 	for want, f := range map[string]func(){
-		"a.hidden is not exported":       func() { entity.New[lost]("a") },
-		"a.Shown.hidden is not exported": func() { entity.New[struct{ Shown []*lost }]("a") },
-		"b.hidden is not exported":       func() { entity.New[inner]("b") },
+		"a.hidden is not exported":       func() { entity.New[lost]("a", entity.InMemory()) },
+		"a.Shown.hidden is not exported": func() { entity.New[struct{ Shown []*lost }]("a", entity.InMemory()) },
+		"b.hidden is not exported":       func() { entity.New[inner]("b", entity.InMemory()) },
 		"func":                           func() { entity.New[struct{ F func() }]("a") },
-		"bad method name":                func() { entity.New[Account]("a b") },
-		"cannot be inline":               func() { entity.NewMethod[int, int](entity.New[Account]("a"), "B", rpc.Inline()) },
-		"":                               func() { entity.New[open]("a") },
+		"bad kind":                       func() { entity.New[Account]("a b") },
+		"cannot be inline":               func() { entity.NewMethod[int, int](entity.New[Account]("a", entity.InMemory()), "B", rpc.Inline()) },
+		"":                               func() { entity.New[open]("a", entity.InMemory()) },
 	} {
 		func() {
 			defer func() {
@@ -217,7 +211,7 @@ func TestNestedCallsWhileMoving(t *testing.T) {
 func TestReplyAliasingStateIsStable(t *testing.T) {
 	type blob struct{ Data []byte }
 	h := newHarness(t)
-	kind := entity.New[blob]("blob")
+	kind := entity.New[blob]("blob", entity.InMemory())
 	flip := entity.NewMethod[[]byte, []byte](kind, "Flip")
 	serve := func(n *node.Node) {
 		flip.Handle(entity.NewHost(n), func(_ *entity.Context, b *blob, _ *[]byte) (*[]byte, error) {

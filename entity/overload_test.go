@@ -58,7 +58,7 @@ func TestGoodputUnderOverload(t *testing.T) {
 					if goodput < 0.8 {
 						t.Errorf("goodput is %.0f %% of the capacity; want at least 80 %%", 100*goodput)
 					}
-					if shed := int64(h.hostOf(c.Node(0)).Shed("account")); shed < failed*9/10 || shed > failed || shed == 0 {
+					if shed := int64(metric(c.Node(0), "_shed_total")); shed < failed*9/10 || shed > failed || shed == 0 {
 						t.Errorf("%d calls failed, and %d are counted", failed, shed)
 					}
 					if lines := strings.Count(h.log.String(), "overloaded entity rejected a call"); lines < 1 || lines > 5 {

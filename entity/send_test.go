@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-	"weak"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -18,14 +17,9 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-func (h *harness) hostOf(n *node.Node) *entity.Host {
-	host, _ := h.hosts.Load(n.Name())
-	return host.(weak.Pointer[entity.Host]).Value()
-}
-
 // appender declares a method that appends its request to a list, and returns the list.
 func appender() (entity.Method[[]int, int, []int], func(*node.Node)) {
-	m := entity.NewMethod[int, []int](entity.New[[]int]("list", entity.CheckState(false)), "Append")
+	m := entity.NewMethod[int, []int](entity.New[[]int]("list", entity.InMemory()), "Append")
 	return m, func(n *node.Node) {
 		m.Handle(entity.NewHost(n), func(_ *entity.Context, list *[]int, i *int) (*[]int, error) {
 			*list = append(*list, *i)

@@ -55,7 +55,7 @@ func (level) MarshalText() ([]byte, error)        { return []byte("low"), nil }
 // rejection returns why a state cannot have a field of type T, or "".
 func rejection[T any]() (why string) {
 	defer func() { why, _ = recover().(string) }()
-	entity.New[struct{ F T }]("a")
+	entity.New[struct{ F T }]("a", entity.InMemory())
 	return ""
 }
 
@@ -91,10 +91,10 @@ func TestStateKeepsRawRequests(t *testing.T) {
 	t.Parallel()
 	testcluster.Run(t, func(t *testing.T) {
 		h := newHarness(t)
-		swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob"), "Swap")
+		swap := entity.NewMethod[[]byte, string](entity.New[[]byte]("blob", entity.InMemory()), "Swap")
 		h.extra = func(*node.Node) {
 			swap.Handle(h.host, func(ctx *entity.Context, state, req *[]byte) (*string, error) {
-				if err := h.add.After(ctx, 0, nil); rpc.CodeOf(err) != rpc.InvalidArgument {
+				if err := h.add.SetTimer(ctx, h.add.Name(), entity.After(0), nil); rpc.CodeOf(err) != rpc.InvalidArgument {
 					t.Errorf("a timer of another kind: %v", err)
 				}
 				before := string(*state)

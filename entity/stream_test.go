@@ -13,40 +13,40 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
 )
 
-// withStream adds an action that increments the balance, and sends it in three chunks, a second
+// withStream serves Say, which increments the balance, and sends it in three chunks, a second
 // apart. It returns the number of runs.
 func (h *harness) withStream() (runs *int) {
 	runs = new(int)
-	h.actions["stream"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
+	say := func(ctx *entity.Context, a *Account, _ *struct{}, send func(*string) error) (*string, error) {
 		*runs++
 		for i := range 3 {
-			if err := ctx.SendChunk(fmt.Sprintf("%d.%d", a.Balance+1, i)); err != nil {
-				return "", err
+			if err := send(new(fmt.Sprintf("%d.%d", a.Balance+1, i))); err != nil {
+				return nil, err
 			}
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
-				return "", ctx.Err()
+				return nil, ctx.Err()
 			}
 		}
 		a.Balance++
-		return "done", nil
+		return new("done"), nil
 	}
+	h.extra = func(*node.Node) { h.say.Handle(h.host, say) }
 	return runs
 }
 
 // stream returns the chunks and then the reply or the error's code. during runs at the first chunk.
-func (h *harness) stream(n *node.Node, key string, during func() error, opts ...rpc.CallOption) string {
+func (h *harness) stream(n rpc.Caller, key string, during func() error, opts ...rpc.CallOption) string {
 	var all []string
-	reply, err := h.do.Stream(h.t.Context(), n, key, new("stream"), func(chunk []byte) error {
-		var text string
-		err := rpc.Decode(chunk, &text)
-		if all = append(all, text); len(all) == 1 && during != nil {
+	reply, err := h.say.Stream(h.t.Context(), n, key, nil, func(text *string) error {
+		if all = append(all, *text); len(all) == 1 && during != nil {
 			return during()
 		}
-		return err
+		return nil
 	}, append(opts, rpc.Timeout(time.Minute))...)
 	if err != nil {
 		return strings.Join(append(all, rpc.CodeOf(err).String()), " ")
@@ -75,7 +75,9 @@ func TestStreamedReply(t *testing.T) {
 		}), "1.0 1.1 1.2 done")
 		expectText(t, "local", h.stream(b, key, nil), "2.0 2.1 2.2 done")
 		expectText(t, "a caller that disconnects", h.stream(a, key, func() error { return rpc.Canceled }), "3.0 Canceled")
-		h.mustDo(a, key, "stream") // without chunks
+		if _, err := h.say.Call(t.Context(), a, key, nil); err != nil { // without chunks
+			t.Fatal(err)
+		}
 		expectText(t, "while its owner leaves", h.stream(a, key, func() error {
 			go h.Stop("b") //nolint:errcheck // the balance below shows a failure
 			return nil
@@ -138,6 +140,9 @@ func TestStreamedReplyStartsOnLatestState(t *testing.T) {
 // Three calls compete: one runs at the old owner, one waits in its mailbox, and one arrives at the new owner.
 func TestStreamedCallsTakeTurnsWhileTheKeyMoves(t *testing.T) {
 	forBothKinds(t, func(t *testing.T, h *harness) {
+		if h.store == nil {
+			h = newHarness(t, entity.InterruptAfter(time.Minute))
+		}
 		h.withStream()
 		a, b := h.start("a"), h.start("b")
 		h.Agree()
@@ -150,7 +155,7 @@ func TestStreamedCallsTakeTurnsWhileTheKeyMoves(t *testing.T) {
 		}), "1.0 1.1 1.2 done")
 		expectText(t, "the second", <-later, "2.0 2.1 2.2 done")
 		expectText(t, "the third", <-later, "3.0 3.1 3.2 done")
-	}, entity.InterruptAfter(time.Minute))
+	})
 }
 
 func TestStreamedReplySurvivesAStallOfItsOwner(t *testing.T) {
@@ -206,4 +211,27 @@ func TestCrashAfterTheLastChunkAbortsTheCall(t *testing.T) {
 		}), "1.0 1.1 1.2 Aborted")
 		expectText(t, "the next call", h.stream(a, key, nil), "1.0 1.1 1.2 done")
 	})
+}
+
+func TestClientStreams(t *testing.T) {
+	t.Parallel()
+	for want, create := range map[string]func(testing.TB, ...entity.Option) *harness{"2.0 Unavailable": newHarness, "2.0 Aborted": newDurableHarness} {
+		h := create(t)
+		runs, cfg := h.withStream(), h.simulation(2)
+		cfg.Setup = func(_ int, n *node.Node) { h.Setup(n); h.host = nil }
+		sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
+			h.t = t
+			client, err := c.Client(t.Context(), 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			key := keyAt(c.Node(1))
+			expectText(t, "the reply", h.stream(client, key, nil), "1.0 1.1 1.2 done")
+			expectText(t, "a caller that stops", h.stream(client, key, func() error { return rpc.NotFound }), "2.0 NotFound")
+			expectText(t, "a crash", h.stream(client, key, func() error { c.Crash(1); return nil }), want)
+			if *runs != 3 {
+				t.Errorf("%d runs for 3 calls", *runs)
+			}
+		})
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"weak"
 
 	"github.com/rs/zerolog"
 
@@ -15,15 +14,6 @@ import (
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
 )
-
-// active returns the keys of the entities in the memory of a node. nil has none.
-func (h *harness) active(n *node.Node) []string {
-	if n == nil {
-		return nil
-	}
-	host, _ := h.hosts.Load(n.Name())
-	return host.(weak.Pointer[entity.Host]).Value().Active("account")
-}
 
 func ownedBy(n *node.Node, key string) bool {
 	_, owner := n.TableOf("account").Lookup(key)
@@ -73,7 +63,7 @@ func TestTimerOfUnknownMethodExpires(t *testing.T) {
 	hs := newHarness(t, entity.Idle(time.Minute))
 	gone := entity.NewMethod[int, int](hs.kind, "Gone")
 	hs.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		return "", gone.After(ctx, time.Second, nil)
+		return "", gone.SetTimer(ctx, gone.Name(), entity.After(time.Second), nil)
 	}
 	cfg := sim.Config{
 		Nodes: 1, Seed: 1, Table: router.Params{Partitions: 1 << 8}, Profile: membership.Local, Logger: zerolog.New(&hs.log),
@@ -85,12 +75,12 @@ func TestTimerOfUnknownMethodExpires(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Minute)
-		if tries := strings.Count(hs.log.String(), "entity timer failed"); len(hs.active(c.Node(0))) != 1 || tries > 20 {
-			t.Errorf("%d entities, after %d tries", len(hs.active(c.Node(0))), tries)
+		if tries := strings.Count(hs.log.String(), "entity timer failed"); metric(c.Node(0), "") != 1 || tries > 20 {
+			t.Errorf("%d entities, after %d tries", metric(c.Node(0), ""), tries)
 		}
 		time.Sleep(5 * time.Minute)
-		if ended := strings.Count(hs.log.String(), "entity timer dropped"); len(hs.active(c.Node(0))) != 0 || ended != 1 {
-			t.Errorf("%d entities, %d timers have ended", len(hs.active(c.Node(0))), ended)
+		if ended := strings.Count(hs.log.String(), "entity timer dropped"); metric(c.Node(0), "") != 0 || ended != 1 {
+			t.Errorf("%d entities, %d timers have ended", metric(c.Node(0), ""), ended)
 		}
 	})
 }

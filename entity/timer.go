@@ -1,192 +1,66 @@
 package entity
 
 import (
-	"context"
-	"crypto/rand"
-	"slices"
+	"cmp"
 	"time"
-	"weak"
 
-	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// timerMetadata is the metadata key for the id of the timer that makes a call.
-const timerMetadata = "mesh-entity-timer"
-
-// timers holds an in-memory entity's pending timers, which move with it. A nil *timers is empty.
+// Schedule says when a timer fires. The zero value fires once, immediately.
 //
-// Invariant: a timer stays in the list until its call has completed. So it runs once, even if it is
-// due during a handoff.
-type timers struct{ list []*timer }
-
-type timer struct {
-	timerRecord
-	alarm *time.Timer // nil until started
+// A periodic timer never overlaps with itself. If it misses ticks, because the cluster was down or
+// its handler was slow or failing, it fires once for all of them, and then continues with the next
+// tick in the future.
+type Schedule struct {
+	when schedule.Schedule
+	err  error
 }
 
-// rearm sets the next tick of the periodic timer that made this call, unless the handler has
-// replaced or canceled it. periodic is empty for other timers.
-func (c *Context) rearm(name, periodic string, due time.Time, body []byte) {
-	if periodic == "" || c.effects != nil && slices.ContainsFunc(c.effects.timers, func(t timerChange) bool { return t.name == name }) {
-		return
+// After fires once, after d.
+func After(d time.Duration) Schedule { return Schedule{when: schedule.After(d)} }
+
+// At fires once, at t, or immediately if t has passed. A durable kind follows the wall clocks of the
+// majority of the members.
+func At(t time.Time) Schedule { return Schedule{when: schedule.At(t)} }
+
+// Every fires at a fixed rate, first after one period. The period must be at least 1 ms.
+func Every(period time.Duration) Schedule {
+	when, err := schedule.Every(period)
+	return Schedule{when, err}
+}
+
+// Cron fires at the times that a cron expression matches. The expression has five fields (minute,
+// hour, day of month, month, day of week), or is a descriptor such as "@daily". zone is an IANA
+// time zone such as "Europe/Berlin"; empty means UTC. As in cron(8), a day matches if either of its
+// two fields does, unless one starts with "*". When daylight saving time skips a matching
+// time, the timer fires that much later; when it repeats one, the timer fires once, unless it runs in every hour.
+func Cron(expression, zone string) Schedule {
+	when, err := schedule.Cron(expression, zone)
+	return Schedule{when, err}
+}
+
+// SetTimer sets a timer that calls the method with req on the current entity, if the call succeeds. It
+// replaces the entity's timer with the same name, which has 1 to 256 bytes and does not start with "mesh-".
+//
+// For a durable kind, each tick takes effect exactly once. If its handler fails, the tick is retried like a
+// message. For an in-memory kind, the timer moves with its entity and keeps it in memory, a crash loses it,
+// and a tick is retried only after a transient error, such as Unavailable.
+//
+// The error is InvalidArgument if the name, the schedule or req is invalid, or if the method
+// belongs to another kind. It is ResourceExhausted if req exceeds the node's body limit.
+func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, s Schedule, req *Req) error {
+	if m.kind.cfg.Name != ctx.run.Kind() {
+		return rpc.Errorf(rpc.InvalidArgument, "%s is not a method of %s: an entity sets timers for itself only", m.Name(), ctx.run.Kind())
+	} else if s.err != nil {
+		return rpc.Errorf(rpc.InvalidArgument, "timer %q: %v", name, s.err)
 	}
-	now := c.registry.clock()
-	if schedule.IsCron(periodic) {
-		now = c.registry.wall()
-	}
-	next, err := schedule.Next(periodic, due, now)
+	body, err := rpcstate.OfSpec(m.rpc.Spec()).Request.Encode(nil, cmp.Or(req, new(Req)), 0)
 	if err != nil {
-		c.registry.log.Error().Err(err).Str("method", c.info.Method).Str("key", c.Key()).Msg("periodic timer stopped: it has no next tick")
-		return
+		return err
 	}
-	c.changeTimer(timerChange{name: name, method: c.info.Method, body: body, when: Schedule{at: next, periodic: periodic}})
-}
-
-// applyTimers removes or rearms the timer that made an in-memory call, and applies effects.timers.
-func (c *Context) applyTimers() {
-	c.sh.mu.Lock()
-	defer c.sh.mu.Unlock()
-	e := c.entity
-	if t := c.timer; t != nil {
-		e.timers = e.timers.without(t.Name)
-		c.rearm(t.Name, t.Schedule, t.Due, t.Body)
-	}
-	if c.effects == nil || len(c.effects.timers) == 0 {
-		return
-	}
-	c.registry.noteWrite(&e.writes)
-	for _, change := range c.effects.timers {
-		if e.timers = e.timers.without(change.name); change.method == "" {
-			continue
-		}
-		t := &timer{timerRecord: timerRecord{ID: rand.Text(), Name: change.name, Method: change.method, Body: change.body, Due: change.when.at, Schedule: change.when.periodic}}
-		if t.Due.IsZero() {
-			t.Due = time.Now().Add(change.when.delay)
-		}
-		e.timers = e.timers.with(t)
-		t.start(c.registry, e.key)
-	}
-}
-
-// start arms the timer. The caller holds the lock of the entity's shard.
-func (t *timer) start(r *registry, key string) {
-	if t.alarm != nil { // it was set during a takeover
-		t.alarm.Stop()
-	}
-	ref := weak.Make(r) // a pending timer must not keep a stopped node in memory
-	t.alarm = time.AfterFunc(time.Until(t.Due), func() {
-		if r := ref.Value(); r != nil {
-			r.fire(key, t)
-		}
-	})
-}
-
-// fire makes a timer's call, and retries if it fails while the timer is still pending.
-func (r *registry) fire(key string, t *timer) {
-	spec, err := dispatch.Untyped(t.Method)
-	if err != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	body := t.Body
-	err = dispatch.IsolatedCaller{Caller: r.host.node}.Invoke(ctx, &rpc.Call{
-		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: key}, Req: &body, Metadata: map[string]string{timerMetadata: t.ID},
-	})
-	if err == nil {
-		return
-	}
-	select {
-	case <-r.host.node.Done():
-		return
-	default:
-	}
-	sh, late, log := r.shard(r.host.node.ClusterTable().Partition(key)), time.Since(t.Due), r.host.node.Logger()
-	sh.mu.Lock()
-	e := sh.all[key]
-	pending := e != nil && e.timers.find(t.ID) != nil
-	if pending && late > timerExpiry && rpc.CodeOf(err) == rpc.Unimplemented {
-		e.timers = e.timers.without(t.Name)
-		sh.mu.Unlock()
-		log.Error().Err(err).Str("method", t.Method).Str("key", key).Msg("entity timer dropped: its method is no longer registered")
-		return
-	}
-	sh.mu.Unlock()
-	log.Warn().Err(err).Str("method", t.Method).Str("key", key).Bool("again", pending).Msg("entity timer failed")
-	if pending {
-		time.AfterFunc(min(max(late, minTimerBackoff), maxTimerBackoff), func() { r.fire(key, t) })
-	}
-}
-
-// A failed timer is retried after a delay equal to its lateness, within these bounds. If its method
-// is not registered, it is dropped once it is timerExpiry late. Until then the entity may move to a
-// node that has the method, as in a rolling upgrade.
-const (
-	minTimerBackoff = time.Second
-	maxTimerBackoff = time.Minute
-	timerExpiry     = 10 * time.Minute
-)
-
-func (ts *timers) find(id string) *timer {
-	if ts != nil {
-		for _, t := range ts.list {
-			if t.ID == id {
-				return t
-			}
-		}
-	}
-	return nil
-}
-
-func (ts *timers) with(t *timer) *timers {
-	if ts == nil {
-		ts = &timers{}
-	}
-	ts.list = append(ts.list, t)
-	return ts
-}
-
-// without stops the timer with a name and returns the remaining timers.
-func (ts *timers) without(name string) *timers {
-	if ts == nil {
-		return nil
-	}
-	var rest *timers
-	for _, t := range ts.list {
-		if t.Name != name {
-			rest = rest.with(t)
-		} else if t.alarm != nil {
-			t.alarm.Stop()
-		}
-	}
-	return rest
-}
-
-func (ts *timers) stop() {
-	if ts != nil {
-		for _, t := range ts.list {
-			if t.alarm != nil {
-				t.alarm.Stop()
-			}
-		}
-	}
-}
-
-func (ts *timers) start(r *registry, key string) {
-	if ts != nil {
-		for _, t := range ts.list {
-			t.start(r, key)
-		}
-	}
-}
-
-func (ts *timers) records() (list []timerRecord) {
-	if ts != nil {
-		for _, t := range ts.list {
-			list = append(list, t.timerRecord)
-		}
-	}
-	return list
+	return ctx.run.SetTimer(backend.Timer{Name: name, Method: m.Name(), Body: body, Schedule: s.when})
 }

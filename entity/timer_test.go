@@ -18,10 +18,10 @@ func TestTimerWithLongRequest(t *testing.T) {
 	longest := string(make([]byte, limit-3)) // a string of this length has a header of 3 bytes
 	h.actions[longest] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }
 	h.actions["after"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
-		if err := h.do.After(ctx, time.Second, &longest); err != nil {
+		if err := h.do.SetTimer(ctx, h.do.Name(), entity.After(time.Second), &longest); err != nil {
 			return "", err
 		}
-		return rpc.CodeOf(h.do.After(ctx, time.Second, new(longest+"x"))).String(), nil
+		return rpc.CodeOf(h.do.SetTimer(ctx, h.do.Name(), entity.After(time.Second), new(longest+"x"))).String(), nil
 	}
 	cfg := h.simulation(1)
 	cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.Transport.MaxBody = limit }

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
@@ -101,7 +102,7 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 			return &callError{dispatch.MarkNotExecuted(rpc.AsError(err), true)}
 		}
 	}
-	kind := n.Kinds.KindOf(ctx, call.Spec.Name())
+	kind := entityrpc.CatalogOf(g.node).KindOf(ctx, call.Spec.Name())
 	if m, _ := kind.Find(call.Spec.Name()); call.Timeout == 0 {
 		call.Timeout = m.Timeout
 	}

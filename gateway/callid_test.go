@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -20,13 +21,15 @@ import (
 func TestIdempotencyKey(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{})
-		err := l.nodes[1].Register(&rpc.Handler{
-			Spec: rpc.NewMethod[item, string]("cart.ID").Spec(), StoreClock: time.Now,
+		h := &rpc.Handler{
+			Spec: rpc.NewMethod[item, string]("cart.ID").Spec(),
 			Serve: func(ctx context.Context, _ any) (any, error) {
 				info, _ := rpc.InfoFrom(ctx)
 				return new(info.Metadata[callid.Metadata]), nil
 			},
-		})
+		}
+		rpcstate.OfHandler(h).StoreClock = time.Now
+		err := l.nodes[1].Register(h)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +58,7 @@ func TestCallIDMustOutlastTheMethodTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{})
 		var runs atomic.Int32
-		think := entity.NewMethod[struct{}, int](entity.New[int]("agent", entity.Durable()), "Think", rpc.MethodTimeout(2*time.Minute))
+		think := entity.NewMethod[struct{}, int](entity.New[int]("agent"), "Think", rpc.MethodTimeout(2*time.Minute))
 		think.Handle(entity.NewHost(l.nodes[1], entity.WithStore(store.NewMemory())), func(_ *entity.Context, n *int, _ *struct{}) (*int, error) {
 			runs.Add(1)
 			*n++

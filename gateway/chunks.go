@@ -2,12 +2,10 @@ package gateway
 
 import (
 	"bytes"
-	"context"
 	"net/http"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -48,14 +46,10 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 		}
 		return out.write(`{"%s":%s}`+"\n", name, value)
 	}
-	err = extension.Of(g.node).Chunks.Collect(r.Context(), wire.ServiceOf(call.Spec.Name()), call.Dest.Key, func(ctx context.Context, name, sink string, ownerOnly bool) error {
-		call.SetMetadata(name, sink)
-		call.OwnerOnly = call.OwnerOnly || ownerOnly
-		return g.node.Invoke(ctx, call)
-	}, func(chunk []byte) error {
+	err = chunks.Caller{Caller: g.node, Each: func(chunk []byte) error {
 		text, _ := formatJSON.decode(chunk)
 		return send("chunk", text)
-	})
+	}}.Invoke(r.Context(), call)
 	g.setRouteHeaders(w.Header(), call)
 	switch {
 	case err == nil:

@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -32,7 +31,7 @@ func (g *Gateway) kindMethods(r *http.Request) (entityrpc.Methods, error) {
 		return entityrpc.Methods{}, badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, wire.MaxKey))
 	}
 	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer.
-	if extension.Of(g.node).Kinds.KindOf(r.Context(), kind+".X") == nil {
+	if entityrpc.CatalogOf(g.node).KindOf(r.Context(), kind+".X") == nil {
 		if err := entityrpc.RequireKind(r.Context(), g.callerFor(r), kind); errors.Is(err, rpc.NotFound) {
 			return entityrpc.Methods{}, g.unservedError(rpc.AsError(err))
 		} else if err != nil {

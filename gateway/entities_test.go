@@ -26,17 +26,17 @@ type noteState struct {
 // with the timers "t" and "/".
 func hostNotes(l *harness, durable bool, keys ...string) {
 	l.t.Helper()
-	var kindOpts []entity.Option
+	kindOpts := []entity.Option{entity.InMemory()}
 	var hostOpts []entity.HostOption
 	if durable {
-		kindOpts, hostOpts = append(kindOpts, entity.Durable()), append(hostOpts, entity.WithStore(store.NewMemory()))
+		kindOpts, hostOpts = nil, append(hostOpts, entity.WithStore(store.NewMemory()))
 	}
 	write := entity.NewMethod[uint64, struct{}](entity.New[noteState]("note", kindOpts...), "Write")
 	for _, n := range l.nodes[1:] {
 		write.Handle(entity.NewHost(n, hostOpts...), func(ctx *entity.Context, s *noteState, n *uint64) (*struct{}, error) {
 			s.N = *n
-			_ = write.SetTimer(ctx, "/", entity.In(time.Hour), n)
-			return nil, write.SetTimer(ctx, "t", entity.In(time.Hour), n)
+			_ = write.SetTimer(ctx, "/", entity.After(time.Hour), n)
+			return nil, write.SetTimer(ctx, "t", entity.After(time.Hour), n)
 		})
 	}
 	time.Sleep(2 * time.Second)
@@ -182,7 +182,7 @@ func TestUnknownKindIsRetryableWhileTheAppStarts(t *testing.T) {
 func TestCallToJoiningNodeGetsTheMethodTimeout(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 0, Config{})
-		think := entity.NewMethod[struct{}, int](entity.New[int]("agent"), "Think", rpc.MethodTimeout(time.Minute))
+		think := entity.NewMethod[struct{}, int](entity.New[int]("agent", entity.InMemory()), "Think", rpc.MethodTimeout(time.Minute))
 		n := l.Build(l.Config("a"))
 		l.urls = append(l.urls, l.listen(New(n, Config{})))
 		l.expect("POST /v1/call/agent.Think?key=k", 503, "not-executed")

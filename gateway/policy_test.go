@@ -29,7 +29,7 @@ import (
 )
 
 var (
-	doc       = entity.New[int]("doc", entity.Durable())
+	doc       = entity.New[int]("doc")
 	docEdit   = entity.NewMethod[int, int](doc, "Edit")
 	docPeek   = rpc.NewMethod[int, int]("doc.Peek", rpc.Inline())
 	docTail   = rpc.NewStream[int, int]("doc.Tail")
@@ -156,7 +156,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 			return errOf(s.Recv())
 		},
 		"WatchEvents mesh": func() (err error) {
-			for _, err = range doc.Subscribe(ctx, p.direct, key, "") {
+			for _, err = range entity.NewEvents[any](doc).Subscribe(ctx, p.direct, key, "") {
 				break
 			}
 			return err
@@ -167,7 +167,6 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, c, key, nil)) }
 		all["Peek "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Key(key))) }
 		all["ListStates "+name] = func() error { return errOf(entityrpc.Of("doc").List.Call(ctx, c, list, rpc.Key("eu-routing"))) }
-		all["ActiveKeys "+name] = func() error { return errOf(entityrpc.Of("doc").Keys.Call(ctx, c, nil, rpc.Key(key))) }
 		all["unkeyed "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Peer("b"))) }
 	}
 	return all
@@ -178,7 +177,7 @@ func TestAccessMatrix(t *testing.T) {
 	const keyed = "Edit Peek Tail WatchEvents ListStates"
 	allowed := map[string]string{
 		"eu-shop eu-1": keyed, "editor eu-1": "Edit", "editor us-1": "Edit",
-		"root eu-1": keyed + " ActiveKeys unkeyed", "root us-1": keyed + " ActiveKeys unkeyed",
+		"root eu-1": keyed + " unkeyed", "root us-1": keyed + " unkeyed",
 	}
 	testcluster.Run(t, func(t *testing.T) {
 		c := newPolicyCluster(t)

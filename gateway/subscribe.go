@@ -19,15 +19,16 @@ import (
 // subscriptionMessage is a WebSocket message of a subscription. A server-sent event has Type and ID
 // as its fields, and Data or the remaining members as its data.
 type subscriptionMessage struct {
-	Type   string          `json:"type,omitempty"`
-	ID     string          `json:"id,omitempty"`
-	Seq    uint64          `json:"seq"`
-	Missed uint64          `json:"missed,omitempty"`
-	Data   json.RawMessage `json:"data,omitempty"`
+	Type      string          `json:"type,omitempty"`
+	ID        string          `json:"id,omitempty"`
+	Seq       uint64          `json:"seq"`
+	Missed    uint64          `json:"missed,omitempty"`
+	Data      json.RawMessage `json:"data,omitempty"`
+	Transient bool            `json:"transient,omitempty"`
 }
 
 func newSubscriptionMessage(e *entityrpc.Event) subscriptionMessage {
-	return subscriptionMessage{e.Type, e.Position.String(), e.Position.Seq, e.Missed, dataOf(e.Data)}
+	return subscriptionMessage{e.Type, e.ID(), e.Position.Seq, e.Missed, dataOf(e.Data), e.Transient}
 }
 
 // subscriptionWriter sends a subscription to a client, in one of the two protocols.
@@ -93,12 +94,9 @@ func (g *Gateway) openSubscription(ctx context.Context, r *http.Request, q url.V
 	if err != nil {
 		return nil, nil, err
 	}
-	var after *entityrpc.Position
-	if id := cmp.Or(r.Header.Get(lastEventID), q.Get("after")); id != "" {
-		position, err := entityrpc.ParsePosition(id)
-		if after = &position; err != nil {
-			return nil, nil, badRequest(rpc.AsError(err).Message)
-		}
+	after, err := entityrpc.ParseCursor(cmp.Or(r.Header.Get(lastEventID), q.Get("after")))
+	if err != nil {
+		return nil, nil, badRequest(rpc.AsError(err).Message)
 	}
 	key := r.PathValue("key")
 	out, failure := make(chan *entityrpc.Event), new(error)
@@ -121,10 +119,12 @@ func (g *Gateway) openSubscription(ctx context.Context, r *http.Request, q url.V
 }
 
 func (e *eventWriter) message(m subscriptionMessage) error {
-	if m.Type == entityrpc.TypeEvent {
+	if m.Type == entityrpc.TypeEvent && m.Transient {
+		return e.write("event: transient\nid: %s\ndata: %s\n\n", m.ID, m.Data)
+	} else if m.Type == entityrpc.TypeEvent {
 		return e.write("id: %s\ndata: %s\n\n", m.ID, m.Data)
 	}
-	return e.write("event: %s\nid: %s\ndata: %s\n", m.Type, m.ID, marshal(subscriptionMessage{Seq: m.Seq, Missed: m.Missed}))
+	return e.write("event: %s\nid: %s\ndata: %s\n", m.Type, m.ID, marshal(subscriptionMessage{Seq: m.Seq, Missed: m.Missed, Transient: m.Transient}))
 }
 
 func (e *eventWriter) end(err error) {

@@ -23,22 +23,27 @@ import (
 func newTallyHarness(t *testing.T, durable bool, cfg Config) *harness {
 	l := newHarness(t, 1, cfg)
 	var opts []entity.Option
-	if durable {
-		opts = append(opts, entity.Durable())
+	if !durable {
+		opts = append(opts, entity.InMemory())
 	}
-	next := entity.NewMethod[item, int](entity.New[int]("tally", opts...), "Next", rpc.MethodTimeout(time.Minute))
+	kind := entity.New[int]("tally", opts...)
+	events := entity.NewEvents[map[string]int](kind)
+	next := entity.NewStreamingMethod[item, string, int](kind, "Next", rpc.MethodTimeout(time.Minute))
 	shared := store.NewMemory()
 	l.Setup = func(n *node.Node) {
-		next.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, count *int, req *item) (*int, error) {
+		next.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, count *int, req *item, send func(*string) error) (*int, error) {
+			if req.Item == "emit" {
+				return nil, events.Emit(ctx, &map[string]int{"typing": 1})
+			}
 			if req.Item == "early" {
 				return nil, rpc.Errorf(rpc.NotFound, "early")
 			}
-			if err := ctx.SendChunk("a\nb"); err != nil || req.Item == "late" {
+			if err := send(new("a\nb")); err != nil || req.Item == "late" {
 				return nil, rpc.Errorf(rpc.NotFound, "late")
 			}
 			time.Sleep(10 * time.Second)
 			*count++
-			return count, ctx.Publish(map[string]int{"count": *count})
+			return count, events.Publish(ctx, &map[string]int{"count": *count})
 		})
 	}
 	l.add(cfg)

@@ -21,7 +21,7 @@ func TestAllocationsPerCall(t *testing.T) {
 	type message struct{ Body []byte }
 	raw := rpc.NewMethod[[]byte, []byte]("allocs.Raw", rpc.Inline())
 	typed := rpc.NewMethod[message, message]("allocs.Typed")
-	count := entity.NewMethod[int, int](entity.New[int]("tally"), "Count")
+	count := entity.NewMethod[int, int](entity.New[int]("tally", entity.InMemory()), "Count")
 	c := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 		return node.Config{Name: h.Name, Cluster: h.Cluster, Seeds: h.Seeds}
 	})

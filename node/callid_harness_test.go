@@ -41,11 +41,11 @@ func newIDHarness(t *testing.T) *idHarness {
 	l.Setup = func(n *Node) {
 		setup(n)
 		for _, m := range []rpc.Method[job, report]{deposit, depositHedged} {
-			h := &rpc.Handler{Spec: m.Spec(), StoreClock: l.storeTime, Serve: func(ctx context.Context, req any) (any, error) {
+			h := &rpc.Handler{Spec: m.Spec(), Serve: func(ctx context.Context, req any) (any, error) {
 				return l.record(ctx, n, req.(*job))
 			}}
-			if slices.Contains(l.inMemory, n.Name()) {
-				h.StoreClock = nil
+			if !slices.Contains(l.inMemory, n.Name()) {
+				rpcstate.OfHandler(h).StoreClock = l.storeTime
 			}
 			if err := n.Register(h); err != nil {
 				t.Error(err)
@@ -133,6 +133,8 @@ type fakeParent struct {
 	gate    func(ctx context.Context) error
 	derived atomic.Int32
 }
+
+func (p *fakeParent) Chain() string { return "" }
 
 func (p *fakeParent) AwaitCommits(ctx context.Context) error {
 	if p.gate == nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-var increment = entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
+var increment = entity.NewMethod[int, int](entity.New[int]("counter", entity.InMemory()), "Add")
 
 // maintained is a cluster whose nodes serve in-memory counters, and save their gossip keys.
 type maintained struct {

@@ -14,8 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/entities/chunks"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -47,7 +45,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 5
+const Protocol = 6
 
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
@@ -106,8 +104,8 @@ func New(cfg Config) (*Node, error) {
 		Epochs: n.epochs.Track, Storage: n.announcer, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
-		HandleService: n.server.HandleAll, Kinds: entityrpc.NewCatalog(n), Chunks: chunks.Register(n), Streamed: chunks.NewRunning(n, n.router.Members),
-		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys,
+		HandleService: n.server.HandleAll,
+		Policy:        n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,

@@ -11,10 +11,11 @@ import (
 
 // These aliases make the embedded fields unexported. See package rpcstate.
 type (
-	specState  = rpcstate.SpecHolder
-	callState  = rpcstate.CallHolder
-	errorState = rpcstate.ErrorHolder
-	infoState  = rpcstate.InfoHolder
+	specState    = rpcstate.SpecHolder
+	callState    = rpcstate.CallHolder
+	errorState   = rpcstate.ErrorHolder
+	infoState    = rpcstate.InfoHolder
+	handlerState = rpcstate.HandlerHolder
 )
 
 // Caller sends calls. Nodes and clients implement it.
@@ -38,12 +39,8 @@ type Handler struct {
 	// Serve receives a pointer to the method's Req and returns a pointer to its Reply. For a Stream
 	// it receives a RawStream and returns nil.
 	Serve func(ctx context.Context, req any) (reply any, err error)
-	// Mailbox means that Serve queues calls by key. The node then delivers each sender's one-way
-	// calls to a key in order. It is reserved for package entity; leave it false.
-	Mailbox bool
-	// StoreClock is not nil if Serve deduplicates calls by their id. It returns the time on which
-	// ids expire. It is reserved for package entity; leave it nil.
-	StoreClock func() time.Time
+
+	handlerState
 }
 
 // Call is an outbound call, as seen by client interceptors. Do not retain it after the call

@@ -53,8 +53,6 @@ type Config struct {
 	// Stall is the watchdog timeout, in real time. If virtual time does not advance for that long,
 	// the run is aborted with the stacks of all goroutines. 0: one minute.
 	Stall time.Duration
-
-	failTest func(error) // set by Test
 }
 
 func (c Config) withDefaults() (Config, error) {

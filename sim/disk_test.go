@@ -16,7 +16,7 @@ import (
 
 func TestDisksKeepTheBuiltinStore(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	add := entity.NewMethod[int, int](entity.New[int]("counter", entity.Durable()), "Add")
+	add := entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
 	setup := func(_ int, n *node.Node) {
 		s, err := builtin.Open(n, builtin.Config{Dir: dir})
 		if err != nil {
@@ -53,7 +53,7 @@ func TestDisksKeepTheBuiltinStore(t *testing.T) {
 }
 
 func TestEntitiesStartsWithAWritableStore(t *testing.T) {
-	add := entity.NewMethod[int, int](entity.New[int]("counter", entity.Durable()), "Add")
+	add := entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
 	serve := func(host *entity.Host) {
 		add.Handle(host, func(_ *entity.Context, sum, n *int) (*int, error) {
 			*sum += *n

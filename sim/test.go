@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,8 +26,7 @@ const seedEnv = "MESHNODE_SIM_SEED"
 const startTimeout = 5 * time.Minute
 
 // Test runs f in virtual time on a started, converged cluster, and closes the cluster when f
-// returns. It fails the test if a node leaks goroutines or memory, or if a call leaves an entity
-// with state that would not survive a handoff (see entity.CheckState). A failing test prints its
+// returns. It fails the test if a node leaks goroutines or memory. A failing test prints its
 // seed; set the environment variable MESHNODE_SIM_SEED to rerun with it.
 //
 // f and the goroutines that it starts must obey the rules of package testing/synctest: no blocking
@@ -55,8 +53,6 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
-		var fault atomic.Pointer[error] // the first error that a node reports
-		cfg.failTest = func(err error) { fault.CompareAndSwap(nil, &err) }
 		c, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -64,9 +60,6 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 		defer func() {
 			if leaked = c.finish(); c.tracer.failed() != nil {
 				t.Error(c.tracer.failed())
-			}
-			if err := fault.Load(); err != nil {
-				t.Error(*err)
 			}
 		}()
 		ctx, cancel := context.WithTimeout(t.Context(), startTimeout)

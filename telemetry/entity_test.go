@@ -33,7 +33,7 @@ type counters struct {
 
 func startCounters(t *testing.T) *counters {
 	tracer, spans := recorded()
-	kind := entity.New[int]("counter", entity.Durable())
+	kind := entity.New[int]("counter")
 	c := &counters{
 		add: entity.NewMethod[struct{}, int](kind, "Add"), send: entity.NewMethod[time.Duration, struct{}](kind, "Send"),
 		faults: faultstore.New(store.NewMemory(), 1), spans: spans,

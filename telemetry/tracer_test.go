@@ -189,7 +189,9 @@ func TestIDRefusalFailsNoSpan(t *testing.T) {
 	t.Parallel()
 	l := newHarness(t, 1)
 	m := rpc.NewMethod[text, text]("test.Deduplicates")
-	err := l.b.Register(&rpc.Handler{Spec: m.Spec(), StoreClock: time.Now, Serve: func(_ context.Context, req any) (any, error) { return req, nil }})
+	h := &rpc.Handler{Spec: m.Spec(), Serve: func(_ context.Context, req any) (any, error) { return req, nil }}
+	rpcstate.OfHandler(h).StoreClock = time.Now
+	err := l.b.Register(h)
 	if err != nil {
 		t.Fatal(err)
 	}

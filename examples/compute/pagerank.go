@@ -41,7 +41,7 @@ type Step struct {
 }
 
 var (
-	blocks     = entity.New[Block]("block", entity.Durable())
+	blocks     = entity.New[Block]("block")
 	start      = entity.NewMethod[Graph, struct{}](blocks, "Start")
 	contribute = entity.NewMethod[Step, struct{}](blocks, "Contribute")
 	progress   = entity.NewMethod[struct{}, Step](blocks, "Progress")

@@ -34,12 +34,12 @@ type Window struct {
 }
 
 var (
-	counters = entity.New[Counter]("counter", entity.Durable())
+	counters = entity.New[Counter]("counter")
 	ingest   = entity.NewMethod[[]int64, Totals](counters, "Ingest")
 	flush    = entity.NewMethod[struct{}, Totals](counters, "Flush")
 
 	// A report is the next stage of the pipeline. It receives the closed windows of one key.
-	reports = entity.New[[]Window]("report", entity.Durable())
+	reports = entity.New[[]Window]("report")
 	record  = entity.NewMethod[Window, struct{}](reports, "Record")
 	list    = entity.NewMethod[struct{}, []Window](reports, "List")
 )

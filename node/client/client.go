@@ -142,6 +142,7 @@ func dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	extension.Of(c).Routing = c.router
+	extension.Of(c).Timeout = c.timeout
 	c.contact.Store(c.router.Endpoint.Peer("", c.candidates.addrs[0]))
 	if _, err := c.connectContact(ctx, false); err != nil {
 		c.Close()

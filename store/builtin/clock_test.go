@@ -31,7 +31,7 @@ type alarm struct {
 }
 
 func serveAlarms(c *cluster) *alarms {
-	kind := entity.New[int]("alarm", entity.Durable(), entity.Expire(720*time.Hour))
+	kind := entity.New[int]("alarm", entity.Expire(720*time.Hour))
 	a := &alarms{c, entity.NewMethod[int, int](kind, "Add"), entity.NewMethod[int, int](kind, "Tick"), entity.NewMethod[alarm, struct{}](kind, "Set")}
 	c.serve = func(n *node.Node, s store.Store) {
 		host := entity.NewHost(n, entity.WithStore(s))
@@ -39,7 +39,7 @@ func serveAlarms(c *cluster) *alarms {
 			m.Handle(host, func(_ *entity.Context, sum, n *int) (*int, error) { *sum += *n; return sum, nil })
 		}
 		a.set.Handle(host, func(ctx *entity.Context, _ *int, req *alarm) (*struct{}, error) {
-			when := entity.In(req.In)
+			when := entity.After(req.In)
 			switch {
 			case req.Every > 0:
 				when = entity.Every(req.Every)

@@ -37,8 +37,8 @@ func (a *app) addToAll(c *cluster, via string, want int) {
 
 func serveApp(c *cluster) *app {
 	a := &app{
-		durable:  entity.NewMethod[int, int](entity.New[int]("durable", entity.Durable()), "Add"),
-		inMemory: entity.NewMethod[int, int](entity.New[int]("memory"), "Add"),
+		durable:  entity.NewMethod[int, int](entity.New[int]("durable"), "Add"),
+		inMemory: entity.NewMethod[int, int](entity.New[int]("memory", entity.InMemory()), "Add"),
 		plain:    rpc.NewMethod[int, int]("plain.Echo"),
 	}
 	add := func(_ *entity.Context, sum, n *int) (*int, error) { *sum += *n; return sum, nil }

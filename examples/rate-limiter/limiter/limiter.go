@@ -27,9 +27,9 @@ type Method = entity.Method[Bucket, Limit, bool]
 
 var (
 	// InMemory is fast, but a crash refills the buckets of the lost node.
-	InMemory = entity.NewMethod[Limit, bool](entity.New[Bucket]("rate", entity.Idle(Expiry)), "Take")
+	InMemory = entity.NewMethod[Limit, bool](entity.New[Bucket]("rate", entity.InMemory(), entity.Idle(Expiry)), "Take")
 	// Durable commits each spent token to the store, so a crash changes no decision.
-	Durable = entity.NewMethod[Limit, bool](entity.New[Bucket]("quota", entity.Durable(), entity.Expire(Expiry)), "Take")
+	Durable = entity.NewMethod[Limit, bool](entity.New[Bucket]("quota", entity.Expire(Expiry)), "Take")
 )
 
 // Serve registers the same handler for both kinds of bucket.

@@ -125,7 +125,7 @@ func Parse(text string) (ID, error) {
 // ParentKey is the context key of a Parent.
 type ParentKey struct{}
 
-// Parent is the running handler of a durable entity, as seen by the calls that it makes. Its
+// Parent is the running handler of an entity, as seen by the calls that it makes. Its
 // methods are safe for concurrent use.
 type Parent interface {
 	// AwaitCommits is the output gate: it blocks until the entity's earlier calls are committed, so
@@ -134,4 +134,6 @@ type Parent interface {
 	// ChildID returns the id for a call to a durable entity. Call it once per call. It returns
 	// false if the handler has returned.
 	ChildID(method, key string, request []byte) (ID, bool)
+	// Chain returns the rpcstate.ChainMetadata for the handler's calls.
+	Chain() string
 }

@@ -36,7 +36,7 @@ const (
 func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)) *rpc.Error {
 	text, identified := metadata(callid.Metadata)
 	if !identified {
-		if h.StoreClock == nil || oneWay {
+		if rpcstate.OfHandler(h).StoreClock == nil || oneWay {
 			return nil
 		}
 		if _, message := metadata(rpcstate.ReceiptKey); message {
@@ -48,12 +48,12 @@ func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)
 	switch {
 	case err != nil:
 		return rpc.Errorf(rpc.InvalidArgument, "%s: %v", h.Spec.Name(), err)
-	case h.StoreClock == nil:
+	case rpcstate.OfHandler(h).StoreClock == nil:
 		return refusal(h, "%s does not deduplicate calls, so it rejects ids and idempotency keys; only durable entities accept them")
 	case id.Explicit():
 		return nil
 	}
-	switch left := id.Expires.Sub(h.StoreClock()); {
+	switch left := id.Expires.Sub(rpcstate.OfHandler(h).StoreClock()); {
 	case left <= 0:
 		return refusal(h, "the id of the call of %s has expired")
 	case left > maxAhead:
@@ -65,8 +65,8 @@ func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)
 func refusal(h *rpc.Handler, format string) *rpc.Error {
 	e := rpc.Errorf(rpc.FailedPrecondition, format, h.Spec.Name())
 	rpcstate.OfError(e).StoreTime = wire.NoStore
-	if h.StoreClock != nil {
-		rpcstate.OfError(e).StoreTime = uint64(max(h.StoreClock().UnixMilli(), wire.NoStore+1))
+	if rpcstate.OfHandler(h).StoreClock != nil {
+		rpcstate.OfError(e).StoreTime = uint64(max(rpcstate.OfHandler(h).StoreClock().UnixMilli(), wire.NoStore+1))
 	}
 	return e
 }

@@ -166,10 +166,11 @@ type Node interface {
 // Register serves Method at n. self is n's own identity: calls from any other caller are made on
 // that caller's behalf.
 func Register(n Node, self rpc.Identity) {
-	Method.Handle(n, func(ctx context.Context, req *Request) (*Reply, error) { return serve(ctx, n, self, req) })
+	Method.Handle(n, func(ctx context.Context, req *Request) (*Reply, error) { return Serve(ctx, n, self, req) })
 }
 
-func serve(ctx context.Context, n Node, self rpc.Identity, req *Request) (*Reply, error) {
+// Serve makes the call that req describes, for the caller of the handler that ctx belongs to.
+func Serve(ctx context.Context, n rpc.Caller, self rpc.Identity, req *Request) (*Reply, error) {
 	call, err := req.Call()
 	if err != nil {
 		return unforwarded(err), nil
@@ -239,7 +240,7 @@ func forwardTimeout(ctx context.Context) time.Duration {
 	return max(left-min(left/10, most), time.Nanosecond)
 }
 
-func forwardOne(ctx context.Context, n Node, call *rpc.Call) Answer {
+func forwardOne(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	start := time.Now()
 	err := n.Invoke(ctx, call)
 	a := Answer{Node: call.Peer, ElapsedUS: time.Since(start).Microseconds()}
@@ -257,7 +258,7 @@ func forwardOne(ctx context.Context, n Node, call *rpc.Call) Answer {
 	return a
 }
 
-func forwardMany(ctx context.Context, n Node, call *rpc.Call) *Reply {
+func forwardMany(ctx context.Context, n rpc.Caller, call *rpc.Call) *Reply {
 	call.Dest.Service = wire.ServiceOf(call.Spec.Name())
 	peers, err := n.Targets(ctx, call.Dest)
 	if err != nil {

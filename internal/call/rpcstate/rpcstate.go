@@ -1,4 +1,4 @@
-// Package rpcstate is the unexported state of rpc.Spec, rpc.Call, rpc.Error and rpc.Info. Nodes and
+// Package rpcstate is the unexported state of rpc.Spec, rpc.Call, rpc.Error, rpc.Info and rpc.Handler. Nodes and
 // clients need it, and other modules must not reach it. It is below package rpc; helpers that need
 // rpc's types are in package dispatch.
 //
@@ -8,16 +8,21 @@ package rpcstate
 
 // The holders that the types of package rpc embed.
 type (
-	SpecHolder  struct{ state Descriptor }
-	CallHolder  struct{ state CallState }
-	ErrorHolder struct{ state ErrorState }
-	InfoHolder  struct{ state HandlerState }
+	SpecHolder    struct{ state Descriptor }
+	CallHolder    struct{ state CallState }
+	ErrorHolder   struct{ state ErrorState }
+	InfoHolder    struct{ state InfoState }
+	HandlerHolder struct{ state HandlerState }
 )
 
-func (h *SpecHolder) ofSpec() *Descriptor   { return &h.state }
-func (h *CallHolder) ofCall() *CallState    { return &h.state }
-func (h *ErrorHolder) ofError() *ErrorState { return &h.state }
-func (h *InfoHolder) ofInfo() *HandlerState { return &h.state }
+func (h *SpecHolder) ofSpec() *Descriptor         { return &h.state }
+func (h *CallHolder) ofCall() *CallState          { return &h.state }
+func (h *ErrorHolder) ofError() *ErrorState       { return &h.state }
+func (h *HandlerHolder) ofHandler() *HandlerState { return &h.state }
+func (h *InfoHolder) ofInfo() *InfoState          { return &h.state }
+
+// OfHandler returns the state of an *rpc.Handler.
+func OfHandler(h interface{ ofHandler() *HandlerState }) *HandlerState { return h.ofHandler() }
 
 // OfSpec returns the state of an *rpc.Spec.
 func OfSpec(spec interface{ ofSpec() *Descriptor }) *Descriptor { return spec.ofSpec() }
@@ -29,4 +34,4 @@ func OfCall(call interface{ ofCall() *CallState }) *CallState { return call.ofCa
 func OfError(err interface{ ofError() *ErrorState }) *ErrorState { return err.ofError() }
 
 // OfInfo returns the state of an *rpc.Info.
-func OfInfo(info interface{ ofInfo() *HandlerState }) *HandlerState { return info.ofInfo() }
+func OfInfo(info interface{ ofInfo() *InfoState }) *InfoState { return info.ofInfo() }

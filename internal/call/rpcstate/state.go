@@ -15,7 +15,7 @@ import (
 type CallState struct {
 	PeerOut *string          // receives the name of the node that answers; may be nil
 	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
-	// Consumed is the HandlerState.Consumed of a successful call.
+	// Consumed is the InfoState.Consumed of a successful call.
 	Consumed bool
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
@@ -122,14 +122,14 @@ type ErrorState struct {
 	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta
 }
 
-// HandlerState is the server-side state of a call, stored in its rpc.Info.
-type HandlerState struct {
+// InfoState is the server-side state of a call, stored in its rpc.Info.
+type InfoState struct {
 	Transaction TransactionStats
+	Queued      Queued // nil unless the call holds an admission slot or a place in its sender's order
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
 
 	key         string
-	completer   Completer
 	keyBorrowed bool // key points into a buffer that is reused after the call
 	refused     bool
 }
@@ -143,27 +143,8 @@ type TransactionStats struct {
 	Deduplicated bool          // the store showed that the call had been applied
 }
 
-// Completer is notified when a call completes. A panic in CallCompleted crashes the process.
-type Completer interface{ CallCompleted() }
-
-// OnComplete registers c to be notified once the reply is encoded or the call has failed, even by a
-// panic. The reply must not change until then. Call it before the handler returns. It replaces any
-// earlier Completer.
-func (s *HandlerState) OnComplete(c Completer) { s.completer = c }
-
-// HasCompleter reports whether a Completer is waiting for Complete.
-func (s *HandlerState) HasCompleter() bool { return s.completer != nil }
-
-// Complete notifies and unregisters the Completer, if there is one.
-func (s *HandlerState) Complete() {
-	if c := s.completer; c != nil {
-		s.completer = nil
-		c.CallCompleted()
-	}
-}
-
 // Key returns the call's key. It copies a borrowed key.
-func (s *HandlerState) Key() string {
+func (s *InfoState) Key() string {
 	if s.keyBorrowed {
 		return strings.Clone(s.key)
 	}
@@ -171,18 +152,18 @@ func (s *HandlerState) Key() string {
 }
 
 // SetKey sets the call's key.
-func (s *HandlerState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
+func (s *InfoState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
 
 // BorrowKey sets the call's key without copying it. key must not change until the handler returns.
-func (s *HandlerState) BorrowKey(key []byte) {
+func (s *InfoState) BorrowKey(key []byte) {
 	s.key, s.keyBorrowed = unsafe.String(unsafe.SliceData(key), len(key)), true
 }
 
 // SetRefused implements rpc.Info.SetRefused.
-func (s *HandlerState) SetRefused() { s.refused = true }
+func (s *InfoState) SetRefused() { s.refused = true }
 
 // Refused reports whether SetRefused was called.
-func (s *HandlerState) Refused() bool { return s.refused }
+func (s *InfoState) Refused() bool { return s.refused }
 
 // CancelCall cancels the call that ctx belongs to, as if its caller had. It does nothing if ctx is
 // not derived from a handler's context.

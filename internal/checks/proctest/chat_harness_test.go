@@ -112,12 +112,12 @@ func (c *chatCluster) startArchive() {
 	must(c.t, err)
 	c.storeObserver = &storeObserver{t: c.t, n: n}
 	var options []entity.HostOption
-	archives := entity.New[[]transcript]("archive")
+	archives := entity.New[[]transcript]("archive", entity.InMemory())
 	if c.durable {
 		s, err := builtin.Open(n, builtin.Config{})
 		must(c.t, err)
 		c.t.Cleanup(s.Close)
-		archives = entity.New[[]transcript]("archive", entity.Durable())
+		archives = entity.New[[]transcript]("archive")
 		c.store, options = s, append(options, entity.WithStore(s))
 	}
 	host := entity.NewHost(n, options...)

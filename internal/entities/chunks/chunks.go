@@ -17,7 +17,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -28,20 +29,8 @@ const metadata = "mesh-chunks"
 // when it accepts the stream.
 var relay = rpc.NewStream[[]byte, []byte]("mesh.Chunks", rpc.Requires(rpc.RoleAdmin))
 
-// Node is the part of a node that this package uses.
-type Node interface {
-	rpc.Caller
-	rpc.Registrar
-	Name() string
-	TableOf(service string) *router.Table
-	Changed() <-chan struct{}
-}
-
-// Sinks holds the sinks of one node's calls. It is safe for concurrent use.
-type Sinks struct {
-	node Node
-	all  sync.Map // id → *sink
-}
+// sinks holds the sinks of one node's calls, by id.
+type sinks struct{ all sync.Map }
 
 // The states of a sink. It goes from unused to streaming, and from there to one of the others.
 const (
@@ -58,25 +47,35 @@ type sink struct {
 	ctx    context.Context // of the call
 }
 
-// Register makes n serve the sinks of its calls.
-func Register(n Node) *Sinks {
-	s := &Sinks{node: n}
-	relay.Handle(n, s.serve)
-	return s
+// Caller makes keyed calls through a node or a client, and passes the chunks of their replies to Each, on
+// the calling goroutine. If Each fails, the call is canceled.
+type Caller struct {
+	rpc.Caller
+	Each    func(chunk []byte) error
+	resumed bool // another sink has received chunks of this call, so its handler must not run again
 }
 
-// Collect runs invoke, which must make one call with the given metadata, and passes the chunks of
-// its reply to the callback each, on the calling goroutine. If the callback fails, Collect cancels
-// the call and returns that error.
-//
-// The call must be rpc.OwnerOnly unless the owner of the key is already silent, as ownerOnly says. A
-// failover would abort the reply whenever the owner stalls briefly.
-func (s *Sinks) Collect(ctx context.Context, service, key string, invoke func(ctx context.Context, name, value string, ownerOnly bool) error, each func(chunk []byte) error) error {
-	_, owner := s.node.TableOf(service).Lookup(key)
-	ownerOnly := !isSilent(ctx, s.node, owner)
+// Invoke implements rpc.Caller.
+func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
+	n, ok := c.Caller.(*node.Node)
+	if !ok {
+		return c.invokeThroughHost(ctx, call)
+	}
+	s := extension.Attach(n, func() *sinks {
+		s := new(sinks)
+		relay.Handle(n, s.serve)
+		return s
+	})
+	// A failover would abort the reply whenever the owner stalls briefly.
+	_, owner := n.TableOf(rpcstate.OfSpec(call.Spec).Service).Lookup(call.Dest.Key)
+	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner)
 	ctx, cancel := context.WithCancel(ctx)
 	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
+	if c.resumed {
+		k.state.Store(completed)
+	}
 	s.all.Store(id, k)
+	call.SetMetadata(metadata, id+" "+n.Name())
 	var result error
 	finished := make(chan struct{})
 	defer func() {
@@ -84,14 +83,14 @@ func (s *Sinks) Collect(ctx context.Context, service, key string, invoke func(ct
 		<-finished
 		s.all.Delete(id)
 	}()
-	go dispatch.GuardTo(func() (any, error) { return nil, invoke(ctx, metadata, id+" "+s.node.Name(), ownerOnly) }, func(_ any, err error) {
+	go dispatch.GuardTo(func() (any, error) { return nil, n.Invoke(ctx, call) }, func(_ any, err error) {
 		result = err
 		close(finished)
 	})
 	for {
 		select {
 		case chunk := <-k.chunks:
-			if err := each(chunk); err != nil {
+			if err := c.Each(chunk); err != nil {
 				return err
 			}
 		case <-finished:
@@ -104,7 +103,7 @@ func errAborted(why string) error {
 	return rpc.Errorf(rpc.Aborted, "%s; nothing was committed", why).After(rpc.NeverRetry)
 }
 
-func (s *Sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {
+func (s *sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {
 	info, _ := rpc.InfoFrom(ctx)
 	found, ok := s.all.Load(info.Metadata[metadata])
 	if !ok {

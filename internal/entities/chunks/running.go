@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -37,7 +38,7 @@ const (
 )
 
 // isSilent reports whether another member fails to answer a probe.
-func isSilent(ctx context.Context, n Node, member string) bool {
+func isSilent(ctx context.Context, n *node.Node, member string) bool {
 	if member == "" || member == n.Name() {
 		return false
 	}
@@ -56,7 +57,7 @@ var ErrMoved = errors.New("the key has moved")
 // Invariant: a call is added to the calls map only while this node owns its key.
 type Running struct {
 	members func() *member.Snapshot
-	node    Node
+	node    *node.Node
 
 	mu      sync.Mutex
 	calls   map[serviceKey]*runningKey
@@ -76,7 +77,7 @@ type survey struct {
 }
 
 // NewRunning returns a tracker for n's streamed calls, and registers its RPC handlers on n.
-func NewRunning(n Node, members func() *member.Snapshot) *Running {
+func NewRunning(n *node.Node, members func() *member.Snapshot) *Running {
 	r := &Running{node: n, members: members, calls: map[serviceKey]*runningKey{}, surveys: map[string]*survey{}}
 	listMoved.Handle(n, r.listMoved)
 	awaitKey.Handle(n, r.awaitKey)

@@ -9,7 +9,6 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -36,7 +35,7 @@ type cachedPolicy struct {
 // of returns the declaration of a method. Its fields are zero if it has none. known is false if no node has
 // answered yet; a failure must not be judged by the defaults then.
 func (p *policies) of(ctx context.Context, method, key string) (m entityrpc.Method, known bool) {
-	if m, ok := extension.Of(p.node).Kinds.KindOf(ctx, method).Find(method); ok {
+	if m, ok := entityrpc.CatalogOf(p.node).KindOf(ctx, method).Find(method); ok {
 		return m, true
 	}
 	p.mu.Lock()

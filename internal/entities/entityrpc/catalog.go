@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -34,6 +35,7 @@ type Kind struct {
 type Method struct {
 	Name    string        `json:"name"`                 // without the kind, such as "Add"
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
+	Query   bool          `json:"query,omitempty"`
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
 	Attempts int           `json:"attempts,omitempty"`
 	Backoff  time.Duration `json:"backoff_ns,omitempty"`
@@ -54,6 +56,7 @@ func (k *Kind) Find(method string) (Method, bool) {
 type Node interface {
 	rpc.Caller
 	rpc.Registrar
+	extension.Extensible
 	TableOf(service string) *router.Table
 }
 
@@ -70,7 +73,7 @@ const (
 // it grow.
 type Catalog struct {
 	node   Node
-	serve  func() error
+	serve  sync.Once
 	local  sync.Map // kind name → func() Kind
 	remote sync.Map // service → *lookup
 }
@@ -82,26 +85,25 @@ type lookup struct {
 	kind    *Kind // nil if the service is not a kind
 }
 
-// NewCatalog returns the empty catalog of n.
-func NewCatalog(n Node) *Catalog {
-	c := &Catalog{node: n}
-	c.serve = sync.OnceValue(func() error {
-		return n.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: func(context.Context, any) (any, error) {
-			all := []Kind{}
-			for _, describe := range c.local.Range {
-				all = append(all, describe.(func() Kind)())
-			}
-			slices.SortFunc(all, func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) })
-			return &all, nil
-		}})
-	})
-	return c
+// CatalogOf returns the catalog of n.
+func CatalogOf(n Node) *Catalog {
+	return extension.Attach(n, func() *Catalog { return &Catalog{node: n} })
 }
 
 // Add adds a kind that the node hosts. The first call makes the node serve Kinds.
-func (c *Catalog) Add(name string, describe func() Kind) error {
+func (c *Catalog) Add(name string, describe func() Kind) (err error) {
 	c.local.Store(name, describe)
-	return c.serve()
+	c.serve.Do(func() { err = c.node.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: c.list}) })
+	return err
+}
+
+func (c *Catalog) list(context.Context, any) (any, error) {
+	all := []Kind{}
+	for _, describe := range c.local.Range {
+		all = append(all, describe.(func() Kind)())
+	}
+	slices.SortFunc(all, func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) })
+	return &all, nil
 }
 
 // KindOf returns the kind of a method such as "cart.Add". It returns nil if the method's service is

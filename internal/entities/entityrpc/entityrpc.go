@@ -1,5 +1,5 @@
 // Package entityrpc declares the methods that the entity runtime serves for every kind. Package
-// entity implements them, and the gateway and the command line call them without knowing the types
+// runtime implements them, and the gateway and the command line call them without knowing the types
 // of a kind.
 package entityrpc
 
@@ -17,13 +17,12 @@ const (
 	deleteName      = "DeleteState"
 	deleteTimerName = "DeleteTimer"
 	watchName       = "WatchEvents"
-	keysName        = "ActiveKeys"
 )
 
 // Reserved reports whether name, such as "Add", belongs to a built-in method of every kind.
 func Reserved(name string) bool {
 	switch name {
-	case listName, inspectName, deleteName, deleteTimerName, watchName, keysName:
+	case listName, inspectName, deleteName, deleteTimerName, watchName:
 		return true
 	}
 	return false
@@ -48,8 +47,6 @@ type Methods struct {
 	Delete      rpc.Method[struct{}, struct{}]
 	DeleteTimer rpc.Method[TimerRequest, struct{}]
 	Watch       rpc.Stream[WatchRequest, Event] // see Subscribe
-	// Keys lists the entities in the memory of one node. Call it with rpc.Peer.
-	Keys rpc.Method[KeysRequest, KeysReply]
 }
 
 // Of returns the built-in methods of a kind. It panics if the name is not a valid part of a method
@@ -63,7 +60,6 @@ func Of(kind string) Methods {
 		Delete:      rpc.NewMethod[struct{}, struct{}](kind+deleteName, admin),
 		DeleteTimer: rpc.NewMethod[TimerRequest, struct{}](kind+deleteTimerName, admin),
 		Watch:       rpc.NewStream[WatchRequest, Event](kind + watchName),
-		Keys:        rpc.NewMethod[KeysRequest, KeysReply](kind+keysName, rpc.Idempotent()),
 	}
 }
 
@@ -89,7 +85,7 @@ type Page struct {
 type Summary struct {
 	Key     string `json:"key"`
 	Version uint64 `json:"version"` // 0 for an in-memory entity
-	Schema  uint32 `json:"schema"`  // 0 in the list of an in-memory kind
+	Schema  uint32 `json:"schema"`
 }
 
 // Details is an entity with its state and timers.
@@ -114,15 +110,4 @@ type Timer struct {
 // TimerRequest names a timer. Deleting one that does not exist is no error.
 type TimerRequest struct {
 	Name string `json:"name"`
-}
-
-// KeysRequest selects a page of Methods.Keys.
-type KeysRequest struct {
-	From uint32 `json:"from"` // first partition
-}
-
-// KeysReply is the reply of Methods.Keys.
-type KeysReply struct {
-	Keys []string `json:"keys"`
-	Next uint32   `json:"next"` // first partition of the next page; 0 on the last page
 }

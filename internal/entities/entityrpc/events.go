@@ -39,29 +39,60 @@ func ParsePosition(id string) (p Position, err error) {
 	return p, nil
 }
 
+// Cursor is a subscriber's place in both sequences of an entity.
+type Cursor struct {
+	Position Position `json:"position"`         // of the published events
+	Emitted  Position `json:"emitted,omitzero"` // of the transient events of one process
+}
+
+// ID returns the cursor as an event id: the Position, after Emitted and a dot if that is set.
+func (c Cursor) ID() string {
+	if c.Emitted == (Position{}) {
+		return c.Position.String()
+	}
+	return c.Emitted.String() + "." + c.Position.String()
+}
+
+// ParseCursor is the inverse of Cursor.ID. It returns nil for an empty id. Its error is InvalidArgument.
+func ParseCursor(id string) (c *Cursor, err error) {
+	if id == "" {
+		return nil, nil
+	}
+	c = new(Cursor)
+	if emitted, rest, ok := strings.Cut(id, "."); ok {
+		if c.Emitted, err = ParsePosition(emitted); err != nil {
+			return nil, err
+		}
+		id = rest
+	}
+	c.Position, err = ParsePosition(id)
+	return c, err
+}
+
 // WatchRequest opens a subscription.
 type WatchRequest struct {
-	After *Position `json:"after"` // nil: start with the next event
+	After *Cursor `json:"after"` // nil: start with the next event
 }
 
 // The values of Event.Type.
 const (
 	TypeOpen  = "open"  // the first message: all later events are delivered, or reported as a gap
-	TypeEvent = "event" // an event that the entity has published
+	TypeEvent = "event" // an event that the entity has published or emitted
 	TypeGap   = "gap"   // events before Position are missing, or the entity was deleted
 )
 
 // Event is a message of a subscription.
 type Event struct {
-	Type     string   `json:"type"`
-	Position Position `json:"position"`         // from which to resume after this message
-	Data     []byte   `json:"data,omitempty"`   // of TypeEvent; MessagePack
-	Missed   uint64   `json:"missed,omitempty"` // of TypeGap; 0 if the number is unknown
+	Type      string `json:"type"`
+	Cursor           // from which to resume after this message
+	Transient bool   `json:"transient,omitempty"` // the event or the gap concerns emitted events
+	Data      []byte `json:"data,omitempty"`      // of TypeEvent; MessagePack
+	Missed    uint64 `json:"missed,omitempty"`    // of TypeGap; 0 if the number is unknown
 }
 
 // Subscribe iterates over the messages of a subscription, starting with one of TypeOpen. It follows
 // the key to its next owner until ctx is done or c stops. It stops after it has yielded an error.
-func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest, Event], key string, after *Position, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
+func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest, Event], key string, after *Cursor, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
 	return func(yield func(*Event, error) bool) {
 		s := &subscription{Caller: c}
 		s.ctx, s.cancel = context.WithCancel(ctx)
@@ -70,7 +101,7 @@ func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest,
 			if last == nil {
 				return &WatchRequest{After: after}
 			}
-			return &WatchRequest{After: &last.Position}
+			return &WatchRequest{After: &last.Cursor}
 		}, opts...) {
 			if err == nil && e.Type == TypeOpen && s.opened {
 				continue

@@ -31,14 +31,14 @@ type Hub struct {
 	subscribers atomic.Int64
 	gaps        atomic.Uint64
 
-	mu    sync.Mutex
-	feeds map[string]*feed
-	size  int
+	mu                  sync.Mutex
+	feeds               map[string]*feed
+	size, transientSize int
 }
 
 // feed is the recent history of one entity.
 //
-// Invariant: entries[i] has the index first+i. An entry of TypeEvent directly succeeds the position
+// Invariant: entries[i] has the index first+i. An entry with an event directly succeeds the position
 // before it, which is base for the first one. base is meaningless while updates is 0.
 type feed struct {
 	base        entityrpc.Position
@@ -47,12 +47,14 @@ type feed struct {
 	size        int
 	updates     uint64 // calls of Publish and Advance
 	subscribers int
+	transient   transient
 	wake        chan struct{} // closed at the next entry; nil if nobody waits
 }
 
 type entry struct {
-	entityrpc.Event
-	added time.Time
+	Position entityrpc.Position
+	Data     []byte // nil if the position has jumped without an event
+	added    time.Time
 }
 
 func (f *feed) position() entityrpc.Position { return f.before(len(f.entries)) }
@@ -86,28 +88,31 @@ func (f *feed) resumeAt(i int) entityrpc.Position {
 	return p
 }
 
-// Batch holds the events of one call, with consecutive positions after From.
+// Batch holds the events of one call, with consecutive positions after from.
 type Batch struct {
-	From   entityrpc.Position
-	Events []entityrpc.Event
+	from   entityrpc.Position
+	epoch  uint64
+	events [][]byte
+	size   int
 }
 
-// NewBatch numbers the encoded events, of which there is at least one. If from is zero, they start
-// an epoch that is derived from now.
-func NewBatch(from entityrpc.Position, now time.Time, events [][]byte) *Batch {
-	b, next := &Batch{From: from, Events: make([]entityrpc.Event, len(events))}, from
-	if next.Epoch == 0 {
-		next.Epoch = uint64(now.UnixMicro())
-	}
-	for i, data := range events {
-		next.Seq++
-		b.Events[i] = entityrpc.Event{Type: entityrpc.TypeEvent, Position: next, Data: data}
-	}
-	return b
+// NewBatch returns an empty batch. If from is zero, its events start an epoch that is derived from now.
+func NewBatch(from entityrpc.Position, now time.Time) *Batch {
+	return &Batch{from: from, epoch: cmp.Or(from.Epoch, uint64(now.UnixMicro()))}
+}
+
+// Add appends an encoded event.
+func (b *Batch) Add(data []byte) { b.events, b.size = append(b.events, data), b.size+len(data) }
+
+// Len returns the number of events, and their size in bytes.
+func (b *Batch) Len() (count, size int) { return len(b.events), b.size }
+
+func (b *Batch) after(count int) entityrpc.Position {
+	return entityrpc.Position{Epoch: b.epoch, Seq: b.from.Seq + uint64(count)}
 }
 
 // End returns the position of the batch's last event.
-func (b *Batch) End() entityrpc.Position { return b.Events[len(b.Events)-1].Position }
+func (b *Batch) End() entityrpc.Position { return b.after(len(b.events)) }
 
 // Merged returns the position of an entity whose two copies have diverged. It starts another epoch,
 // so that every subscriber gets a gap, and continues the sequence numbers of the newer copy.
@@ -124,14 +129,11 @@ func (h *Hub) Publish(key string, b *Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feedLocked(key)
-	h.advanceLocked(f, b.From)
-	for _, e := range b.Events {
-		h.appendLocked(f, e)
+	h.advanceLocked(f, b.from)
+	for i, data := range b.events {
+		h.appendLocked(f, b.after(i+1), data)
 	}
-	keep, limit := len(b.Events), maxHubSize
-	if f.subscribers == 0 {
-		keep, limit = 0, maxHubSize/2
-	}
+	keep, limit := f.share(len(b.events))
 	h.trimLocked(key, f, func() bool { return len(f.entries) > keep && h.size > limit })
 }
 
@@ -155,6 +157,7 @@ func (h *Hub) Expire() {
 	defer h.mu.Unlock()
 	oldest := time.Now().Add(-retention)
 	for key, f := range h.feeds {
+		h.trimTransientLocked(&f.transient, func() bool { return f.transient.entries[0].added.Before(oldest) })
 		h.trimLocked(key, f, func() bool { return f.entries[0].added.Before(oldest) })
 	}
 }
@@ -178,14 +181,27 @@ func (h *Hub) advanceLocked(f *feed, to entityrpc.Position) {
 	if f.updates++; f.updates == 1 {
 		f.base = to
 	} else if f.position() != to {
-		h.appendLocked(f, entityrpc.Event{Type: entityrpc.TypeGap, Position: to})
+		h.appendLocked(f, to, nil)
 	}
 }
 
-func (h *Hub) appendLocked(f *feed, e entityrpc.Event) {
-	f.entries = append(f.entries, entry{e, time.Now()})
-	f.size += overhead + len(e.Data)
-	h.size += overhead + len(e.Data)
+func (h *Hub) appendLocked(f *feed, p entityrpc.Position, data []byte) {
+	f.entries = append(f.entries, entry{p, data, time.Now()})
+	f.size += overhead + len(data)
+	h.size += overhead + len(data)
+	f.notify()
+}
+
+// share returns how many of the entries just added the feed keeps in any case, and the size of the hub's
+// buffers up to which it keeps others.
+func (f *feed) share(added int) (keep, limit int) {
+	if f.subscribers == 0 {
+		return 0, maxHubSize / 2
+	}
+	return added, maxHubSize
+}
+
+func (f *feed) notify() {
 	if f.wake != nil {
 		close(f.wake)
 		f.wake = nil
@@ -201,10 +217,14 @@ func (h *Hub) trimLocked(key string, f *feed, drop func() bool) {
 		h.size -= overhead + len(oldest.Data)
 		f.base, f.first, f.entries, *oldest = oldest.Position, f.first+1, f.entries[1:], entry{}
 	}
-	if len(f.entries) > 0 {
-		return
+	if len(f.entries) == 0 {
+		f.entries = nil
 	}
-	if f.entries = nil; f.subscribers == 0 {
+	h.removeIfUnusedLocked(key, f)
+}
+
+func (h *Hub) removeIfUnusedLocked(key string, f *feed) {
+	if len(f.entries)+len(f.transient.entries)+f.subscribers == 0 {
 		delete(h.feeds, key)
 		h.count.Add(-1)
 	}
@@ -215,11 +235,12 @@ func (h *Hub) trimLocked(key string, f *feed, drop func() bool) {
 // Invariant: after Start, last is the entity's position at the latest message, and next is the index
 // of the first entry that the subscriber has not passed.
 type Subscriber struct {
-	hub  *Hub
-	key  string
-	feed *feed
-	last entityrpc.Position
-	next uint64
+	hub    *Hub
+	key    string
+	feed   *feed
+	last   entityrpc.Position
+	next   uint64
+	cursor entityrpc.Cursor // of the latest message
 }
 
 // Subscribe returns a subscriber to an entity. Report the entity's position with Advance, then call
@@ -233,6 +254,15 @@ func (h *Hub) Subscribe(key string) *Subscriber {
 	return &Subscriber{hub: h, key: key, feed: f}
 }
 
+// Advance is Hub.Advance, unless the position was reported since Updates returned updates.
+func (s *Subscriber) Advance(to entityrpc.Position, updates uint64) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	if s.feed.updates == updates {
+		s.hub.advanceLocked(s.feed, to)
+	}
+}
+
 // Updates returns how often the entity's position was reported, whether or not it had changed.
 func (s *Subscriber) Updates() uint64 {
 	s.hub.mu.Lock()
@@ -242,36 +272,39 @@ func (s *Subscriber) Updates() uint64 {
 
 // HasReached reports whether the feed's position is known, and is not before p, which may be nil. A
 // feed lags if other nodes have published since this one did.
-func (s *Subscriber) HasReached(p *entityrpc.Position) bool {
+func (s *Subscriber) HasReached(p *entityrpc.Cursor) bool {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	own := s.feed.position()
-	return s.feed.updates > 0 && (p == nil || own.Epoch > p.Epoch || own.Epoch == p.Epoch && own.Seq >= p.Seq)
+	return s.feed.updates > 0 && (p == nil || own.Epoch > p.Position.Epoch || own.Epoch == p.Position.Epoch && own.Seq >= p.Position.Seq)
 }
 
-// Start positions the subscriber, at the end of the feed if after is nil. It returns the message of
+// Start positions the subscriber, at the end of the feed if from is nil. It returns the message of
 // TypeOpen.
-func (s *Subscriber) Start(after *entityrpc.Position) entityrpc.Event {
+func (s *Subscriber) Start(from *entityrpc.Cursor) entityrpc.Event {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	f := s.feed
 	s.last, s.next = f.position(), f.first+uint64(len(f.entries))
-	switch {
-	case after == nil:
-		after = new(f.resumeAt(len(f.entries)))
+	if from == nil {
+		s.cursor = entityrpc.Cursor{Position: f.resumeAt(len(f.entries)), Emitted: f.transient.last}
+		return entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: s.cursor}
+	}
+	s.cursor = *from
+	switch after := from.Position; {
 	case after.Seq == 0:
 		s.last, s.next = entityrpc.Position{}, f.afterDeletion(after.Epoch)
-	case *after != s.last:
-		s.last = *after
+	case after != s.last:
+		s.last = after
 		// Replay the entries that are known to follow after. Next reports any others as a gap.
-		follows := func(p entityrpc.Position) bool { return p == *after || missed(*after, p) > 0 }
+		follows := func(p entityrpc.Position) bool { return p == after || missed(after, p) > 0 }
 		if follows(f.base) {
 			s.next = f.first
 		} else if i := slices.IndexFunc(f.entries, func(e entry) bool { return follows(e.Position) }); i >= 0 {
 			s.next = f.first + uint64(i) + 1
 		}
 	}
-	return entityrpc.Event{Type: entityrpc.TypeOpen, Position: *after}
+	return entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: s.cursor}
 }
 
 // Next returns the next message. If there is none yet, it returns a channel that is closed when
@@ -283,20 +316,25 @@ func (s *Subscriber) Next() (entityrpc.Event, <-chan struct{}) {
 	s.next = max(s.next, f.first)
 	for ; ; s.next++ {
 		i := int(s.next - f.first)
-		switch before := f.before(i); {
-		case before != s.last:
-			gap := entityrpc.Event{Type: entityrpc.TypeGap, Position: f.resumeAt(i), Missed: missed(s.last, before)}
+		if before := f.before(i); before != s.last {
+			s.cursor.Position = f.resumeAt(i)
+			gap := entityrpc.Event{Type: entityrpc.TypeGap, Cursor: s.cursor, Missed: missed(s.last, before)}
 			s.last = before
 			s.hub.gaps.Add(1)
 			return gap, nil
+		}
+		switch e, ok := s.nextTransient(); {
+		case ok:
+			return e, nil
 		case i == len(f.entries):
 			if f.wake == nil {
 				f.wake = make(chan struct{})
 			}
 			return entityrpc.Event{}, f.wake
-		case f.entries[i].Type == entityrpc.TypeEvent:
+		case f.entries[i].Data != nil:
 			s.last, s.next = f.entries[i].Position, s.next+1
-			return f.entries[i].Event, nil
+			s.cursor.Position = s.last
+			return entityrpc.Event{Type: entityrpc.TypeEvent, Cursor: s.cursor, Data: f.entries[i].Data}, nil
 		}
 	}
 }

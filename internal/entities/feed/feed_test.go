@@ -14,11 +14,11 @@ func at(epoch, seq uint64) entityrpc.Position { return entityrpc.Position{Epoch:
 
 // publish publishes count events of the given size after from. A new epoch is 9.
 func publish(h *Hub, key string, from entityrpc.Position, count, size int) {
-	events := make([][]byte, count)
-	for i := range events {
-		events[i] = make([]byte, size)
+	b := NewBatch(from, time.UnixMicro(9))
+	for range count {
+		b.Add(make([]byte, size))
 	}
-	h.Publish(key, NewBatch(from, time.UnixMicro(9), events))
+	h.Publish(key, b)
 }
 
 // drain returns the pending messages of a subscriber, such as "1-2 gap(3):1-5".
@@ -51,7 +51,7 @@ func TestResume(t *testing.T) {
 		at(1, 20): "gap(0):1-9",
 	} {
 		s := h.Subscribe("k")
-		if open := s.Start(&after); open.Position != after {
+		if open := s.Start(&entityrpc.Cursor{Position: after}); open.Position != after {
 			t.Errorf("opened at %v, want %v", open.Position, after)
 		}
 		if got := drain(s); got != want {
@@ -81,12 +81,12 @@ func TestResumeAroundDeletion(t *testing.T) {
 		t.Helper()
 		s := h.Subscribe("k")
 		defer s.Close()
-		s.Start(&after)
+		s.Start(&entityrpc.Cursor{Position: after})
 		if got := drain(s); got != want {
 			t.Errorf("after %v: %q, want %q", after, got, want)
 		}
 	}
-	h.Publish("k", NewBatch(at(0, 0), time.UnixMicro(5), make([][]byte, 2)))
+	h.Publish("k", batchOf(at(0, 0), time.UnixMicro(5), make([][]byte, 2)))
 	h.Advance("k", at(0, 0))
 	deleted := h.Subscribe("k").Start(nil).Position
 	expect(at(0, 0), "5-1 5-2 gap(0):5-0")
@@ -121,7 +121,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		s.Start(nil)
 		event := [][]byte{make([]byte, 1<<20)}
 		for i := range 100 {
-			h.Publish(fmt.Sprint(i), NewBatch(at(1, 1), time.Now(), event))
+			h.Publish(fmt.Sprint(i), batchOf(at(1, 1), time.Now(), event))
 		}
 		if h.size > maxHubSize/2 {
 			t.Errorf("%d bytes for entities without subscribers", h.size)
@@ -137,4 +137,33 @@ func TestMemoryIsBounded(t *testing.T) {
 			t.Errorf("%d bytes in %d feeds after the retention", h.size, len(h.feeds))
 		}
 	})
+}
+
+func TestEmittedEventsDoNotDisplacePublishedOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h Hub
+		s := h.Subscribe("k")
+		h.Advance("k", at(1, 0))
+		s.Start(nil)
+		publish(&h, "k", at(1, 0), 1, 1)
+		for range 10 {
+			h.Emit("k", make([]byte, maxFeedSize/2))
+		}
+		if got, want := drain(s), "gap(9):1-0 1-1 1-1"; got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+		s.Close()
+		time.Sleep(2 * retention)
+		if h.Expire(); len(h.feeds) != 0 || h.transientSize != 0 {
+			t.Errorf("%d feeds with %d bytes are left", len(h.feeds), h.transientSize)
+		}
+	})
+}
+
+func batchOf(from entityrpc.Position, now time.Time, events [][]byte) *Batch {
+	b := NewBatch(from, now)
+	for _, e := range events {
+		b.Add(append([]byte{}, e...))
+	}
+	return b
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
-// message in the transaction that applies it, and then sets rpcstate.HandlerState.Consumed.
+// message in the transaction that applies it, and then sets rpcstate.InfoState.Consumed.
 type Receipt struct {
 	ID        string        `msgpack:"i"`
 	Seq       uint64        `msgpack:"q"`

@@ -1,4 +1,4 @@
-// Package schedule computes the ticks of periodic timers. A schedule is text, because it is stored
+// Package schedule computes the ticks of timers. A periodic schedule is text, because it is stored
 // with its timer: "@every DURATION", or "CRON_TZ=ZONE EXPRESSION".
 package schedule
 
@@ -24,29 +24,69 @@ const cronPrefix = "CRON_TZ="
 // IsCron reports whether a schedule is a cron expression, whose ticks are in wall time.
 func IsCron(schedule string) bool { return strings.HasPrefix(schedule, cronPrefix) }
 
-// Every returns the schedule that ticks at a fixed rate.
-func Every(period time.Duration) (string, error) {
-	if period < minPeriod {
-		return "", fmt.Errorf("a period of %v; want at least %v", period, minPeriod)
-	}
-	return everyPrefix + period.String(), nil
+// Schedule says when a timer fires next, and whether it repeats. The zero value fires once, immediately.
+type Schedule struct {
+	Delay    time.Duration // counts if At is zero
+	At       time.Time     // in wall time, except for a fixed rate, which is in store time
+	Periodic string
 }
 
-// Cron returns the schedule of a cron expression in an IANA time zone. An empty zone means UTC.
-func Cron(expression, zone string) (string, error) {
+// After returns the schedule that fires once, after d.
+func After(d time.Duration) Schedule { return Schedule{Delay: max(d, 0)} }
+
+// At returns the schedule that fires once, at a wall time.
+func At(t time.Time) Schedule {
+	if t.Unix() <= 0 {
+		return Schedule{}
+	}
+	return Schedule{At: t}
+}
+
+// FollowsWall reports whether s.At is a wall time.
+func (s Schedule) FollowsWall() bool {
+	return !s.At.IsZero() && (s.Periodic == "" || IsCron(s.Periodic))
+}
+
+// Clock tells store time and wall time.
+type Clock interface {
+	Now() time.Time
+	Wall() time.Time
+}
+
+// Advance moves a periodic schedule to its next tick in the future.
+func (s *Schedule) Advance(clock Clock) (err error) {
+	now := clock.Now()
+	if IsCron(s.Periodic) {
+		now = clock.Wall()
+	}
+	s.At, err = Next(s.Periodic, s.At, now)
+	return err
+}
+
+// Every returns the schedule that ticks at a fixed rate.
+func Every(period time.Duration) (Schedule, error) {
+	if period < minPeriod {
+		return Schedule{}, fmt.Errorf("a period of %v; want at least %v", period, minPeriod)
+	}
+	return Schedule{Delay: period, Periodic: everyPrefix + period.String()}, nil
+}
+
+// Cron returns the schedule of a cron expression in an IANA time zone. An empty zone means UTC. Advance
+// checks the expression, and finds its first tick.
+func Cron(expression, zone string) (Schedule, error) {
 	location, err := time.LoadLocation(zone)
 	switch {
 	case err != nil || zone == "Local": // nodes may disagree on their local zone
-		return "", fmt.Errorf("unknown time zone %.64q; want an IANA name such as Europe/Berlin", zone)
+		return Schedule{}, fmt.Errorf("unknown time zone %.64q; want an IANA name such as Europe/Berlin", zone)
 	case strings.Contains(expression, "TZ="):
-		return "", fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
+		return Schedule{}, fmt.Errorf("cron expression %.128q: pass the time zone separately", expression)
 	}
 	if text, ok := strings.CutPrefix(expression, everyPrefix); ok {
 		if period, err := duration.Parse(text); err == nil { // the library knows no days
 			expression = everyPrefix + period.String()
 		}
 	}
-	return cronPrefix + location.String() + " " + expression, nil
+	return Schedule{Periodic: cronPrefix + location.String() + " " + expression}, nil
 }
 
 // errNoTick means that a cron expression matches no time in the next five years.

@@ -3,11 +3,10 @@ package extension
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/entities/chunks"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -29,7 +28,7 @@ type Extensible interface{ extensionPoints() *Node }
 // Of returns the extension points of a node or a client.
 func Of(e Extensible) *Node { return e.extensionPoints() }
 
-// Node holds the extension points of a node. A client has only Routing and Metrics.
+// Node holds the extension points of a node. A client has only Routing, Metrics and Timeout.
 type Node struct {
 	Routing
 	Storage Storage
@@ -50,12 +49,21 @@ type Node struct {
 	// HandleService serves the methods of a service that have no handler of their own. create
 	// returns the handler for a new untyped spec.
 	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
-	Kinds         *entityrpc.Catalog
-	Chunks        *chunks.Sinks
-	Streamed      *chunks.Running
 	Policy        *policy.Enforcer
 	Budget        *connlimit.Budget
 	HotKeys       *hotkeys.Set // its times are those of Routing.Now
+
+	attached sync.Map // (*T)(nil) → func() T
+}
+
+// Attach returns the node's one value of type T, and creates it on first use. A higher layer keeps its state
+// per node in this way, without the node knowing about it.
+func Attach[T any](e Extensible, create func() T) T {
+	get, ok := Of(e).attached.Load((*T)(nil))
+	if !ok {
+		get, _ = Of(e).attached.LoadOrStore((*T)(nil), sync.OnceValue(create))
+	}
+	return get.(func() T)()
 }
 
 // Routing is a node's knowledge of the cluster.

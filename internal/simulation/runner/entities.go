@@ -43,9 +43,9 @@ type entities struct {
 
 func newEntities(r *run) *entities {
 	e := &entities{run: r, acked: map[string][]uint64{}, discarded: map[uint64]bool{}, ackedAt: map[uint64]time.Time{}, wrongStore: map[int]int{}}
-	opts := []entity.Option{entity.Merge(e.merge)}
+	opts := []entity.Option{entity.InMemory(), entity.Merge(e.merge)}
 	if e.durable = r.scenario.Workload.Durable; e.durable {
-		opts = []entity.Option{entity.Durable(), entity.Expire(durableExpiry)}
+		opts = []entity.Option{entity.Expire(durableExpiry)}
 	}
 	kind := entity.New[journal](defaultService, opts...)
 	e.read = entity.NewMethod[workRequest, workReply](kind, "Read", rpc.Idempotent())

@@ -23,8 +23,6 @@ type Hooks struct {
 	Skew func() time.Duration
 	// StoreFormat, if not 0, is the newest format of the built-in store that the node supports.
 	StoreFormat int
-	// FailTest, if not nil, fails the test that runs the node. It turns on development checks.
-	FailTest func(error)
 }
 
 // Wall reads the node's wall clock. The result has no monotonic reading.
@@ -33,14 +31,6 @@ func (h *Hooks) Wall() time.Time {
 		return time.Now().Round(0)
 	}
 	return time.Now().Round(0).Add(h.Skew())
-}
-
-// TestFailer returns h.FailTest, or nil if h is nil.
-func (h *Hooks) TestFailer() func(error) {
-	if h == nil {
-		return nil
-	}
-	return h.FailTest
 }
 
 // With returns the same table as old.With(members), possibly a shared one.

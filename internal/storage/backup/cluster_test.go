@@ -26,7 +26,7 @@ import (
 )
 
 var (
-	lists = entity.New[[]string]("list", entity.Durable())
+	lists = entity.New[[]string]("list")
 	push  = entity.NewMethod[string, []string](lists, "Push")
 )
 

@@ -81,9 +81,9 @@ func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) map[string
 	if parent == nil || call.OneWay {
 		return call.Metadata
 	}
-	chain, isTurn := ctx.Value(rpcstate.ChainKey{}).(string)
-	if !isTurn {
-		chain = parent.Metadata[rpcstate.ChainMetadata]
+	chain := parent.Metadata[rpcstate.ChainMetadata]
+	if handler, ok := ctx.Value(callid.ParentKey{}).(callid.Parent); ok {
+		chain = handler.Chain()
 	}
 	if chain == "" {
 		return call.Metadata

@@ -28,6 +28,7 @@ type registry struct {
 // handler is a method's handler with its metrics and admission class.
 type handler struct {
 	*rpc.Handler
+	rpcstate.HandlerState
 	stats    *stats.Method
 	hotKeys  *hotkeys.Sketch
 	class    *admission.Class // nil if exempt from admission control
@@ -37,7 +38,7 @@ type handler struct {
 }
 
 func (s *Server) newHandler(h *rpc.Handler) *handler {
-	wrapped := &handler{Handler: h, stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
+	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
 	wrapped.hotKeys = s.stats.HotKeys.Of(rpcstate.OfSpec(h.Spec).Service)
 	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !rpcstate.OfSpec(h.Spec).Stream {

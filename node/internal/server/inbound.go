@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -142,9 +141,7 @@ func (c *inboundCall) execute() (any, error) {
 		return nil, err
 	}
 	if body, ok := reply.(*[]byte); ok && body != nil && rpcstate.OfSpec(c.h.Spec).Reply.Raw {
-		if c.body = *body; rpcstate.OfInfo(&c.ctx.Info).HasCompleter() { // Complete runs a callback that may modify it
-			c.body = bytes.Clone(c.body)
-		}
+		c.body = *body
 		return nil, nil
 	}
 	c.buffer = c.server.codec.Buffer()
@@ -158,7 +155,6 @@ func (c *inboundCall) execute() (any, error) {
 // finish sends the reply for execute's outcome, and releases the call's resources.
 func (c *inboundCall) finish(_ any, e *rpc.Error) {
 	s, in := c.server, c.in
-	rpcstate.OfInfo(&c.ctx.Info).Complete()
 	c.key.permit.Release()
 	if c.decoded {
 		c.timer.stop(e)

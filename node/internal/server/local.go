@@ -30,7 +30,7 @@ type LocalResult struct {
 	Outcome  Outcome
 	Body     *[]byte // the encoded reply, in a buffer of the Codec; nil unless Executed without Err
 	Err      *rpc.Error
-	Consumed bool // see rpcstate.HandlerState
+	Consumed bool // see rpcstate.InfoState
 	// Stopping is true if the call is NotStarted or Abandoned because the node is stopping, and
 	// false if it was canceled or timed out.
 	Stopping bool

@@ -83,7 +83,6 @@ func (c *localCall) run() {
 		body, err = s.encodeLocalReply(c.h, reply)
 		return nil, err
 	}, func(_ any, e *rpc.Error) {
-		rpcstate.OfInfo(&c.Info).Complete()
 		c.permit.Release()
 		if decoded {
 			timer.stop(e)

@@ -9,13 +9,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// queuedCall is the context of a call to a handler with per-key mailboxes, if the call holds an
+// queuedCall is the progress of a call to a handler with per-key mailboxes, if the call holds an
 // ordering place or an admission ticket. It implements rpcstate.Queued.
 //
 // Invariant: the call holds its admission slot except while it waits in a mailbox. Otherwise the
 // backlog of one key would exhaust the limit of the whole service.
 type queuedCall struct {
-	*mesh.CallContext
 	server   *Server
 	place    *mesh.Place
 	ticket   ticket
@@ -27,16 +26,8 @@ type queuedCall struct {
 // Ownership of the ticket moves to the context, and *t is cleared.
 func (s *Server) trackQueued(ctx *callContext, place *mesh.Place, t *ticket) {
 	if place.Held() || t.class != nil {
-		ctx.Context, *t = &queuedCall{CallContext: &ctx.call, server: s, place: place, ticket: *t}, ticket{}
+		rpcstate.OfInfo(&ctx.Info).Queued, *t = &queuedCall{server: s, place: place, ticket: *t}, ticket{}
 	}
-}
-
-// Value implements context.Context.
-func (q *queuedCall) Value(key any) any {
-	if key == (rpcstate.QueuedKey{}) {
-		return q
-	}
-	return nil
 }
 
 // Waiting implements rpcstate.Queued.
@@ -57,12 +48,12 @@ func (q *queuedCall) Running() {
 	q.place.Release()
 }
 
-// Executing implements rpcstate.Queued.
-func (q *queuedCall) Executing() { q.executed = true }
+// Executed implements rpcstate.Queued.
+func (q *queuedCall) Executed() { q.executed = true }
 
 // release frees the admission ticket and the ordering place of a completed or failed call.
 func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
-	if q, ok := ctx.Context.(*queuedCall); ok {
+	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
 		t = q.ticket
 		defer q.place.Release()
 	}
@@ -72,7 +63,7 @@ func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
 	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || ctx.Runs.Abandoned()
-	if q, ok := ctx.Context.(*queuedCall); ok {
+	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
 		dropped = !q.executed
 	}
 	if dropped {
@@ -94,8 +85,10 @@ func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) 
 	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {
 		return nil, true
 	}
-	if q, ok := ctx.Value(rpcstate.QueuedKey{}).(*queuedCall); ok && q.place.Held() && !call.OneWay {
-		return nil, true // called from a server interceptor, which could deadlock on its own place
+	if info, ok := rpc.InfoFrom(ctx); ok && !call.OneWay {
+		if q, ok := rpcstate.OfInfo(info).Queued.(*queuedCall); ok && q.place.Held() {
+			return nil, true // called from a server interceptor, which could deadlock on its own place
+		}
 	}
 	place := s.localOrder.Join(rpcstate.OfSpec(call.Spec).Service, call.Dest.Key, call.OneWay)
 	if place.Ready() {

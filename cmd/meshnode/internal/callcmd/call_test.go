@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -38,13 +39,15 @@ func serveTestMethods(nodes []*node.Node) {
 			info, _ := rpc.InfoFrom(ctx)
 			return &whoReply{Node: n.Name(), Meta: info.Metadata, Got: *req}, nil
 		})
-		_ = n.Register(&rpc.Handler{ // the name is free
-			Spec: rpc.NewMethod[any, string]("test.ID").Spec(), StoreClock: time.Now,
+		h := &rpc.Handler{ // the name is free
+			Spec: rpc.NewMethod[any, string]("test.ID").Spec(),
 			Serve: func(ctx context.Context, _ any) (any, error) {
 				info, _ := rpc.InfoFrom(ctx)
 				return new(info.Metadata[callid.Metadata]), nil
 			},
-		})
+		}
+		rpcstate.OfHandler(h).StoreClock = time.Now
+		_ = n.Register(h)
 		rpc.NewMethod[any, []byte]("test.Raw").Handle(n, func(context.Context, *any) (*[]byte, error) {
 			return &[]byte{0xc1, 0xff}, nil
 		})

@@ -120,7 +120,10 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 		}
 		methods := make([]string, len(k.Methods))
 		for i, m := range k.Methods {
-			if methods[i] = m.Name; m.Timeout > 0 {
+			if methods[i] = m.Name; m.Query {
+				methods[i] += " (query)"
+			}
+			if m.Timeout > 0 {
 				methods[i] += " (" + m.Timeout.String() + ")"
 			}
 		}

@@ -33,11 +33,12 @@ func (f fixture) hostNotes() {
 	type note struct {
 		N uint64 `json:"n"`
 	}
-	write := entity.NewMethod[uint64, struct{}](entity.New[note]("note", entity.Durable()), "Write")
+	notes := entity.New[note]("note")
+	write := entity.NewMethod[uint64, struct{}](notes, "Write")
 	write.Handle(entity.NewHost(f.node, entity.WithStore(store.NewMemory())), func(ctx *entity.Context, s *note, n *uint64) (*struct{}, error) {
 		s.N = *n
-		_ = ctx.Publish(s)
-		return nil, write.SetTimer(ctx, "remind", entity.In(time.Hour), n)
+		_ = entity.NewEvents[note](notes).Publish(ctx, s)
+		return nil, write.SetTimer(ctx, "remind", entity.After(time.Hour), n)
 	})
 	f.awaitService("note")
 }
@@ -117,7 +118,7 @@ func TestWatch(t *testing.T) {
 
 func TestCallUsesDeclaredTimeout(t *testing.T) {
 	f := newFixture(t)
-	left := entity.NewMethod[struct{}, bool](entity.New[struct{}]("slow"), "HasMinutes", rpc.MethodPolicy(rpc.CallPolicy{Timeout: time.Hour}))
+	left := entity.NewMethod[struct{}, bool](entity.New[struct{}]("slow", entity.InMemory()), "HasMinutes", rpc.MethodPolicy(rpc.CallPolicy{Timeout: time.Hour}))
 	left.Handle(entity.NewHost(f.node), func(ctx *entity.Context, _, _ *struct{}) (*bool, error) {
 		deadline, _ := ctx.Deadline()
 		return new(time.Until(deadline) > time.Minute), nil

@@ -16,9 +16,10 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/entities/app"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -127,7 +128,7 @@ type appRunner struct {
 
 // open validates the flags and registers the app's services on n, without starting the app. It
 // returns nil if there is no app.
-func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *entity.Host, cfg *node.Config) (*appRunner, error) {
+func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *runtime.Host, cfg *node.Config) (*appRunner, error) {
 	if err := f.proxy.check(f.url != "" || len(f.command) > 0); err != nil {
 		return nil, err
 	}
@@ -164,7 +165,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *ent
 	if len(f.kinds) == 0 && (len(f.services) > 0 || f.proxy.addr != "") { // an unmodified app is not asked for a manifest
 		return s, nil
 	}
-	entities := sidecar.EntityConfig{Host: host.Internal()}
+	entities := sidecar.EntityConfig{Host: app.NewHost(n, host)}
 	for _, text := range f.kinds {
 		entities.Kinds = append(entities.Kinds, kindOf(text))
 	}

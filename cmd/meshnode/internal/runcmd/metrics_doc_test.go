@@ -19,7 +19,9 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/entities/app"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -61,14 +63,14 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	count := entity.NewMethod[int, int](entity.New[int]("counter"), "Add")
-	host := entity.NewHost(a, entity.WithStore(s))
-	count.Handle(host, func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
+	count := entity.NewMethod[int, int](entity.New[int]("counter", entity.InMemory()), "Add")
+	host := app.NewHost(a, runtime.NewHost(a, runtime.HostConfig{Store: s}))
+	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := host.Internal().Serve(appproto.Kind{Name: "cart"}, nil); err != nil {
+	if err := host.Serve(appproto.Kind{Name: "cart"}, nil); err != nil {
 		t.Fatal(err)
 	}
 	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})

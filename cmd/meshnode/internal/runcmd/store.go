@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
@@ -80,7 +80,7 @@ func (f *storeFlags) check() error {
 
 // open attaches the store to n, without waiting for it, and returns the node's entity host. Call
 // closeStore after n has stopped.
-func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (host *entity.Host, closeStore func(), err error) {
+func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (host *runtime.Host, closeStore func(), err error) {
 	if err := f.check(); err != nil {
 		return nil, nil, err
 	}
@@ -94,7 +94,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 		if _, err := os.Stat(idFile); err == nil {
 			return nil, nil, cli.Usagef("the data directory belongs to a node with a store, but --store is not set; set it, or to run without a store, delete %s", idFile)
 		}
-		return entity.NewHost(n), func() {}, nil
+		return runtime.NewHost(n, runtime.HostConfig{}), func() {}, nil
 	case builtinStore:
 		s, closeStore, err = f.openBuiltin(ctx, n, cfg, dataDir)
 	default:
@@ -103,7 +103,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	if err != nil {
 		return nil, nil, err
 	}
-	return entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention)), closeStore, nil
+	return runtime.NewHost(n, runtime.HostConfig{Store: s, IDFile: idFile, Retention: f.retention}), closeStore, nil
 }
 
 func (f *storeFlags) openBuiltin(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (store.Store, func(), error) {

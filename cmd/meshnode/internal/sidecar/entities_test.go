@@ -18,8 +18,10 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	apphost "github.com/meshnode/meshnode/internal/entities/app"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -84,7 +86,7 @@ func (e *entityTest) start(name string) *node.Node {
 	if child.App, err = New(Config{URL: "http://" + host + ":3000", Network: child.Gate(network), Logger: n.Logger()}); err != nil {
 		e.Fatal(err)
 	}
-	entities := EntityConfig{Host: entity.NewHost(n, entity.WithStore(e.store)).Internal(), Kinds: e.kinds}
+	entities := EntityConfig{Host: apphost.NewHost(n, runtime.NewHost(n, runtime.HostConfig{Store: e.store})), Kinds: e.kinds}
 	if err := errors.Join(child.App.ServeEntities(n, entities), e.cluster.Launch(n)); err != nil {
 		e.Fatal(err)
 	}
@@ -178,7 +180,7 @@ func (e *entityTest) kill(name string) {
 	app.(*simulatedApp).signal(syscall.SIGKILL)
 }
 
-var counters = entity.New[int]("counter")
+var counters = entity.New[int]("counter", entity.InMemory())
 
 // call returns a call's reply as JSON, or its error.
 func (e *entityTest) call(n *node.Node, method, key, request string) string {
@@ -311,7 +313,7 @@ func TestStreamedReplyOfApp(t *testing.T) {
 		a := e.start("a")
 		stream := func(last string, during func()) string {
 			chunks := 0
-			reply, err := entity.NewMethod[string, int](counters, "Stream").Stream(e.Context(), a, "k", &last, func([]byte) error {
+			reply, err := entity.NewStreamingMethod[string, any, int](counters, "Stream").Stream(e.Context(), a, "k", &last, func(*any) error {
 				chunks++
 				during()
 				return nil

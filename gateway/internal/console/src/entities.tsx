@@ -64,7 +64,7 @@ export function Entities({ words }: { words: URLSearchParams }) {
 }
 
 function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
-  const methods = (kind.methods ?? []).map((m) => m.name + (m.timeout_ns ? ` (${millis(m.timeout_ns / 1e6)})` : ''))
+  const methods = (kind.methods ?? []).map((m) => m.name + (m.query ? ' (query)' : '') + (m.timeout_ns ? ` (${millis(m.timeout_ns / 1e6)})` : ''))
   return (
     <li data-entity-kind={kind.name}>
       <a href={linkTo({ kind: kind.name })} aria-current={current || undefined}>

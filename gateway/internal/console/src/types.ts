@@ -162,7 +162,7 @@ export interface Kind {
   name: string
   durable: boolean
   app: boolean
-  methods: { name: string; timeout_ns?: number }[] | null
+  methods: { name: string; query?: boolean; timeout_ns?: number }[] | null
   active: number
 }
 

@@ -21,7 +21,7 @@ import (
 type Counter struct{ N int }
 
 var (
-	counters = entity.New[Counter]("counter")
+	counters = entity.New[Counter]("counter", entity.InMemory())
 	bump     = entity.NewMethod[int, int](counters, "Bump")
 )
 

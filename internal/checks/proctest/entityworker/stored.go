@@ -26,9 +26,9 @@ type Entry struct {
 const poisonStatus = 42
 
 var (
-	storedBump = entity.NewMethod[int, int](entity.New[Counter]("counter", entity.Durable()), "Bump")
+	storedBump = entity.NewMethod[int, int](entity.New[Counter]("counter"), "Bump")
 
-	logs      = entity.New[Log]("log", entity.Durable())
+	logs      = entity.New[Log]("log")
 	appendLog = entity.NewMethod[Entry, int](logs, "Append")
 	readLog   = entity.NewMethod[struct{}, Log](logs, "Read")
 	poisonLog = entity.NewMethod[struct{}, struct{}](logs, "Poison")
@@ -58,7 +58,7 @@ func appendEntry(ctx *entity.Context, l *Log, e *Entry) (_ *int, err error) {
 	case e.To != "":
 		_, err = appendLog.Send(ctx, nil, e.To, child)
 	default:
-		err = appendLog.SetTimer(ctx, strconv.FormatUint(e.Child, 10), entity.In(e.Delay), child)
+		err = appendLog.SetTimer(ctx, strconv.FormatUint(e.Child, 10), entity.After(e.Delay), child)
 	}
 	return new(len(l.IDs)), err
 }

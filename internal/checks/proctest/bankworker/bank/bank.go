@@ -28,7 +28,7 @@ type Account struct {
 
 // Accounts is the kind. Its methods reply with the new balance.
 var (
-	Accounts = entity.New[Account]("account", entity.Durable())
+	Accounts = entity.New[Account]("account")
 	Debit    = entity.NewMethod[Transfer, int64](Accounts, "Debit")  // the key is From
 	Credit   = entity.NewMethod[Transfer, int64](Accounts, "Credit") // the key is To
 )

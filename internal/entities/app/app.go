@@ -1,0 +1,208 @@
+// Package app is the handler of the kinds that an app in another process serves. It sends the state and
+// the request to the app, and turns the response into effects.
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/memory"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// interruptAfter lets most streamed replies finish before a handoff, within a drain timeout.
+	interruptAfter = 15 * time.Second
+	// pollInterval is how often a call checks whether its app runs again.
+	pollInterval = 20 * time.Millisecond
+)
+
+// Host implements appproto.Host.
+type Host struct {
+	node    *node.Node
+	runtime *runtime.Host
+	log     zerolog.Logger
+
+	mu    sync.Mutex
+	kinds map[string]*kind
+}
+
+// kind serves one kind through an app.
+type kind struct {
+	*runtime.Kind
+	name   string
+	host   *Host
+	app    appproto.App
+	faults map[appproto.Cause]*atomic.Uint64
+}
+
+// NewHost returns a host for the kinds of n's app.
+func NewHost(n *node.Node, rt *runtime.Host) *Host {
+	h := &Host{node: n, runtime: rt, log: ratelog.Limit(n.Logger(), 5), kinds: map[string]*kind{}}
+	extension.Of(n).Metrics.Add(h.collect)
+	return h
+}
+
+// Serve implements appproto.Host.
+func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
+	if err := entityrpc.CheckKind(declared.Name); err != nil {
+		return err
+	}
+	declaration := runtime.Declaration{Expire: declared.Expire, Methods: declared.Methods}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if k := h.kinds[declared.Name]; k != nil {
+		if wasDurable := k.Describe().Durable; wasDurable == declared.Memory {
+			return errStorageChanged(k.name, wasDurable)
+		}
+		k.Declare(declaration)
+		return nil
+	}
+	k := &kind{name: declared.Name, host: h, app: app, faults: map[appproto.Cause]*atomic.Uint64{appproto.Invalid: {}, appproto.Timeout: {}, appproto.Crash: {}}}
+	k.Kind, err = h.runtime.AddKind(runtime.KindConfig{
+		Name: k.name, Durable: !declared.Memory, Memory: memory.Options{InterruptAfter: interruptAfter}, Declaration: declaration,
+		NewState: func() (backend.State, *rpc.Error) {
+			return backend.State{Data: appproto.NewDocument([]byte("null"), 0)}, nil
+		},
+		AnyMethod: k.method,
+	})
+	if err == nil {
+		h.kinds[k.name] = k
+	}
+	return err
+}
+
+func errStorageChanged(kind string, wasDurable bool) error {
+	const advice = "undo the change, or stop all nodes and start them again"
+	if wasDurable {
+		return fmt.Errorf(`%s is durable on this node, but the app now declares storage "memory"; %s, with %[1]s:memory if --entity names it`, kind, advice)
+	}
+	return fmt.Errorf("%s is in memory on this node, but the app now declares it durable; %s, which discards its state", kind, advice)
+}
+
+func (h *Host) collect(s *metrics.Sink) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s.Family("meshnode_entities_app_faults_total", "Calls that the app failed with an invalid response, a timeout or repeated crashes. Alert on any increase; the log names the key.", "kind", "cause")
+	for _, k := range h.kinds {
+		for _, cause := range slices.Sorted(maps.Keys(k.faults)) {
+			s.Counter(k.faults[cause].Load(), k.name, string(cause))
+		}
+	}
+}
+
+func (k *kind) method(spec *rpc.Spec) *runtime.Method {
+	k.host.mu.Lock() // waits for Serve to set k.Kind
+	defer k.host.mu.Unlock()
+	// Admission control would mistake slow methods for overload.
+	rpcstate.OfSpec(spec).Unlimited = k.timeoutOf(spec.Name()) > node.DefaultCallTimeout
+	return &runtime.Method{Spec: spec, NewReply: func() any { return new([]byte) }, Handle: k.handle}
+}
+
+func (k *kind) timeoutOf(method string) time.Duration {
+	m, _ := new(k.Describe()).Find(method)
+	return m.Timeout
+}
+
+func (k *kind) handle(r *runtime.Run, request any) (reply any, err error) {
+	req := &appproto.Request{Method: r.Info().Method, Key: r.Key(), CallID: r.CallID(), Schema: r.State().Schema, Chunk: r.SendChunk}
+	if err := appproto.CheckMethod(k.name, req.Method[len(k.name)+1:]); err != nil {
+		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
+	}
+	if !utf8.ValidString(req.Key) {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)
+	}
+	if req.Request, err = jsonpack.ToJSON(*request.(*[]byte)); err != nil {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", req.Method, err)
+	}
+	if req.State, err = jsonOf(r.State().Data); err != nil {
+		return nil, r.StateError(rpc.Errorf(rpc.Internal, "cannot be converted to JSON: %v", err))
+	}
+	// The node cannot hold back the app's own calls, so the app sees only committed states.
+	if req.Version, err = r.Version(r); err != nil {
+		return nil, err
+	}
+	resp, err := k.invoke(r, req)
+	if err == nil {
+		err = k.apply(r, req, resp)
+	}
+	if fault, ok := errors.AsType[*appproto.Fault](err); ok {
+		return nil, k.report(req, fault)
+	} else if err != nil {
+		return nil, err
+	}
+	return &resp.Reply, nil
+}
+
+// jsonOf also converts a state that a Go kind of the same name has written.
+func jsonOf(state []byte) ([]byte, error) {
+	if json, ok := appproto.CutDocument(state); ok {
+		return json, nil
+	} else if state == nil {
+		return []byte("null"), nil
+	}
+	return jsonpack.ToJSON(state)
+}
+
+// invoke calls the app. While the app restarts, the call waits, until another node owns its key.
+func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response, error) {
+	timeout := runtime.TimeLeft(r)
+	if own := k.timeoutOf(req.Method); own > 0 {
+		timeout = min(timeout, own)
+	}
+	ctx, cancel := context.WithTimeout(r, timeout)
+	defer cancel()
+	for {
+		resp, err := k.app.Invoke(ctx, req)
+		down, canceled := err == appproto.ErrRetry, err != nil && r.Err() == context.Canceled
+		switch {
+		case err == nil:
+			return resp, nil
+		case r.Streamed() && down:
+			return nil, r.Abort("the app exited or closed the connection")
+		case r.Streamed() && canceled:
+			return nil, r.Abort("the key moved or the caller disconnected")
+		case down && k.Owns(r.Info().Partition) && pause.For(ctx, pollInterval):
+			continue
+		case down || canceled:
+			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is not running", k.name, k.host.node.Name()))
+		case ctx.Err() != nil:
+			return nil, &appproto.Fault{Cause: appproto.Timeout, Message: fmt.Sprintf("no response within %v", timeout.Round(10*time.Millisecond))}
+		}
+		return nil, err
+	}
+}
+
+// report counts and logs a fault of the app, and returns the caller's error.
+func (k *kind) report(req *appproto.Request, fault *appproto.Fault) error {
+	k.faults[fault.Cause].Add(1)
+	k.host.log.Error().Str("method", req.Method).Str("key", req.Key[:min(len(req.Key), 128)]).Str("cause", string(fault.Cause)).Str("error", fault.Message).
+		Msg("the app failed an entity call; nothing was committed")
+	switch fault.Cause {
+	case appproto.Timeout:
+		return rpc.Errorf(rpc.DeadlineExceeded, "the app timed out in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+	case appproto.Crash:
+		return rpc.Errorf(rpc.Internal, "the app crashes in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+	}
+	return rpc.Errorf(rpc.Internal, "invalid response of the app to %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+}

@@ -1,0 +1,140 @@
+package app
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// apply turns a response into effects. Its error is an *appproto.Fault.
+func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Response) error {
+	if limit := extension.Of(k.host.node).MaxBody; len(resp.Reply) > limit {
+		return appproto.Invalidf("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
+	}
+	for _, name := range resp.CancelTimers {
+		_ = r.SetTimer(backend.Timer{Name: name}) // no timer has an invalid name
+	}
+	for i := range resp.Timers {
+		if member, err := k.setTimer(r, &resp.Timers[i]); err != nil {
+			return invalid("timers", i, member, err)
+		}
+	}
+	for i := range resp.Send {
+		if member, err := k.send(r, &resp.Send[i]); err != nil {
+			return invalid("send", i, member, err)
+		}
+	}
+	for i, event := range resp.Publish {
+		if err := r.Publish(event); err != nil {
+			return invalid("publish", i, "", err)
+		}
+	}
+	if resp.Delete {
+		r.Delete()
+	}
+	schema := cmp.Or(resp.Schema, req.Schema, 1)
+	if resp.State == nil || schema == req.Schema && bytes.Equal(resp.State, req.State) {
+		return nil
+	}
+	return r.SetState(backend.State{Data: appproto.NewDocument(resp.State, schema), Schema: schema})
+}
+
+func invalid(array string, index int, member string, err error) error {
+	return appproto.Invalidf(strings.TrimSuffix(fmt.Sprintf("%s[%d].%s", array, index, member), "."), "%s", rpc.AsError(err).Message)
+}
+
+// setTimer sets a timer, or returns an error and the name of the invalid field.
+func (k *kind) setTimer(r *runtime.Run, t *appproto.Timer) (member string, err error) {
+	timer := backend.Timer{Name: t.Name, Method: k.name + "." + strings.TrimPrefix(t.Method, k.name+"."), Body: t.Request}
+	switch t.When {
+	case "every":
+		member = t.When
+		timer.Schedule, err = schedule.Every(t.Duration)
+	case "cron":
+		member = "zone"
+		timer.Schedule, err = schedule.Cron(t.Cron, t.Zone)
+	case "at":
+		timer.Schedule = schedule.At(t.At)
+	default:
+		timer.Schedule = schedule.After(t.Duration)
+	}
+	if err != nil {
+		return member, err
+	}
+	if err := runtime.CheckTimerName(t.Name); err != nil {
+		return "name", err
+	}
+	if err := r.SetTimer(timer); dispatch.TooLarge(err) {
+		return "request", err
+	} else if err != nil {
+		return t.When, err
+	}
+	return "method", k.checkMethod(r, timer.Method)
+}
+
+// send adds a message, or returns an error and the name of the invalid field, if any. The message has the
+// same caller name and role as the app's own calls.
+func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err error) {
+	if err := k.host.checkTarget(r, m.Method); err != nil {
+		return "method", err
+	}
+	sender := rpc.Identity{Name: dispatch.AppPrefix + k.host.node.Name(), Role: rpc.RoleCall}
+	if denied := extension.Of(k.host.node).Policy.Check(sender, m.Method, m.Key); denied != nil {
+		return "", denied
+	}
+	_, err = r.SendMessage(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, &sender)
+	switch rpc.CodeOf(err) {
+	case rpc.ResourceExhausted:
+		member = "request"
+	case rpc.FailedPrecondition:
+		member = "after"
+	}
+	return member, err
+}
+
+// checkTarget returns an error if a message to the method could not be delivered.
+func (h *Host) checkTarget(ctx context.Context, method string) error {
+	service := wire.ServiceOf(method)
+	h.mu.Lock()
+	own := h.kinds[service]
+	h.mu.Unlock()
+	switch {
+	case !strings.Contains(method, ".") || entityrpc.CheckKind(service) != nil:
+		return fmt.Errorf(`%.128q; want a service and its method, such as "stock.Reserve"`, method)
+	case own != nil:
+		return own.checkMethod(ctx, method)
+	case h.node.TableOf(service).Len() == 0:
+		return fmt.Errorf("no member serves %.128q, the service of %.128q", service, method)
+	}
+	return checkDeclared(entityrpc.CatalogOf(h.node).KindOf(ctx, method), method)
+}
+
+// checkMethod returns an error if the kind cannot have the method, or has announced others only.
+func (k *kind) checkMethod(ctx context.Context, method string) error {
+	if err := appproto.CheckMethod(k.name, method[len(k.name)+1:]); err != nil || checkDeclared(new(k.Describe()), method) == nil {
+		return err
+	}
+	k.app.Refresh(ctx) // the app may just have been redeployed
+	return checkDeclared(new(k.Describe()), method)
+}
+
+// checkDeclared accepts any method if k is nil, or has announced none.
+func checkDeclared(k *entityrpc.Kind, method string) error {
+	if _, ok := k.Find(method); ok || k == nil || len(k.Methods) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the kind %s has no method %.128q", k.Name, method[len(k.Name)+1:])
+}

@@ -1,0 +1,163 @@
+// Package backend is the contract between the entity runtime and the two places where it keeps
+// entities: packages memory and durable. It has only types.
+package backend
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Backend keeps the entities of one kind for one node. It is safe for concurrent use.
+type Backend interface {
+	// Open keeps the call's entity in memory until Close. The entity need not exist. It fails with
+	// ErrTooManyEntities, or mailbox.ErrFull if too many commits are pending.
+	Open(c *Call) (Entity, error)
+	// Read returns the last committed state, without waiting for the entity's turn. It is linearizable
+	// unless cached is set.
+	Read(c *Call, cached bool) (Snapshot, error)
+	// LookUp returns the outcome that an earlier attempt of the call has committed, or nil.
+	LookUp(c *Call) (*Outcome, error)
+	// Timers returns the entity's oldest entityrpc.PageSize timers.
+	Timers(c *Call) ([]entityrpc.Timer, error)
+	// List returns at most req.Limit entities, ordered by key.
+	List(ctx context.Context, req entityrpc.ListRequest) ([]entityrpc.Summary, error)
+	// SyncFeed reports whether it has brought a subscriber's feed up to date with the entity.
+	SyncFeed(c *Call, sub *feed.Subscriber) bool
+	// Evict removes idle entities from memory. Call it once a second.
+	Evict()
+	// Now returns the time for delays, expiry and call ids.
+	Now() time.Time
+	// Wall returns the time for schedules with a time of day.
+	Wall() time.Time
+}
+
+// Entity is an entity in memory. A call takes its turn in the Mailbox, calls Begin, runs its handler,
+// and calls Commit.
+//
+// Invariant: only Commit changes the entity, and it applies all effects or none.
+type Entity interface {
+	Mailbox() *mailbox.Mailbox
+	// Begin returns the state that the previous run has left, which may be uncommitted.
+	Begin(c *Call) (Snapshot, error)
+	// AwaitCommits blocks until the state that Begin has returned is committed, and returns its version.
+	AwaitCommits(ctx context.Context, c *Call) (store.Version, error)
+	// Commit applies the effects and releases the turn. It returns nil, nil if they are committed already.
+	// It fails if the caller has given up. After an error, nothing has changed, and the call still holds the turn.
+	Commit(c *Call, effects *Effects) (*Pending, error)
+	// Close leaves the mailbox, and discards a run that has not reached Commit.
+	Close(c *Call)
+}
+
+// Pending is a commit in progress. If it fails, its call is queued in the mailbox again.
+type Pending struct {
+	Done chan struct{}
+	Err  error // once Done is closed: nil, ErrRolledBack, ErrUnknown, or the call's final error
+}
+
+// The errors of a backend. Any other one is for the caller.
+var (
+	// ErrRolledBack means that the run builds on a stale state, or on one that was not committed.
+	ErrRolledBack = errors.New("the state was rolled back")
+	// ErrUnknown means that the commit may have been applied, or may still be.
+	ErrUnknown = errors.New("the outcome of the commit is unknown")
+	// ErrTimerGone means that the timer which makes the call has fired or was canceled meanwhile.
+	ErrTimerGone       = errors.New("the timer is no longer pending")
+	ErrStoreTimeout    = errors.New("the store has not responded in time")
+	ErrTooManyEntities = errors.New("too many entities")
+)
+
+// Call is what a backend knows about a call.
+type Call struct {
+	context.Context
+	Info   *rpc.Info
+	Key    string
+	Ticket mailbox.Ticket
+	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
+	Streamed  bool
+	*Identity // nil for an in-memory kind
+}
+
+// Identity tells a call to a durable entity from others, and from its own retries.
+type Identity struct {
+	ID      callid.ID
+	Request []byte            // encoded deterministically
+	Receipt *queuerpc.Receipt // of the message that the call delivers, or nil
+}
+
+// State is the encoded state of an entity. Its bytes are immutable.
+type State struct {
+	Data   []byte // nil if the entity does not exist
+	Schema uint32
+	// Native means that this process has encoded Data, so it has no field that the handlers do not know.
+	Native   bool
+	Position entityrpc.Position // of the latest published event
+}
+
+// Snapshot is the input of a run.
+type Snapshot struct {
+	State
+	Version store.Version // the latest committed one; 0 in memory
+	Cache   any           // the Effects.Cache of the run that directly precedes this one, or nil
+	Tick    *Timer        // the timer that makes the call, with At set to when it was due; or nil
+}
+
+// Effects are the output of a run. Those of a failed run have only Outcome.Err and Record.
+type Effects struct {
+	Op       store.Op // Delete also cancels all timers
+	Record   bool     // keep the Outcome for LookUp
+	State    State    // for Put
+	Timers   []Timer  // at most one per name
+	Messages []store.Message
+	Events   *feed.Batch // nil if there are none
+	Cache    any
+	Outcome
+}
+
+// Outcome is the reply or the error of a call. It has neither if another attempt has delivered the call's
+// message.
+type Outcome struct {
+	Reply []byte // encoded
+	Err   *rpc.Error
+}
+
+// Timer sets or cancels the timer with a name.
+type Timer struct {
+	Name   string
+	Method string // empty to cancel
+	Body   []byte
+	schedule.Schedule
+}
+
+// Config is what both backends need.
+type Config struct {
+	Node *node.Node
+	Kind string
+	Limits
+	Feeds *feed.Hub // receives the committed events
+	Stats *Stats
+}
+
+// Limits bound the memory of a kind on one node.
+type Limits struct {
+	Idle        time.Duration // after which an entity is evicted; 0: never
+	MaxEntities int
+	MaxQueued   int // calls per entity
+}
+
+// Stats counts the entities in memory.
+type Stats struct {
+	Active           atomic.Int64
+	Created, Evicted atomic.Uint64
+}

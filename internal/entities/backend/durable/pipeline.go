@@ -1,0 +1,157 @@
+package durable
+
+import (
+	"slices"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// maxMerged is the size in bytes up to which transactions are merged, not counting the state.
+const maxMerged = 1 << 20
+
+// pipeline holds an entity's last committed record and the transactions that build on it. Calls, of type C,
+// run on each other's uncommitted state. While one transaction is in flight, the effects of later calls are
+// merged into the next. It is a pure state machine. The zero value is not loaded.
+//
+// Invariant: the transactions commit in order, and only the first may be in flight. If one fails,
+// all are discarded, because the later ones depend on it. There are none unless it is loaded.
+type pipeline[C any] struct {
+	committed store.Record
+	loaded    bool
+	pending   []*transaction[C]
+	inFlight  bool
+	calls     int // in pending
+}
+
+// transaction is the merged effect of consecutive calls.
+type transaction[C any] struct {
+	store.Txn
+	calls []C
+	size  int // an upper bound of Txn.Size, without the state
+}
+
+// Load installs the record that the store has returned. The pipeline must be idle.
+func (p *pipeline[C]) Load(r store.Record) { p.committed, p.loaded = r, true }
+
+// Loaded reports whether there is a state for the next call.
+func (p *pipeline[C]) Loaded() bool { return p.loaded }
+
+// Len returns the number of uncommitted calls. The pipeline is idle if it is 0.
+func (p *pipeline[C]) Len() int { return p.calls }
+
+// Last returns the latest uncommitted call. The pipeline must not be idle.
+func (p *pipeline[C]) Last() C {
+	calls := p.pending[len(p.pending)-1].calls
+	return calls[len(calls)-1]
+}
+
+// Committed returns the last committed record that the pipeline knows.
+func (p *pipeline[C]) Committed() store.Record { return p.committed }
+
+// Head returns the state on which the next call runs. It may be uncommitted.
+func (p *pipeline[C]) Head() (state []byte, schema uint32, exists bool) {
+	for _, t := range slices.Backward(p.pending) {
+		if c := &t.Changes[0]; c.Op != store.Check {
+			return c.State, c.Schema, c.Op == store.Put
+		}
+	}
+	return p.committed.State, p.committed.Schema, p.committed.Version != 0
+}
+
+// Append adds a call that has run on Head. txn is its effect: a valid transaction with one Change,
+// whose Version is ignored, and with no id in both Remove and Send. If Append returns true,
+// the pipeline was idle, and the caller must arrange for a call of Begin.
+func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
+	p.calls++
+	size := txn.Size() - len(txn.Changes[0].State)
+	if n := len(p.pending); n > 1 || n == 1 && !p.inFlight {
+		if last := p.pending[n-1]; last.accepts(&txn, size) {
+			last.merge(&txn)
+			last.calls, last.size = append(last.calls, call), last.size+size
+			return false
+		}
+	}
+	p.pending = append(p.pending, &transaction[C]{Txn: txn, calls: []C{call}, size: size})
+	return len(p.pending) == 1
+}
+
+// accepts reports whether next can be merged into t. The store checks all preconditions before it
+// applies anything, so next must not have one that t affects.
+func (t *transaction[C]) accepts(next *store.Txn, size int) bool {
+	own, change := &t.Changes[0], &next.Changes[0]
+	total := t.size + size
+	if own.Op == store.Delete || total > maxMerged || total+max(len(own.State), len(change.State)) > store.MaxTxnSize {
+		return false
+	}
+	for _, r := range change.Results {
+		if slices.ContainsFunc(own.Results, func(o store.Result) bool { return o.Call == r.Call }) {
+			return false
+		}
+	}
+	for _, u := range next.Updates {
+		if slices.ContainsFunc(t.Updates, func(o store.Update) bool { return o.ID == u.ID }) || slices.Contains(t.Remove, u.ID) || t.sends(u.ID) >= 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// sends returns the index of a message in t.Send, or -1.
+func (t *transaction[C]) sends(id string) int {
+	return slices.IndexFunc(t.Send, func(m store.Message) bool { return m.ID == id })
+}
+
+// merge gives t the effect of t followed by next.
+func (t *transaction[C]) merge(next *store.Txn) {
+	own, change := &t.Changes[0], &next.Changes[0]
+	if change.Op != store.Check {
+		own.Op, own.Schema, own.State = change.Op, change.Schema, change.State
+	}
+	own.Results = append(own.Results, change.Results...)
+	t.Updates = append(t.Updates, next.Updates...)
+	t.Remove = append(t.Remove, next.Remove...)
+	if change.Op == store.Delete || len(next.Remove) > 0 {
+		t.Send = slices.DeleteFunc(t.Send, func(m store.Message) bool {
+			return m.Timer != "" && (change.Op == store.Delete || slices.Contains(next.Remove, m.ID))
+		})
+	}
+	for _, m := range next.Send {
+		if i := t.sends(m.ID); i < 0 {
+			t.Send = append(t.Send, m)
+		} else if m.Timer != "" {
+			t.Send[i] = m
+		}
+	}
+}
+
+// Begin returns the oldest transaction, and marks it as in flight until Commit or Abort.
+func (p *pipeline[C]) Begin() store.Txn {
+	t := p.pending[0]
+	p.inFlight, t.Changes[0].Version = true, p.committed.Version
+	return t.Txn
+}
+
+// Commit records that the transaction in flight has succeeded, and returns its calls. If the
+// pipeline is not idle afterwards, the caller must arrange for a call of Begin.
+func (p *pipeline[C]) Commit(version store.Version) []C {
+	t := p.pending[0]
+	if c := &t.Changes[0]; c.Op != store.Check {
+		p.committed = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State}
+	}
+	p.pending, p.inFlight, p.calls = slices.Delete(p.pending, 0, 1), false, p.calls-len(t.calls)
+	return t.calls
+}
+
+// Abort discards all transactions, and unloads the pipeline. It returns their calls in order;
+// calls[:sent] were in flight. Call it when the transaction in flight has failed, or while the
+// pipeline is idle.
+func (p *pipeline[C]) Abort() (calls []C, sent int) {
+	if p.inFlight {
+		sent = len(p.pending[0].calls)
+	}
+	for _, t := range p.pending {
+		calls = append(calls, t.calls...)
+	}
+	*p = pipeline[C]{}
+	return calls, sent
+}

@@ -1,0 +1,110 @@
+package durable
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// BackOff waits 5 to 320 ms before the store is tried again after the given number of retries. It
+// returns false if ctx is done first.
+func BackOff(ctx context.Context, retries int) bool {
+	return pause.For(ctx, 5*time.Millisecond<<min(retries, 6))
+}
+
+// load reads a record. It retries until the call times out, to outlast a database restart, unless the
+// store has no quorum.
+func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
+	defer addLoadWait(c, time.Now())
+	for retries := 0; ; retries++ {
+		switch v, err := b.store.Load(c, read); {
+		case err == nil:
+			return v, nil
+		case errors.Is(err, store.ErrNoQuorum):
+			return v, rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", b.cfg.Kind, c.Key, err)
+		case !BackOff(c, retries):
+			return v, backend.ErrStoreTimeout
+		}
+	}
+}
+
+func addLoadWait(c *backend.Call, since time.Time) {
+	rpcstate.OfInfo(c.Info).Transaction.LoadWait += time.Since(since)
+}
+
+func (b *Backend) Read(c *backend.Call, cached bool) (backend.Snapshot, error) {
+	if cached {
+		if e := b.pin(c.Key); e != nil {
+			defer e.Close(c)
+			record, err := e.readCached(c)
+			return snapshotOf(record), err
+		}
+	}
+	v, err := b.load(c, store.Read{Entity: b.idOf(c.Key)})
+	return snapshotOf(v.Record), err
+}
+
+func (b *Backend) LookUp(c *backend.Call) (*backend.Outcome, error) {
+	var out backend.Outcome
+	if c.Receipt != nil {
+		v, err := b.load(c, store.Read{Message: c.Receipt.ID})
+		if m := v.Message; err != nil || m != nil && m.Seq == c.Receipt.Seq && m.Status == store.Pending {
+			return nil, err
+		}
+	} else {
+		v, err := b.load(c, store.Read{Entity: b.idOf(c.Key), Call: c.ID.Stored()})
+		if err != nil || v.Result == nil {
+			return nil, err
+		}
+		out = b.decodeResult(c, v.Result.Value)
+	}
+	if e := b.peek(c.Key); e != nil {
+		e.expireCached() // it has not seen that commit
+	}
+	return &out, nil
+}
+
+func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) {
+	messages, err := b.store.Messages(c, store.MessageQuery{Target: new(b.idOf(c.Key)), Timers: true, Limit: entityrpc.PageSize})
+	for _, m := range messages {
+		var header delivery.Header
+		_ = rpc.Decode(m.Header, &header) // show the rest of a damaged timer
+		timers = append(timers, entityrpc.Timer{
+			ID: m.ID, Name: m.Timer, Method: m.Method, Due: b.store.ToWall(m.Due), Schedule: header.Schedule, Error: m.Error, Dead: m.Status == store.Dead,
+		})
+	}
+	return timers, err
+}
+
+func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []entityrpc.Summary, err error) {
+	records, err := b.store.Scan(ctx, store.ScanQuery{Kind: b.cfg.Kind, Prefix: req.Prefix, From: req.From, Limit: req.Limit})
+	for _, r := range records {
+		page = append(page, entityrpc.Summary{Key: r.Entity.Key, Version: uint64(r.Version), Schema: r.Schema})
+	}
+	return page, err
+}
+
+// SyncFeed fails if the store does, or if a commit is in flight, which the store may have applied already.
+func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
+	ctx, cancel := context.WithTimeout(c, time.Second)
+	defer cancel()
+	updates := sub.Updates()
+	v, err := b.store.Load(ctx, store.Read{Entity: b.idOf(c.Key)})
+	if err != nil {
+		return false
+	}
+	position := snapshotOf(v.Record).Position
+	if e := b.peek(c.Key); e == nil || e.uncommitted() == 0 {
+		sub.Advance(position, updates)
+	}
+	return sub.HasReached(&entityrpc.Cursor{Position: position})
+}

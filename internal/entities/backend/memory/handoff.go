@@ -1,0 +1,187 @@
+package memory
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// errBusy makes the handoff retry. The handoff does not wait for takeover calls on its own, because
+// they hold no permit of the partition gate.
+var errBusy = errors.New("a call that began as a takeover is still running")
+
+// export writes the committed entities of a partition.
+func (b *Backend) export(partition uint32, w io.Writer) (err error) {
+	sh := b.shards[partition].Load()
+	if sh == nil {
+		return nil
+	}
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.takeovers > 0 {
+		return errBusy
+	}
+	var buf []byte
+	for _, e := range sh.entities {
+		e.exported = e.pins > 0 // only after the drain timeout
+		if e.state.Data == nil {
+			continue
+		}
+		if buf, err = e.shareLocked().appendTo(buf[:0]); err != nil {
+			return err
+		}
+		if _, err := w.Write(buf); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// shareLocked returns the entity's record, which another node may have from now on.
+func (e *entity) shareLocked() record {
+	e.shared = true
+	return record{e.key, e.state, e.ticksLocked(), e.history}
+}
+
+// interrupt cancels the running calls of a partition that is being handed off, and rejects the
+// queued ones, so that their callers retry at the new owner.
+func (b *Backend) interrupt(partition uint32) {
+	var running []*mailbox.Ticket
+	b.shards[partition].Load().each(func(e *entity) {
+		e.mailbox.Interrupt()
+		if t := e.mailbox.Holder(); t != nil {
+			running, e.interrupted = append(running, t), true
+		}
+	})
+	for _, t := range running {
+		rpcstate.CancelCall(t.Call)
+	}
+}
+
+func (b *Backend) drop(partition uint32) {
+	sh := b.shards[partition].Swap(nil)
+	sh.each(sh.removeLocked)
+}
+
+// importPartition installs a partition received in a handoff, completely or not at all. If no member
+// held the partition, it adopts the entities that were created here during a takeover.
+func (b *Backend) importPartition(a *node.Arrival) error {
+	if a.State == nil {
+		if takenOver, ok := b.takenOver.LoadAndDelete(a.Partition); ok {
+			b.shards[a.Partition].Store(takenOver.(*shard)) // including its running calls
+		}
+		return nil
+	}
+	records, err := readRecords(a.State)
+	if err != nil || len(records) == 0 {
+		return err
+	}
+	sh := b.ownShard(a.Partition)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if a.Merge {
+		if records, err = sh.mergeLocked(a, records); err != nil {
+			return err
+		}
+	}
+	for _, r := range records {
+		if old := sh.entities[r.key]; old != nil {
+			sh.removeLocked(old)
+		}
+		e := sh.addLocked(r.key)
+		e.state, e.history = r.state, history{r.written, r.base, true}
+		for _, t := range r.ticks {
+			e.armLocked(t)
+		}
+		b.cfg.Feeds.Advance(e.key, e.state.Position)
+	}
+	return nil
+}
+
+// record is an entity in a handoff. An exported partition is a sequence of records. Numbers are
+// varints, and the other fields are length-prefixed.
+//
+// The format is handwritten because calls block during a handoff, and MessagePack is three times
+// slower.
+type record struct {
+	key   string
+	state backend.State
+	ticks []tick // encoded as MessagePack
+	history
+}
+
+func (r record) appendTo(b []byte) (_ []byte, err error) {
+	var ticks []byte
+	if len(r.ticks) > 0 {
+		if ticks, err = rpc.Encode(nil, r.ticks); err != nil {
+			return nil, err
+		}
+	}
+	b = append(binary.AppendUvarint(b, uint64(len(r.key))), r.key...)
+	b = append(binary.AppendUvarint(b, uint64(len(r.state.Data))), r.state.Data...)
+	b = append(binary.AppendUvarint(b, uint64(len(ticks))), ticks...)
+	for _, n := range [...]uint64{uint64(r.state.Schema), uint64(r.written), uint64(r.base), r.state.Position.Epoch, r.state.Position.Seq} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b, nil
+}
+
+// readRecords parses the output of export.
+func readRecords(export io.Reader) (records []record, err error) {
+	var buf bytes.Buffer
+	if _, err := io.Copy(&buf, export); err != nil {
+		return nil, err
+	}
+	for in := (recordReader{rest: buf.Bytes()}); len(in.rest) > 0; {
+		r := record{key: string(in.bytes()), state: backend.State{Data: in.bytes()}}
+		if encoded := in.bytes(); encoded != nil {
+			var ticks []tick
+			in.err = rpc.Decode(encoded, &ticks)
+			r.ticks = ticks
+		}
+		r.state.Schema, r.written, r.base = uint32(in.number()), stamp(in.number()), stamp(in.number())
+		r.state.Position = entityrpc.Position{Epoch: in.number(), Seq: in.number()}
+		if records = append(records, r); in.err != nil {
+			return nil, fmt.Errorf("entity %d of the partition: %w", len(records), in.err)
+		}
+	}
+	return records, nil
+}
+
+// recordReader parses an exported partition. After an error, it returns zero values.
+type recordReader struct {
+	rest []byte
+	err  error
+}
+
+var errTruncated = errors.New("the export is truncated")
+
+func (r *recordReader) number() uint64 {
+	n, size := binary.Uvarint(r.rest)
+	if size <= 0 && r.err == nil {
+		r.err = errTruncated
+	}
+	if r.err != nil {
+		return 0
+	}
+	r.rest = r.rest[size:]
+	return n
+}
+
+func (r *recordReader) bytes() (b []byte) {
+	if n := r.number(); n > uint64(len(r.rest)) {
+		r.err = errTruncated
+	} else if n > 0 {
+		b, r.rest = r.rest[:n:n], r.rest[n:]
+	}
+	return b
+}

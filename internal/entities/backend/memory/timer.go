@@ -1,0 +1,153 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"time"
+	"weak"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// timerMetadata is the metadata key for the id of the tick that makes a call.
+const timerMetadata = "mesh-entity-timer"
+
+// A failed tick is retried after a delay equal to its lateness, within these bounds. If its method is
+// not registered, it is dropped once it is timerExpiry late. Until then the entity may move to a node
+// that has the method, as in a rolling upgrade.
+const (
+	minTimerBackoff = time.Second
+	maxTimerBackoff = time.Minute
+	timerExpiry     = 10 * time.Minute
+)
+
+// TickID returns the id of the tick that makes a call, or "". It is a random text, a colon and the
+// timer's name.
+func TickID(info *rpc.Info) string {
+	if len(info.Metadata) == 0 {
+		return ""
+	}
+	return info.Metadata[timerMetadata]
+}
+
+func timerName(tickID string) string { return tickID[strings.IndexByte(tickID, ':')+1:] }
+
+// tick is the next call of a timer, as it is handed off.
+type tick struct {
+	ID            string
+	backend.Timer // At is when it is due
+}
+
+// timer is a tick with its alarm.
+//
+// Invariant: it stays with its entity until its call commits. So it takes effect once, even if it is
+// due during a handoff.
+type timer struct {
+	tick
+	entity *entity
+	alarm  *time.Timer
+	began  bool // its latest call has got its turn
+}
+
+// beginTickLocked returns the timer with the pending tick, or nil.
+func (e *entity) beginTickLocked(id string) *backend.Timer {
+	if t := e.timers[timerName(id)]; t != nil && t.ID == id {
+		t.began = true
+		return &t.Timer
+	}
+	return nil
+}
+
+func (e *entity) setTimerLocked(change backend.Timer) {
+	if old := e.timers[change.Name]; old != nil {
+		old.alarm.Stop()
+		delete(e.timers, change.Name)
+	}
+	if change.Method == "" {
+		return
+	}
+	if change.At.IsZero() {
+		change.At = time.Now().Add(change.Delay)
+	}
+	e.armLocked(tick{rand.Text() + ":" + change.Name, change})
+}
+
+func (e *entity) armLocked(next tick) {
+	t := &timer{tick: next, entity: e}
+	ref := weak.Make(t) // a pending timer must not keep a stopped node in memory
+	t.alarm = time.AfterFunc(time.Until(t.At), func() {
+		if t := ref.Value(); t != nil {
+			t.fire()
+		}
+	})
+	if e.timers == nil {
+		e.timers = map[string]*timer{}
+	}
+	e.timers[t.Name] = t
+}
+
+func (e *entity) cancelTimersLocked() {
+	for _, t := range e.timers {
+		t.alarm.Stop()
+	}
+	e.timers = nil
+}
+
+// ticksLocked returns the pending ticks, the earliest first.
+func (e *entity) ticksLocked() (ticks []tick) {
+	for _, t := range e.timers {
+		ticks = append(ticks, t.tick)
+	}
+	slices.SortFunc(ticks, func(a, b tick) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Name, b.Name)) })
+	return ticks
+}
+
+func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) {
+	b.view(c, func(e *entity) {
+		for _, t := range e.ticksLocked()[:min(len(e.timers), entityrpc.PageSize)] {
+			timers = append(timers, entityrpc.Timer{ID: t.ID, Name: t.Name, Method: t.Method, Due: t.At, Schedule: t.Periodic})
+		}
+	})
+	return timers, nil
+}
+
+// fire makes the timer's call. After a failure, it retries the tick or skips it.
+func (t *timer) fire() {
+	e, sh := t.entity, t.entity.shard
+	spec, err := dispatch.Untyped(t.Method)
+	if err == nil {
+		err = dispatch.IsolatedCaller{Caller: sh.cfg.Node}.Invoke(context.Background(), &rpc.Call{
+			Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: e.key}, Req: new(t.Body), Timeout: time.Minute, Metadata: map[string]string{timerMetadata: t.ID},
+		})
+	}
+	if err == nil || extension.Of(sh.cfg.Node).Lifetime.Err() != nil {
+		return
+	}
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	late := time.Since(t.At)
+	again := !t.began || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err)
+	if !t.began && rpc.CodeOf(err) == rpc.Unimplemented {
+		if again = late <= timerExpiry; !again {
+			sh.log.Error().Err(err).Str("method", t.Method).Str("key", e.key).Msg("entity timer dropped: its method is no longer registered")
+		}
+	}
+	sh.log.Warn().Err(err).Str("method", t.Method).Str("key", e.key).Bool("again", again).Msg("entity timer failed")
+	switch next := t.Timer; {
+	case e.timers[t.Name] != t:
+	case again:
+		t.began = false
+		t.alarm.Reset(min(max(late, minTimerBackoff), maxTimerBackoff))
+	case t.Periodic == "" || !t.began || next.Advance(sh) != nil:
+		e.setTimerLocked(backend.Timer{Name: t.Name})
+	default:
+		e.setTimerLocked(next)
+	}
+}

@@ -1,0 +1,194 @@
+// Package mailbox lets the calls of one entity take turns, in the order of their arrival. Under
+// overload it sheds the calls that cannot meet their deadlines.
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Why a call does not get its turn.
+var (
+	ErrFull        = errors.New("the mailbox is full")
+	ErrShed        = errors.New("the call would not complete before its deadline")
+	ErrInterrupted = errors.New("the entity is being handed off")
+	ErrAlarm       = errors.New("the call is still queued")
+)
+
+// Mailbox is the queue of one entity. The zero value is empty. It is safe for concurrent use.
+//
+// Invariant: at most one ticket holds the turn, and none is queued unless one does.
+type Mailbox struct {
+	mu       sync.Mutex
+	holder   *Ticket
+	arrivals uint64
+	backlog  *backlog // nil unless calls are queued, or one was shed recently
+}
+
+// Ticket is a call's place in the order of one Mailbox. It keeps that place from Enter to Leave, so a
+// call that is rolled back runs again before those that arrived later.
+type Ticket struct {
+	Call   context.Context
+	Method string
+
+	arrival uint64
+	waiter  *waiter // of the latest time that it was queued; nil if it never was
+	left    bool
+}
+
+// waiter is a queued ticket.
+//
+// Invariant: ready is closed when it leaves the queue. It then holds the turn, unless err is set.
+type waiter struct {
+	ticket           *Ticket
+	ready            chan struct{}
+	err              error
+	cost             *methodCost
+	queued, deadline time.Time
+}
+
+// Enter takes the turn and returns nil, or queues t and returns the ticket that holds the turn. It fails
+// with ErrShed, or with ErrFull if limit calls are queued. Leave must follow.
+func (m *Mailbox) Enter(t *Ticket, limit int) (holder *Ticket, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.arrivals++
+	t.arrival = m.arrivals
+	switch b := m.backlog; {
+	case m.holder == nil:
+		if m.holder = t; b != nil {
+			b.running, b.started = b.costOf(t.Method), time.Now()
+		}
+		return nil, nil
+	case b == nil:
+	case len(b.queue) >= limit:
+		return nil, ErrFull
+	case b.work() > time.Until(Deadline(t.Call)):
+		b.shedAt = time.Now()
+		return nil, ErrShed
+	}
+	m.queueLocked(t)
+	return m.holder, nil
+}
+
+// Wait blocks until a queued ticket holds the turn. It fails with ErrShed, ErrInterrupted or the error
+// of t.Call. It returns ErrAlarm if alarm, which may be nil, fires first.
+func (m *Mailbox) Wait(t *Ticket, alarm <-chan time.Time) error {
+	select {
+	case <-t.waiter.ready:
+		if t.waiter.err == ErrInterrupted || t.Call.Err() == nil {
+			return t.waiter.err
+		}
+	case <-t.Call.Done():
+	case <-alarm:
+		return ErrAlarm
+	}
+	return t.Call.Err()
+}
+
+// Release passes the turn on if t holds it. t keeps its place, for Requeue.
+func (m *Mailbox) Release(t *Ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.holder == t {
+		m.passLocked()
+	}
+}
+
+// Requeue queues tickets that have had their turn again, unless they have left. One that holds the
+// turn gives it up.
+func (m *Mailbox) Requeue(tickets ...*Ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range tickets {
+		if !t.left {
+			m.queueLocked(t)
+		}
+	}
+	if m.holder == nil || slices.Contains(tickets, m.holder) {
+		m.passLocked()
+	}
+}
+
+// Leave gives up the turn or the place in the queue for good.
+func (m *Mailbox) Leave(t *Ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	t.left = true
+	if m.holder == t {
+		m.passLocked()
+	} else if b := m.backlog; b != nil {
+		if i, queued := b.find(t); queued {
+			b.remove(i, context.Canceled)
+			if now := time.Now(); !now.Before(t.waiter.deadline) {
+				b.shedAt = now
+			}
+		}
+	}
+}
+
+// Interrupt fails the queued calls with ErrInterrupted.
+func (m *Mailbox) Interrupt() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for b := m.backlog; b != nil && len(b.queue) > 0; {
+		b.remove(0, ErrInterrupted)
+	}
+}
+
+// Holder returns the ticket that holds the turn, or nil.
+func (m *Mailbox) Holder() *Ticket {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.holder
+}
+
+// Ahead returns the number of queued tickets that arrived before t.
+func (m *Mailbox) Ahead(t *Ticket) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.backlog == nil {
+		return 0
+	}
+	i, _ := m.backlog.find(t)
+	return i
+}
+
+func (m *Mailbox) queueLocked(t *Ticket) {
+	if m.backlog == nil {
+		m.backlog = new(backlog)
+	}
+	b := m.backlog
+	t.waiter = &waiter{ticket: t, ready: make(chan struct{}), cost: b.costOf(t.Method), queued: time.Now(), deadline: Deadline(t.Call)}
+	t.waiter.cost.waiting++
+	i, _ := b.find(t)
+	b.queue = slices.Insert(b.queue, i, t.waiter)
+}
+
+// passLocked gives the turn to the first queued call that is not shed.
+func (m *Mailbox) passLocked() {
+	b := m.backlog
+	if m.holder = nil; b == nil {
+		return
+	}
+	now := time.Now()
+	if b.running != nil {
+		b.running.observe(now.Sub(b.started))
+		b.running = nil
+	}
+	for len(b.queue) > 0 {
+		if w := b.queue[0]; !b.shouldShed(w, b.queue[len(b.queue)-1], now) {
+			m.holder, b.running, b.started = w.ticket, w.cost, now
+			b.remove(0, nil)
+			return
+		}
+		b.shedAt = now
+		b.remove(0, ErrShed)
+	}
+	if now.Sub(b.shedAt) > overloadMemory {
+		m.backlog = nil
+	}
+}

@@ -1,0 +1,329 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// call is one call to an entity, and the driver of its machine. Only its own goroutine changes it.
+type call struct {
+	backend.Call
+	kind         *Kind
+	method       *Method
+	life         machine
+	req          any            // nil once a run has consumed it
+	entity       backend.Entity // nil before the first turn, and in a query
+	run          *Run           // the latest one
+	finishStream func()         // see chunks.Running.Begin; may be nil
+	chainID      atomic.Uint64  // identifies the call in call chains; 0 until it is needed
+	first        Run            // saves an allocation
+}
+
+// serve serves a call of a method or a query.
+func (k *Kind) serve(ctx context.Context, m *Method, req any) (any, error) {
+	c := &call{kind: k, method: m, req: req}
+	c.run = &c.first
+	if err := k.admit(ctx, &c.Call); err != nil {
+		return nil, err
+	}
+	if k.cfg.Durable { // give up shortly before the caller does, to tell it why
+		var cancel context.CancelFunc
+		c.Context, cancel = context.WithTimeout(ctx, TimeLeft(ctx))
+		defer cancel()
+		if err := c.identify(); err != nil {
+			return nil, err
+		}
+	}
+	if m.Query {
+		return c.query()
+	}
+	return c.transact()
+}
+
+// TimeLeft returns how long a call can wait, and still answer before its deadline.
+func TimeLeft(ctx context.Context) time.Duration {
+	left := time.Until(mailbox.Deadline(ctx))
+	return left - min(left/20, 100*time.Millisecond)
+}
+
+// admit checks that this node may serve the call of ctx, and describes it in c.
+func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
+	info, ok := rpc.InfoFrom(ctx)
+	if !ok || !info.Keyed {
+		return rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", k.cfg.Name)
+	}
+	c.Context, c.Info, c.Key, c.Streamed = ctx, info, info.Key(), chunks.Wanted(info)
+	switch why := extension.Of(k.node).Storage.Refusal(k.cfg.Name); {
+	case why != "":
+		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", k.node.Name(), why)
+	case k.cfg.Durable && len(c.Key) > store.MaxKey:
+		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", len(c.Key), store.MaxKey)
+	case rpcstate.OfInfo(info).Refused(): // an interceptor calls again, but the new owner will run the call
+		return k.redirect(c)
+	}
+	return checkChain(info)
+}
+
+// identify reads the id or the receipt of a call to a durable entity.
+func (c *call) identify() (err error) {
+	c.Identity = new(backend.Identity)
+	if c.Receipt, err = queuerpc.ReceiptOf(c.Info.Metadata); err != nil {
+		return err
+	}
+	switch text, identified := c.Info.Metadata[callid.Metadata]; {
+	case c.Receipt != nil: // Due changes when a dead letter is retried, so that its handler's calls run again
+		c.ID = callid.ID{Token: c.Receipt.ID}.Derive(c.Receipt.Nonce, binary.AppendVarint(nil, c.Receipt.Due.UnixMicro()))
+		c.life = machine{message: true}
+	case identified:
+		if c.ID, err = callid.Parse(text); err != nil {
+			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
+		}
+		c.life = machine{explicit: c.ID.Explicit(), nested: c.ID.Nested, retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}
+	default:
+		c.life = machine{oneWay: true}
+	}
+	c.Request, err = rpcstate.OfSpec(c.method.Spec).Request.EncodeSorted(nil, c.req, rpcstate.MaxBody)
+	return err
+}
+
+// query runs the handler on the last committed state. It has no effects, so it needs no machine.
+func (c *call) query() (reply any, err error) {
+	if c.life.explicit && !c.life.nested {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
+	}
+	c.kind.stats.queries.Add(1)
+	r := c.run
+	r.call, c.life = c, machine{}
+	if r.input, err = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead); err != nil {
+		return nil, c.failure(err)
+	}
+	rpcstate.OfInfo(c.Info).Transaction.Runs++
+	if err = r.invoke(c.req); err == nil && r.effects.Op != store.Check {
+		err = r.errQuery()
+	}
+	return r.reply, err
+}
+
+// transact runs a method's call as a transaction.
+func (c *call) transact() (_ any, err error) {
+	defer c.leave(&err)
+	out, err := c.drive()
+	if err != nil {
+		return nil, c.failure(err)
+	}
+	state := rpcstate.OfInfo(c.Info)
+	if state.Queued != nil {
+		state.Queued.Executed()
+	}
+	if out.Err != nil {
+		return nil, out.Err
+	}
+	switch state.Consumed = c.life.message; {
+	case out.Reply == nil:
+		return c.method.NewReply(), nil
+	case out == &c.run.effects.Outcome && !c.run.usedCache: // else the next run could change the reply
+		return c.run.reply, nil
+	}
+	reply, err := rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", c.Info.Method, err).After(rpc.NeverRetry)
+	}
+	return reply, nil
+}
+
+// drive performs the machine's steps. Its error is a failure of the runtime; that of the handler is part
+// of the outcome.
+func (c *call) drive() (stored *backend.Outcome, err error) {
+	for next := c.life.start(); err == nil; {
+		switch next {
+		case lookUp:
+			stored, err = c.lookUp()
+			next = c.life.lookedUp(stored != nil)
+		case takeTurn:
+			next, err = c.takeTurn()
+		case commit:
+			next, err = c.commit()
+		case backOff:
+			next, err = c.life.backedOff(), c.backOff()
+		case checkRerun:
+			next, err = c.life.rerunChecked(c.obstacles()), c.Err()
+		case reply:
+			return cmp.Or(stored, &c.run.effects.Outcome), nil
+		case redirect:
+			err = c.kind.redirect(&c.Call)
+		case abort:
+			err = c.run.Abort("the entity changed on another node, or the store failed,")
+		case giveUp:
+			err = cmp.Or(c.run.effects.Err, rpc.Errorf(rpc.Unavailable, "the call's id has expired"))
+		}
+		if err == backend.ErrRolledBack { // while the call held the turn
+			c.entity.Mailbox().Requeue(&c.Ticket)
+			next, err = c.life.rolledBack(), nil
+		}
+	}
+	return nil, err
+}
+
+func (c *call) lookUp() (*backend.Outcome, error) {
+	stored, err := c.kind.backend.LookUp(&c.Call)
+	if rpcstate.OfInfo(c.Info).Transaction.Deduplicated = stored != nil; stored != nil {
+		c.kind.stats.deduplicated.Add(1)
+	}
+	return stored, err
+}
+
+// takeTurn waits in the mailbox, and runs the handler on the latest state.
+func (c *call) takeTurn() (_ step, err error) {
+	if c.entity == nil {
+		err = c.enter()
+	} else {
+		c.run, err = new(Run), c.awaitTurn(nil)
+	}
+	if err != nil {
+		return 0, err
+	}
+	state, r := rpcstate.OfInfo(c.Info), c.run
+	if state.Queued != nil {
+		state.Queued.Running()
+	}
+	if r.input, err = c.entity.Begin(&c.Call); err == backend.ErrTimerGone {
+		return reply, nil
+	} else if err != nil {
+		return 0, err
+	}
+	if c.life.oneWay && c.ID.Token == "" { // after the load, which has set the clock
+		c.ID = callid.New(c.kind.backend.Now().Add(time.Until(mailbox.Deadline(c))))
+	}
+	r.call = c
+	result := r.execute()
+	if state.Refused() {
+		return 0, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
+	}
+	return c.life.ran(result), nil
+}
+
+// enter opens the entity, and waits for the call's first turn.
+func (c *call) enter() (err error) {
+	k := c.kind
+	c.Ticket.Call, c.Ticket.Method = c, c.Info.Method
+	if c.entity, err = k.backend.Open(&c.Call); err != nil {
+		return err
+	}
+	holder, err := c.entity.Mailbox().Enter(&c.Ticket, k.cfg.MaxQueued)
+	if holder != nil {
+		err = c.awaitTurn(holder)
+	}
+	if err == nil && c.Streamed && k.cfg.Durable && !c.Info.Failover {
+		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
+	}
+	return err
+}
+
+// awaitTurn blocks while the call is queued. holder had the turn when the call arrived, and may be nil.
+func (c *call) awaitTurn(holder *mailbox.Ticket) error {
+	c.reportWaiting()
+	box := c.entity.Mailbox()
+	alarm, cycle := c.suspectCycle(holder)
+	err := box.Wait(&c.Ticket, alarm)
+	if err == mailbox.ErrAlarm {
+		if box.Holder() == holder {
+			return cycle
+		}
+		err = box.Wait(&c.Ticket, nil)
+	}
+	if err != nil && err == c.Err() && !time.Now().Before(mailbox.Deadline(c)) {
+		_ = c.overloaded(mailbox.ErrShed)
+	}
+	return err
+}
+
+func (c *call) reportWaiting() {
+	if queued := rpcstate.OfInfo(c.Info).Queued; queued != nil {
+		queued.Waiting()
+	}
+}
+
+// commit passes the effects to the backend, which releases the turn, and waits for the outcome.
+func (c *call) commit() (step, error) {
+	c.run.effects.Record = c.life.record
+	pending, err := c.entity.Commit(&c.Call, &c.run.effects)
+	if err != nil {
+		return 0, err
+	} else if pending == nil {
+		return c.life.committed(), nil
+	}
+	c.reportWaiting()
+	defer c.addCommitWait(time.Now())
+	select {
+	case <-pending.Done:
+	case <-c.Done():
+		return c.life.lost(), backend.ErrStoreTimeout
+	}
+	switch pending.Err {
+	case nil:
+		return c.life.committed(), nil
+	case backend.ErrRolledBack:
+		return c.life.rolledBack(), nil
+	case backend.ErrUnknown:
+		return c.life.lost(), nil
+	}
+	return 0, pending.Err
+}
+
+func (c *call) backOff() error {
+	defer c.addCommitWait(time.Now())
+	if !durable.BackOff(c, int(c.life.unknown)-1) {
+		return backend.ErrStoreTimeout
+	}
+	return nil
+}
+
+func (c *call) addCommitWait(since time.Time) {
+	rpcstate.OfInfo(c.Info).Transaction.CommitWait += time.Since(since)
+}
+
+func (c *call) obstacles() obstacles {
+	return obstacles{
+		streamed: c.run.Streamed(), expired: !c.ID.Explicit() && !c.kind.backend.Now().Before(c.ID.Expires),
+		foreign: !c.kind.Owns(c.Info.Partition), failover: c.Info.Failover,
+	}
+}
+
+// leave closes the entity, even if the handler has panicked. The node reports a panic as a plain failure,
+// so leave turns it into an unknown outcome if an earlier run may have been applied.
+func (c *call) leave(err *error) {
+	k := c.kind
+	if c.entity != nil {
+		c.entity.Close(&c.Call)
+	}
+	if c.finishStream != nil {
+		c.finishStream()
+	}
+	if c.life.rollbacks > 0 {
+		k.stats.rollbacks.Add(uint64(c.life.rollbacks))
+	}
+	if rpcstate.OfInfo(c.Info).Transaction.Runs += c.life.runs; !c.life.mayBeApplied() {
+		return
+	}
+	if value := recover(); value != nil {
+		p := panics.New(value, nil)
+		k.log.Error().Str("method", c.Info.Method).Str("panic", p.Text()).Bytes("stack", p.Stack).
+			Msg("entity handler panicked in a call that may have been applied")
+		*err = c.failure(rpc.Errorf(rpc.Internal, "the handler panicked; the log of node %s has the stack", k.node.Name()))
+	}
+}

@@ -1,0 +1,224 @@
+package runtime
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Limits of one call. Sizes are in bytes.
+const (
+	maxEvents     = 1000
+	maxEventSize  = 256 << 10
+	maxEventsSize = 1 << 20
+	maxOneWay     = 64 << 10 // a size that the request of a one-way call may always have
+)
+
+const (
+	reservedPrefix = "mesh-" // starts the names of the runtime's own timers
+	expiryTimer    = reservedPrefix + "expiry"
+	emptyMap       = 0x80 // the MessagePack encoding of an empty struct
+)
+
+// update lets change add effects, unless they would be discarded.
+func (r *Run) update(change func(*backend.Effects) error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.returned {
+		c := r.call
+		c.kind.log.Error().Str("method", c.Info.Method).Str("key", c.Key[:min(len(c.Key), 128)]).Msg("effect rejected: the entity's handler has already returned")
+		return rpc.Errorf(rpc.FailedPrecondition, "the handler of %s has returned, so it can have no more effects; wait for its goroutines first", c.Info.Method)
+	}
+	if r.call.method.Query {
+		r.effects.Op = store.Put // fails the query, even if its handler ignores the error
+		return r.errQuery()
+	}
+	return change(&r.effects)
+}
+
+// SetState replaces the state, unless the run deletes the entity.
+func (r *Run) SetState(s backend.State) error {
+	return r.update(func(e *backend.Effects) error {
+		if e.Op != store.Delete {
+			e.Op, e.State = store.Put, s
+		}
+		return nil
+	})
+}
+
+// Delete deletes the entity with its timers.
+func (r *Run) Delete() {
+	_ = r.update(func(e *backend.Effects) error {
+		e.Op, e.State = store.Delete, backend.State{}
+		return nil
+	})
+}
+
+// Deleted reports whether Delete was called.
+func (r *Run) Deleted() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.effects.Op == store.Delete
+}
+
+// Cache returns the value of this run's SetCache, or else that which its direct predecessor has left, or nil.
+func (r *Run) Cache() any {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.returned {
+		return nil
+	}
+	return r.input.Cache
+}
+
+// SetCache leaves a value for the next run. It must match the state that this run leaves.
+func (r *Run) SetCache(v any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.returned {
+		r.input.Cache, r.usedCache = v, true
+	}
+}
+
+// CheckTimerName returns InvalidArgument unless a handler may use the name.
+func CheckTimerName(name string) error {
+	if name == "" || len(name) > store.MaxName || strings.HasPrefix(name, reservedPrefix) {
+		return rpc.Errorf(rpc.InvalidArgument, "timer name %.64q: want 1 to %d bytes that do not start with %s", name, store.MaxName, reservedPrefix)
+	}
+	return nil
+}
+
+// SetTimer sets, replaces or cancels a timer.
+func (r *Run) SetTimer(t backend.Timer) error {
+	k := r.call.kind
+	if err := CheckTimerName(t.Name); err != nil {
+		return err
+	}
+	if len(t.Body) > k.maxBody {
+		return errTooLarge("a request", len(t.Body), k.maxBody)
+	}
+	if schedule.IsCron(t.Periodic) {
+		if err := t.Advance(k.backend); err != nil {
+			return rpc.Errorf(rpc.InvalidArgument, "timer %q: %v", t.Name, err)
+		}
+	}
+	return r.update(func(e *backend.Effects) error {
+		e.Timers = append(slices.DeleteFunc(e.Timers, named(t.Name)), t)
+		return nil
+	})
+}
+
+func named(name string) func(backend.Timer) bool {
+	return func(t backend.Timer) bool { return t.Name == name }
+}
+
+// SendMessage adds a message, and returns its id. rpc.Method.Send calls it. sender may be nil.
+func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity) (id string, err error) {
+	k := r.call.kind
+	switch {
+	case len(m.Body) > k.maxBody:
+		return "", errTooLarge("a request", len(m.Body), k.maxBody)
+	case m.ID != "": // the store would drop the message if any other had that id
+		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
+	case k.cfg.Durable:
+	case len(m.Body) > maxOneWay:
+		return "", errTooLarge("from an in-memory kind, a request", len(m.Body), maxOneWay)
+	case m.Delay > 0 || m.Timeout > 0:
+		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or retry it; set a timer that sends it, or make the kind durable")
+	}
+	delivery.ContinueTrace(&m, r.Info().Metadata)
+	message, err := delivery.NewMessage(m, sender, 0)
+	if err == nil {
+		err = r.update(func(e *backend.Effects) error {
+			e.Messages, id = append(e.Messages, message), message.ID
+			return nil
+		})
+	}
+	return id, err
+}
+
+// Publish adds an event, which the subscribers get after the commit.
+func (r *Run) Publish(event []byte) error {
+	if len(event) > maxEventSize {
+		return errTooLarge("an event", len(event), maxEventSize)
+	}
+	return r.update(func(e *backend.Effects) error {
+		if e.Events == nil {
+			e.Events = feed.NewBatch(r.input.Position, r.call.kind.backend.Now())
+		}
+		if count, size := e.Events.Len(); count == maxEvents || size+len(event) > maxEventsSize {
+			return rpc.Errorf(rpc.ResourceExhausted, "too many events; a call may publish %d, with %d bytes together", maxEvents, maxEventsSize).After(rpc.NeverRetry)
+		}
+		e.Events.Add(event)
+		return nil
+	})
+}
+
+// Emit sends a transient event, once the earlier calls are committed.
+func (r *Run) Emit(event []byte) error {
+	if len(event) > maxEventSize {
+		return errTooLarge("an event", len(event), maxEventSize)
+	}
+	if err := r.AwaitCommits(r); err != nil {
+		return err
+	}
+	return r.update(func(*backend.Effects) error {
+		r.call.kind.stats.emitted.Add(1)
+		r.call.kind.feeds.Emit(r.Key(), event)
+		return nil
+	})
+}
+
+// complete adds the effects that follow from those of a successful handler.
+func (r *Run) complete() error {
+	k, e, before := r.call.kind, &r.effects, &r.input
+	if e.Op == store.Delete {
+		e.Timers = nil
+		return nil
+	}
+	if r.usedCache || e.Op == store.Check { // else the handler has changed the state behind the cache
+		e.Cache = before.Cache
+	}
+	if tick := before.Tick; tick != nil && tick.Periodic != "" && !slices.ContainsFunc(e.Timers, named(tick.Name)) {
+		next := *tick
+		if err := next.Advance(k.backend); err == nil {
+			e.Timers = append(e.Timers, next)
+		} else {
+			k.log.Error().Err(err).Str("method", next.Method).Str("key", r.Key()).Msg("periodic timer stopped: it has no next tick")
+		}
+	}
+	// The position of the events is stored with the state, and an entity with a timer exists.
+	creates := before.Data == nil && slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })
+	if e.Op == store.Check && (e.Events != nil || creates) {
+		if e.Op, e.State = store.Put, before.State; before.Data == nil {
+			var err *rpc.Error
+			if e.State, err = k.cfg.NewState(); err != nil {
+				return r.StateError(err)
+			}
+		}
+	}
+	if e.Op != store.Put {
+		return nil
+	}
+	if e.State.Position = before.Position; e.Events != nil {
+		e.State.Position = e.Events.End()
+	}
+	if expire := k.declared.Load().Expire; expire > 0 {
+		r.expireIn(expire)
+	}
+	return nil
+}
+
+func (r *Run) expireIn(d time.Duration) {
+	r.effects.Timers = append(r.effects.Timers, backend.Timer{
+		Name: expiryTimer, Method: r.call.kind.builtin.Delete.Name(), Body: []byte{emptyMap}, Schedule: schedule.After(d),
+	})
+}

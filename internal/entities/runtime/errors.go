@@ -1,0 +1,95 @@
+package runtime
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// retryAfter is the delay that an overloaded entity asks callers to wait before a retry.
+const retryAfter = 100 * time.Millisecond
+
+// failure converts a failure of the runtime into the caller's error.
+func (c *call) failure(err error) error {
+	k := c.kind
+	switch {
+	case err == mailbox.ErrInterrupted, err == chunks.ErrMoved:
+		return k.redirect(&c.Call)
+	case rpcstate.OfInfo(c.Info).Refused():
+		return err
+	case err == mailbox.ErrFull, err == mailbox.ErrShed, err == backend.ErrTooManyEntities:
+		err = c.overloaded(err)
+	case dispatch.TooLarge(err):
+		k.stats.rejected.Add(1)
+	case err == backend.ErrStoreTimeout, k.cfg.Durable && c.Err() != nil && k.host.store.LastError() != nil:
+		err = rpc.Errorf(rpc.Unavailable, "%s: %v", c, cmp.Or(k.host.store.LastError(), err))
+	}
+	e := dispatch.HandlerError(c, err)
+	if c.life.mayBeApplied() {
+		return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", c.Info.Method, e.Message))
+	}
+	return e
+}
+
+// String names the call's entity, for errors.
+func (c *call) String() string { return fmt.Sprintf("%s %.128q", c.kind.cfg.Name, c.Key) }
+
+// overloaded counts and logs a call that exceeds a limit of the kind, and returns its error.
+func (c *call) overloaded(cause error) *rpc.Error {
+	k := c.kind
+	counter, err := &k.stats.rejected, rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s already", k.cfg.MaxQueued, c).After(retryAfter)
+	switch cause {
+	case mailbox.ErrShed:
+		counter, err.Message = &k.stats.shed, fmt.Sprintf("%s is overloaded: %v", c, cause)
+	case backend.ErrTooManyEntities:
+		err = rpc.Errorf(rpc.ResourceExhausted, "node %s has reached its limit of %d entities of %s", k.node.Name(), k.cfg.MaxEntities, k.cfg.Name)
+	}
+	counter.Add(1)
+	k.log.Warn().Str("kind", k.cfg.Name).Str("key", c.Key[:min(len(c.Key), 128)]).Str("reason", err.Message).Msg("overloaded entity rejected a call")
+	return err
+}
+
+// redirect makes the caller retry at the key's owner.
+func (k *Kind) redirect(c *backend.Call) *rpc.Error {
+	rpcstate.OfInfo(c.Info).SetRefused()
+	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", k.cfg.Name, c.Key)
+}
+
+// Refuse returns err for the handler to return. It lets the caller retry at the key's owner, unless an
+// earlier run may have committed.
+func (r *Run) Refuse(err *rpc.Error) error {
+	if r.call.life.unknown == 0 {
+		rpcstate.OfInfo(r.Info()).SetRefused()
+	}
+	return err
+}
+
+// Abort returns the error of a call that must not run again, because it has sent chunks.
+func (r *Run) Abort(why string) error {
+	return rpc.Errorf(rpc.Aborted, "%s: %s during the streamed reply; nothing was committed", r.call, why).After(rpc.NeverRetry)
+}
+
+// StateError counts and logs a state that this node cannot read or write. It returns err with the
+// entity's name before its message, which continues the sentence "the state of KIND KEY".
+func (r *Run) StateError(err *rpc.Error) error {
+	k := r.call.kind
+	err = rpc.Errorf(err.Code, "the state of %s %s", r.call, err.Message).After(err.RetryAfter)
+	k.stats.stateErrors.Add(1)
+	k.log.Error().Str("kind", k.cfg.Name).Str("error", err.Message).Msg("entity state cannot be read or written")
+	return err
+}
+
+func (r *Run) errQuery() error {
+	return rpc.Errorf(rpc.FailedPrecondition, "%s is a query, so it must not change the state, set timers, or send messages or events; declare it as a method", r.Info().Method)
+}
+
+func errTooLarge(what string, size, limit int) error {
+	return rpc.Errorf(rpc.ResourceExhausted, "%s of %d bytes; want at most %d", what, size, limit).After(rpc.NeverRetry)
+}

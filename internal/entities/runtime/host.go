@@ -1,0 +1,103 @@
+// Package runtime runs entities. Every call takes the same path, whatever serves and stores its kind:
+//
+//	call → mailbox → handler(state, request) → effects → backend.Commit → reply
+//	                 (package entity or app)             (memory or durable)
+//
+// machine.go decides a call's steps, and call.go performs them. A handler gets a Run, which holds the
+// encoded state and collects the effects.
+package runtime
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/backup"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/store"
+)
+
+// DefaultRetention is the default of HostConfig.Retention.
+const DefaultRetention = 24 * time.Hour
+
+// HostConfig configures a Host. See the options of entity.NewHost.
+type HostConfig struct {
+	Store     store.Store // nil if the node serves only in-memory kinds
+	IDFile    string
+	Retention time.Duration
+}
+
+// Host runs the kinds of one node. It is safe for concurrent use.
+type Host struct {
+	node      *node.Node
+	store     *storeclient.Client // nil without a store
+	streams   *chunks.Running     // nil without a store
+	retention time.Duration
+
+	mu    sync.Mutex
+	kinds []*Kind
+}
+
+// NewHost returns a host for n, which must not have started. With a store, n also delivers messages and
+// timers, and serves backups.
+func NewHost(n *node.Node, cfg HostConfig) *Host {
+	h, ext := &Host{node: n, retention: cmp.Or(cfg.Retention, DefaultRetention)}, extension.Of(n)
+	ext.Metrics.Add(h.collect)
+	if cfg.Store != nil {
+		h.store, h.streams = storeclient.New(ext.Lifetime, cfg.Store, n.Logger()), chunks.NewRunning(n, ext.Members)
+		ext.Metrics.Add(h.store.Collect)
+		monitor.Start(n, h.store, cfg.Store, cfg.IDFile, delivery.Retime)
+		delivery.Start(n, h.store, h.retention)
+		backup.Serve(n, cfg.Store)
+	}
+	return h
+}
+
+// stats counts the calls of one kind.
+type stats struct {
+	backend.Stats
+	queries, emitted, rejected, shed, rollbacks, deduplicated, stateErrors atomic.Uint64
+}
+
+func (h *Host) collect(s *metrics.Sink) {
+	h.mu.Lock()
+	all := h.kinds
+	h.mu.Unlock()
+	s.Family("meshnode_entities", "Entities in memory on this node. Steady growth means that idle entities are not evicted.", "kind")
+	for _, k := range all {
+		s.Gauge(float64(k.stats.Active.Load()), k.cfg.Name)
+	}
+	s.Family("meshnode_entities_subscribers", "Subscriptions to the entities of this node.", "kind")
+	for _, k := range all {
+		subscribers, _ := k.feeds.Stats()
+		s.Gauge(float64(subscribers), k.cfg.Name)
+	}
+	for _, f := range []struct {
+		name, help string
+		value      func(*Kind) uint64
+	}{
+		{"meshnode_entities_created_total", "Entities created or reloaded by a call. A rate far above that of new keys means that entities are evicted too early.", func(k *Kind) uint64 { return k.stats.Created.Load() }},
+		{"meshnode_entities_passivated_total", "Entities evicted for idleness or to stay within a limit. If creations rise at the same rate, evicted entities are being reloaded.", func(k *Kind) uint64 { return k.stats.Evicted.Load() }},
+		{"meshnode_entities_refused_total", "Calls rejected because a mailbox was full or the node reached its entity limit. An increase indicates a hot key or slow handlers.", func(k *Kind) uint64 { return k.stats.rejected.Load() }},
+		{"meshnode_entities_shed_total", "Calls shed because they could not meet their deadline, or that timed out in a mailbox. An increase indicates a hot key or slow handlers.", func(k *Kind) uint64 { return k.stats.shed.Load() }},
+		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", func(k *Kind) uint64 { return k.stats.rollbacks.Load() }},
+		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
+		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded or decoded, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
+		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", func(k *Kind) uint64 { return k.stats.queries.Load() }},
+		{"meshnode_entities_emitted_total", "Transient events emitted. If gaps rise with it, subscribers cannot keep up.", func(k *Kind) uint64 { return k.stats.emitted.Load() }},
+		{"meshnode_entities_gaps_total", "Gap notices sent to subscribers. They follow moves, crashes and deletions; a sustained rate indicates slow subscribers.", func(k *Kind) uint64 { _, gaps := k.feeds.Stats(); return gaps }},
+	} {
+		s.Family(f.name, f.help, "kind")
+		for _, k := range all {
+			s.Counter(f.value(k), k.cfg.Name)
+		}
+	}
+}

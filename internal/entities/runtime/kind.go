@@ -1,0 +1,177 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/backend/memory"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// The defaults of backend.Limits.
+const (
+	defaultMaxQueued   = 1000
+	defaultMaxEntities = 10_000_000
+	defaultIdle        = 10 * time.Minute // of a durable kind
+)
+
+// KindConfig configures a Kind. Zero limits select the defaults.
+type KindConfig struct {
+	Name    string
+	Durable bool
+	backend.Limits
+	Memory memory.Options
+	Declaration
+	// NewState returns the state of an entity that a timer or an event creates.
+	NewState func() (backend.State, *rpc.Error)
+	// AnyMethod is set if an app serves the kind. It returns the method for a name that a caller has chosen.
+	AnyMethod func(*rpc.Spec) *Method
+}
+
+// Declaration holds the options of a kind that change when its app is redeployed.
+type Declaration struct {
+	Expire  time.Duration      // 0: never
+	Methods []entityrpc.Method // sorted by name
+}
+
+// Method is a method or a query, without its types.
+type Method struct {
+	Spec     *rpc.Spec
+	Query    bool
+	NewReply func() any
+	// Handle takes a pointer to the request, and returns one to the reply. If it fails or panics, the
+	// run has no effects.
+	Handle func(r *Run, req any) (reply any, err error)
+}
+
+// Kind serves the entities of one kind on one node. It is safe for concurrent use.
+type Kind struct {
+	cfg     KindConfig
+	host    *Host
+	node    *node.Node
+	backend backend.Backend
+	builtin entityrpc.Methods
+	maxBody int            // of a request or reply, in bytes
+	log     zerolog.Logger // rate-limited, because calls can trigger its messages
+
+	declared atomic.Pointer[Declaration] // replaces cfg.Declaration
+	feeds    feed.Hub
+	stats    stats
+	chainIDs atomic.Uint64 // the last call.chainID; seeded to differ between processes
+}
+
+// AddKind makes the node serve a kind.
+func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
+	n, ext := h.node, extension.Of(h.node)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if slices.ContainsFunc(h.kinds, func(k *Kind) bool { return k.cfg.Name == cfg.Name }) {
+		return nil, fmt.Errorf("two kinds are called %q", cfg.Name)
+	}
+	if err := ext.Storage.DeclareStorage(cfg.Name, cfg.Durable); err != nil {
+		return nil, err
+	}
+	cfg.MaxQueued, cfg.MaxEntities = cmp.Or(cfg.MaxQueued, defaultMaxQueued), cmp.Or(cfg.MaxEntities, defaultMaxEntities)
+	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: ext.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
+	k.Declare(cfg.Declaration)
+	k.chainIDs.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
+	if k.backend, err = k.newBackend(); err != nil {
+		return nil, err
+	}
+	if err := entityrpc.CatalogOf(n).Add(cfg.Name, k.Describe); err != nil {
+		return nil, err
+	}
+	chunks.ServeClients(n)
+	if cfg.AnyMethod != nil {
+		if err := ext.HandleService(cfg.Name, func(spec *rpc.Spec) *rpc.Handler { return k.handler(cfg.AnyMethod(spec)) }); err != nil {
+			return nil, err
+		}
+	}
+	h.kinds = append(h.kinds, k)
+	go k.sweep()
+	return k, k.serveBuiltins()
+}
+
+func (k *Kind) newBackend() (backend.Backend, error) {
+	cfg := backend.Config{Node: k.node, Kind: k.cfg.Name, Limits: k.cfg.Limits, Feeds: &k.feeds, Stats: &k.stats.Stats}
+	switch {
+	case !k.cfg.Durable:
+		return memory.New(cfg, k.cfg.Memory)
+	case k.host.store == nil:
+		return nil, errors.New(extension.Of(k.node).Storage.Refusal(cfg.Kind))
+	}
+	cfg.Idle = cmp.Or(cfg.Idle, defaultIdle)
+	return durable.New(cfg, k.host.store, k.host.retention), nil
+}
+
+// Handle serves a method, and adds it to the declaration. Do not call it concurrently.
+func (k *Kind) Handle(m *Method) error {
+	d, spec := *k.declared.Load(), rpcstate.OfSpec(m.Spec)
+	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
+		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Timeout: spec.Policy.Timeout, Attempts: spec.Attempts, Backoff: spec.Backoff,
+	})
+	slices.SortFunc(d.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
+	k.Declare(d)
+	return k.node.Register(k.handler(m))
+}
+
+// handler accepts ids for the queries of a durable kind too, so that all its calls are retried alike.
+func (k *Kind) handler(m *Method) *rpc.Handler {
+	h := &rpc.Handler{Spec: m.Spec, Serve: func(ctx context.Context, req any) (any, error) { return k.serve(ctx, m, req) }}
+	if rpcstate.OfHandler(h).Mailbox = !m.Query; k.cfg.Durable {
+		rpcstate.OfHandler(h).StoreClock = k.backend.Now
+	}
+	return h
+}
+
+// Declare replaces the kind's declaration.
+func (k *Kind) Declare(d Declaration) { k.declared.Store(&d) }
+
+// Describe returns the kind's entry in the catalog.
+func (k *Kind) Describe() entityrpc.Kind {
+	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Methods: k.declared.Load().Methods, Active: k.stats.Active.Load()}
+}
+
+// Owns reports whether this node owns a partition of the kind, by its own table.
+func (k *Kind) Owns(partition uint32) bool {
+	return k.node.TableOf(k.cfg.Name).Owner(partition) == k.node.Name()
+}
+
+// sweep evicts entities and old events, until the node stops.
+func (k *Kind) sweep() {
+	evict, expire := time.NewTicker(time.Second), time.NewTicker(10*time.Second)
+	defer evict.Stop()
+	defer expire.Stop()
+	for changed := k.node.Changed(); ; {
+		select {
+		case <-evict.C:
+			k.backend.Evict()
+		case <-expire.C:
+			k.feeds.Expire()
+		case <-changed:
+			changed = k.node.Changed()
+			table := k.node.TableOf(k.cfg.Name)
+			k.feeds.DropEmitted(func(key string) bool { return !k.Owns(table.Partition(key)) })
+		case <-k.node.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package runtime
+
+// step is what the driver does next for a call.
+type step uint8
+
+const (
+	lookUp     step = iota // read the stored outcome; report lookedUp
+	takeTurn               // wait in the mailbox and run the handler; report ran or rolledBack
+	commit                 // commit the run's effects; report committed, rolledBack or lost
+	backOff                // pause before the store is used again; report backedOff
+	checkRerun             // report rerunChecked
+
+	// The final steps.
+	reply    // answer with the stored outcome if one was found, and else with that of the latest run
+	redirect // the call has had no effect; its caller retries at the owner
+	abort    // it has had no effect, but cannot run again
+	giveUp   // a commit of it may still succeed, and nobody can find out
+)
+
+// machine is the life of one call. It is pure: the driver in call.go performs each step, and reports the
+// result. testdata/calls.txt has its transcripts. The driver may also fail a call at any step, and then
+// asks mayBeApplied.
+//
+// Invariant: a call reaches reply only with an outcome that the backend has confirmed, and that no
+// delayed commit of the same call can contradict.
+type machine struct {
+	// These describe the call. All are false for an in-memory kind, which has no retries to detect.
+	message    bool // it delivers a message, which its commit consumes; it needs no stored outcome
+	oneWay     bool // no caller retries it
+	explicit   bool // its id is an idempotency key, or derives from one
+	nested     bool // a handler makes it, and may have made it in an earlier run
+	idempotent bool // its method is
+	retry      bool // another attempt may have been executed
+
+	// These describe the latest run.
+	record     bool // its commit stores its outcome
+	failed     bool
+	confirming bool // it has committed without storing its outcome, and now looks for that of another attempt
+
+	rollbacks int32
+	runs      int32
+	unknown   int32 // commits whose outcome is unknown
+}
+
+// result classifies a run.
+type result uint8
+
+const (
+	changed result = iota
+	unchanged
+	failedForGood
+	failedForNow // a retry may succeed
+)
+
+// obstacles are the facts that can keep a call from running again.
+type obstacles struct {
+	streamed bool // the caller has received chunks
+	expired  bool // the store no longer accepts the call's id
+	foreign  bool // another node owns the key
+	failover bool // this node serves the call as a fallback owner
+}
+
+// maxFailoverRuns is how often a fallback owner runs a call before it redirects it. A busy owner
+// would otherwise win every conflict.
+const maxFailoverRuns = 3
+
+func (m *machine) start() step {
+	if m.mayBeDuplicate() {
+		return lookUp
+	}
+	return takeTurn
+}
+
+// mayBeDuplicate reports whether another attempt may well have applied the call. Nested calls are
+// rarely duplicates, so they find out by a conflict, or after their commit.
+func (m *machine) mayBeDuplicate() bool { return m.mayBeApplied() || m.explicit && !m.nested }
+
+// mayBeApplied reports whether the caller of a failed call must be told that its outcome is unknown. A
+// message can always be delivered again.
+func (m *machine) mayBeApplied() bool { return (m.retry || m.unknown > 0) && !m.message }
+
+func (m *machine) lookedUp(found bool) step {
+	switch {
+	case !found && m.confirming && m.failed && m.unknown > 0: // nothing keeps the lost commit from succeeding
+		return giveUp
+	case found || m.confirming:
+		return reply
+	case m.rollbacks > 0:
+		return checkRerun
+	}
+	return takeTurn
+}
+
+// ran always leads to a commit, because even an error may be due to a stale state.
+func (m *machine) ran(r result) step {
+	m.runs++
+	m.record, m.failed = m.records(r), r >= failedForGood
+	return commit
+}
+
+// records reports whether a run stores its outcome. One that changes nothing does so only to keep an
+// earlier attempt from committing later, and only if a later attempt need not run again: callers retry
+// transient errors, and a handler that is retried for hours must not keep reading the same state of
+// another entity.
+func (m *machine) records(r result) bool {
+	mustRunAgain := m.explicit && m.nested || (m.explicit || m.idempotent) && r == failedForNow
+	return !m.message && (r == changed || m.mayBeDuplicate() && !mustRunAgain)
+}
+
+func (m *machine) committed() step {
+	// The run may have seen the changes of another attempt, whose outcome then counts.
+	if m.confirming = !m.record && (m.mayBeDuplicate() || m.nested); m.confirming {
+		return lookUp
+	}
+	return reply
+}
+
+// lost reports a commit with an unknown outcome.
+func (m *machine) lost() step {
+	m.unknown++
+	return m.rolledBack()
+}
+
+// rolledBack reports a conflict, or the failed commit of an earlier call that this one builds on.
+func (m *machine) rolledBack() step {
+	if m.rollbacks++; m.unknown > 0 {
+		return backOff
+	} else if m.runs > 0 { // the conflict may have been with another attempt
+		return lookUp
+	}
+	return checkRerun
+}
+
+func (m *machine) backedOff() step { return lookUp }
+
+func (m *machine) rerunChecked(o obstacles) step {
+	contended := o.foreign && (!o.failover || m.runs >= maxFailoverRuns)
+	switch {
+	case o.streamed:
+		return abort
+	case (o.expired || contended) && m.unknown == 0 && !m.oneWay:
+		return redirect
+	case o.expired:
+		return giveUp
+	}
+	return takeTurn
+}

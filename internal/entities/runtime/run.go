@@ -1,0 +1,168 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/memory"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Run is one run of a handler, and its context. It provides the state, and collects the effects. Its
+// methods are safe for concurrent use, except for SendChunk.
+//
+// Invariant: the effects do not change once the handler has returned. A later attempt to add one fails.
+type Run struct {
+	call   *call
+	input  backend.Snapshot
+	chunks *chunks.Writer // nil unless the caller wants chunks
+	reply  any
+
+	mu        sync.Mutex
+	returned  bool
+	usedCache bool
+	effects   backend.Effects
+	children  map[string]uint64 // counts the handler's identical calls
+}
+
+func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }
+func (r *Run) Done() <-chan struct{}       { return r.call.Done() }
+func (r *Run) Err() error                  { return r.call.Err() }
+
+// Value makes r the callid.Parent of the calls and messages that the handler makes with this context.
+func (r *Run) Value(key any) any {
+	if key == (callid.ParentKey{}) {
+		return r
+	}
+	return r.call.Value(key)
+}
+
+// Kind returns the name of the entity's kind.
+func (r *Run) Kind() string    { return r.call.kind.cfg.Name }
+func (r *Run) Key() string     { return r.call.Key }
+func (r *Run) Info() *rpc.Info { return r.call.Info }
+
+// State returns the state that the run begins with.
+func (r *Run) State() backend.State { return r.input.State }
+
+// CallID is the same in each run of a call, and in each delivery of a message.
+func (r *Run) CallID() string {
+	c := r.call
+	if receipt, _ := queuerpc.ReceiptOf(c.Info.Metadata); receipt != nil {
+		return receipt.CallID()
+	}
+	id := strconv.FormatUint(c.ensureChainID(), 10)
+	if c.Identity != nil && c.ID.Token != "" {
+		id = c.ID.Stored()
+	} else if r.input.Tick != nil {
+		id = memory.TickID(c.Info)
+	}
+	return callid.Digest(r.Kind(), c.Key, id)
+}
+
+// Version waits until the run's state is committed, and returns its version.
+func (r *Run) Version(ctx context.Context) (uint64, error) {
+	c := r.call
+	if c.method.Query {
+		return uint64(r.input.Version), nil
+	}
+	version, err := c.entity.AwaitCommits(ctx, &c.Call)
+	if err != nil {
+		return 0, rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
+	}
+	return uint64(version), nil
+}
+
+// SendChunk sends a part of a streamed reply, if the caller wants them.
+func (r *Run) SendChunk(chunk []byte) error {
+	if err := r.update(func(*backend.Effects) error { return nil }); err != nil || r.chunks == nil {
+		return err
+	}
+	return r.chunks.Send(chunk)
+}
+
+// Streamed reports whether the caller may have received a chunk.
+func (r *Run) Streamed() bool { return r.chunks.Used() }
+
+// execute runs a method's handler, and completes its effects.
+func (r *Run) execute() result {
+	if err := r.handle(); err != nil {
+		e := dispatch.HandlerError(r.call, err)
+		r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}
+		if dispatch.IsTransient(e.Code) || e.Code == rpc.Internal {
+			return failedForNow
+		}
+		return failedForGood
+	}
+	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 {
+		return unchanged
+	}
+	return changed
+}
+
+func (r *Run) handle() (err error) {
+	c, codecs := r.call, rpcstate.OfSpec(r.call.method.Spec)
+	req := c.req
+	if c.req = nil; req == nil { // an earlier run may have modified it
+		if req, err = codecs.Request.Decode(c.Request); err != nil {
+			return rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
+		}
+	}
+	if c.Streamed {
+		err = r.invokeStreamed(req)
+	} else {
+		err = r.invoke(req)
+	}
+	if err != nil {
+		return err
+	}
+	// Encode the reply now, because the call must not fail after its commit.
+	if r.effects.Reply, err = codecs.Reply.Encode([]byte{}, r.reply, c.kind.maxBody); err != nil {
+		return err
+	}
+	return r.complete()
+}
+
+func (r *Run) invoke(req any) (err error) {
+	defer func() {
+		r.mu.Lock()
+		r.returned = true
+		r.mu.Unlock()
+	}()
+	r.reply, err = r.call.method.Handle(r, req)
+	return err
+}
+
+// invokeStreamed succeeds only once the caller has all chunks.
+func (r *Run) invokeStreamed(req any) (err error) {
+	c := r.call
+	if err := r.AwaitCommits(c); err != nil { // no chunk may reveal an uncommitted state
+		return err
+	}
+	r.chunks, err = chunks.Open(c, c.kind.node, c.Info)
+	if errors.Is(err, rpc.Unavailable) && c.life.records(failedForNow) {
+		// An earlier run may be committing. This error is committed under the same id, so the caller
+		// gets it only if that run has failed for good.
+		return r.Abort("its node failed")
+	} else if err != nil {
+		return err
+	}
+	err = r.invoke(req)
+	if closeErr := r.chunks.Close(); err == nil {
+		return closeErr
+	}
+	return err
+}
+
+// AfterFunc lets package context cancel derived contexts without a goroutine for each.
+func (r *Run) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(r.call.Context, f) }
