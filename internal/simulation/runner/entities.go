@@ -67,7 +67,8 @@ func (e *entities) serve(i int, n *node.Node) {
 	})
 	e.write.Handle(host, func(ctx *entity.Context, j *journal, req *workRequest) (*workReply, error) {
 		if !e.durable { // a durable handler may run again; the audit finds a write that was applied twice
-			w.checkOnce(n, ctx.Info(), req)
+			info, _ := rpc.InfoFrom(ctx)
+			w.checkOnce(n, info, req)
 		}
 		reply, err := w.reply(ctx, n, req)
 		if err == nil {
