@@ -204,7 +204,7 @@ func (s *simulation) randomCall(r *rand.Rand, key string) {
 		wg.Wait()
 	default:
 		req.Flaky = false
-		s.enqueue(r, key, req)
+		s.send(r, key, req)
 	}
 }
 
@@ -240,7 +240,7 @@ func (s *simulation) append(r *rand.Rand, key string, req *appendRequest, opts .
 	s.recordAppend(key, req, began, linearize.OutcomeOf(err), reply)
 }
 
-func (s *simulation) enqueue(r *rand.Rand, key string, req *appendRequest) {
+func (s *simulation) send(r *rand.Rand, key string, req *appendRequest) {
 	ctx, cancel := callContext(r)
 	defer cancel()
 	began := s.cluster.Now()

@@ -49,7 +49,7 @@ func wantOrder(t *testing.T, m entity.Method[[]int, int, []int], c rpc.Caller, k
 	}
 }
 
-func TestSendsKeepTheirOrder(t *testing.T) {
+func TestOneWayCallsKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	m, serve := appender()
 	cfg := newHarness(t).simulation(2)
@@ -68,7 +68,7 @@ func TestSendsKeepTheirOrder(t *testing.T) {
 }
 
 // Sends that wait at the new owner for their entity to arrive keep their order.
-func TestSendsKeepTheirOrderAtTheGate(t *testing.T) {
+func TestOneWayCallsKeepTheirOrderAtTheGate(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	var order []int
@@ -208,7 +208,7 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 }
 
 // A Send that arrives after its key has moved on is refused by the previous owner.
-func TestSendToPreviousOwnerIsCounted(t *testing.T) {
+func TestOneWayCallToPreviousOwnerIsCounted(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	sim.Test(t, h.simulation(3), func(t *testing.T, c *sim.Cluster) {

@@ -78,7 +78,7 @@ func (s *Server) Ordered(in *mesh.Incoming) bool {
 }
 
 // awaitPlace blocks a local call to a mailbox handler until this node's earlier one-way calls to
-// the same key are enqueued. It blocks the sender, so that a loop of Sends cannot pile up
+// the same key are enqueued. It blocks the sender, so that a loop of Notify calls cannot pile up
 // goroutines. ok is false if the call is canceled or times out, or the node stops.
 func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *mesh.Place, ok bool) {
 	call := req.Call
