@@ -147,7 +147,6 @@ func certificateExpiry(r *http.Request) (latest time.Time) {
 	return latest
 }
 
-// principalKey is the context key of a request's *principal.
 type principalKey struct{}
 
 // principalOf returns the authenticated sender of a request. It panics on public routes.
@@ -176,7 +175,6 @@ func (a *access) checkOrigin(r *http.Request) error {
 	return nil
 }
 
-// sameOrigin reports whether the host of an Origin header equals host.
 func sameOrigin(origin, host string) bool {
 	u, err := url.Parse(origin)
 	return err == nil && u.Host != "" && strings.EqualFold(u.Host, host)
@@ -286,7 +284,6 @@ func (s *tokenSet) replace(tokens []Token) {
 	}
 }
 
-// find returns the token with the given secret, or nil.
 func (s *tokenSet) find(secret string) *activeToken {
 	digest := sha256.Sum256([]byte(secret))
 	for _, t := range s.all() {

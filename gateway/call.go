@@ -20,7 +20,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// call handles POST /v1/call/{method}.
 func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	params, err := parseParams(r, q)
 	if err != nil {

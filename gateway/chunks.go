@@ -9,7 +9,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// The media types of a streamed reply.
 const (
 	mediaNDJSON = "application/x-ndjson"
 	mediaEvents = "text/event-stream"

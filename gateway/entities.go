@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// defaultEntityPage is the default of the parameter limit of /v1/entities/{kind}.
 const defaultEntityPage = 100
 
 // callerFor returns a caller that has the role of a request's sender.
@@ -61,7 +60,6 @@ func (g *Gateway) listEntities(w http.ResponseWriter, r *http.Request, q url.Val
 	return writeResult(w, page, err)
 }
 
-// entity handles GET and DELETE of /v1/entities/{kind}/{key}.
 func (g *Gateway) entity(w http.ResponseWriter, r *http.Request, _ url.Values) error {
 	methods, err := g.kindMethods(r)
 	if err != nil {

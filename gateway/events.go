@@ -18,13 +18,10 @@ import (
 // heartbeatInterval is how often an idle /v1/events stream sends a heartbeat.
 const heartbeatInterval = 15 * time.Second
 
-// eventWriter sends server-sent events to one client.
 type eventWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 }
-
-func startEvents(w http.ResponseWriter) *eventWriter { return startStream(w, mediaEvents) }
 
 func startStream(w http.ResponseWriter, media string) *eventWriter {
 	h := w.Header()
@@ -52,7 +49,6 @@ func (e *eventWriter) send(name string, data []byte) error {
 	return e.write("data: %s\n\n", data)
 }
 
-// write writes and flushes formatted text.
 func (e *eventWriter) write(format string, args ...any) error {
 	if _, err := fmt.Fprintf(e.w, format, args...); err != nil {
 		return err
@@ -148,16 +144,15 @@ func (g *Gateway) events(w http.ResponseWriter, r *http.Request, _ url.Values) e
 	sub := &subscriber{node: g.node}
 	changed := g.node.Changed()
 	first := sub.state()
-	sub.out = startEvents(w)
+	sub.out = startStream(w, mediaEvents)
 	err = sub.out.send("state", marshal(first))
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+	tick := time.Tick(time.Second)
 	for idle := time.Duration(0); err == nil; {
 		select {
 		case <-changed:
 			changed, idle = g.node.Changed(), 0
 			err = sub.sendChanges()
-		case <-tick.C:
+		case <-tick:
 			if idle += time.Second; idle >= heartbeatInterval {
 				idle, err = 0, sub.out.heartbeat()
 			}
@@ -252,7 +247,6 @@ func memberEventOf(old, now *membership.Member) memberEvent {
 	return e
 }
 
-// takeovers returns the node's counts of failover calls sent and served.
 func (sub *subscriber) takeovers() (made, served uint64) {
 	return sub.node.Stats()["failovers"], sub.node.Stats()["failovers_served"]
 }

@@ -21,7 +21,6 @@ const (
 	formatRaw                   // any bytes, for methods whose type is []byte
 )
 
-// mediaType returns the Content-Type of a response in this format.
 func (f format) mediaType() string {
 	return [...]string{"application/json", "application/msgpack", "application/octet-stream"}[f]
 }

@@ -99,7 +99,6 @@ func New(n *node.Node, cfg Config) *Gateway {
 	return g
 }
 
-// route is one HTTP endpoint.
 type route struct {
 	id       string   // operationId in the OpenAPI document
 	path     string   // pattern of http.ServeMux, without a method
@@ -265,20 +264,16 @@ type responseWriter struct {
 	status  int
 }
 
-// WriteHeader implements http.ResponseWriter.
 func (w *responseWriter) WriteHeader(status int) {
-	if w.status == 0 || w.status < 200 {
+	if w.status < 200 {
 		w.status = status
 	}
 	w.extendDeadline(0)
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Write implements http.ResponseWriter.
 func (w *responseWriter) Write(b []byte) (int, error) {
-	if w.status == 0 {
-		w.status = http.StatusOK
-	}
+	w.status = cmp.Or(w.status, http.StatusOK)
 	w.extendDeadline(len(b))
 	return w.ResponseWriter.Write(b)
 }

@@ -38,7 +38,6 @@ func (g *Gateway) setWeight(w http.ResponseWriter, r *http.Request, q url.Values
 	return changeMember(g, w, r, r.PathValue("member"), admin.SetWeight, &weight)
 }
 
-// hotKeyList is the response of /v1/hotkeys.
 type hotKeyList struct {
 	Keys   []adminrpc.HotKey `json:"keys"`
 	Silent []memberError     `json:"silent"` // members that did not respond

@@ -53,7 +53,6 @@ func (g *Gateway) openapi(w http.ResponseWriter, _ *http.Request, _ url.Values) 
 	})
 }
 
-// callsMethod reports whether the route's path ends in the name of an RPC method.
 func (rt *route) callsMethod() bool { return strings.HasSuffix(rt.path, "{method}") }
 
 // pathAndHeaderParameters returns the route's parameters that are not in the query.

@@ -81,7 +81,6 @@ type callParams struct {
 	metadata   map[string]string
 }
 
-// parseParams parses and validates the call parameters in a request's query and headers.
 func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 	p := &callParams{}
 	for name, values := range q {
@@ -104,7 +103,6 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 	return p, p.check()
 }
 
-// idempotencyHeader is the request header for rpc.IdempotencyKey.
 const idempotencyHeader = "Idempotency-Key"
 
 // idempotencyKey returns the call id that a request's headers set, or nil.
@@ -166,7 +164,6 @@ func (p *callParams) setMetadata(key, value string) error {
 	return nil
 }
 
-// set parses and applies one of the parameters listed by parameters().
 func (p *callParams) set(name, value string) (err error) {
 	switch name {
 	case "key":

@@ -34,7 +34,6 @@ type poller struct {
 	next chan struct{} // closed when last is replaced
 }
 
-// snapshot is the result of one poll.
 type snapshot struct {
 	mesh    *overview.Mesh // nil before the first poll, and if the poll failed
 	summary []byte         // JSON of mesh without its events, encoded once for all subscribers
@@ -144,7 +143,7 @@ func (g *Gateway) meshEvents(w http.ResponseWriter, r *http.Request, _ url.Value
 	defer release()
 	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
 	defer unsubscribe()
-	out := startEvents(w)
+	out := startStream(w, mediaEvents)
 	if out.heartbeat() != nil { // flush the 200 without waiting for a poll
 		return nil
 	}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"strconv"
@@ -146,9 +147,7 @@ func problemOf(h http.Header, err error) problem {
 	if p.Title = http.StatusText(p.Status); p.Status == statusClientClosed {
 		p.Title = "Client Closed Request"
 	}
-	if p.Detail == "" {
-		p.Detail = strings.ToLower(p.Title)
-	}
+	p.Detail = cmp.Or(p.Detail, strings.ToLower(p.Title))
 	return p
 }
 

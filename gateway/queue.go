@@ -22,7 +22,6 @@ type clientCaller struct {
 	client rpc.Identity
 }
 
-// Invoke implements rpc.Caller.
 func (c *clientCaller) Invoke(ctx context.Context, call *rpc.Call) error {
 	call.For = &c.client
 	return c.Node.Invoke(ctx, call)
@@ -77,14 +76,12 @@ func (g *Gateway) listQueue(w http.ResponseWriter, r *http.Request, q url.Values
 	return writeResult(w, page, err)
 }
 
-// shownCall is the response of /v1/queue/call.
 type shownCall struct {
 	queue.Message
 	Request any `json:"request,omitempty"`
 	Reply   any `json:"reply,omitempty"`
 }
 
-// maxWait limits the parameter wait.
 const maxWait = time.Minute
 
 func (g *Gateway) showCall(w http.ResponseWriter, r *http.Request, q url.Values) error {

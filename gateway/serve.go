@@ -52,10 +52,11 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 		Handler: g.limitKeepAlive(conns.idleDuringUpload(handler), closer), TLSConfig: tlsConfig, Protocols: protocols, MaxHeaderBytes: maxHeader,
 		ReadHeaderTimeout: g.cfg.Limits.ClientTimeout, IdleTimeout: idleTimeout,
 		DisableGeneralOptionsHandler: true, // it would bypass limitKeepAlive
-		ConnContext:                  withConn, ErrorLog: log.New(debugLog{g.cfg.Logger}, "", 0),
+		ErrorLog:                     log.New(debugLog{g.cfg.Logger}, "", 0),
+		ConnContext:                  func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
 		ConnState: func(nc net.Conn, state http.ConnState) {
 			closer.onState(nc, state)
-			conns.onState(nc, state)
+			conns.evict(conns.update(nc, state))
 			if state == http.StateNew {
 				budget.Enforce()
 			}
@@ -108,12 +109,7 @@ func (g *Gateway) limitKeepAlive(next http.Handler, closer *connCloser) http.Han
 	})
 }
 
-// connKey is the context key of a request's net.Conn.
 type connKey struct{}
-
-func withConn(ctx context.Context, nc net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, nc)
-}
 
 // connCloser closes marked connections after their current response. "Connection: close" alone is
 // not enough, because a handler can replace or delete the header.
@@ -185,11 +181,6 @@ type connLimiter struct {
 	idle map[net.Conn]*list.Element
 }
 
-// onState is the http.Server.ConnState callback.
-func (c *connLimiter) onState(nc net.Conn, state http.ConnState) {
-	c.evict(c.update(nc, state))
-}
-
 // idleDuringUpload counts an HTTP/1 connection as idle until its request's body has arrived. Otherwise
 // clients that stall their bodies could take all connections.
 func (c *connLimiter) idleDuringUpload(next http.Handler) http.Handler {
@@ -211,7 +202,6 @@ type uploadBody struct {
 	conn    net.Conn
 }
 
-// Read implements io.Reader.
 func (b *uploadBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
@@ -220,14 +210,12 @@ func (b *uploadBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Len implements connlimit.Pool.
 func (c *connLimiter) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.open
 }
 
-// EvictIdle implements connlimit.Pool.
 func (c *connLimiter) EvictIdle() bool {
 	c.mu.Lock()
 	idlest := c.takeIdlestLocked()
@@ -246,7 +234,6 @@ func (c *connLimiter) takeIdlestLocked() net.Conn {
 	return nc
 }
 
-// evict closes nc, unless it is nil.
 func (c *connLimiter) evict(nc net.Conn) {
 	if nc != nil {
 		c.stats.displaced.Add(1)

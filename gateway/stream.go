@@ -98,7 +98,7 @@ func (g *Gateway) firstMessage(w http.ResponseWriter, r *http.Request, q url.Val
 // sendEvents sends first on the stream and relays the replies as server-sent events, followed by an
 // "end" or "error" event.
 func sendEvents(w http.ResponseWriter, stream rpc.RawStream, first []byte) error {
-	out := startEvents(w)
+	out := startStream(w, mediaEvents)
 	if err := out.control.Flush(); err != nil {
 		return nil // the client disconnected
 	}

@@ -39,7 +39,6 @@ type subscriptionWriter interface {
 	end(err error)
 }
 
-// subscribe handles GET /v1/entities/{kind}/{key}/events.
 func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values) error {
 	release, err := g.acquireStream(r)
 	if err != nil {
@@ -59,7 +58,7 @@ func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values
 	}
 	var out subscriptionWriter
 	if !isWebSocket(r) {
-		out = startEvents(w)
+		out = startStream(w, mediaEvents)
 	} else if conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}); err == nil { // checkOrigin has already run
 		defer conn.CloseNow() //nolint:errcheck // nothing left to report to
 		context.AfterFunc(conn.CloseRead(context.Background()), cancel)
@@ -67,15 +66,14 @@ func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values
 	} else {
 		return nil // Accept wrote the error response
 	}
-	beat := time.NewTicker(heartbeatInterval)
-	defer beat.Stop()
+	beat := time.Tick(heartbeatInterval)
 	for err = out.message(newSubscriptionMessage(e)); err == nil && open; {
 		select {
 		case e, open = <-events:
 			if open {
 				err = out.message(newSubscriptionMessage(e))
 			}
-		case <-beat.C:
+		case <-beat:
 			err = out.heartbeat()
 		}
 	}
@@ -133,7 +131,6 @@ func (e *eventWriter) end(err error) {
 	}
 }
 
-// socketSubscription is the subscriptionWriter of a WebSocket.
 type socketSubscription struct{ socketStream }
 
 func (s *socketSubscription) message(m subscriptionMessage) error {

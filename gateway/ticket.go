@@ -28,7 +28,6 @@ const (
 	minTicketSecret = 16
 )
 
-// ticketReply is the response of /v1/tickets.
 type ticketReply struct {
 	URL     string    `json:"url"` // path and query, including the ticket
 	Expires time.Time `json:"expires"`

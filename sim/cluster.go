@@ -170,9 +170,10 @@ func (c *Cluster) Boot(i int) error {
 	m.process++
 	seeds := c.seedsLocked(m)
 	first := m.Index == 0 && m.process == 1
+	labels := pprof.Labels(processLabel, c.id()+m.labelLocked())
 	c.mu.Unlock()
 	var err error
-	c.labelled(m, func(ctx context.Context) { err = c.boot(ctx, m, seeds, first) })
+	pprof.Do(context.Background(), labels, func(ctx context.Context) { err = c.boot(ctx, m, seeds, first) })
 	return err
 }
 
@@ -304,7 +305,8 @@ func (c *Cluster) Close() {
 	c.clients = nil
 	c.mu.Unlock()
 	for _, cl := range clients {
-		cl.close()
+		cl.Close()
+		cl.host.Kill()
 	}
 	for i := range c.Len() {
 		c.Crash(i)
@@ -315,20 +317,10 @@ func (c *Cluster) Close() {
 // id distinguishes this cluster's goroutines from those of other clusters in the same OS process.
 func (c *Cluster) id() string { return fmt.Sprintf("%p/", c) }
 
-// labelled runs f with a profiling label that all goroutines started by f inherit.
-func (c *Cluster) labelled(m *Member, f func(context.Context)) {
-	pprof.Do(context.Background(), pprof.Labels(processLabel, c.id()+m.label()), f)
-}
-
 // hostedClient is a non-member connection to the mesh and the simulated host that it runs on.
 type hostedClient struct {
 	*client.Client
 	host *simnet.Host
-}
-
-func (c hostedClient) close() {
-	c.Client.Close()
-	c.host.Kill()
 }
 
 // Client connects to node i from a separate host, as an app that is not a member would.

@@ -92,7 +92,6 @@ func hostAddr(index, generation int) netip.Addr {
 	return netip.AddrFrom4([4]byte{nodeNet, byte(generation % clientHost), byte(index >> 8), byte(index)})
 }
 
-// nodeName returns the name of a node: n and the index with at least three digits.
 func nodeName(index int) string { return fmt.Sprintf("n%03d", index) }
 
 // clientAddr returns the address of the k-th host that does not belong to a member.
@@ -100,7 +99,6 @@ func clientAddr(k int) netip.Addr {
 	return netip.AddrFrom4([4]byte{nodeNet, clientHost, byte(k >> 8), byte(k)})
 }
 
-// hostPort returns the address and port that a node at addr listens on.
 func hostPort(addr netip.Addr) string {
 	return netip.AddrPortFrom(addr, meshPort).String()
 }

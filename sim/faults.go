@@ -124,7 +124,6 @@ func (m *Member) delayHandler(ctx context.Context, _ *rpc.Info, req any, next rp
 	return next(ctx, req)
 }
 
-// isObserver reports whether the node is an observer, which owns no partitions.
 func (m *Member) isObserver() bool {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()

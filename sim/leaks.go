@@ -149,11 +149,5 @@ func topFunction(record string) string {
 	return "an unknown place"
 }
 
-// label identifies the member's current process.
-func (m *Member) label() string {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	return m.labelLocked()
-}
-
+// labelLocked identifies the member's current process.
 func (m *Member) labelLocked() string { return m.Name + "#" + strconv.Itoa(m.process) }

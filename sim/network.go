@@ -29,12 +29,10 @@ func DefaultLink() Link {
 	return Link{Latency: Uniform(200*time.Microsecond, 600*time.Microsecond)}
 }
 
-// fromSimnet converts a simnet.Link to the public type.
 func fromSimnet(l *simnet.Link) Link {
 	return Link{Dist{l.Latency}, l.Loss, l.Duplicate, l.Reorder, l.Jitter, l.Bandwidth, l.Cut, l.NoPackets, l.NoStreams}
 }
 
-// toSimnet converts l to the simulated network's type.
 func (l *Link) toSimnet() simnet.Link {
 	return simnet.Link{
 		Latency: l.Latency.d, Loss: l.Loss, Duplicate: l.Duplicate, Reorder: l.Reorder, Jitter: l.Jitter, Bandwidth: l.Bandwidth,

@@ -24,10 +24,7 @@ const drainTime = time.Minute
 // and all goroutine stacks. The run cannot be cancelled then, so stalled should exit the process.
 // If stalled is nil, Run panics instead.
 func Run(cfg Config, stalled func(err error, stacks []byte), f func()) error {
-	if stalled == nil {
-		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
-	}
-	w := simtime.Watch(cfg.Stall, func(s *simtime.Stalled) { stalled(s, s.Stacks) })
+	w := simtime.Watch(cfg.Stall, stalled)
 	defer w.Stop()
 	return simtime.Run(func() {
 		defer w.Pulse()()
@@ -60,9 +57,8 @@ type tracer struct {
 	fault error // first panic or Goexit in trace
 }
 
-func (t *tracer) event(n simnet.Event) {
-	e := Event{n.At, string(n.Kind), n.From, n.To, n.Seq, n.Size, n.Sum}
-	dispatch.GuardTo(func() (any, error) { t.trace(e); return nil, nil }, func(_ any, err error) {
+func (t *tracer) event(e simnet.Event) {
+	dispatch.GuardTo(func() (any, error) { t.trace(Event(e)); return nil, nil }, func(_ any, err error) {
 		if err = callbackError("Config.Trace", err); err != nil {
 			t.mu.Lock()
 			defer t.mu.Unlock()

@@ -49,7 +49,7 @@ func Test(t *testing.T, cfg Config, f func(t *testing.T, c *Cluster)) {
 			t.Error("left behind: " + one)
 		}
 	}()
-	w := simtime.Watch(cfg.Stall, func(s *simtime.Stalled) { panic(s.Error() + "\n" + string(s.Stacks)) })
+	w := simtime.Watch(cfg.Stall, nil)
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		defer w.Pulse()()
@@ -126,7 +126,6 @@ func (c *Cluster) initStore(t *testing.T) {
 	})
 }
 
-// rerunHint returns a message with the command that reruns a simulation.
 func rerunHint(t *testing.T, seed uint64) string {
 	return fmt.Sprintf("simulation with seed %d; again: %s=%d go test -count=1 -run '^%s$'", seed, seedEnv, seed, t.Name())
 }

@@ -27,18 +27,15 @@ var dist embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// Page is an http.Handler that serves the console's files.
 type Page struct {
 	assets map[string]asset // by path
 }
 
-// asset is one embedded file, both plain and compressed.
 type asset struct {
 	media, etag string
 	plain, gzip []byte
 }
 
-// New loads and compresses the embedded files.
 func New() (*Page, error) {
 	p := &Page{assets: make(map[string]asset)}
 	err := fs.WalkDir(dist, "dist", func(name string, entry fs.DirEntry, err error) error {

@@ -16,7 +16,7 @@ const timeout = time.Minute
 // if goroutines are left behind, and prints all stacks if virtual time stands still.
 func Run(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
-	w := simtime.Watch(0, func(s *simtime.Stalled) { panic(s.Error() + "\n" + string(s.Stacks)) })
+	w := simtime.Watch(0, nil)
 	defer w.Stop()
 	simtime.Test(t, func(t *testing.T) {
 		// Time stops after the last cleanup, and memberlist does not wait for its probes.

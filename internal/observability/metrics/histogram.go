@@ -107,7 +107,6 @@ func UpperBound(bucket int) time.Duration {
 	return time.Duration(math.Exp2(octave) * float64(time.Second))
 }
 
-// Snapshot is a copy of the bucket counts and the sum of a histogram.
 type Snapshot struct {
 	Counts [Buckets]uint64
 	Sum    time.Duration
@@ -122,7 +121,6 @@ func (h *Histogram) Snapshot(s *Snapshot) {
 	s.Sum = time.Duration(h.sum.Load())
 }
 
-// Count returns the number of observations.
 func (s *Snapshot) Count() (n uint64) {
 	for _, c := range s.Counts {
 		n += c

@@ -28,7 +28,6 @@ type Recent struct {
 	earlier [2]*Snapshot  // the snapshots from the last rotation and the one before it
 }
 
-// NewRecent returns a Recent for the quantile q of a histogram.
 func NewRecent(of *Histogram, q float64) *Recent { return &Recent{q: q, of: of} }
 
 // Value returns the quantile. With fewer than recentMinCount recent observations, it returns the

@@ -27,7 +27,6 @@ type Family struct {
 // Type is a metric type, spelled as in the Prometheus text format.
 type Type string
 
-// The metric types.
 const (
 	TypeCounter   Type = "counter"
 	TypeGauge     Type = "gauge"
@@ -52,7 +51,6 @@ func (s *Sink) Family(name, help string, labels ...string) {
 	}
 }
 
-// Counter adds a counter sample to the current family.
 func (s *Sink) Counter(v uint64, labels ...string) {
 	if s.visit != nil {
 		s.visit(s.current, v, labels)
@@ -60,7 +58,6 @@ func (s *Sink) Counter(v uint64, labels ...string) {
 	s.add(Sample{Type: TypeCounter, Value: float64(v)}, labels)
 }
 
-// Gauge adds a gauge sample to the current family.
 func (s *Sink) Gauge(v float64, labels ...string) {
 	s.add(Sample{Type: TypeGauge, Value: v}, labels)
 }
@@ -92,7 +89,6 @@ func (s *Sink) add(sample Sample, labels []string) {
 // ByStatus counts responses by HTTP status code. Index 0 counts missing and out-of-range codes.
 type ByStatus [600]Counter
 
-// Add counts a response.
 func (b *ByStatus) Add(status int) {
 	if status < 0 || status >= len(b) {
 		status = 0

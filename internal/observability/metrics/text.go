@@ -43,7 +43,6 @@ func (r *Registry) WriteText(out io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// textFamily holds all samples with one metric name.
 type textFamily struct {
 	help   string
 	typ    Type
@@ -89,7 +88,6 @@ func groupByName(families []Family) (byName map[string]*textFamily, errs []error
 	return byName, errs
 }
 
-// compareSeries orders series by their number of labels, and then by label values.
 func compareSeries(a, b series) int {
 	return cmp.Or(cmp.Compare(len(a.labels), len(b.labels)), slices.CompareFunc(a.labels, b.labels, func(a, b label) int {
 		return cmp.Or(cmp.Compare(a.value, b.value), cmp.Compare(a.name, b.name))

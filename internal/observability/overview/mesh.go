@@ -45,7 +45,6 @@ type (
 		Node  string `json:"node"`
 		Error string `json:"error"`
 	}
-	// Service is a service and the number of members that serve it.
 	Service struct {
 		Name    string `json:"name"`
 		Members int    `json:"members"`

@@ -18,14 +18,12 @@ const (
 	// MemberTimeout is the timeout of each call of a poll, and of the gateway's calls to all
 	// members.
 	MemberTimeout = 900 * time.Millisecond
-	// maxConcurrent is how many members are queried concurrently.
 	maxConcurrent = 64
 	// window is the number of polls over which rates are averaged. A larger window lags, and a
 	// smaller one is noisy.
 	window = 5
 )
 
-// Config configures a Poller.
 type Config struct {
 	Caller rpc.Caller
 	// Node names the node that supplies the member list. If empty, the query goes to rpc.Any, which
@@ -42,7 +40,6 @@ type Poller struct {
 	events   timeline
 }
 
-// history holds a member's recent replies.
 type history struct {
 	replies []*adminrpc.ActivityReply // from one boot, oldest first; at most window
 	seq     uint64                    // sequence number of the last event received
@@ -144,9 +141,8 @@ func validReply(r *adminrpc.ActivityReply, name string) bool {
 		})
 }
 
-// aggregate fills in m from the results, and updates each member's history.
 func (p *Poller) aggregate(m *Mesh, results []result) {
-	var sum trafficSum
+	sum := trafficSum{methods: map[string]*methodSum{}, served: map[string]int{}}
 	next := make(map[string]history, len(results))
 	var first *adminrpc.ActivityReply
 	for i, a := range results {

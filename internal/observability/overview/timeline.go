@@ -10,7 +10,6 @@ import (
 )
 
 const (
-	// maxEvents is how many events a Poller retains.
 	maxEvents = 300
 	// mergeWindow is the maximum time between two reports of the same event. News of a crash can
 	// take this long to spread in a large cluster.
@@ -38,7 +37,6 @@ type entry struct {
 
 func newTimeline() timeline { return timeline{latest: map[string]*entry{}} }
 
-// add merges the events of a member's reply into the timeline.
 func (t *timeline) add(r *adminrpc.ActivityReply) {
 	for _, e := range r.Events {
 		subject, local := subjectOf(r, &e)
@@ -115,7 +113,6 @@ func (t *timeline) insert(subject string, e Event) *entry {
 	return s
 }
 
-// sorted returns a copy of the events, oldest first.
 func (t *timeline) sorted() []Event {
 	list := make([]Event, len(t.list))
 	for i, s := range t.list {

@@ -19,7 +19,6 @@ func isBuiltin(method string) bool {
 	return strings.HasPrefix(service+".", "mesh.")
 }
 
-// trafficSum aggregates the traffic of all members.
 type trafficSum struct {
 	total   methodSum
 	proxy   tally // responses of the members' HTTP proxies
@@ -29,9 +28,6 @@ type trafficSum struct {
 
 // addServices counts a member's services, except for the built-in ones.
 func (s *trafficSum) addServices(names []string) {
-	if s.served == nil {
-		s.served = make(map[string]int)
-	}
 	for _, name := range names {
 		if !isBuiltin(name+".") && (s.served[name] > 0 || len(s.served) < maxMethods) {
 			s.served[name]++
@@ -69,15 +65,9 @@ func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
 	}
-	if s.methods == nil {
-		s.methods = make(map[string]*methodSum)
-	}
 	for i := range now.Methods {
 		m := &now.Methods[i]
-		was := earlier[m.Method]
-		if was == nil {
-			was = &adminrpc.MethodActivity{}
-		}
+		was := cmp.Or(earlier[m.Method], &adminrpc.MethodActivity{})
 		e := s.methods[m.Method]
 		if e == nil && len(s.methods) >= maxMethods {
 			continue
@@ -120,7 +110,6 @@ func (s *trafficSum) list() []Method {
 	return list
 }
 
-// tally accumulates call and error rates and a latency histogram.
 type tally struct {
 	calls   float64 // per second
 	failed  map[string]float64

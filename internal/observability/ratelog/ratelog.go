@@ -17,7 +17,6 @@ type sampler struct {
 	skipped atomic.Uint64 // lines dropped since the last logged one
 }
 
-// Sample implements zerolog.Sampler.
 func (s *sampler) Sample(level zerolog.Level) bool {
 	if s.burst.Sample(level) {
 		return true
@@ -26,7 +25,6 @@ func (s *sampler) Sample(level zerolog.Level) bool {
 	return false
 }
 
-// Run implements zerolog.Hook.
 func (s *sampler) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	if n := s.skipped.Swap(0); n > 0 {
 		e.Uint64("skipped", n)

@@ -24,7 +24,6 @@ type BuildConfig struct {
 // DefaultPackage is the main package of the simulated cluster.
 const DefaultPackage = "./internal/simulation/exact/simulator"
 
-// DefaultCache returns this package's directory in the user's cache directory.
 func DefaultCache() (string, error) {
 	base, err := os.UserCacheDir()
 	if err != nil {

@@ -69,12 +69,7 @@ const stopTimeout = 10 * time.Second
 func runWithWatchdog(ctx context.Context, c *clock, limit time.Duration, run func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- run() }()
-	stuck := make(<-chan time.Time) // never fires
-	if limit > 0 {
-		t := time.NewTicker(limit)
-		defer t.Stop()
-		stuck = t.C
-	}
+	stuck := time.Tick(limit) // nil if limit is negative
 	for moves := c.moves.Load(); ; {
 		var cause error
 		select {

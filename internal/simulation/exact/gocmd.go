@@ -6,10 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime/debug"
 	"strings"
 )
@@ -107,20 +105,4 @@ func downloaded(ctx context.Context, version string) (string, error) {
 		return "", fmt.Errorf("%w: go mod download: %s", ErrNoSource, got.Error)
 	}
 	return got.Dir, nil
-}
-
-// sourceFiles returns the Go files in folder, without tests. folder and the results are relative to
-// root, and the results are slash-separated. A missing directory has no files.
-func sourceFiles(root, folder string) ([]string, error) {
-	entries, err := os.ReadDir(filepath.Join(root, filepath.FromSlash(folder)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	var files []string
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), ".go") && !strings.HasSuffix(e.Name(), "_test.go") {
-			files = append(files, folder+"/"+e.Name())
-		}
-	}
-	return files, err
 }

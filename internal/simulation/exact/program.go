@@ -10,7 +10,6 @@ import (
 	"io"
 )
 
-// The errors of this package.
 var (
 	ErrNoGo     = errors.New("exact: no go command")
 	ErrNoSource = errors.New("exact: no sources to build from")
@@ -39,7 +38,6 @@ type Program struct {
 // maxWasm limits the size of a module that is read. Go's modules have around 20 MB.
 const maxWasm = 256 << 20
 
-// NewProgram wraps a WebAssembly module and computes its hash.
 func NewProgram(wasm []byte, goVersion string) *Program {
 	sum := sha256.Sum256(wasm)
 	return &Program{Wasm: wasm, Hash: hex.EncodeToString(sum[:]), GoVersion: goVersion}

@@ -17,7 +17,6 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// Defaults of RunConfig.
 const (
 	DefaultWatchdog = 30 * time.Second
 	DefaultMemory   = 4 << 30
@@ -83,9 +82,11 @@ func Run(ctx context.Context, p *Program, cfg RunConfig) error {
 	})
 }
 
-// module returns the program's arguments, environment, standard streams, random source and clock.
 func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
-	m := wazero.NewModuleConfig().
+	return wazero.NewModuleConfig().
+		WithStdin(cfg.Stdin).
+		WithStdout(cfg.Stdout).
+		WithStderr(cfg.Stderr).
 		WithName("program").
 		WithArgs(append([]string{"program"}, cfg.Args...)...).
 		WithEnv("GOGC", gcPercent).
@@ -97,16 +98,6 @@ func (cfg *RunConfig) module(c *clock) wazero.ModuleConfig {
 		WithNanotime(c.nanotime, sys.ClockResolution(1)).
 		WithNanosleep(c.sleep).
 		WithOsyield(c.yield)
-	if cfg.Stdin != nil {
-		m = m.WithStdin(cfg.Stdin)
-	}
-	if cfg.Stdout != nil {
-		m = m.WithStdout(cfg.Stdout)
-	}
-	if cfg.Stderr != nil {
-		m = m.WithStderr(cfg.Stderr)
-	}
-	return m
 }
 
 // random returns a deterministic stream of random bytes for a seed.
@@ -153,7 +144,6 @@ func newEngine(ctx context.Context, p *Program, cfg RunConfig) (_ *engine, err e
 	return e, nil
 }
 
-// run runs the program and releases the engine's resources.
 func (e *engine) run(ctx context.Context, m wazero.ModuleConfig) error {
 	defer e.close(ctx)
 	_, err := e.runtime.InstantiateModule(ctx, e.compiled, m)
@@ -167,8 +157,6 @@ func (e *engine) run(ctx context.Context, m wazero.ModuleConfig) error {
 }
 
 func (e *engine) close(ctx context.Context) {
-	if e.runtime != nil {
-		_ = e.runtime.Close(ctx)
-	}
+	_ = e.runtime.Close(ctx)
 	_ = e.cache.Close(ctx)
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,7 +25,6 @@ const (
 // buildFlags are the flags of go build. They are part of the hash.
 var buildFlags = []string{"-trimpath", "-buildvcs=false", "-ldflags=-s -w"}
 
-// sources describes the source files of a program.
 type sources struct {
 	root      string
 	pkg       string   // the main package, as in BuildConfig
@@ -69,7 +69,7 @@ func collect(ctx context.Context, root, pkg string) (*sources, error) {
 			s.files = append(s.files, filepath.ToSlash(filepath.Join(folder, name)))
 		}
 	}
-	stub, err := sourceFiles(root, sockaddrDir)
+	stub, err := fs.Glob(os.DirFS(root), sockaddrDir+"/*.go")
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoSource, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -49,7 +50,6 @@ func New(inner store.Store, seed uint64) *Store {
 	return &Store{inner: inner, rand: rand.New(rand.NewPCG(seed, 0)), changed: make(chan struct{})}
 }
 
-// Set replaces the faults.
 func (s *Store) Set(f Faults) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,15 +86,10 @@ func timedOut(ctx context.Context) error {
 func (s *Store) delay(ctx context.Context) error {
 	f, _ := s.current()
 	d := f.Latency + s.upTo(f.Jitter)
-	if d <= 0 {
-		return nil
-	}
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
+	if d > 0 && !pause.For(ctx, d) {
 		return timedOut(ctx)
 	}
+	return nil
 }
 
 // roundTrip calls method unless a fault rejects the request.
@@ -130,7 +125,6 @@ func roundTrip[T any](ctx context.Context, s *Store, writes bool, method func(Fa
 	return result, err
 }
 
-// Commit implements store.Store.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 	return roundTrip(ctx, s, true, func(f Faults) ([]store.Outcome, error) {
 		switch {
@@ -149,32 +143,26 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	})
 }
 
-// Load implements store.Store.
 func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Value, error) { return s.inner.Load(ctx, reads) })
 }
 
-// Claim implements store.Store.
 func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
 	return roundTrip(ctx, s, true, func(Faults) (store.Claims, error) { return s.inner.Claim(ctx, limit, lease) })
 }
 
-// Scan implements store.Store.
 func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Record, error) { return s.inner.Scan(ctx, q) })
 }
 
-// Messages implements store.Store.
 func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Message, error) { return s.inner.Messages(ctx, q) })
 }
 
-// Backlog implements store.Store.
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	return roundTrip(ctx, s, false, func(Faults) (store.Backlog, error) { return s.inner.Backlog(ctx) })
 }
 
-// Info implements store.Store.
 func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	return roundTrip(ctx, s, false, func(f Faults) (store.Info, error) {
 		info, err := s.inner.Info(ctx)
@@ -185,13 +173,11 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	})
 }
 
-// Advance implements store.Store.
 func (s *Store) Advance(ctx context.Context, t time.Time) error {
 	_, err := roundTrip(ctx, s, true, func(Faults) (any, error) { return nil, s.inner.Advance(ctx, t) })
 	return err
 }
 
-// Export implements store.Store.
 func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
 	_, err := roundTrip(ctx, s, false, func(Faults) (any, error) { return nil, s.inner.Export(ctx, yield) })
 	return err

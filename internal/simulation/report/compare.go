@@ -94,7 +94,6 @@ func compare(a, b figure) comparison {
 	return row
 }
 
-// change returns the relative change from a to b as text.
 func change(a, b float64) string {
 	switch by := 100 * (b - a) / math.Abs(a); {
 	case a == b:

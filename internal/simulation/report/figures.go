@@ -9,7 +9,6 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 )
 
-// better says in which direction a figure improves.
 type better int8
 
 const (
@@ -30,7 +29,6 @@ type figure struct {
 	minor  bool // omitted by Text
 }
 
-// text formats the value with its unit, or as a dash if there is none.
 func (f figure) text() string {
 	if f.none {
 		return "–"
@@ -38,7 +36,6 @@ func (f figure) text() string {
 	return f.unit(f.value)
 }
 
-// figures returns the figures of a run.
 func figures(r *scenario.Result) []figure {
 	s := &r.Summary
 	calls := float64(s.Calls)
@@ -129,7 +126,6 @@ func allHeld(r *scenario.Result) bool {
 	return r.Held() && held > 0 && held == len(r.Checked)
 }
 
-// verdict summarizes the invariant checks in one line.
 func verdict(r *scenario.Result) string {
 	total, held, never := checks(r)
 	checked := fmt.Sprintf("checked %s", plural(total, "time", "times"))

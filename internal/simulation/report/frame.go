@@ -128,7 +128,6 @@ type timeline struct {
 	Lanes  []*lane
 }
 
-// timeline returns the plot of the faults by kind, and of the broken invariants.
 func (f *frame) timeline(r *scenario.Result) *timeline {
 	t := &timeline{Frame: f}
 	by := map[string]*lane{}

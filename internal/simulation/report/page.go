@@ -163,7 +163,6 @@ func samples(s *scenario.Series, every int) [][]string {
 	return rows
 }
 
-// cell formats value i, or returns "" if there is none.
 func cell[T int | float64](values []T, i int, u unit) string {
 	if i >= len(values) {
 		return ""

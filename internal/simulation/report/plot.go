@@ -56,10 +56,8 @@ type tick struct {
 	Text string
 }
 
-// shape is an SVG path and its style classes.
 type shape struct{ Style, Path string }
 
-// legend is the name of a curve with its style.
 type legend struct {
 	Style, Name string
 	Area        bool
@@ -122,14 +120,14 @@ func (p *plot) shapes(f *frame, g graph, ys scale) {
 		p.Legend = append(p.Legend, legend{Style: g.low.style + " band", Name: g.low.name + " to " + g.high.name, Area: true})
 	}
 	for _, c := range g.curves {
+		if len(c.ys) == 0 {
+			continue
+		}
 		path := ""
 		if g.bars {
 			path = barPath(f.xs, toPixels(c.ys, ys), ys.from)
 		} else {
 			path = curvePath(f.xs, toPixels(c.ys, ys))
-		}
-		if len(c.ys) == 0 {
-			continue
 		}
 		p.Shapes = append(p.Shapes, shape{c.style, path})
 		p.Legend = append(p.Legend, legend{Style: c.style, Name: c.name})

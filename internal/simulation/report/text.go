@@ -44,7 +44,6 @@ func (s *textWriter) header(r *scenario.Result) {
 	s.line("")
 }
 
-// runLine describes the run: its seed, its number of nodes and its length.
 func runLine(r *scenario.Result) string {
 	parts := []string{fmt.Sprintf("seed %d", r.Seed), plural(r.Nodes, "node", "nodes")}
 	if r.Profile != "" {
@@ -186,7 +185,6 @@ func newTextWriter(columns int, styles []Style) *textWriter {
 	return &textWriter{columns: max(columns, 40), coloured: slices.Contains(styles, Coloured)}
 }
 
-// ANSI escape codes.
 const (
 	bold  = "\x1b[1m"
 	red   = "\x1b[1;31m"
@@ -196,7 +194,6 @@ const (
 
 func (s *textWriter) line(text string) { s.b.WriteString(strings.TrimRight(text, " ") + "\n") }
 
-// painted writes a line in one colour.
 func (s *textWriter) painted(colour, text string) {
 	if s.coloured {
 		text = colour + text + plain
@@ -242,7 +239,6 @@ func wrap(text string, columns int) []string {
 func left(text string, columns int) string  { return fmt.Sprintf("%-*s", columns, text) }
 func right(text string, columns int) string { return fmt.Sprintf("%*s", columns, text) }
 
-// widest returns the number of columns of the widest text.
 func widest(texts ...string) int {
 	n := 0
 	for _, text := range texts {

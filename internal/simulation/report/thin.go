@@ -55,11 +55,8 @@ func (r polyline) downsample() polyline {
 				high = to
 			}
 		}
-		last := -1
-		for _, i := range []int{from, min(low, high), max(low, high), to - 1} {
-			if i > last {
-				kept, last = append(kept, r[i]), i
-			}
+		for _, i := range slices.Compact([]int{from, min(low, high), max(low, high), to - 1}) {
+			kept = append(kept, r[i])
 		}
 		from = to
 	}
@@ -96,7 +93,6 @@ func px(v float64) string {
 	return strconv.FormatFloat(math.Round(v*10)/10, 'f', -1, 64)
 }
 
-// curvePath returns the path of a curve through all existing values.
 func curvePath(xs, ys []float64) string {
 	var b strings.Builder
 	for _, r := range polylines(xs, ys) {

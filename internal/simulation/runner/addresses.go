@@ -41,7 +41,6 @@ func (b *addressBook) boot(i int, seeds []string) {
 	}
 }
 
-// sample records the members that node i lists now.
 func (b *addressBook) sample(i int, n *node.Node) {
 	if b == nil {
 		return

@@ -116,7 +116,6 @@ type dampingDeadline struct {
 	damped time.Time // when the last damping expires
 }
 
-// extend moves the deadline to until, if that is later.
 func (c *dampingDeadline) extend(until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

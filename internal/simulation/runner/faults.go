@@ -92,11 +92,15 @@ func (r *run) apply(ev *scenario.Event) (undo func()) {
 	case "stop":
 		return r.stopNodes(ev)
 	case "add":
-		r.add()
+		if _, err := r.cluster.Add(); err != nil {
+			r.check.fail(invAlive, "a new node cannot start: %v", err)
+		}
 	case "impostor":
 		each(r.startDuplicate)
 	case "isolate":
-		return r.isolate(ev)
+		undos := map[int]func(){}
+		each(func(i int) { undos[i] = r.changeLinks([]int{i}, nil, false, cutLink) })
+		return func() { each(func(i int) { undos[i]() }) }
 	default:
 		return r.applyLinkFault(ev)
 	}
@@ -139,18 +143,6 @@ func (r *run) changeLinks(from, to []int, oneWay bool, change func(*sim.Link)) (
 	return func() { undoOut(); undoBack() }
 }
 
-func (r *run) isolate(ev *scenario.Event) (undo func()) {
-	var undos []func()
-	for _, i := range ev.Nodes {
-		undos = append(undos, r.changeLinks([]int{i}, nil, false, cutLink))
-	}
-	return func() {
-		for _, undo := range undos {
-			undo()
-		}
-	}
-}
-
 // others returns the nodes at the far end of a link fault: Fault.To if set, otherwise all current
 // nodes that are not in Fault.Nodes.
 func (r *run) others(ev *scenario.Event) []int {
@@ -166,7 +158,6 @@ func (r *run) others(ev *scenario.Event) []int {
 	return rest
 }
 
-// record adds a fault to the result and the trace.
 func (r *run) record(ev *scenario.Event) {
 	rec := scenario.FaultRecord{Do: ev.Do, AtS: r.now().Seconds()}
 	if ev.Until > 0 {

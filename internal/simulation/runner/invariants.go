@@ -32,7 +32,6 @@ const (
 	invExpect         = "expectation"
 )
 
-// invariants returns all invariants with their descriptions.
 func invariants() []scenario.CheckCount {
 	return []scenario.CheckCount{
 		{Invariant: invAgreement, Meaning: "after the last fault, all live nodes converge in time on one table that contains exactly them"},
@@ -66,11 +65,6 @@ type checker struct {
 	first  func(scenario.Violation) // called for the first violation of each invariant
 }
 
-func newChecker(start time.Time, first func(scenario.Violation)) *checker {
-	return &checker{start: start, times: map[string]uint64{}, first: first}
-}
-
-// pass counts a successful check of an invariant.
 func (c *checker) pass(invariant string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +80,6 @@ func (c *checker) check(invariant string, ok bool, format string, args ...any) {
 	c.fail(invariant, format, args...)
 }
 
-// fail counts a check of an invariant and records a violation.
 func (c *checker) fail(invariant, format string, args ...any) {
 	c.mu.Lock()
 	c.times[invariant]++

@@ -118,7 +118,8 @@ func (r *run) stopNodes(ev *scenario.Event) (undo func()) {
 		if n == nil {
 			continue
 		}
-		generation := r.truth.beginLeave(i, r.bootOf(i), r.reachesMajority(i), time.Now())
+		self, _ := extension.Of(n).Members().Find(n.Name()) // zero until it has begun to gossip
+		generation := r.truth.beginLeave(i, self.Boot, r.reachesMajority(i), time.Now())
 		leaving.Go(func() {
 			r.work.entities.stopped(n, began, r.cluster.Stop(i))
 			if r.truth.finishLeave(i, generation, time.Now()) {
@@ -137,16 +138,6 @@ func (r *run) stopNodes(ev *scenario.Event) (undo func()) {
 	}
 }
 
-// bootOf returns the boot id of a node's process, or 0 if it has none or has not begun to gossip.
-func (r *run) bootOf(i int) uint64 {
-	n := r.cluster.Node(i)
-	if n == nil {
-		return 0
-	}
-	self, _ := extension.Of(n).Members().Find(n.Name())
-	return self.Boot
-}
-
 // reachesMajority reports whether node i can reach most of the other running nodes.
 func (r *run) reachesMajority(i int) bool {
 	all, reached := 0, 0
@@ -159,12 +150,6 @@ func (r *run) reachesMajority(i int) bool {
 		}
 	}
 	return 2*reached > all
-}
-
-func (r *run) add() {
-	if _, err := r.cluster.Add(); err != nil {
-		r.check.fail(invAlive, "a new node cannot start: %v", err)
-	}
 }
 
 // duplicateTimeout limits the join attempt of a process with a duplicate name.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
+	"github.com/meshnode/meshnode/sim"
 )
 
-// convergeTimeout is Scenario.ConvergeTimeout for the current cluster size.
 func (r *run) convergeTimeout() time.Duration { return r.scenario.ConvergeTimeout(r.cluster.Len()) }
 
 // settle waits until the nodes have converged and detected all crashes, or the convergence timeout
@@ -44,16 +44,6 @@ func (s *sampler) markConverged(since time.Time) bool {
 	first := !s.convergedIn.Equal(since)
 	s.convergedIn = since
 	return first
-}
-
-// checkDetection checks Expect.Detect. took is the time in seconds until all nodes detected a
-// crash.
-func (r *run) checkDetection(name string, took float64) {
-	limit := r.scenario.Expect.Detect.D()
-	if limit == 0 {
-		return
-	}
-	r.check.check(invExpect, took <= limit.Seconds(), "detect: all nodes detected the crash of %s after %.2f s; want at most %v", name, took, limit)
 }
 
 // checkExpectations checks the summary against Scenario.Expect, except Heal and Detect.
@@ -123,7 +113,6 @@ func (r *run) summary() scenario.Summary {
 	return sum
 }
 
-// rates sets the average traffic per node and second in sum.
 func (r *run) rates(sum *scenario.Summary) {
 	var seconds float64
 	for _, live := range r.sampler.series.Live {
@@ -132,7 +121,14 @@ func (r *run) rates(sum *scenario.Summary) {
 	if seconds == 0 {
 		return
 	}
-	t := r.traffic()
+	var t sim.Traffic
+	for i := range r.cluster.Len() {
+		one := r.cluster.Member(i).Traffic()
+		t.Packets += one.Packets
+		t.PacketBytes += one.PacketBytes
+		t.GossipBytes += one.GossipBytes
+		t.MeshBytes += one.MeshBytes
+	}
 	sum.GossipBytesPerNode = float64(t.PacketBytes+t.GossipBytes) / seconds
 	sum.PacketsPerNode = float64(t.Packets) / seconds
 	sum.MeshBytesPerNode = float64(t.MeshBytes) / seconds

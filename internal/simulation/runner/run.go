@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"time"
 
@@ -19,7 +20,6 @@ import (
 	"github.com/meshnode/meshnode/sim"
 )
 
-// Options configure a run.
 type Options struct {
 	// Trace receives the events of the run as text. It may be nil.
 	Trace io.Writer
@@ -27,9 +27,7 @@ type Options struct {
 	Logger zerolog.Logger
 	// Progress, if not nil, is called regularly with the virtual time and Scenario.Duration.
 	Progress func(at, total time.Duration)
-	// Stall is how long, in real time, virtual time may fail to advance. 0 means one minute.
-	Stall time.Duration
-	// Stalled is called when Stall is exceeded. If it is nil, the run panics instead.
+	// Stalled is called if virtual time stands still for a minute. If it is nil, the run panics instead.
 	Stalled func(err error, stacks []byte)
 	// StopOnViolation aborts the script at the first violated invariant.
 	StopOnViolation bool
@@ -58,7 +56,6 @@ func Run(s *scenario.Scenario, opts Options) (*scenario.Result, error) {
 	return result, nil
 }
 
-// run is the state of a running scenario.
 type run struct {
 	scenario *scenario.Scenario
 	opts     *Options
@@ -94,10 +91,10 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	defer cancel()
 	r := &run{scenario: s, plan: plan, opts: opts, began: time.Now(), abort: cancel, processes: processes{active: map[int][]*scenario.Event{}}}
 	r.trace, r.book = newTrace(opts.Trace), newAddressBook(s)
-	r.check = newChecker(r.began, r.onViolation)
+	r.check = &checker{start: r.began, times: map[string]uint64{}, first: r.onViolation}
 	r.truth = newGroundTruth(r.began, hasDegradedLinks(s))
 	r.work = newWorkload(r)
-	r.tables = newTables(r)
+	r.tables = &tables{run: r, nodes: map[int]*nodeTables{}}
 	cluster, err := sim.New(r.config())
 	if err != nil {
 		return nil, err
@@ -112,7 +109,6 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	return r.result(), nil
 }
 
-// config returns the configuration of the cluster that the scenario describes.
 func (r *run) config() sim.Config {
 	s := r.scenario
 	link := sim.DefaultLink()
@@ -211,7 +207,6 @@ func (r *run) joinAll(ctx context.Context) error {
 	return nil
 }
 
-// onViolation is called for the first violation of each invariant.
 func (r *run) onViolation(b scenario.Violation) {
 	r.trace.note("broken", b.Invariant, b.Detail)
 	if r.opts.StopOnViolation {
@@ -219,7 +214,6 @@ func (r *run) onViolation(b scenario.Violation) {
 	}
 }
 
-// now returns the time since the start of the run.
 func (r *run) now() time.Duration { return time.Since(r.began) }
 
 // caller picks the node that makes the next call. It returns nil if no node can.
@@ -242,7 +236,9 @@ func (r *run) caller(rnd *rand.Rand) (int, *node.Node) {
 
 // finalChecks verifies the final table, closes the cluster and checks for leaks.
 func (r *run) finalChecks() {
-	r.sampler.resources()
+	var memory runtime.MemStats
+	runtime.ReadMemStats(&memory)
+	r.sampler.heap = memory.HeapInuse
 	r.tables.checkDeterministic()
 	r.cluster.Close()
 	grace := leakGrace + 2*r.scenario.Profile.DetectionTime(r.cluster.Len())
@@ -266,11 +262,7 @@ const virtualProgressPeriod = time.Second
 
 // runVirtual runs f in virtual time under a watchdog, and reports its progress.
 func (o *Options) runVirtual(s *scenario.Scenario, f func()) error {
-	stalled := o.Stalled
-	if stalled == nil {
-		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
-	}
-	w := simtime.Watch(o.Stall, func(s *simtime.Stalled) { stalled(s, s.Stacks) })
+	w := simtime.Watch(0, o.Stalled)
 	defer w.Stop()
 	if o.Progress != nil && simtime.Virtual {
 		defer pause.Every(progressPeriod, func() { o.Progress(w.At(), s.Duration.D()) })()

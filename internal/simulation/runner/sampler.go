@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/sim"
 )
 
 // sampler samples the state of all nodes in fixed steps of virtual time.
@@ -198,12 +197,13 @@ func (s *sampler) recordDetections(now time.Time) {
 		}
 		if listed == 0 && out > 0 {
 			s.detected = append(s.detected, took)
-			s.run.checkDetection(name, took)
+			if limit := s.run.scenario.Expect.Detect.D(); limit != 0 {
+				s.run.check.check(invExpect, took <= limit.Seconds(), "detect: all nodes detected the crash of %s after %.2f s; want at most %v", name, took, limit)
+			}
 		}
 	}
 }
 
-// append adds a sample to the series.
 func (s *sampler) append(l *snapshot) {
 	t := s.run.work.take()
 	slices.Sort(t.millis)
@@ -234,23 +234,4 @@ func quantile(sorted []float32, q float64) float64 {
 	}
 	i := int(q*float64(len(sorted)) + 0.999999)
 	return float64(sorted[min(max(i-1, 0), len(sorted)-1)])
-}
-
-// resources records the memory use of the run. It is called once, at the end.
-func (s *sampler) resources() {
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	s.heap = m.HeapInuse
-}
-
-// traffic sums the send counters of all nodes.
-func (r *run) traffic() (t sim.Traffic) {
-	for i := range r.cluster.Len() {
-		one := r.cluster.Member(i).Traffic()
-		t.Packets += one.Packets
-		t.PacketBytes += one.PacketBytes
-		t.GossipBytes += one.GossipBytes
-		t.MeshBytes += one.MeshBytes
-	}
-	return t
 }

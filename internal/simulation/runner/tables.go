@@ -34,8 +34,6 @@ type nodeTables struct {
 	at       time.Time
 }
 
-func newTables(r *run) *tables { return &tables{run: r, nodes: map[int]*nodeTables{}} }
-
 // onChange records and checks a table change. It runs before node i starts to route by next.
 func (t *tables) onChange(i int, old, next *router.Table) {
 	former := t.run.serviceTables(t.run.cluster.Node(i))
@@ -130,18 +128,16 @@ func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
 	}
 	service := wire.ServiceOf(info.Method)
 	table := n.TableOf(service)
-	if !info.Failover {
-		owned := r.tables.owned(i, service, info.Partition, table, n.Name())
-		if owned {
-			r.check.pass(invOwnership)
-		} else {
-			r.check.fail(invOwnership, "%s executed a call for key %q of partition %d, which its table gives to %s (called by %s)",
-				n.Name(), key, info.Partition, table.Owner(info.Partition), info.Peer)
-		}
-		return
+	switch {
+	case info.Failover:
+		r.check.pass(invOwnership)
+		r.checkFailover(i, n, table, info, key)
+	case r.tables.owned(i, service, info.Partition, table, n.Name()):
+		r.check.pass(invOwnership)
+	default:
+		r.check.fail(invOwnership, "%s executed a call for key %q of partition %d, which its table gives to %s (called by %s)",
+			n.Name(), key, info.Partition, table.Owner(info.Partition), info.Peer)
 	}
-	r.check.pass(invOwnership)
-	r.checkFailover(i, n, table, info, key)
 }
 
 // failoverSlack is how long after a fault or a join a node may be bypassed, since callers do not
@@ -213,7 +209,6 @@ func (r *run) healthy(i, j int, now time.Time) bool {
 // failoverOwners is how many owners of a partition may serve it, including the primary.
 const failoverOwners = 3
 
-// index returns the index of a node by its name, and whether it exists.
 func (r *run) index(name string) (int, bool) {
 	for i := range r.cluster.Len() {
 		if r.cluster.Member(i).Name == name {

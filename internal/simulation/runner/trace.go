@@ -29,17 +29,14 @@ type trace struct {
 
 func newTrace(text io.Writer) *trace { return &trace{sum: sha256.New(), text: text, start: time.Now()} }
 
-// network records an event of the network.
 func (t *trace) network(e sim.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.beginLocked(e.At, e.Kind)
-	t.addLocked(e.From)
-	t.addLocked(e.To)
+	t.beginLocked(e.At, e.Kind, e.From, e.To)
 	t.buf = binary.LittleEndian.AppendUint64(t.buf, e.Seq)
 	t.buf = binary.LittleEndian.AppendUint64(t.buf, uint64(e.Size))
 	t.buf = binary.LittleEndian.AppendUint32(t.buf, e.Sum)
-	t.endLocked()
+	t.sum.Write(t.buf)
 	if t.text != nil {
 		fmt.Fprintf(t.text, "%.6f %s %s %s #%d %d %08x\n", e.At.Sub(t.start).Seconds(), e.Kind, e.From, e.To, e.Seq, e.Size, e.Sum)
 	}
@@ -50,30 +47,22 @@ func (t *trace) note(kind, who, what string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	t.beginLocked(now, kind)
-	t.addLocked(who)
-	t.addLocked(what)
-	t.endLocked()
+	t.beginLocked(now, kind, who, what)
+	t.sum.Write(t.buf)
 	if t.text != nil {
 		fmt.Fprintf(t.text, "%.6f %s %s %s\n", now.Sub(t.start).Seconds(), kind, who, what)
 	}
 }
 
-func (t *trace) beginLocked(at time.Time, kind string) {
-	t.buf = binary.LittleEndian.AppendUint64(t.buf[:0], uint64(at.Sub(t.start)))
-	t.addLocked(kind)
-}
-
-func (t *trace) addLocked(s string) {
-	t.buf = append(binary.LittleEndian.AppendUint32(t.buf, uint32(len(s))), s...)
-}
-
-func (t *trace) endLocked() {
+// beginLocked counts an event, and starts its encoding in buf.
+func (t *trace) beginLocked(at time.Time, texts ...string) {
 	t.events++
-	t.sum.Write(t.buf) //nolint:errcheck // hash writes never fail
+	t.buf = binary.LittleEndian.AppendUint64(t.buf[:0], uint64(at.Sub(t.start)))
+	for _, s := range texts {
+		t.buf = append(binary.LittleEndian.AppendUint32(t.buf, uint32(len(s))), s...)
+	}
 }
 
-// result returns the hash and the number of events.
 func (t *trace) result() (sum string, events uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

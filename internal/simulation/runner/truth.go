@@ -91,7 +91,6 @@ func (t *groundTruth) end(nodes []int, onProcess bool, now time.Time) {
 	}
 }
 
-// started records that node i has a new process.
 func (t *groundTruth) started(i int, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -108,11 +107,10 @@ func (t *groundTruth) replace(i int) {
 	t.hostLocked(i).replaced = true
 }
 
-// wasReplaced reports whether replace was called for the node's current process.
 func (t *groundTruth) wasReplaced(i int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.hosts[i] != nil && t.hosts[i].replaced
+	return t.hostLocked(i).replaced
 }
 
 // killed records that a node's process exited without a graceful leave.
@@ -165,8 +163,7 @@ func (t *groundTruth) quietSince() (since time.Time, ok bool) {
 func (t *groundTruth) mayLookFaulty(i int, within time.Duration, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.hosts[i]
-	return t.degradedLinks || h != nil && h.faulty(within, now)
+	return t.degradedLinks || t.hostLocked(i).faulty(within, now)
 }
 
 // halted reports whether a process fault affects node i now, or did within the given time.
@@ -186,7 +183,6 @@ func (t *groundTruth) stopped(i int, within time.Duration, now time.Time) bool {
 	return h != nil && (h.halted > 0 || h.down || h.leaving || !h.lastHalt.IsZero() && now.Sub(h.lastHalt) <= within)
 }
 
-// downNode is a node whose process has exited.
 type downNode struct {
 	index int
 	boot  uint64 // boot id of the process, if it left gracefully

@@ -25,7 +25,6 @@ type (
 	workReply struct{ Node string }
 )
 
-// executed records one execution of a call.
 type executed struct {
 	node string
 	at   time.Duration
@@ -53,7 +52,6 @@ type workload struct {
 	calls sync.WaitGroup
 }
 
-// tally accumulates the outcomes and latencies of calls.
 type tally struct {
 	completed, failed int
 	millis            []float32
@@ -91,14 +89,13 @@ func (w *workload) serve(i int, n *node.Node) {
 		}
 	}
 	for _, s := range w.services {
-		if s.servedBy(i) {
+		if s.nodes == nil || slices.Contains(s.nodes, i) {
 			s.read.Handle(n, handle(false))
 			s.write.Handle(n, handle(true))
 		}
 	}
 }
 
-// reply sleeps for the handler time of Workload.Work and returns the reply.
 func (w *workload) reply(ctx context.Context, n *node.Node, req *workRequest) (*workReply, error) {
 	if !w.spec.Work.IsZero() && !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
 		return nil, ctx.Err()
@@ -326,15 +323,6 @@ func newService(name string, nodes []int) *service {
 		read:  rpc.NewMethod[workRequest, workReply](name+".Read", rpc.Idempotent()),
 		write: rpc.NewMethod[workRequest, workReply](name + ".Write"),
 	}
-}
-
-// servedBy reports whether node i serves the service.
-func (s *service) servedBy(i int) bool {
-	if s.nodes == nil {
-		return true
-	}
-	_, found := slices.BinarySearch(s.nodes, i)
-	return found
 }
 
 // defaultService is the service of a scenario that names none.

@@ -48,7 +48,6 @@ func (n Nodes) MarshalYAML() ([]byte, error) {
 	return []byte("[" + strings.Join(words, ", ") + "]"), nil
 }
 
-// quoted quotes a word that contains a colon or a slash.
 func quoted(word string) string {
 	if _, err := strconv.Atoi(word); err == nil || !strings.ContainsAny(word, ":/") {
 		return word
@@ -113,7 +112,6 @@ func pick(word string, count int, zoneOf func(int) string, rnd *rand.Rand) ([]in
 	return pickRange(word, count)
 }
 
-// pickRange returns the indices for a word such as "3" or "0-4".
 func pickRange(word string, count int) ([]int, error) {
 	from, to, ok := strings.Cut(word, "-")
 	if !ok {

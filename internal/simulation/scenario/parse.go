@@ -78,7 +78,6 @@ func (s *Scenario) Write(w io.Writer) error {
 // maxRun is the largest Scenario.Duration.
 const maxRun = 24 * time.Hour
 
-// checkFields checks the ranges of the scalar settings.
 func (s *Scenario) checkFields() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrScenario, fmt.Sprintf(format, args...))
@@ -190,10 +189,10 @@ func put(doc any, path []string, value any) (any, error) {
 	if len(path) == 0 {
 		return value, nil
 	}
+	if doc == nil {
+		doc = yaml.MapSlice{}
+	}
 	switch d := doc.(type) {
-	case nil:
-		inner, err := put(nil, path[1:], value)
-		return yaml.MapSlice{{Key: path[0], Value: inner}}, err
 	case yaml.MapSlice:
 		for i := range d {
 			if fmt.Sprint(d[i].Key) == path[0] {

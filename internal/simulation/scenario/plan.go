@@ -15,29 +15,24 @@ import (
 // faultKind lists the settings that a kind of fault accepts. template.yaml documents the kinds.
 type faultKind struct {
 	nodes   bool // Fault.Nodes is required
-	links   bool // it affects the links between Fault.Nodes and Fault.To
 	lasting bool // Fault.For is allowed
 	durable bool // Workload.Durable is required
 }
 
 func kindOf(name string) (k faultKind, ok bool) {
 	switch name {
-	case "crash", "power-off", "stop", "pause", "slow", "isolate", "clock":
+	case "crash", "power-off", "stop", "pause", "slow", "isolate", "clock", "partition", "cut", "link":
 		return faultKind{nodes: true, lasting: true}, true
 	case "wrong-store", "new-disk":
 		return faultKind{nodes: true, lasting: true, durable: true}, true
 	case "lose-majority":
 		return faultKind{lasting: true, durable: true}, true
-	case "restart", "move", "impostor":
+	case "restart", "move", "impostor", "reset", "half-open":
 		return faultKind{nodes: true}, true
 	case "add":
 		return faultKind{}, true
 	case "unreachable":
 		return faultKind{lasting: true}, true
-	case "partition", "cut", "link":
-		return faultKind{nodes: true, links: true, lasting: true}, true
-	case "reset", "half-open":
-		return faultKind{nodes: true, links: true}, true
 	}
 	return k, false
 }
@@ -134,17 +129,13 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 	if err := f.Link.check("link"); err != nil {
 		return nil, err
 	}
-	total := s.Nodes
-	nodes, err := f.Nodes.resolve(total, s.zoneOf, rnd)
+	nodes, err := f.Nodes.resolve(s.Nodes, s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
 	}
-	to, err := f.To.resolve(total, s.zoneOf, rnd)
+	to, err := f.To.resolve(s.Nodes, s.zoneOf, rnd)
 	if err != nil {
 		return nil, err
-	}
-	if k.links && len(to) == 0 {
-		to = without(total, nodes)
 	}
 	var events []Event
 	for n := range max(f.Times, 1) {
@@ -181,11 +172,6 @@ func (s *Scenario) zoneOf(i int) string {
 		return ""
 	}
 	return s.Zones[i%len(s.Zones)]
-}
-
-// without returns the indices below count that are not in some.
-func without(count int, some []int) []int {
-	return slices.DeleteFunc(span(0, count), func(i int) bool { return slices.Contains(some, i) })
 }
 
 // ConvergeTimeout returns how long after the last fault a cluster of the given size may take to

@@ -69,7 +69,6 @@ func Random(seed uint64) *Scenario {
 	return s
 }
 
-// Random calls randomMassFailure if seed%massFailureEvery == massFailureAt.
 const massFailureAt, massFailureEvery = 27, 30
 
 // randomMassFailure returns a smaller variant of the shipped scenario "ghosts".
@@ -193,7 +192,6 @@ func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 	return f
 }
 
-// Random calls randomEntities if the seed is a multiple of entitiesEvery.
 const entitiesEvery = 4
 
 // randomEntities returns a scenario in which entities are called while nodes join and leave. Each
@@ -266,7 +264,6 @@ func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 	return f
 }
 
-// Random calls randomMistakes if seed%mistakesEvery == mistakesAt.
 const mistakesAt, mistakesEvery = 3, 10
 
 // randomMistakes returns a scenario in which durable entities are called while clocks jump, nodes start with

@@ -65,7 +65,6 @@ type Summary struct {
 	LoadStats
 }
 
-// MemberStats describe failure detection and convergence.
 type MemberStats struct {
 	JoinS           float64 `json:"join_s"`            // until all nodes agreed for the first time
 	DetectionS      *Spread `json:"detection_s"`       // from a crash until all nodes drop it; nil without a crash
@@ -74,7 +73,6 @@ type MemberStats struct {
 	ConvergenceS    *Spread `json:"convergence_s"`     // from a fault's end until all agree; nil without a fault
 }
 
-// CallStats describe the outcomes and latencies of the workload's calls.
 type CallStats struct {
 	Availability float64        `json:"availability"` // successful calls / completed calls; 1 without calls
 	Calls        uint64         `json:"calls"`        // completed calls
@@ -85,7 +83,6 @@ type CallStats struct {
 	Failovers    uint64         `json:"failovers"`    // calls served by a fallback owner
 }
 
-// TableStats describe the changes of partition ownership.
 type TableStats struct {
 	MovedPartitions uint64 `json:"moved_partitions"` // by all changes of the table
 	MovedRequired   uint64 `json:"moved_required"`   // of these, from members that left or to new ones
@@ -93,7 +90,6 @@ type TableStats struct {
 	Partitions      int    `json:"partitions"`       // partitions of the key space
 }
 
-// LoadStats describe the nodes' network traffic and the simulation's resource use.
 type LoadStats struct {
 	GossipBytesPerNode float64 `json:"gossip_bytes_per_s"` // sent by each node per second
 	PacketsPerNode     float64 `json:"packets_per_s"`      // datagrams sent by each node per second
@@ -102,7 +98,6 @@ type LoadStats struct {
 	HeapMiB            float64 `json:"heap_mib"`           // at the end of the run
 }
 
-// Spread is the minimum, the median and the maximum of N values.
 type Spread struct {
 	N   int     `json:"n"`
 	Min float64 `json:"min"`
@@ -130,7 +125,6 @@ type Series struct {
 // Held reports whether all invariants and expectations held.
 func (r *Result) Held() bool { return len(r.Broken) == 0 }
 
-// Violated reports whether the run violated the named invariant.
 func (r *Result) Violated(invariant string) bool {
 	return slices.ContainsFunc(r.Broken, func(b Violation) bool { return b.Invariant == invariant })
 }

@@ -14,7 +14,6 @@ var shippedFiles embed.FS
 
 const shippedDir = "shipped"
 
-// Names returns the names of the shipped scenarios, sorted.
 func Names() []string {
 	entries, _ := shippedFiles.ReadDir(shippedDir) // cannot fail: the files are embedded
 	names := make([]string, len(entries))
@@ -34,12 +33,9 @@ func Shipped(name string) (*Scenario, error) {
 	return Parse(bytes.NewReader(text))
 }
 
-// alias is another name for split-brain.
-const alias = "partition"
-
 // Source returns the YAML file of a shipped scenario. "partition" is another name for split-brain.
 func Source(name string) ([]byte, error) {
-	if name == alias {
+	if name == "partition" {
 		name = "split-brain"
 	}
 	text, err := shippedFiles.ReadFile(path.Join(shippedDir, name+".yaml"))

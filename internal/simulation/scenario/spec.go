@@ -11,7 +11,6 @@ import (
 // Scenario describes a mesh, a timeline of faults and the expected results. The struct tags give
 // the field names in a YAML file; see Parse.
 type Scenario struct {
-	// Name is the name of the scenario in reports.
 	Name string `yaml:"name"`
 	// Story is a description of the scenario for reports.
 	Story string `yaml:"story,omitempty"`
@@ -45,8 +44,7 @@ type Scenario struct {
 	Services map[string]Nodes `yaml:"services,omitempty"`
 	// Workload describes the calls. There are none if its Rate is 0.
 	Workload Workload `yaml:"workload,omitempty"`
-	// Timeline lists the faults.
-	Timeline []Fault `yaml:"timeline,omitempty"`
+	Timeline []Fault  `yaml:"timeline,omitempty"`
 	// Expect sets limits that the run must meet in addition to the invariants.
 	Expect Expect `yaml:"expect,omitempty"`
 }
@@ -84,8 +82,7 @@ type Workload struct {
 	Entities bool `yaml:"entities,omitempty"`
 	// Durable keeps those entities in the built-in store, with three copies. It needs Entities.
 	Durable bool `yaml:"durable,omitempty"`
-	// Keys are the keys of the calls.
-	Keys Keys `yaml:"keys,omitempty"`
+	Keys    Keys `yaml:"keys,omitempty"`
 	// Writes is the fraction of calls that are not idempotent, 0 to 1.
 	Writes float64 `yaml:"writes,omitempty"`
 	// Timeout is the timeout of each call. 0 means 2 s.
@@ -106,9 +103,8 @@ type Fault struct {
 	// At is the time since the nodes have joined.
 	At Duration `yaml:"at"`
 	// Do is the kind of fault, such as "crash" or "partition". Template lists all kinds.
-	Do string `yaml:"do"`
-	// Nodes are the affected nodes.
-	Nodes Nodes `yaml:"nodes,omitempty"`
+	Do    string `yaml:"do"`
+	Nodes Nodes  `yaml:"nodes,omitempty"`
 	// To are the nodes at the other end of a link fault. Empty means all others.
 	To Nodes `yaml:"to,omitempty"`
 	// For is the duration of the fault. 0 means permanent. If faults that keep a node down, paused
@@ -161,7 +157,6 @@ const (
 // Duration is a time.Duration that is written as text, such as "1.5s", "20ms" or "2m".
 type Duration time.Duration
 
-// UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Duration) UnmarshalText(text []byte) error {
 	v, err := time.ParseDuration(string(text))
 	if err != nil || v < 0 {
@@ -171,14 +166,10 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// MarshalText implements encoding.TextMarshaler.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// String returns the text that UnmarshalText reads.
 func (d Duration) String() string { return time.Duration(d).String() }
 
-// D returns d as a time.Duration.
 func (d Duration) D() time.Duration { return time.Duration(d) }
 
-// IsZero reports whether the duration is unset.
 func (d Duration) IsZero() bool { return d == 0 }

@@ -41,7 +41,6 @@ func (h *Hooks) With(old *router.Table, members []router.Member) (*router.Table,
 	return h.Tables.With(old, members)
 }
 
-// Publish passes a node's table change to the Published hook, if it is set and old != next.
 func (h *Hooks) Publish(old, next *router.Table) {
 	if h != nil && h.Published != nil && old != next {
 		h.Published(old, next)
@@ -104,7 +103,6 @@ const (
 	keepMoves  = 1024
 )
 
-// NewTables returns an empty set of shared tables.
 func NewTables() *Tables {
 	return &Tables{tables: map[router.Fingerprint]*router.Table{}, moves: map[change]router.Moves{}}
 }
@@ -170,7 +168,6 @@ func (t *Tables) Counts() (asked, made int) {
 	return t.asked, t.made
 }
 
-// FileSystem returns h.Disk, or the operating system's file system if there is none.
 func (h *Hooks) FileSystem() disk.FS {
 	if h == nil || h.Disk == nil {
 		return disk.System()

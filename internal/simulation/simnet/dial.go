@@ -64,16 +64,13 @@ type timeoutError struct{}
 
 func (timeoutError) Error() string { return "i/o timeout" }
 
-// Timeout and Temporary implement net.Error.
 func (timeoutError) Timeout() bool   { return true }
 func (timeoutError) Temporary() bool { return true }
 
-// Is implements errors.Is.
 func (timeoutError) Is(target error) bool {
 	return target == context.DeadlineExceeded || target == os.ErrDeadlineExceeded
 }
 
-// dialError converts context.DeadlineExceeded to timeoutError and returns other errors unchanged.
 func dialError(err error) error {
 	if err == context.DeadlineExceeded {
 		return timeoutError{}
@@ -81,7 +78,6 @@ func dialError(err error) error {
 	return err
 }
 
-// attempt is the outcome of one connection attempt.
 type attempt struct {
 	wait     time.Duration // a round trip, if there is an answer
 	answered bool
@@ -138,8 +134,8 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 		return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
 	}
 	near, far := n.pairLocked(s, l.stack, netip.AddrPortFrom(s.host.addr, s.freePortLocked()), to, number)
-	s.trackLocked(near)
-	l.stack.trackLocked(far)
+	s.conns = append(s.conns, near)
+	l.stack.conns = append(l.stack.conns, far)
 	n.mu.Unlock()
 	if !l.offer(far) {
 		far.abandon(false)
@@ -149,7 +145,6 @@ func (s *Stack) connect(to netip.AddrPort, number uint64) (net.Conn, error) {
 	return near, nil
 }
 
-// Resolve implements transport.Network.
 func (s *Stack) Resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
@@ -208,7 +203,6 @@ func (s *Stack) bindLocked(network, addr string, taken func(uint16) bool) (netip
 	return netip.AddrPortFrom(s.host.addr, at.Port()), nil
 }
 
-// Listen implements transport.Network.
 func (s *Stack) Listen(_ context.Context, addr string) (net.Listener, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -223,7 +217,6 @@ func (s *Stack) Listen(_ context.Context, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -240,7 +233,6 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener.
 func (l *listener) Close() error {
 	n := l.stack.host.net
 	n.mu.Lock()
@@ -272,7 +264,6 @@ func (l *listener) shut(sendReset bool) bool {
 	return true
 }
 
-// Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
 // offer adds a stream to the accept queue. It returns false if the listener is closed or the queue

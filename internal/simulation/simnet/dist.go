@@ -5,10 +5,8 @@ import (
 	"time"
 )
 
-// DistKind is the shape of a distribution.
 type DistKind uint8
 
-// The distribution shapes.
 const (
 	KindConstant DistKind = iota
 	KindUniform
@@ -27,10 +25,8 @@ type Dist struct {
 	Alpha float64       // Pareto only: smaller means a heavier tail; the mean is finite above 1
 }
 
-// Constant always yields d.
 func Constant(d time.Duration) Dist { return Dist{A: d} }
 
-// Uniform yields values between low and high.
 func Uniform(low, high time.Duration) Dist { return Dist{Kind: KindUniform, A: low, B: high} }
 
 // Normal yields normally distributed values, cut off at 0.

@@ -196,7 +196,7 @@ func advance(d time.Duration) { <-time.After(d) }
 func (h *Host) Running() bool {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	return h.runningLocked()
+	return h.stack != nil
 }
 
 // Link returns the current state of the direction from one host to another.

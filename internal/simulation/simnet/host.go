@@ -2,7 +2,6 @@ package simnet
 
 import (
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 )
@@ -28,14 +27,12 @@ type Host struct {
 // traffic counters.
 type cpu struct {
 	mu        sync.Mutex
-	paused    bool
 	resumed   chan struct{} // closed by Resume; nil while the host runs
 	slow      time.Duration // processing time per delivery
 	busyUntil time.Time     // when the host finishes processing the last delivery
 	bytes     Traffic
 }
 
-// Traffic counts the packets, bytes and streams that a host has sent.
 type Traffic struct {
 	Packets, PacketBytes uint64 // datagrams
 	GossipBytes          uint64 // on streams whose first byte is 244, as memberlist's is
@@ -43,24 +40,19 @@ type Traffic struct {
 	GossipStreams        uint64 // gossip streams that the host opened
 }
 
-// Name returns the host's name.
 func (h *Host) Name() string { return h.name }
 
-// Addr returns the host's address.
 func (h *Host) Addr() netip.Addr {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	return h.addr
 }
 
-// Traffic returns the host's cumulative send counters.
 func (h *Host) Traffic() Traffic {
 	h.cpu.mu.Lock()
 	defer h.cpu.mu.Unlock()
 	return h.cpu.bytes
 }
-
-func (h *Host) runningLocked() bool { return h.stack != nil }
 
 // Boot starts a process on the host and returns its network. If a process is still running, Boot
 // kills it first.
@@ -70,7 +62,7 @@ func (h *Host) Boot() *Stack {
 	defer h.net.mu.Unlock()
 	h.poweredOff = false
 	s := &Stack{
-		host: h, listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{}, conns: map[*conn]struct{}{},
+		host: h, listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{},
 		port: firstEphemeral, addr: h.addr,
 	}
 	h.stack = s
@@ -119,20 +111,17 @@ func (h *Host) terminate(poweredOff bool) {
 // Pause suspends the process at its next network operation, until Resume.
 func (h *Host) Pause() { h.setPaused(true, "pause") }
 
-// Resume makes a paused process continue.
 func (h *Host) Resume() { h.setPaused(false, "resume") }
 
-// Paused reports whether the host is paused.
 func (h *Host) Paused() bool {
 	h.cpu.mu.Lock()
 	defer h.cpu.mu.Unlock()
-	return h.cpu.paused
+	return h.cpu.resumed != nil
 }
 
 func (h *Host) setPaused(paused bool, kind string) {
 	h.cpu.mu.Lock()
-	changed := h.cpu.paused != paused
-	h.cpu.paused = paused
+	changed := (h.cpu.resumed != nil) != paused
 	switch {
 	case changed && paused:
 		h.cpu.resumed = make(chan struct{})
@@ -196,7 +185,7 @@ func (h *Host) admit(now time.Time) (ok bool, again time.Time) {
 	h.cpu.mu.Lock()
 	defer h.cpu.mu.Unlock()
 	switch {
-	case h.cpu.paused:
+	case h.cpu.resumed != nil:
 		return false, time.Time{}
 	case h.cpu.busyUntil.After(now):
 		return false, h.cpu.busyUntil
@@ -225,17 +214,14 @@ type Stack struct {
 	dead       bool
 	listeners  map[uint16]*listener
 	packets    map[uint16]*packetConn
-	conns      map[*conn]struct{}
-	opened     []*conn // in the order of opening; some may be closed
+	conns      []*conn // in the order of opening
 	port       uint16  // the next port to hand out
 	addr       netip.Addr
 	poweredOff bool // the process exited because its machine lost power
 }
 
-// Host returns the host the process runs on.
 func (s *Stack) Host() *Host { return s.host }
 
-// Dead reports whether the process has exited.
 func (s *Stack) Dead() bool {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()
@@ -249,8 +235,6 @@ func (s *Stack) closeAll(sendReset bool) {
 	s.dead, s.poweredOff = true, !sendReset
 	listeners, packets, conns := s.listeners, s.packets, s.conns
 	s.listeners, s.packets, s.conns = nil, nil, nil
-	opened := s.opened
-	s.opened = nil
 	s.host.net.mu.Unlock()
 	for _, l := range listeners {
 		l.shut(sendReset)
@@ -258,14 +242,11 @@ func (s *Stack) closeAll(sendReset bool) {
 	for _, p := range packets {
 		p.shut()
 	}
-	for _, c := range opened {
-		if _, open := conns[c]; open {
-			c.abandon(sendReset)
-		}
+	for _, c := range conns {
+		c.abandon(sendReset)
 	}
 }
 
-// condsLocked returns the condition variables of all sockets of the process.
 func (s *Stack) condsLocked() []*timedCond {
 	var conds []*timedCond
 	for _, l := range s.listeners {
@@ -274,7 +255,7 @@ func (s *Stack) condsLocked() []*timedCond {
 	for _, p := range s.packets {
 		conds = append(conds, &p.timedCond)
 	}
-	for c := range s.conns {
+	for _, c := range s.conns {
 		conds = append(conds, &c.in.timedCond, &c.out.timedCond)
 	}
 	return conds
@@ -291,13 +272,4 @@ func (s *Stack) freePortLocked() uint16 {
 			return port
 		}
 	}
-}
-
-// trackLocked registers an open stream, and occasionally removes closed ones from opened.
-func (s *Stack) trackLocked(c *conn) {
-	s.conns[c] = struct{}{}
-	if len(s.opened) > 64 && len(s.opened) > 2*len(s.conns) {
-		s.opened = slices.DeleteFunc(s.opened, func(c *conn) bool { _, open := s.conns[c]; return !open })
-	}
-	s.opened = append(s.opened, c)
 }

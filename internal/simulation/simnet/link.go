@@ -24,7 +24,6 @@ type Rule struct {
 	Apply func(*Link)
 }
 
-// RuleID identifies a rule that was added.
 type RuleID int
 
 type activeRule struct {
@@ -73,7 +72,7 @@ func (n *Net) RemoveRule(id RuleID) {
 func (n *Net) Reaches(from, to *Host) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.openLocked(from, to) && to.runningLocked()
+	return n.openLocked(from, to) && to.stack != nil
 }
 
 // linkLocked returns the state of a direction, with the current rules applied.
@@ -147,11 +146,5 @@ func (n *Net) between(a, b *Host) []*conn {
 	if a.stack == nil {
 		return nil
 	}
-	var found []*conn
-	for _, c := range a.stack.opened {
-		if _, open := a.stack.conns[c]; open && c.out.to.host == b {
-			found = append(found, c)
-		}
-	}
-	return found
+	return slices.DeleteFunc(slices.Clone(a.stack.conns), func(c *conn) bool { return c.out.to.host != b })
 }

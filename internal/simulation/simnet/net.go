@@ -26,29 +26,24 @@ type Config struct {
 	Trace func(Event)
 }
 
-// Event is something that happened on the network.
 type Event struct {
 	At       time.Time
-	Kind     EventKind
+	Kind     string
 	From, To string // host names
 	Seq      uint64 // of the packet on its link, or of the segment in its direction of the stream
 	Size     int    // bytes
 	Sum      uint32 // CRC-32 of the bytes; 0 if there are none
 }
 
-// EventKind is the kind of an event.
-type EventKind string
-
-// The event kinds.
 const (
-	EventPacket  EventKind = "packet"  // a datagram was sent
-	EventLost    EventKind = "lost"    // a datagram was lost
-	EventFull    EventKind = "full"    // a datagram was dropped by a full queue
-	EventSegment EventKind = "segment" // bytes were written to a stream
-	EventDial    EventKind = "dial"    // a connection was attempted
-	EventRefused EventKind = "refused" // a connection was refused because nothing listens there
-	EventReset   EventKind = "reset"   // a stream was reset
-	EventHost    EventKind = "host"    // a host changed state; To names the transition
+	EventPacket  = "packet"  // a datagram was sent
+	EventLost    = "lost"    // a datagram was lost
+	EventFull    = "full"    // a datagram was dropped by a full queue
+	EventSegment = "segment" // bytes were written to a stream
+	EventDial    = "dial"    // a connection was attempted
+	EventRefused = "refused" // a connection was refused because nothing listens there
+	EventReset   = "reset"   // a stream was reset
+	EventHost    = "host"    // a host changed state; To names the transition
 )
 
 // Net is a simulated network. Create it with New. Its methods are safe for concurrent use.
@@ -78,7 +73,6 @@ type dnsRecord struct {
 	err   error
 }
 
-// New creates a network without hosts.
 func New(cfg Config) *Net {
 	return &Net{
 		cfg: cfg, byAddr: map[netip.Addr]*Host{}, byName: map[string]*Host{}, names: map[string]dnsRecord{}, links: map[linkKey]*link{},
@@ -102,14 +96,12 @@ func (n *Net) Host(name string, addr netip.Addr) *Host {
 	return h
 }
 
-// hashOf returns the mixed FNV-1a hash of a name.
 func hashOf(name string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name)) // cannot fail
 	return mix(h.Sum64())
 }
 
-// Hosts returns all hosts, sorted by name.
 func (n *Net) Hosts() []*Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -125,15 +117,11 @@ func (n *Net) SetName(host string, delay time.Duration, err error, addrs ...neti
 }
 
 // traceLocked reports an event to Config.Trace. The caller holds mu, which orders the events.
-func (n *Net) traceLocked(kind EventKind, from, to string, seq uint64, b []byte) {
+func (n *Net) traceLocked(kind string, from, to string, seq uint64, b []byte) {
 	if n.cfg.Trace == nil {
 		return
 	}
-	e := Event{At: time.Now(), Kind: kind, From: from, To: to, Seq: seq, Size: len(b)}
-	if len(b) > 0 {
-		e.Sum = crc32.ChecksumIEEE(b)
-	}
-	n.cfg.Trace(e)
+	n.cfg.Trace(Event{At: time.Now(), Kind: kind, From: from, To: to, Seq: seq, Size: len(b), Sum: crc32.ChecksumIEEE(b)})
 }
 
 // retryLocked resumes the stalled streams that are no longer blocked, in creation order to keep

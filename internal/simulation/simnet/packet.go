@@ -56,7 +56,6 @@ func (q *inbox) Pop() any {
 	return last
 }
 
-// ListenPacket implements transport.Network.
 func (s *Stack) ListenPacket(_ context.Context, addr string) (net.PacketConn, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -71,7 +70,6 @@ func (s *Stack) ListenPacket(_ context.Context, addr string) (net.PacketConn, er
 	return p, nil
 }
 
-// ReadFrom implements net.PacketConn.
 func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -186,7 +184,6 @@ func (s *Stack) send(from, to netip.AddrPort, b []byte) {
 	}
 }
 
-// roundToGrain rounds an arrival time up to a multiple of Config.Grain.
 func (n *Net) roundToGrain(due time.Time) time.Time {
 	if n.cfg.Grain <= 0 {
 		return due
@@ -213,7 +210,6 @@ func (p *packetConn) push(d datagram) bool {
 	return true
 }
 
-// Close implements net.PacketConn.
 func (p *packetConn) Close() error {
 	n := p.stack.host.net
 	n.mu.Lock()
@@ -235,13 +231,10 @@ func (p *packetConn) shut() error {
 	return nil
 }
 
-// LocalAddr implements net.PacketConn.
 func (p *packetConn) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(p.addr) }
 
-// SetReadDeadline implements net.PacketConn.
 func (p *packetConn) SetReadDeadline(t time.Time) error { return p.setDeadlines(t, &p.readDeadline) }
 
-// SetDeadline implements net.PacketConn.
 func (p *packetConn) SetDeadline(t time.Time) error {
 	return p.setDeadlines(t, &p.readDeadline, &p.writeDeadline)
 }

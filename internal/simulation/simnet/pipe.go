@@ -106,7 +106,6 @@ func (p *pipe) admitLocked(s *segment, now time.Time) (again time.Time) {
 	return again
 }
 
-// takeLocked reads from the first segment.
 func (p *pipe) takeLocked(b []byte) (int, error) {
 	first := &p.queue[0]
 	if len(first.b) == 0 {
@@ -169,17 +168,9 @@ func (p *pipe) awaitSpace(want int, held bool) (int, error) {
 	}
 }
 
-// endWrite clears p.writing and wakes the next writer.
 func (p *pipe) endWrite() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writing = false
-	p.cond.Broadcast()
-}
-
-func (p *pipe) setDeadline(deadline *time.Time, t time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	*deadline = t
 	p.cond.Broadcast()
 }

@@ -39,7 +39,6 @@ func (e *pipeEnd) nextEvent() time.Time {
 	return sooner(e.deadline, e.failsAt)
 }
 
-// failReader makes the reading end fail with err from the given time on.
 func (p *pipe) failReader(err error, at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,7 +46,6 @@ func (p *pipe) failReader(err error, at time.Time) {
 	p.cond.Broadcast()
 }
 
-// failWriter makes the writing end fail with err from the given time on.
 func (p *pipe) failWriter(err error, at time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

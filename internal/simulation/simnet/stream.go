@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -23,13 +24,11 @@ func (n *Net) pairLocked(a, b *Stack, at, to netip.AddrPort, number uint64) (nea
 		&conn{in: there, out: back, stack: b, local: to, remote: at}
 }
 
-// Read implements net.Conn.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.in.read(b)
 	return n, c.wrap("read", err)
 }
 
-// Write implements net.Conn.
 func (c *conn) Write(b []byte) (int, error) {
 	n, err := c.out.write(b)
 	return n, c.wrap("write", err)
@@ -80,7 +79,7 @@ func (c *conn) untrack() {
 	n := c.stack.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(c.stack.conns, c)
+	c.stack.conns = slices.DeleteFunc(c.stack.conns, func(other *conn) bool { return other == c })
 }
 
 // wrap turns err into the error that package net would return.
@@ -91,23 +90,18 @@ func (c *conn) wrap(op string, err error) error {
 	return opError(op, "tcp", c.LocalAddr(), c.RemoteAddr(), err)
 }
 
-// LocalAddr implements net.Conn.
 func (c *conn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.local) }
 
-// RemoteAddr implements net.Conn.
 func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
 
-// SetDeadline implements net.Conn.
 func (c *conn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
-// SetReadDeadline implements net.Conn.
 func (c *conn) SetReadDeadline(t time.Time) error {
 	return c.setDeadline(c.in, &c.in.reader.deadline, t)
 }
 
-// SetWriteDeadline implements net.Conn.
 func (c *conn) SetWriteDeadline(t time.Time) error {
 	return c.setDeadline(c.out, &c.out.writer.deadline, t)
 }
@@ -116,6 +110,9 @@ func (c *conn) setDeadline(p *pipe, deadline *time.Time, t time.Time) error {
 	if c.closed() {
 		return c.wrap("set", net.ErrClosed)
 	}
-	p.setDeadline(deadline, t)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	*deadline = t
+	p.cond.Broadcast()
 	return nil
 }

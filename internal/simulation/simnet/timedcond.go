@@ -49,14 +49,12 @@ func (d *timedCond) fire() {
 	d.cond.Broadcast()
 }
 
-// wake makes all waiters check their condition again.
 func (d *timedCond) wake() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cond.Broadcast()
 }
 
-// stopLocked stops the timer and wakes all waiters.
 func (d *timedCond) stopLocked() {
 	if d.timer != nil {
 		d.timer.Stop()
@@ -76,7 +74,6 @@ func sooner(a, b time.Time) time.Time {
 // passed reports whether the deadline has passed. A zero deadline never does.
 func passed(deadline, now time.Time) bool { return !deadline.IsZero() && !now.Before(deadline) }
 
-// netAddr converts an address to package net's type.
 func netAddr(network string, addr netip.AddrPort) net.Addr {
 	if network == "udp" {
 		return net.UDPAddrFromAddrPort(addr)

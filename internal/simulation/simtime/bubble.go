@@ -28,14 +28,7 @@ func Run(f func()) (err error) {
 		}
 	}()
 	var t testing.T
-	Test(&t, func(*testing.T) {
-		defer func() {
-			if r := recover(); r != nil {
-				err = panicked(r)
-			}
-		}()
-		f()
-	})
+	Test(&t, func(*testing.T) { err = catch(f) })
 	return err
 }
 

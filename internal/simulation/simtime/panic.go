@@ -6,9 +6,15 @@ import (
 	"runtime/debug"
 )
 
-// panicked returns the error for a function that panicked with p.
-func panicked(p any) error {
-	return fmt.Errorf("simulation: panic: %s\n%s", formatPanic(p), debug.Stack())
+// catch runs f, and returns its panic as an error.
+func catch(f func()) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("simulation: panic: %s\n%s", formatPanic(p), debug.Stack())
+		}
+	}()
+	f()
+	return nil
 }
 
 // formatPanic formats a panic value. For composite values it returns only the type, because

@@ -7,7 +7,6 @@ import (
 	"sync"
 )
 
-// bubbles counts the running bubbles.
 var bubbles struct {
 	sync.Mutex
 	running    int

@@ -40,8 +40,10 @@ func TestPanicsAndDeadlocksAreErrors(t *testing.T) {
 // A real wait stops virtual time, and the watchdog reports it.
 func TestStall(t *testing.T) {
 	release, seen := make(chan struct{}), make(chan *simtime.Stalled, 1)
-	w := simtime.Watch(200*time.Millisecond, func(s *simtime.Stalled) {
-		seen <- s
+	var stacks []byte
+	w := simtime.Watch(200*time.Millisecond, func(err error, all []byte) {
+		stacks = all
+		seen <- err.(*simtime.Stalled)
 		close(release)
 	})
 	defer w.Stop()
@@ -54,7 +56,7 @@ func TestStall(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := <-seen
-	if s.At < 900*time.Millisecond || s.At > time.Second || !strings.Contains(string(s.Stacks), "TestStall") {
+	if s.At < 900*time.Millisecond || s.At > time.Second || !strings.Contains(string(stacks), "TestStall") {
 		t.Errorf("at %v: %v", s.At, s)
 	}
 }

@@ -15,12 +15,10 @@ const DefaultStall = time.Minute
 
 // Stalled is the error for a run whose virtual time has stopped advancing.
 type Stalled struct {
-	For    time.Duration // real time
-	At     time.Duration // virtual time since the start
-	Stacks []byte        // of all goroutines
+	For time.Duration // real time
+	At  time.Duration // virtual time since the start
 }
 
-// Error implements error.
 func (s *Stalled) Error() string {
 	return fmt.Sprintf("virtual time has stood still at %v for %v: some goroutine waits for what a bubble does not know, "+
 		"such as a real socket, or a mutex held over a wait", s.At, s.For.Round(time.Second))
@@ -32,7 +30,7 @@ func (s *Stalled) Error() string {
 // once.
 type Watchdog struct {
 	limit   time.Duration
-	stalled func(*Stalled)
+	stalled func(err error, stacks []byte)
 	at      atomic.Int64
 	end     chan struct{}
 	done    sync.WaitGroup
@@ -40,7 +38,11 @@ type Watchdog struct {
 
 // Watch starts a watchdog. Call it outside the bubble. The watchdog calls stalled from its own
 // goroutine if virtual time does not advance for limit of real time. Zero means DefaultStall.
-func Watch(limit time.Duration, stalled func(*Stalled)) *Watchdog {
+// stalled gets a *Stalled and the stacks of all goroutines. If it is nil, the watchdog panics.
+func Watch(limit time.Duration, stalled func(err error, stacks []byte)) *Watchdog {
+	if stalled == nil {
+		stalled = func(err error, stacks []byte) { panic(err.Error() + "\n" + string(stacks)) }
+	}
 	if limit <= 0 {
 		limit = DefaultStall
 	}
@@ -75,15 +77,11 @@ func (w *Watchdog) monitor() {
 			continue
 		}
 		if took := time.Since(since); took >= w.limit {
-			w.stalled(&Stalled{For: took, At: w.At(), Stacks: stacks()})
+			stacks := make([]byte, 4<<20)
+			w.stalled(&Stalled{For: took, At: w.At()}, stacks[:runtime.Stack(stacks, true)])
 			return
 		}
 	}
-}
-
-func stacks() []byte {
-	buf := make([]byte, 4<<20)
-	return buf[:runtime.Stack(buf, true)]
 }
 
 // pulsePeriod is how often the run reports its time to the watchdog, in virtual time.

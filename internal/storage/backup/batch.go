@@ -38,7 +38,6 @@ func (re *restorer) add(ctx context.Context, item store.Item) (err error) {
 	return err
 }
 
-// flush restores the batch, and empties it.
 func (re *restorer) flush(ctx context.Context) error {
 	batch := re.batch
 	re.batch, re.size = nil, 0

@@ -36,7 +36,6 @@ const (
 // ErrDamaged is wrapped by the errors for a backup that is truncated or has changed.
 var ErrDamaged = errors.New("the backup is damaged or incomplete")
 
-// Summary describes the items of a backup.
 type Summary struct {
 	Entities   int           `json:"entities"`
 	Results    int           `json:"results"`

@@ -18,7 +18,6 @@ import (
 // storeTimeout limits one load or commit.
 const storeTimeout = time.Minute
 
-// Report describes a completed restore.
 type Report struct {
 	Summary
 	Resumed bool `json:"resumed"` // it has completed an interrupted restore

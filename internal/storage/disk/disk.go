@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 )
 
-// Error kinds, for errors.Is.
 var (
 	// ErrFull means that no space is left on the disk or within the quota.
 	ErrFull = errors.New("disk is full")
@@ -23,7 +22,6 @@ type InUseError struct {
 	PID  int    // the process that holds the lock, 0 if unknown
 }
 
-// Error includes the file, and the process if it is known.
 func (e *InUseError) Error() string {
 	if e.PID == 0 {
 		return fmt.Sprintf("%s: in use by another process", e.Name)

@@ -3,6 +3,7 @@ package disk
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"runtime"
@@ -19,7 +20,6 @@ const (
 	dirMode  = 0o700
 )
 
-// System returns the operating system's file system.
 func System() FS { return system{} }
 
 type system struct{}
@@ -139,9 +139,7 @@ func writePID(name string) error {
 	if err != nil {
 		return Classify(err)
 	}
-	pid := strconv.Itoa(os.Getpid())
-	text := pid + strings.Repeat(" ", pidWidth-1-len(pid)) + "\n"
-	_, err = f.WriteAt([]byte(text), pidOffset)
+	_, err = f.WriteAt(fmt.Appendf(nil, "%-*d\n", pidWidth-1, os.Getpid()), pidOffset)
 	return Classify(errors.Join(err, f.Close()))
 }
 

@@ -54,7 +54,6 @@ type monitor struct {
 	resumingSince time.Time // since when the node waits for the clocks of the members; zero if it does not
 }
 
-// observation is the result of a check.
 type observation struct {
 	clock      storeclient.Clock
 	serverSkew *time.Duration // of the database server's wall clock; nil if there is none
@@ -76,7 +75,6 @@ func Start(n *node.Node, c *storeclient.Client, backend store.Store, idFile stri
 	go (&timekeeper{monitor: m, retime: retime}).run(extension.Of(n).Lifetime)
 }
 
-// loadID reads idFile.
 func (m *monitor) loadID() {
 	if m.idFile == "" {
 		return

@@ -16,7 +16,6 @@ type batcher[T any] struct {
 	running bool
 }
 
-// maxBatch limits the number of items in a batch.
 const maxBatch = 1024
 
 func (b *batcher[T]) add(item T) {

@@ -71,7 +71,6 @@ func (c *Client) LastError() error {
 	return nil
 }
 
-// do checks the gate, and then calls run.
 func do[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (zero T, err error) {
 	if c.Gate != nil {
 		if err := c.Gate(ctx); err != nil {
@@ -205,17 +204,14 @@ func (c *Client) Claim(ctx context.Context, limit int, lease time.Duration) (sto
 	return claims, err
 }
 
-// Scan calls the store's Scan.
 func (c *Client) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
 	return do(ctx, c, opList, func(ctx context.Context) ([]store.Record, error) { return c.store.Scan(ctx, q) })
 }
 
-// Messages calls the store's Messages.
 func (c *Client) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
 	return do(ctx, c, opList, func(ctx context.Context) ([]store.Message, error) { return c.store.Messages(ctx, q) })
 }
 
-// Backlog calls the store's Backlog.
 func (c *Client) Backlog(ctx context.Context) (store.Backlog, error) {
 	return do(ctx, c, opList, c.store.Backlog)
 }

@@ -12,7 +12,6 @@ import (
 // ClockKind is the kind of the entity, with an empty key, that holds the Clock.
 const ClockKind = "mesh.clock"
 
-// ClockID returns the id of that entity.
 func ClockID() store.EntityID { return store.EntityID{Kind: ClockKind} }
 
 // Clock relates store time to the wall clocks of the members. It is stored as JSON. Without the entity,
@@ -105,7 +104,6 @@ func (c *Client) SaveClock(ctx context.Context, clock Clock) (store.Version, err
 	return clock.Version, nil
 }
 
-// Advance calls the store's Advance.
 func (c *Client) Advance(ctx context.Context, t time.Time) error {
 	_, err := run(ctx, c, opCheck, func(ctx context.Context) (any, error) { return nil, c.store.Advance(ctx, t) })
 	return err

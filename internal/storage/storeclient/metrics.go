@@ -42,7 +42,6 @@ type stats struct {
 	committed, conflicts, rejected, unknown metrics.Counter // transactions
 }
 
-// Collect writes the client's metrics.
 func (c *Client) Collect(s *metrics.Sink) {
 	s.Family("meshnode_store_duration_seconds", "Duration of store operations; a load or a commit is one batch. Every call to a durable entity waits for a commit, so this bounds its latency.", "operation")
 	for op, name := range operations {

@@ -77,7 +77,6 @@ func parseStep(a *cli.App, op keyring.Op, arg string) (keyring.Request, error) {
 	return step, nil
 }
 
-// keyUsage is one key in the JSON output.
 type keyUsage struct {
 	ID        string   `json:"id"`
 	Installed []string `json:"installed"` // the members that have it

@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Commands returns the commands of this package.
 func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newKeys(a), newPolicy(a)}
 }

@@ -35,7 +35,6 @@ with its prefix as the key. No rule applies to methods that require the role rea
 	}, test)
 }
 
-// verdict is the JSON output of policy test.
 type verdict struct {
 	Allowed bool `json:"allowed"`
 	Rule    int  `json:"rule,omitempty"` // counted from 1

@@ -149,7 +149,6 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a message instead of waiting for its result")
 }
 
-// completeMethods provides shell completion for the built-in methods.
 func completeMethods(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveDefault
@@ -224,7 +223,6 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 	return nil
 }
 
-// send stores req, which must have a key.
 func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) error {
 	if !req.Keyed {
 		return cli.Usagef("--send requires --key")
@@ -296,7 +294,6 @@ func checkPair(text string) error {
 	return nil
 }
 
-// answerJSON is one node's reply or error in JSON output.
 type answerJSON struct {
 	Node      string          `json:"node"`
 	Reply     json.RawMessage `json:"reply,omitempty"`
@@ -362,7 +359,6 @@ func printAnswers(a *cli.App, answers []forward.Answer) error {
 	return nil
 }
 
-// Commands returns call and route.
 func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{newCall(a), newRoute(a)}
 }

@@ -79,15 +79,6 @@ func (r *keyReader) each(ctx context.Context, fn func(key string) error) (err er
 	return lines.Err()
 }
 
-// fraction returns how much of the file has been read, from 0 to 1. ok is false if its size is
-// unknown.
-func (r *keyReader) fraction() (done float64, ok bool) {
-	if r.size == 0 {
-		return 0, false
-	}
-	return min(float64(r.read.Load())/float64(r.size), 1), true
-}
-
 const progressInterval = 100 * time.Millisecond
 
 // showProgress draws a progress bar on stderr, if that is a terminal, until stop is called.
@@ -107,7 +98,8 @@ func showProgress(a *cli.App, t *tally, keys *keyReader, start time.Time) (stop 
 
 func progressLine(keys *keyReader, total, failed int, elapsed time.Duration) string {
 	var b strings.Builder
-	if done, ok := keys.fraction(); ok {
+	if keys.size > 0 {
+		done := min(float64(keys.read.Load())/float64(keys.size), 1)
 		fmt.Fprintf(&b, "%s %3.0f%%  ", render.ProgressBar(done), 100*done)
 	}
 	fmt.Fprintf(&b, "%s keys  %s/s", render.Thousands(total), render.Thousands(int64(float64(total)/max(elapsed.Seconds(), 1e-3))))

@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// policyFlags configure a call's retries, hedging, failover and priority.
 type policyFlags struct {
 	hedge     time.Duration
 	retries   int
@@ -97,7 +96,6 @@ func parsePriority(text string) (rpc.Priority, error) {
 	return 0, cli.WantOneOf([]string{"critical", "default", "sheddable"})
 }
 
-// policyNames returns the names of the load balancing policies for --any.
 func policyNames() []string {
 	names := make([]string, 0, len(dispatch.Policies()))
 	for _, p := range dispatch.Policies() {
@@ -154,7 +152,6 @@ func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// stripSeparators removes dashes, underscores and spaces.
 func stripSeparators(text string) string {
 	return strings.NewReplacer("-", "", "_", "", " ", "").Replace(text)
 }

@@ -56,14 +56,12 @@ func (t *tally) add(key, name string, took time.Duration, err error) {
 	}
 }
 
-// counts returns the number of keys recorded so far, and how many of them failed.
 func (t *tally) counts() (total, failed int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.total, t.failed
 }
 
-// routeReport is the result of route.
 type routeReport struct {
 	Total     int                `json:"total"`
 	Failed    int                `json:"failed"`

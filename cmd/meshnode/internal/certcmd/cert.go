@@ -62,7 +62,6 @@ type certFlags struct {
 	force  bool
 }
 
-// Commands returns cert and keygen.
 func Commands(a *cli.App) []*cobra.Command {
 	cert := &cobra.Command{Use: "cert", Short: "Create TLS certificates", Long: certLong, Example: certExample}
 	return []*cobra.Command{cli.Parent(cert, newCertCA(a), newCertIssue(a)), newKeygen(a)}
@@ -124,12 +123,10 @@ func (f *certFlags) add(cmd *cobra.Command, valid time.Duration) {
 
 func (f *certFlags) valid() time.Duration { return time.Duration(f.days) * 24 * time.Hour }
 
-// ca returns the paths of the CA's certificate and private key.
 func (f *certFlags) ca() (cert, key string) {
 	return filepath.Join(f.dir, "ca.crt"), filepath.Join(f.dir, "ca.key")
 }
 
-// certJSON describes a new certificate in JSON output.
 type certJSON struct {
 	Name     string    `json:"name"`
 	Cert     string    `json:"cert"` // file path, as is Key

@@ -45,10 +45,8 @@ func (a *App) Execute(ctx context.Context, root *cobra.Command, args []string) i
 	return a.report(cmd, err)
 }
 
-// JSON reports whether the command was run with -o json.
 func (a *App) JSON() bool { return a.output == outputJSON }
 
-// OutputFlag adds the flag --output (-o) to cmd.
 func (a *App) OutputFlag(cmd *cobra.Command) {
 	ChoiceFlag(cmd, &a.output, "output", "o", outputText, "output `format`: text or json", outputText, outputJSON)
 }
@@ -61,10 +59,8 @@ func (a *App) Print(v any, lines ...string) error {
 	return a.PrintLines(lines...)
 }
 
-// PrintJSON writes v to stdout as indented JSON.
 func (a *App) PrintJSON(v any) error { return a.encode(v, "  ") }
 
-// PrintJSONLine writes v to stdout as a single line of JSON.
 func (a *App) PrintJSONLine(v any) error { return a.encode(v, "") }
 
 func (a *App) encode(v any, indent string) error {
@@ -110,7 +106,6 @@ func (a *App) ReadSecret(arg string) ([]byte, error) {
 	return a.ReadArg(arg)
 }
 
-// NoArgs rejects all positional arguments.
 func NoArgs(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return fmt.Errorf("unexpected argument %q", args[0])

@@ -41,7 +41,6 @@ protocol. All nodes of a cluster must use the same protocol version.`,
 	return cmd
 }
 
-// Version returns the version of this build.
 func Version() VersionInfo {
 	v := VersionInfo{
 		Version: version.String(), Go: runtime.Version(),

@@ -128,7 +128,6 @@ func (f *TLSFlags) paths() []string { return []string{f.Cert, f.Key, f.CA} }
 
 func tlsFlagNames() []string { return []string{"--tls-cert", "--tls-key", "--tls-ca"} }
 
-// AddTo adds --tls-cert, --tls-key and --tls-ca to cmd.
 func (f *TLSFlags) AddTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.Cert, "tls-cert", "", "enable TLS with the PEM certificate in `file` (see 'meshnode cert')")

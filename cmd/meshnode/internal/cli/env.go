@@ -10,10 +10,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// EnvPrefix is the prefix of meshnode's environment variables.
 const EnvPrefix = "MESHNODE_"
 
-// exclusive annotates mutually exclusive flags.
 const exclusive = "meshnode_exclusive"
 
 // MarkExclusive makes cmd ignore the environment variables of the named flags if one of those flags

@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Exit statuses.
 const (
 	ExitOK          = 0
 	ExitFailure     = 1
@@ -36,13 +35,10 @@ type Failure struct {
 	notExecuted *bool // see rpc.NotExecuted; set only by the call command
 }
 
-// Error implements error.
 func (f *Failure) Error() string { return f.Err.Error() }
 
-// Unwrap returns the cause.
 func (f *Failure) Unwrap() error { return f.Err }
 
-// Failf returns a Failure with a formatted message.
 func Failf(code rpc.Code, format string, args ...any) error {
 	return &Failure{Code: code, Err: fmt.Errorf(format, args...)}
 }
@@ -64,19 +60,15 @@ func CallFailure(err error, notExecuted bool) error {
 	return err
 }
 
-// usageError reports an invalid command line.
 type usageError struct{ err error }
 
-// Error implements error.
 func (e *usageError) Error() string { return e.err.Error() }
 
-// IsUsage reports whether err came from Usagef.
 func IsUsage(err error) bool {
 	var u *usageError
 	return errors.As(err, &u)
 }
 
-// Usagef returns an error for an invalid command line.
 func Usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
@@ -119,7 +111,6 @@ func (a *App) report(cmd *cobra.Command, err error) int {
 	return ExitFailure
 }
 
-// ErrorJSON is an error in JSON output.
 type ErrorJSON struct {
 	Code        string `json:"code"`
 	Message     string `json:"message"`
@@ -139,7 +130,6 @@ func (f *Failure) toJSON() ErrorJSON {
 	return ErrorJSON{Code: code.String(), Message: message, NotExecuted: f.notExecuted}
 }
 
-// unknownCommand returns the error for an unknown subcommand, suggesting a similar one if any.
 func unknownCommand(parent *cobra.Command, name string) error {
 	if near := parent.SuggestionsFor(name); len(near) > 0 {
 		return fmt.Errorf("unknown command %q (did you mean %q?)", name, near[0])

@@ -22,7 +22,6 @@ type value[T any] struct {
 	parse func(text string) (T, error)
 }
 
-// Set implements pflag.Value.
 func (v *value[T]) Set(text string) error {
 	got, err := v.parse(text)
 	if err != nil {
@@ -32,7 +31,6 @@ func (v *value[T]) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
 func (v *value[T]) String() string { return v.text }
 
 // Type implements pflag.Value. The help never shows it, because usage texts name the value in
@@ -62,7 +60,6 @@ func ChoiceFlag(cmd *cobra.Command, to *string, name, short, initial, usage stri
 	CompleteChoices(cmd, name, choices)
 }
 
-// CompleteChoices registers shell completion of choices for an existing flag.
 func CompleteChoices(cmd *cobra.Command, name string, choices []string) {
 	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
 	if err != nil {
@@ -70,7 +67,6 @@ func CompleteChoices(cmd *cobra.Command, name string, choices []string) {
 	}
 }
 
-// WantOneOf returns the parse error for a value that is not among choices.
 func WantOneOf(choices []string) error {
 	last := len(choices) - 1
 	return fmt.Errorf("want %s or %s", strings.Join(choices[:last], ", "), choices[last])
@@ -101,10 +97,8 @@ func (l *List) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
 func (l *List) String() string { return strings.Join(*l.Items, ",") }
 
-// Type implements pflag.Value.
 func (l *List) Type() string { return "value" }
 
 // GetSlice implements cobra.SliceValue, so that shell completion offers the flag repeatedly.
@@ -122,7 +116,6 @@ func ParseHostPort(text string) (string, error) {
 	return text, nil
 }
 
-// parseHostPorts validates a comma-separated list of "host:port".
 func parseHostPorts(text string) (string, error) {
 	for one := range strings.SplitSeq(text, ",") {
 		if _, err := ParseHostPort(strings.TrimSpace(one)); err != nil {
@@ -143,7 +136,6 @@ func ParseCount(least, most int) func(string) (int, error) {
 	}
 }
 
-// ParseDuration parses a non-negative duration.
 func ParseDuration(text string) (time.Duration, error) {
 	d, err := duration.Parse(text)
 	if err != nil || d < 0 {
@@ -152,7 +144,6 @@ func ParseDuration(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// ParseTimeout parses a positive duration.
 func ParseTimeout(text string) (time.Duration, error) {
 	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {

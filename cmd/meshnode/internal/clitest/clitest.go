@@ -41,13 +41,11 @@ func (p Program) Execute(ctx context.Context, args []string, stdin io.Reader, st
 	return a.Execute(ctx, p(a), args)
 }
 
-// Result is the outcome of a command.
 type Result struct {
 	Status         int
 	Stdout, Stderr string
 }
 
-// Run runs a command to completion.
 func (p Program) Run(t *testing.T, stdin string, args ...string) Result {
 	var stdout, stderr testkit.Log
 	status := p.Execute(t.Context(), args, strings.NewReader(stdin), &stdout, &stderr)
@@ -81,7 +79,6 @@ func (p Program) Start(t *testing.T, args ...string) *Process {
 	return b
 }
 
-// Wait waits for the command to exit and returns its status.
 func (b *Process) Wait(t *testing.T) int {
 	t.Helper()
 	select {
@@ -133,7 +130,6 @@ func LogField(log, message, field string) string {
 	return ""
 }
 
-// Decode decodes JSON that a command printed.
 func Decode[T any](t *testing.T, text string) T {
 	t.Helper()
 	var v T

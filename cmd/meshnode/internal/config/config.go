@@ -24,7 +24,6 @@ type Setting struct {
 	IsList bool
 }
 
-// Errorf returns an error that names the setting and its line.
 func (s *Setting) Errorf(format string, args ...any) error {
 	name, _, _ := strings.Cut(s.Name, ":") // without a space, the value becomes part of the name
 	return fmt.Errorf("line %d: %.64s: %w", s.Line, name, fmt.Errorf(format, args...))

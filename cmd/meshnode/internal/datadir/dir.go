@@ -18,7 +18,6 @@ const (
 	fileMode = 0o600
 )
 
-// File names within a data directory.
 const (
 	lockName     = "LOCK"
 	identityName = "identity.json"
@@ -37,8 +36,7 @@ var (
 	ErrNewerFormat = errors.New("datadir: file of a newer format")
 	// ErrOldFormat means that the directory has an outbox, which this version cannot read.
 	ErrOldFormat = errors.New("datadir: old format")
-	// ErrClosed means that the Dir was used after Close.
-	ErrClosed = errors.New("datadir: closed")
+	ErrClosed    = errors.New("datadir: closed")
 )
 
 // Config selects a data directory and the node identity it must match.
@@ -95,10 +93,8 @@ func Open(cfg Config) (*Dir, error) {
 	return d, nil
 }
 
-// Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.path }
 
-// Identity returns the identity of the node that owns the directory.
 func (d *Dir) Identity() Identity { return d.id }
 
 // Close unlocks the directory. Further calls do nothing.

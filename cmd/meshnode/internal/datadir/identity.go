@@ -23,7 +23,6 @@ type Identity struct {
 	Created time.Time `json:"created"` // when the directory was first used
 }
 
-// identityFile is the content of identity.json.
 type identityFile struct {
 	Format int `json:"format"`
 	Identity
@@ -86,13 +85,11 @@ func loadIdentity(path string, cfg Config) (Identity, error) {
 	return id, cfg.check(id)
 }
 
-// mismatchError reports that the stored name or cluster (field) differs from the configured one.
 func mismatchError(path, field, stored, configured string) error {
 	return fmt.Errorf("data directory %s belongs to a node with the %s %q, not %q; start it with --%s %s, or use another directory for %q",
 		path, field, stored, configured, field, stored, configured)
 }
 
-// createIdentity stores the node's identity in a new directory.
 func createIdentity(path string, cfg Config) (Identity, error) {
 	id := Identity{
 		Name: cmp.Or(cfg.Name, cfg.DefaultName), Cluster: cmp.Or(cfg.Cluster, cfg.DefaultCluster),

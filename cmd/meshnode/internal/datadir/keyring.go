@@ -14,7 +14,6 @@ import (
 // maxKeyringFile limits the size of keyring.json, in bytes. It allows for 40,000 rotations.
 const maxKeyringFile = 1 << 20
 
-// keyringFile is the content of keyring.json.
 type keyringFile struct {
 	Format int      `json:"format"`
 	Keys   [][]byte `json:"keys"` // the primary first

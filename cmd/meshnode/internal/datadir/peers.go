@@ -18,7 +18,6 @@ const maxPeers = 256
 // entries of maximum length.
 const maxPeersFile = 1 << 20
 
-// Peer is another member of the cluster.
 type Peer = membership.KnownPeer
 
 // peersFile is the content of peers.json. Addresses are decoded as text, so that an invalid one
@@ -54,7 +53,6 @@ func parsePeers(data []byte) ([]Peer, error) {
 	return peers, nil
 }
 
-// PeersFile returns the path of peers.json.
 func (d *Dir) PeersFile() string { return filepath.Join(d.path, peersName) }
 
 // Peers returns the peers that were last saved, or none. The caller owns the slice. Errors:

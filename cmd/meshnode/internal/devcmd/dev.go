@@ -79,7 +79,6 @@ type devFlags struct {
 	files           *filewatch.Watcher // for the display only: each node restarts its own app; nil: no --watch
 }
 
-// Commands returns the dev command.
 func Commands(a *cli.App) []*cobra.Command {
 	f := &devFlags{}
 	cmd := &cobra.Command{
@@ -291,7 +290,6 @@ func shellArgs(command string) []string {
 	return []string{"/bin/sh", "-c", command}
 }
 
-// clientName is the name of the client certificate that dev itself uses.
 const clientName = "client"
 
 // setUpTLS creates a temporary CA, a gossip key and a certificate for each process, and adds the

@@ -22,7 +22,6 @@ func (w *watcher) kinds(ctx context.Context, s *snapshot) ([]entityrpc.Kind, boo
 	return kinds, err == nil
 }
 
-// kindNames returns the names of the kinds in s.
 func (s *snapshot) kindNames() (names []string) {
 	for _, k := range s.kinds {
 		names = append(names, k.Name)

@@ -19,8 +19,7 @@ const liveInterval = 250 * time.Millisecond
 // runLive displays the cluster until ctx is canceled or all processes have exited.
 func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 	show := viewFor(a, f)
-	ticker := time.NewTicker(liveInterval)
-	defer ticker.Stop()
+	tick := time.Tick(liveInterval)
 	var latest atomic.Pointer[restart]
 	latest.Store(new(restart))
 	if f.files != nil {
@@ -58,7 +57,7 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 			return cli.Failf(rpc.Unavailable, "all processes have exited; the last one %s", s.procs[len(s.procs)-1].describe())
 		}
 		select {
-		case <-ticker.C:
+		case <-tick:
 		case <-ctx.Done():
 			return nil
 		}
@@ -248,7 +247,6 @@ type jsonView struct {
 	reason  string // of the last appFailure printed
 }
 
-// liveJSON is the state of the cluster in JSON output.
 type liveJSON struct {
 	At          time.Time   `json:"at"`
 	Fingerprint string      `json:"fingerprint"` // most common routing table fingerprint

@@ -15,14 +15,12 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Limits of dev --once.
 const (
 	onceKeys     = 1000
 	onceParallel = 32
 	onceTimeout  = 30 * time.Second
 )
 
-// onceReport is the result of dev --once.
 type onceReport struct {
 	Nodes       int                `json:"nodes"`
 	Fingerprint string             `json:"fingerprint"`
@@ -136,7 +134,6 @@ func (r *onceReport) record(m mismatch, failover bool, err error) {
 	r.Mismatches = append(r.Mismatches, m)
 }
 
-// shownMismatches limits how many mismatches the text output lists.
 const shownMismatches = 10
 
 func (r *onceReport) lines() []string {

@@ -53,7 +53,6 @@ func openLoopback[T any](port int, open func(addr string) (T, error)) (opened T,
 	return opened, err
 }
 
-// portInUseError returns an error that suggests another --base-port.
 func portInUseError(port int, f *devFlags, err error) error {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno

@@ -16,7 +16,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 )
 
-// process is one node of the dev cluster.
 type process struct {
 	name, addr string
 	http       string // ip:port
@@ -174,7 +173,6 @@ type prefixWriter struct {
 	pending []byte
 }
 
-// Write implements io.Writer.
 func (w *prefixWriter) Write(b []byte) (int, error) {
 	w.pending = append(w.pending, b...)
 	for {

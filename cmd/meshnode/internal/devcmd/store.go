@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// storeTimeout limits the wait for the store to accept writes.
 const storeTimeout = 15 * time.Second
 
 // storeArgs returns run's arguments for one of the given number of nodes.

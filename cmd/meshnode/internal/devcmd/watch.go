@@ -42,7 +42,6 @@ type snapshot struct {
 	restart restart
 }
 
-// processStatus is the state of one process.
 type processStatus struct {
 	*process
 	exit string // exit status; empty while it is running
@@ -65,7 +64,6 @@ func (w *watcher) poll(ctx context.Context) *snapshot {
 	return s
 }
 
-// ping pings process i, connecting to it first if necessary.
 func (w *watcher) ping(ctx context.Context, i int) (*adminrpc.PingReply, error) {
 	if w.clients[i] == nil {
 		ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
@@ -138,7 +136,6 @@ func (s *snapshot) allExited() bool {
 	return !slices.ContainsFunc(s.procs, func(p processStatus) bool { return p.exit == "" })
 }
 
-// describe summarizes the status of a process in a few words.
 func (p *processStatus) describe() string {
 	switch {
 	case p.exit != "":
@@ -160,8 +157,7 @@ func (p *processStatus) describe() string {
 func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	ticker := time.NewTicker(awaitInterval)
-	defer ticker.Stop()
+	tick := time.Tick(awaitInterval)
 	var unhealthy *snapshot // latest snapshot, if it had converged except for unhealthy apps
 	for {
 		s := w.poll(ctx)
@@ -177,7 +173,7 @@ func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, 
 		failed := slices.ContainsFunc(s.procs, func(p processStatus) bool { return p.exit != "" })
 		if ctx.Err() == nil && !failed {
 			select {
-			case <-ticker.C:
+			case <-tick:
 				continue
 			case <-ctx.Done():
 			}
@@ -194,10 +190,8 @@ func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, 
 
 const awaitInterval = 20 * time.Millisecond
 
-// maxGroups limits how many groups of processes an error lists.
 const maxGroups = 4
 
-// statusGroup is a set of processes with the same status.
 type statusGroup struct {
 	key   string
 	all   string // the status, worded for several processes

@@ -45,10 +45,8 @@ type target struct {
 	kind, key string
 }
 
-// String returns the entity's name for messages.
 func (t *target) String() string { return t.kind + " " + render.Printable(t.key) }
 
-// Commands returns the entity command.
 func Commands(a *cli.App) []*cobra.Command {
 	kinds := &cobra.Command{
 		Use: "kinds", Short: "List the kinds of entities, with their methods", Args: cli.NoArgs,
@@ -132,7 +130,6 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	return a.Print(kinds, t.Lines()...)
 }
 
-// listing is the JSON output of list.
 type listing struct {
 	Entities []entityrpc.Summary `json:"entities"`
 	More     bool                `json:"more"` // more may follow the last key
@@ -181,7 +178,6 @@ func (t *target) list(ctx context.Context, req *entityrpc.ListRequest) error {
 	return t.app.Print(out, table.Lines()...)
 }
 
-// deletion is the JSON output of delete.
 type deletion struct {
 	Kind  string `json:"kind"`
 	Key   string `json:"key"`

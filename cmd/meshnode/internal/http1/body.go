@@ -36,7 +36,6 @@ type sizedReader struct {
 	left int64
 }
 
-// Read implements io.Reader.
 func (r *sizedReader) Read(p []byte) (int, error) {
 	if r.left == 0 {
 		return 0, io.EOF
@@ -70,7 +69,6 @@ type chunkedReader struct {
 	err     error  // sticky parse error, or io.EOF
 }
 
-// chunkState is the next part that a chunkedReader expects.
 type chunkState uint8
 
 const (

@@ -36,7 +36,6 @@ type Message struct {
 // Reset clears m and keeps its memory for the next message.
 func (m *Message) Reset() { *m = Message{Fields: m.Fields[:0], Data: m.Data[:0], Length: -1} }
 
-// Field is one header or trailer field.
 type Field struct{ Name, Value string }
 
 // Fields are fields in the order received. Their methods ignore the case of names.
@@ -68,26 +67,21 @@ func (fs Fields) List(name string) iter.Seq[string] {
 	}
 }
 
-// Add appends a field.
 func (fs *Fields) Add(name, value string) { *fs = append(*fs, Field{name, value}) }
 
-// Del removes all fields with the given name.
 func (fs *Fields) Del(name string) {
 	*fs = slices.DeleteFunc(*fs, func(f Field) bool { return f.Is(name) })
 }
 
-// Is reports whether the field has the given name, ignoring case.
 func (f Field) Is(name string) bool {
 	return len(f.Name) == len(name) && strings.EqualFold(f.Name, name)
 }
 
-// Error describes a malformed message.
 type Error struct {
 	Status int // HTTP status for rejecting the request
 	Reason string
 }
 
-// Error implements error.
 func (e *Error) Error() string { return e.Reason }
 
 func malformed(format string, args ...any) error {

@@ -214,7 +214,6 @@ func parseField(line string) (Field, error) {
 	return Field{line[:n], trim(line[n+1:])}, nil
 }
 
-// fields parses the header fields, which follow the start line.
 func (p *parser) fields(head string) error {
 	for {
 		line, rest, err := p.cutLine(head)

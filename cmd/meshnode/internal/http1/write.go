@@ -115,13 +115,11 @@ func (m *Message) WriteBody(w io.Writer) error {
 	return err
 }
 
-// chunkWriter writes each slice as one chunk.
 type chunkWriter struct {
 	w   io.Writer
 	buf []byte
 }
 
-// Write implements io.Writer.
 func (c *chunkWriter) Write(p []byte) (int, error) {
 	c.buf = appendChunk(c.buf[:0], p)
 	_, err := c.w.Write(c.buf)

@@ -99,7 +99,6 @@ func runExplain(ctx context.Context, a *cli.App, c rpc.Caller, key string, timeo
 	return err
 }
 
-// disagreement lists the reasons why Agree is false.
 func (x *explanation) disagreement() string {
 	var all []string
 	if len(x.Groups) > 1 {
@@ -114,7 +113,6 @@ func (x *explanation) disagreement() string {
 	return cmp.Or(strings.Join(all, ", "), "no member was asked")
 }
 
-// explainAnswers groups the members' replies by their view of the cluster.
 func explainAnswers(key string, answers []forward.Answer) *explanation {
 	x := &explanation{Key: key, Groups: []viewGroup{}, Silent: []silentNode{}}
 	for i := range answers {
@@ -166,7 +164,6 @@ func (x *explanation) tables() int {
 	return len(seen)
 }
 
-// heading summarizes in one line whether the members agree.
 func (x *explanation) heading() string {
 	total := len(x.Silent)
 	for _, g := range x.Groups {
@@ -273,7 +270,6 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 	return lines
 }
 
-// explainNote returns the NOTE column for a member: anything unusual about its view.
 func explainNote(m *adminrpc.ExplainReply) string {
 	var notes []string
 	if !m.Ready {
@@ -290,7 +286,6 @@ func explainNote(m *adminrpc.ExplainReply) string {
 	return strings.Join(notes, "; ")
 }
 
-// whoChanged lists the members whose join, departure or update caused a table change.
 func whoChanged(c *adminrpc.TableChange) string {
 	var parts []string
 	for _, p := range []struct {

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Commands returns the commands of this package.
 func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{
 		newMembers(a), newHealth(a), newOwner(a), newExplain(a), newRing(a),

@@ -96,7 +96,6 @@ func awaitStop(ctx context.Context, a *cli.App, before *adminrpc.PingReply, time
 	}
 }
 
-// isRefused reports whether err is "connection refused".
 func isRefused(err error) bool {
 	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)

@@ -19,7 +19,6 @@ import (
 const methodsLong = `Lists the methods in the cluster and the members that serve them. "cart.*" stands for
 all methods of a service that an app serves. Built-in methods are listed only with --all.`
 
-// methodJSON is a method in JSON output.
 type methodJSON struct {
 	Method string   `json:"method"`
 	Nodes  []string `json:"nodes"`

@@ -109,7 +109,6 @@ func topOnce(a *cli.App, mesh *overview.Mesh, view topView) error {
 	return a.PrintLines(text...)
 }
 
-// Maximum numbers of methods, keys and events in the view.
 const (
 	topMethods = 4
 	topKeys    = 3
@@ -217,7 +216,6 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 // statusServing is the Serving value of a member that can own keys.
 const statusServing = "serving"
 
-// memberStatus returns the STATE column for a member.
 func memberStatus(m *overview.Member) string {
 	switch {
 	case m.State != stateAlive:
@@ -240,7 +238,6 @@ func topCalls(methods []overview.Method) []render.Line {
 	return append([]render.Line{{}}, t.Colored(func(int) string { return "" })...)
 }
 
-// The values of --keys.
 const (
 	byCalls = "calls"
 	byTime  = "time"
@@ -255,7 +252,6 @@ func sortedKeys(m *overview.Mesh, order string) []adminrpc.HotKey {
 	})
 }
 
-// keyLines renders the view of --keys.
 func keyLines(m *overview.Mesh, order string) []render.Line {
 	var keys []adminrpc.HotKey
 	perService := map[string]int{}
@@ -276,7 +272,6 @@ func keyTable(keys []adminrpc.HotKey) []render.Line {
 	return t.Colored(func(int) string { return "" })
 }
 
-// eventText describes an event in one line.
 func eventText(e *overview.Event) string {
 	switch e.Kind {
 	case adminrpc.EventSuspected:

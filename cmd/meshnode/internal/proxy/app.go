@@ -113,7 +113,6 @@ type smugglingGuard struct {
 	start []byte
 }
 
-// Read implements io.Reader.
 func (g *smugglingGuard) Read(b []byte) (int, error) {
 	n, err := g.Reader.Read(b)
 	if len(g.start) < guardedBytes {
@@ -197,7 +196,6 @@ func (p *Proxy) readResponse(in *bufio.Reader, x *exchange) error {
 	return nil
 }
 
-// buffered returns a copy of the reader's buffered bytes.
 func buffered(in *bufio.Reader) []byte {
 	b, _ := in.Peek(in.Buffered())
 	return bytes.Clone(b)
@@ -222,7 +220,6 @@ type appBody struct {
 	release func(complete bool)
 }
 
-// Read implements io.Reader.
 func (b *appBody) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
 	if err == io.EOF {

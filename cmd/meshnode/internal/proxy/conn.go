@@ -61,7 +61,6 @@ func (p *Proxy) startConn(conn net.Conn) {
 	s.tasks.Go(c.serve)
 }
 
-// Close implements net.Conn.
 func (c *clientConn) Close() error {
 	s := &c.p.server
 	c.cancel()
@@ -91,7 +90,6 @@ func (c *clientConn) closeIfIdle(idle time.Duration) {
 	}
 }
 
-// connAction is what to do with a connection after a request.
 type connAction uint8
 
 const (
@@ -137,7 +135,6 @@ func (c *clientConn) awaitRequest() bool {
 	return c.SetReadDeadline(time.Now().Add(clientTimeout)) == nil
 }
 
-// serveRequest reads one request and writes its response.
 func (c *clientConn) serveRequest() connAction {
 	p, x := c.p, c.p.newExchange()
 	x.client = c.peer
@@ -240,7 +237,6 @@ type clientBody struct {
 	complete atomic.Bool // Read no longer uses the connection
 }
 
-// Read implements io.Reader.
 func (b *clientBody) Read(p []byte) (int, error) {
 	if b.complete.Load() {
 		return 0, io.EOF

@@ -27,7 +27,6 @@ import (
 // The proxy uses net/http for HTTP/2, toward both clients and apps. This file converts between its
 // types and http1.Message.
 
-// isH2 reports whether the connection starts with the preface of HTTP/2.
 func (c *clientConn) isH2() bool {
 	start, _ := c.in.Peek(len("PRI * "))
 	return string(start) == "PRI * "
@@ -36,7 +35,6 @@ func (c *clientConn) isH2() bool {
 // h2Conn is a clientConn that the HTTP/2 server has taken over.
 type h2Conn struct{ *clientConn }
 
-// Read implements net.Conn.
 func (c *h2Conn) Read(b []byte) (int, error) { return c.in.Read(b) }
 
 func (p *Proxy) newH2Server() *http.Server {
@@ -56,7 +54,6 @@ func (p *Proxy) newH2Server() *http.Server {
 	}
 }
 
-// serveH2 serves a request of an HTTP/2 client.
 func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
 	x, control := p.newExchange(), http.NewResponseController(w)
 	x.client = addrOf(r.RemoteAddr)
@@ -135,7 +132,6 @@ type timedReader struct {
 	timeout time.Duration
 }
 
-// Read implements io.Reader.
 func (t timedReader) Read(b []byte) (int, error) {
 	timer := time.AfterFunc(t.timeout, func() { _ = t.body.Close() })
 	n, err := t.Reader.Read(b)
@@ -165,7 +161,6 @@ type trailerReader struct {
 	to   *http1.Fields
 }
 
-// Read implements io.Reader.
 func (t *trailerReader) Read(b []byte) (int, error) {
 	n, err := t.body.Read(b)
 	if err == io.EOF {
@@ -174,7 +169,6 @@ func (t *trailerReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// h2Writer writes a response to an HTTP/2 client.
 type h2Writer struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
@@ -330,7 +324,6 @@ func (l *connListener) add(conn net.Conn) {
 	}
 }
 
-// Accept implements net.Listener.
 func (l *connListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-l.conns:
@@ -340,13 +333,11 @@ func (l *connListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener.
 func (l *connListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
-// Addr implements net.Listener.
 func (l *connListener) Addr() net.Addr { return l.addr }
 
 // debugLog redirects the error log of net/http, which reports misbehaving clients, to debug level.

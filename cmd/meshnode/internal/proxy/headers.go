@@ -135,7 +135,6 @@ func (p *Proxy) repeatsRoutedHeader(fields http1.Fields) bool {
 	})
 }
 
-// dashed replaces every character other than letters and digits by a dash.
 func dashed(name string) string {
 	return strings.Map(func(c rune) rune {
 		if c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' {

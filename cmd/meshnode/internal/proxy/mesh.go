@@ -181,7 +181,6 @@ func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func(
 	return nil
 }
 
-// serveCall serves methods.call.
 func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error) {
 	defer p.cfg.App.Track()()
 	x := p.newExchange()
@@ -203,7 +202,6 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 	return new(x.resp.Append(slices.Grow(x.hints, 512+len(x.resp.Data)))), nil
 }
 
-// serveStream serves methods.stream.
 func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
 	defer p.cfg.App.Track()()
 	s, x := &pipe{stream: stream}, new(exchange)
@@ -223,7 +221,6 @@ func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segmen
 	return p.respondTo(ctx, s, x)
 }
 
-// serveFetch serves methods.fetch.
 func (p *Proxy) serveFetch(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
 	defer p.cfg.App.Track()()
 	s := &pipe{stream: stream}
@@ -308,7 +305,6 @@ func (h *heldResponses) take(id uint64) *exchange {
 	return take()
 }
 
-// segment is one message of a stream.
 type segment struct {
 	Data []byte `msgpack:"d,omitempty"`
 }
@@ -328,7 +324,6 @@ type pipe struct {
 	close      func()
 }
 
-// Read implements io.Reader.
 func (s *pipe) Read(b []byte) (int, error) {
 	for len(s.unread) == 0 {
 		next, err := s.stream.Recv()
@@ -344,7 +339,6 @@ func (s *pipe) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Write implements io.Writer.
 func (s *pipe) Write(b []byte) (n int, err error) {
 	for data := range slices.Chunk(b, maxSegment) {
 		if err := s.stream.Send(&segment{data}); err != nil {
@@ -355,7 +349,6 @@ func (s *pipe) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// CloseWrite implements duplex.
 func (s *pipe) CloseWrite() error {
 	if s.closeWrite == nil {
 		return io.ErrClosedPipe
@@ -363,7 +356,6 @@ func (s *pipe) CloseWrite() error {
 	return s.closeWrite()
 }
 
-// Close implements io.Closer.
 func (s *pipe) Close() error {
 	if s.close != nil {
 		s.close()

@@ -26,7 +26,6 @@ import (
 	"github.com/meshnode/meshnode/router"
 )
 
-// Config configures a Proxy.
 type Config struct {
 	Node    *node.Node
 	App     *sidecar.App
@@ -108,10 +107,8 @@ func New(cfg Config) *Proxy {
 	return p
 }
 
-// table returns the current routing table of the proxied service.
 func (p *Proxy) table() *router.Table { return extension.Of(p.cfg.Node).TableOf(p.service) }
 
-// stopping reports whether the node has begun to stop.
 func (p *Proxy) stopping() bool {
 	select {
 	case <-p.cfg.Node.Stopping():
@@ -172,7 +169,6 @@ func (x *exchange) encode(m *http1.Message) []byte {
 	return x.scratch.out
 }
 
-// write writes the head and the whole body of m to w.
 func (x *exchange) write(w io.Writer, m *http1.Message) error {
 	if _, err := w.Write(x.encode(m)); err != nil {
 		return errors.Join(http1.ErrWrite, err)

@@ -54,7 +54,6 @@ type upload struct {
 	started atomic.Bool // an attempt has begun to read, so no retry is possible
 }
 
-// Read implements io.Reader.
 func (u *upload) Read(b []byte) (int, error) { return u.read(b) }
 
 // start records that an attempt is about to read. A nil upload ignores it.
@@ -144,7 +143,6 @@ func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 	}
 }
 
-// mayRetry reports whether another attempt may follow one that has failed with err.
 func (p *Proxy) mayRetry(x *exchange, err error) bool {
 	if errors.As(err, new(*http1.Error)) || x.upload != nil && x.upload.started.Load() {
 		return false
@@ -169,7 +167,6 @@ func (p *Proxy) retries(x *exchange) int {
 	return 0
 }
 
-// attempt sends a request to one app.
 func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 	dest, err := p.destination(x)
 	switch {

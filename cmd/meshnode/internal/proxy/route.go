@@ -23,7 +23,6 @@ type Route struct {
 // keyFunc returns the key of a request, or "" if it has none.
 type keyFunc func(r *http1.Message, client netip.Addr) string
 
-// RouteError is a syntax error in a route or an affinity.
 type RouteError struct {
 	Text   string
 	At     int // byte offset of the error in Text
@@ -162,7 +161,6 @@ func hostOf(addr string) string {
 	return strings.Trim(addr, "[]")
 }
 
-// The wildcards of a path pattern.
 const (
 	keySegment = "{key}"
 	anySegment = "*"

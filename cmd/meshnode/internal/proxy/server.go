@@ -112,7 +112,6 @@ func (s *server) Len() int {
 	return len(s.conns) + upstreams
 }
 
-// EvictIdle implements connlimit.Pool.
 func (s *server) EvictIdle() bool {
 	var idlest *clientConn
 	earliest := int64(math.MaxInt64)

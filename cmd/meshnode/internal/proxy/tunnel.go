@@ -64,7 +64,6 @@ func tunnel(client, app duplex, toClient, toApp []byte) {
 	}
 }
 
-// relay writes first, and then copies until EOF.
 func relay(to io.Writer, from io.Reader, first []byte) error {
 	if _, err := to.Write(first); err != nil {
 		return errors.Join(http1.ErrWrite, err)
@@ -72,13 +71,11 @@ func relay(to io.Writer, from io.Reader, first []byte) error {
 	return http1.Copy(to, from)
 }
 
-// activityWriter records whether it has been written to.
 type activityWriter struct {
 	io.Writer
 	active atomic.Bool
 }
 
-// Write implements io.Writer.
 func (w *activityWriter) Write(b []byte) (int, error) {
 	w.active.Store(true)
 	return w.Writer.Write(b)

@@ -44,7 +44,6 @@ const queueExample = `  meshnode queue status
   meshnode queue retry order-17
   meshnode queue retry --state dead --service cart`
 
-// Commands returns the queue command.
 func Commands(a *cli.App) []*cobra.Command {
 	parent := cli.Parent(&cobra.Command{Use: "queue", Short: "Inspect messages and manage dead letters", Long: queueLong, Example: queueExample})
 	add := func(cmd *cobra.Command, body func(context.Context, *queue.Queue, []string) error) *cobra.Command {

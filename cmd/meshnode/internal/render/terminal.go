@@ -24,7 +24,6 @@ func TerminalSize(stream any) (columns, rows int, ok bool) {
 	return columns, rows, true
 }
 
-// IsTerminal reports whether stream writes to a terminal.
 func IsTerminal(stream any) bool {
 	_, _, ok := TerminalSize(stream)
 	return ok
@@ -60,7 +59,6 @@ const (
 	reset  = "\x1b[0m"
 )
 
-// Line is a line of text with an optional color.
 type Line struct{ Text, Color string }
 
 // StateColor returns the color for a member state, or for a dev process that is not a member.
@@ -117,7 +115,6 @@ func (c *Canvas) Draw(lines []Line, columns, rows int) error {
 	return err
 }
 
-// Table is a text table with aligned columns.
 type Table struct {
 	head  []string
 	right []bool // per column: right-aligned
@@ -136,7 +133,6 @@ func NewTable(heads ...string) *Table {
 	return t
 }
 
-// Add appends a row.
 func (t *Table) Add(cells ...string) {
 	row := make([]string, len(cells))
 	for i, cell := range cells {

@@ -118,7 +118,6 @@ func Truncate(line string, columns int) string {
 	return string([]rune(line)[:max(columns-1, 0)]) + "…"
 }
 
-// Dash returns text, or "-" if it is empty.
 func Dash(text string) string { return cmp.Or(text, "-") }
 
 // AppDown is displayed instead of "serving" for a member whose app is unhealthy.

@@ -25,7 +25,6 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// AppFlags configure the app that runs beside a node.
 type AppFlags struct {
 	url      string
 	services []string
@@ -67,10 +66,8 @@ func (f *AppFlags) RoutingArgs() (args []string) {
 	return args
 }
 
-// Routed reports whether --route or --affinity is set, so that the node needs a proxy.
 func (f *AppFlags) Routed() bool { return f.proxy.routed() }
 
-// addServe adds the flags for the app's kinds, services and health check.
 func (f *AppFlags) addServe(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.kinds, Check: checkKind, Commas: true}, "entity",
 		"`kind` of entity that the app serves, durable unless written as KIND:memory; an SDK app needs it only together with --serve; repeatable or comma-separated")
@@ -86,7 +83,6 @@ func checkService(text string) error {
 	return nil
 }
 
-// kindOf returns the kind that a value of --entity declares.
 func kindOf(text string) appproto.Kind {
 	name, memory := strings.CutSuffix(text, ":memory")
 	return appproto.Kind{Name: name, Memory: memory}
@@ -210,7 +206,6 @@ func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node,
 	return nil
 }
 
-// freePort returns a currently unused loopback port.
 func freePort(ctx context.Context) (string, error) {
 	l, err := transport.System().Listen(ctx, "127.0.0.1:0")
 	if err != nil {

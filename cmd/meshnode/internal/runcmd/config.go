@@ -22,7 +22,6 @@ const (
 	fromFlag = "flag"
 )
 
-// configFile is the file of --config.
 type configFile struct {
 	path, text string
 	sources    map[string]string // setting name → source; only for settings given explicitly
@@ -116,7 +115,6 @@ func (f *runFlags) applySetting(s *config.Setting) error {
 	return nil
 }
 
-// settingNames returns the names that a configuration file may use.
 func (f *runFlags) settingNames() (names []string) {
 	f.set.VisitAll(func(flag *pflag.Flag) {
 		if flag.Name != "config" && flag.Name != "help" && flag.Name != "output" {

@@ -13,19 +13,15 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// peerStore implements node.PeerStore on a data directory.
 type peerStore struct {
 	dir   *datadir.Dir
 	known []node.KnownPeer
 }
 
-// Load implements node.PeerStore.
 func (s *peerStore) Load() []node.KnownPeer { return s.known }
 
-// Save implements node.PeerStore.
 func (s *peerStore) Save(peers []node.KnownPeer) error { return s.dir.SavePeers(peers) }
 
-// String implements node.PeerStore.
 func (s *peerStore) String() string { return s.dir.PeersFile() }
 
 // openDataDir opens --data-dir and sets the node name, cluster name and peer store in cfg from it.
@@ -89,7 +85,6 @@ func loadKeys(dir *datadir.Dir, cfg *node.Config) error {
 	return nil
 }
 
-// setKeys sets up to two gossip keys.
 func setKeys(g *node.Gossip, keys [][]byte) {
 	keys = append(keys, nil, nil)
 	g.Key, g.Secondary = keys[0], keys[1]

@@ -110,7 +110,6 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cli.GroupFlags(cmd, "Logs and traces")
 }
 
-// expectAlias makes --expect an alias of --bootstrap-expect.
 func expectAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if name == "expect" {
 		name = "bootstrap-expect"
@@ -131,7 +130,6 @@ func profileFlag(cmd *cobra.Command, to *membership.Profile) {
 	cli.CompleteChoices(cmd, "profile", choices)
 }
 
-// nodeConfig builds the node's configuration from the flags.
 func nodeConfig(ctx context.Context, a *cli.App, f *runFlags) (node.Config, error) {
 	cfg := f.node
 	cfg.Logger = f.log.Logger(a.Stderr)
@@ -236,7 +234,6 @@ func isHostname(text string) bool {
 	return err == nil && seed.Host == text && strings.Trim(text, "0123456789.") != ""
 }
 
-// parseAdvertise validates the address that a node advertises to its peers.
 func parseAdvertise(text string) (string, error) {
 	if _, err := cli.ParseHostPort(text); err != nil {
 		return "", err

@@ -26,7 +26,6 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// httpFlags configure the HTTP gateway.
 type httpFlags struct {
 	addr      string
 	token     string
@@ -60,7 +59,6 @@ func checkOrigin(text string) error {
 	return nil
 }
 
-// httpServer is a running HTTP gateway.
 type httpServer struct {
 	appURL, appToken string // gateway URL and bearer token for the child app
 	stop             context.CancelFunc
@@ -170,7 +168,6 @@ func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
 	return tokens, string(text), nil
 }
 
-// rejectUnused fails if a flag that requires --http is set.
 func (f *httpFlags) rejectUnused() error {
 	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles {
 		return cli.Usagef("the HTTP flags require --http, such as --http 127.0.0.1:7180")
@@ -245,7 +242,6 @@ func isLoopback(at net.Addr) bool {
 	return err == nil && addr.Addr().Unmap().IsLoopback()
 }
 
-// describeAccess describes the permitted clients for the log.
 func describeAccess(access gateway.Access, at net.Addr) string {
 	switch {
 	case len(access.Tokens) > 0 && access.Certificates:

@@ -24,7 +24,6 @@ type portHolder struct {
 	held      []net.Listener
 }
 
-// Listen implements transport.Network.
 func (p *portHolder) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	ln, err := p.Network.Listen(ctx, addr)
 	tcp, ok := ln.(*net.TCPListener)

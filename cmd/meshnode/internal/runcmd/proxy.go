@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// proxyFlags configure the sharding proxy.
 type proxyFlags struct {
 	cfg      proxy.Config
 	addr     string
@@ -51,7 +50,6 @@ func (f *proxyFlags) add(cmd *cobra.Command) {
 	cli.Flag(cmd, &f.cfg.IdleTimeout, "proxy-idle-timeout", "", "2m", "disconnect a client that pauses a download or an upload, or sends no request, for this `duration`", cli.ParseTimeout)
 }
 
-// addRoute adds the flags that determine a request's destination.
 func (f *proxyFlags) addRoute(cmd *cobra.Command) {
 	cmd.Flags().Var(&cli.List{Items: &f.routes, Check: checkRoute}, "route",
 		"`source` of a request's key: header:X-User, query:user, cookie:tenant, path:/rooms/{key}/**, host or client-ip; repeatable, and the first match wins")
@@ -62,7 +60,6 @@ func (f *proxyFlags) addRoute(cmd *cobra.Command) {
 		})
 }
 
-// routed reports whether --route or --affinity is set.
 func (f *proxyFlags) routed() bool { return len(f.routes) > 0 || f.affinity != "" }
 
 // parseNetwork parses a CIDR prefix or a single address.
@@ -166,6 +163,5 @@ func (f *proxyFlags) openLog(a *cli.App) (log *zerolog.Logger, closeLog func(), 
 		}
 		to, closeLog = file, func() { _ = file.Close() }
 	}
-	l := zerolog.New(to)
-	return &l, closeLog, nil
+	return new(zerolog.New(to)), closeLog, nil
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// reloadPoll is the interval at which a watchedFile is read.
 const reloadPoll = time.Second
 
 // watchedFile is a file that the node reloads when it changes. It compares contents, not timestamps,
@@ -46,7 +45,6 @@ func (f *watchedFile) read() (string, error) {
 	return string(text) + "\n" + string(key), err
 }
 
-// reloader reloads a node's files.
 type reloader struct {
 	log     zerolog.Logger
 	reloads *prometheus.CounterVec

@@ -70,7 +70,6 @@ const runExample = `  meshnode run --name a --join 127.0.0.1:7101 --http 127.0.0
   meshnode run --join 127.0.0.1:7101 --proxy 127.0.0.1:8080 --route header:X-User -- node app.js
   MESHNODE_NAME=c MESHNODE_BIND=127.0.0.1:7103 MESHNODE_JOIN=127.0.0.1:7101 meshnode run`
 
-// Commands returns the commands run and config.
 func Commands(a *cli.App) []*cobra.Command {
 	f := &runFlags{}
 	cmd := &cobra.Command{
@@ -229,7 +228,6 @@ func badConfig(err error) error {
 	return err
 }
 
-// addProcessMetrics registers the Go runtime, process and build info collectors on n.
 func addProcessMetrics(n *node.Node) {
 	prom.Add(n, collectors.NewGoCollector())
 	prom.Add(n, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

@@ -7,7 +7,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// readinessPoll is how often notifySystemd checks the node and its app.
 const readinessPoll = 100 * time.Millisecond
 
 // notifySystemd reports n's startup status, readiness and shutdown to the socket of a Type=notify

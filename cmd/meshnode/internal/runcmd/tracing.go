@@ -31,7 +31,6 @@ import (
 	"github.com/meshnode/meshnode/telemetry"
 )
 
-// traceFlags configure OpenTelemetry trace export.
 type traceFlags struct{ endpoint string }
 
 func (f *traceFlags) add(cmd *cobra.Command) {
@@ -98,7 +97,6 @@ func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, erro
 	return t, nil
 }
 
-// exporter returns the span exporter for the protocol in OTEL_EXPORTER_OTLP_PROTOCOL.
 func (f *traceFlags) exporter(ctx context.Context) (*otlptrace.Exporter, error) {
 	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")); protocol {
 	case "grpc":
@@ -160,7 +158,6 @@ func (t *tracing) extractor() func(ctx context.Context, parent string) context.C
 	}
 }
 
-// flushTimeout limits how long shutdown waits for the remaining spans to be exported.
 const flushTimeout = 2 * time.Second
 
 // close flushes the remaining spans, waiting up to flushTimeout.

@@ -10,7 +10,6 @@ import (
 // WatchFlags select the files whose changes restart the app. The dev command passes them on.
 type WatchFlags struct{ Dirs, Ignore []string }
 
-// Add adds --watch and --watch-ignore.
 func (f *WatchFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&f.Dirs, "watch", nil, "restart the app when a file under this `directory` changes; entities keep their state; repeatable")
 	cmd.Flags().StringArrayVar(&f.Ignore, "watch-ignore", nil,

@@ -102,7 +102,6 @@ func (a *App) Register(n *node.Node) error {
 	return nil
 }
 
-// H2C reports whether the app speaks HTTP/2 instead of HTTP/1.
 func (a *App) H2C() bool { return a.h2c }
 
 // Track counts a request as in flight, which blocks AwaitIdle, until the caller calls done.
@@ -117,7 +116,6 @@ func (a *App) AwaitIdle(ctx context.Context) {
 	}
 }
 
-// The supported media types.
 const (
 	mediaJSON    = "application/json"
 	mediaMsgpack = "application/msgpack"
@@ -170,7 +168,6 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	return packed, nil
 }
 
-// setInfoHeaders copies the call's deadline and rpc.Info into request headers.
 func setInfoHeaders(ctx context.Context, h http.Header) {
 	if deadline, ok := ctx.Deadline(); ok {
 		h.Set("Mesh-Timeout", fmt.Sprintf("%dms", max(time.Until(deadline).Milliseconds(), 1)))
@@ -215,15 +212,12 @@ func isPlain(text string) bool {
 // Escaped returns text as a header value. It percent-encodes text that is not printable ASCII,
 // contains "%", or starts or ends with a space.
 func Escaped(text string) string {
-	for i := range len(text) {
-		if c := text[i]; c < ' ' || c > '~' || c == '%' || i == 0 && c == ' ' || i == len(text)-1 && c == ' ' {
-			return url.PathEscape(text)
-		}
+	if !isPlain(text) || strings.Contains(text, "%") || strings.Trim(text, " ") != text {
+		return url.PathEscape(text)
 	}
 	return text
 }
 
-// validName reports whether name has only letters, digits, "-", "_" and ".".
 func validName(name string) bool {
 	for i := range len(name) {
 		c := name[i]
@@ -234,7 +228,6 @@ func validName(name string) bool {
 	return true
 }
 
-// transportError converts the error of a failed HTTP round trip to an RPC error.
 func (a *App) transportError(ctx context.Context, method string, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()

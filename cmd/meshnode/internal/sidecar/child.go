@@ -85,13 +85,11 @@ func (c *Child) Gate(network transport.Network) transport.Network {
 	return gatedNetwork{network, c}
 }
 
-// gatedNetwork dials only while child is running.
 type gatedNetwork struct {
 	transport.Network
 	child *Child
 }
 
-// Dial implements transport.Network.
 func (g gatedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if !g.child.snapshot().running {
 		return nil, syscall.ECONNREFUSED

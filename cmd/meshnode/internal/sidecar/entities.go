@@ -19,7 +19,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 )
 
-// EntityConfig describes the entities that an app serves.
 type EntityConfig struct {
 	Host  appproto.Host
 	Kinds []appproto.Kind // served even if the app has no manifest
@@ -62,7 +61,6 @@ func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
 	return a.entities.checkNames(cfg.Kinds)
 }
 
-// checkNames fails if a plain service has the name of one of the kinds.
 func (e *entities) checkNames(kinds []appproto.Kind) error {
 	for _, k := range kinds {
 		if slices.Contains(e.app.cfg.Services, k.Name) || k.Name == e.app.cfg.Proxied {
@@ -193,10 +191,8 @@ func (e *entities) discover(ctx context.Context) error {
 	return nil
 }
 
-// Refresh implements appproto.App.
 func (e *entities) Refresh(ctx context.Context) { _ = e.discover(ctx) } // the next health check reports an error
 
-// Invoke implements appproto.App.
 func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
 	if e.rejected.Load() {
 		return nil, appproto.ErrRetry

@@ -1,6 +1,7 @@
 package sidecar
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -108,7 +109,6 @@ func (a *attempt) release() {
 	}
 }
 
-// answered clears a suspect.
 func (a *attempt) answered() {
 	if a.suspected {
 		a.suspects.mu.Lock()
@@ -139,8 +139,5 @@ func (a *attempt) crashed() error {
 		known.quarantine = min(max(2*known.quarantine, minQuarantine), maxQuarantine)
 	}
 	s.all[a.key] = known
-	if err := known.fault(); err != nil {
-		return err
-	}
-	return appproto.ErrRetry
+	return cmp.Or(known.fault(), appproto.ErrRetry)
 }

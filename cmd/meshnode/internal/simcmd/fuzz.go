@@ -43,7 +43,6 @@ type fuzzFlags struct {
 	set     []string
 }
 
-// generate returns the random scenario for seed, with --set applied.
 func (f *fuzzFlags) generate(seed uint64) (*scenario.Scenario, error) {
 	s := scenario.Random(seed)
 	if len(f.set) == 0 {
@@ -83,7 +82,6 @@ func newSimFuzz(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// fuzzJSON is the JSON output of sim fuzz.
 type fuzzJSON struct {
 	Runs     int                  `json:"runs"`
 	WallS    float64              `json:"wall_s"`
@@ -164,7 +162,6 @@ type searchState struct {
 	found   []violation // violations that have not been rerun yet
 }
 
-// violation is a scenario that broke an invariant, with its result.
 type violation struct {
 	scenario *scenario.Scenario
 	result   *scenario.Result
@@ -202,7 +199,6 @@ func searchReproducible(ctx context.Context, a *cli.App, pool *workerPool, f *fu
 	return s, r, err
 }
 
-// countReproductions reruns s and returns how many of the runs broke invariant.
 func countReproductions(ctx context.Context, pool *workerPool, s *scenario.Scenario, invariant string) int {
 	var (
 		broke atomic.Int64
@@ -265,7 +261,6 @@ func search(ctx context.Context, a *cli.App, pool *workerPool, f *fuzzFlags, sta
 	return failed
 }
 
-// shrinkTimeout limits the time spent minimizing a scenario.
 const shrinkTimeout = 3 * time.Minute
 
 // shrink minimizes a scenario that broke an invariant. It returns the minimized scenario and the

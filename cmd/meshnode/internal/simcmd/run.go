@@ -24,7 +24,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// runSim runs a scenario and prints its result.
 func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, f *simFlags) (err error) {
 	opts := runner.Options{Stalled: exitOnStall(a), Progress: simProgress(a)}
 	if f.log != "" && f.exact {
@@ -78,7 +77,6 @@ func tuneGC() (undo func()) {
 	}
 }
 
-// replayCommand returns the command line that repeats a run.
 func replayCommand(name string, s *scenario.Scenario, f *simFlags) string {
 	command := fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", render.ShellQuote(name), s.Nodes, max(s.Seed, 1))
 	if f.duration != "" {
@@ -230,7 +228,6 @@ type wasmStderr struct {
 	errors   []byte
 }
 
-// Write implements io.Writer.
 func (w *wasmStderr) Write(b []byte) (int, error) {
 	w.rest = append(w.rest, b...)
 	for {
@@ -264,10 +261,8 @@ func (w *wasmStderr) line(line []byte) error {
 	return nil
 }
 
-// maxErrorBytes limits how much of the simulator's error output is kept.
 const maxErrorBytes = 2 << 10
 
-// errorSuffix returns the error output formatted for appending to an error message, or "".
 func (w *wasmStderr) errorSuffix() string {
 	if len(w.errors) == 0 && len(w.rest) == 0 {
 		return ""

@@ -48,7 +48,6 @@ type simFlags struct {
 	exact    bool
 }
 
-// Commands returns the sim command.
 func Commands(a *cli.App) []*cobra.Command {
 	var f simFlags
 	cmd := &cobra.Command{
@@ -80,7 +79,6 @@ func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{cmd}
 }
 
-// loadScenario reads a scenario and applies the flags to it.
 func loadScenario(name string, f *simFlags) (*scenario.Scenario, error) {
 	text, err := scenarioText(name)
 	if err != nil {
@@ -130,7 +128,6 @@ func newSimList(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// listedJSON is one scenario in the JSON output of sim list.
 type listedJSON struct {
 	Name     string  `json:"name"`
 	Nodes    int     `json:"nodes"`

@@ -87,7 +87,6 @@ func (p *workerPool) run(ctx context.Context, s *scenario.Scenario) (*scenario.R
 	return reply.Result, nil
 }
 
-// close kills the worker processes and waits for them.
 func (p *workerPool) close() {
 	for _, w := range p.all {
 		_ = w.in.Close()
@@ -110,7 +109,6 @@ func newSimWorker(a *cli.App) *cobra.Command {
 	}
 }
 
-// workerReply is a worker's result for one scenario.
 type workerReply struct {
 	Result *scenario.Result `json:"result,omitempty"`
 	Error  string           `json:"error,omitempty"`

@@ -26,7 +26,6 @@ store is PostgreSQL or does not exist yet.
 
 The answer reserves nothing: two scripts that ask at the same time may both get a yes.`
 
-// canStop is the command can-stop.
 type canStop struct {
 	app      *cli.App
 	tolerate int

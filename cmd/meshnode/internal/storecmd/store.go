@@ -63,7 +63,6 @@ all requests. Choose one with --keep.
 
 Without --force it changes nothing, and prints what a recovery would do.`
 
-// Commands returns the store command.
 func Commands(a *cli.App) []*cobra.Command {
 	parent := cli.Parent(&cobra.Command{
 		Use: "store", Short: "Create, inspect, back up and restore the store", Long: storeLong,
@@ -128,7 +127,6 @@ func addStoreCommands(a *cli.App, add addFunc) {
 	cmd.Flags().StringVar(&req.Keep, "keep", "", "of two histories, keep the one on this `node`")
 }
 
-// explainUnimplemented returns the error for a node that lacks a method of the store.
 func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
 	reply, err := adminrpc.Methods.Call(ctx, c, &adminrpc.MethodsRequest{})
 	if err == nil && slices.Contains(reply.Methods, queuerpc.Service+".Add") {

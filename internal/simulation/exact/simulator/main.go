@@ -67,7 +67,6 @@ func run(stdin io.Reader, stdout, stderr io.Writer, args []string) error {
 // traceWriter puts "t " before each line. Each Write must be one line.
 type traceWriter struct{ to *bufio.Writer }
 
-// Write implements io.Writer.
 func (l *traceWriter) Write(b []byte) (int, error) {
 	_, _ = l.to.WriteString("t ")
 	return l.to.Write(b)

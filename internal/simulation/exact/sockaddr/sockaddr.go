@@ -5,10 +5,8 @@ import (
 	"net/netip"
 )
 
-// IfAddr is an address of a network interface.
 type IfAddr struct{ SockAddr netip.Addr }
 
-// NewIPAddr parses an IP address.
 func NewIPAddr(text string) (netip.Addr, error) { return netip.ParseAddr(text) }
 
 // IfByRFC matches all addresses. memberlist calls it only to warn about a public address, and

@@ -14,10 +14,8 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
-// Kind is the kind of an operation.
 type Kind int
 
-// The kinds of operations.
 const (
 	Open Kind = iota
 	Read
@@ -32,7 +30,6 @@ const (
 	Lock
 )
 
-// String returns the name of the kind.
 func (k Kind) String() string {
 	return [...]string{"open", "read", "write", "truncate", "sync", "rename", "remove", "list", "mkdir", "syncdir", "lock"}[k]
 }
@@ -46,7 +43,6 @@ type Op struct {
 	Size   int64  // bytes for Read and Write, new size for Truncate
 }
 
-// String describes the operation for test messages.
 func (o Op) String() string {
 	return fmt.Sprintf("operation %d: %v %s, offset %d, size %d", o.N, o.Kind, o.Name, o.Offset, o.Size)
 }
@@ -57,10 +53,8 @@ type Short struct {
 	Err   error
 }
 
-// Error returns the text of Err.
 func (s *Short) Error() string { return s.Err.Error() }
 
-// Unwrap returns Err.
 func (s *Short) Unwrap() error { return s.Err }
 
 // FS is an in-memory disk.FS. Create it with New or Crash. Invariant: durable maps names to inodes
@@ -86,7 +80,6 @@ type change struct {
 	node     *inode
 }
 
-// New returns an empty file system.
 func New() *FS {
 	return &FS{
 		names: make(map[string]*inode), durable: make(map[string]*inode), dirs: make(map[string]bool),
@@ -122,7 +115,6 @@ func (s *FS) ask(op Op) error {
 	return nil
 }
 
-// Open opens or creates a file.
 func (s *FS) Open(name string, flag int) (disk.File, error) {
 	name = filepath.Clean(name)
 	if err := s.ask(Op{Kind: Open, Name: name}); err != nil {
@@ -179,7 +171,6 @@ func (s *FS) Remove(name string) error {
 	return nil
 }
 
-// List returns the names of the files in a folder, sorted.
 func (s *FS) List(dir string) ([]string, error) {
 	dir = filepath.Clean(dir)
 	if err := s.ask(Op{Kind: List, Name: dir}); err != nil {

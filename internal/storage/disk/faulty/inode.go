@@ -45,7 +45,6 @@ func (n *inode) changed(begin, end int64) {
 	}
 }
 
-// sector returns the part of b that lies in sector i.
 func sector(b []byte, i int64) []byte {
 	size := int64(len(b))
 	return b[min(i*sectorBytes, size):min((i+1)*sectorBytes, size)]
@@ -64,7 +63,6 @@ func (n *inode) resize(size int64) {
 	n.sizes = append(n.sizes, size)
 }
 
-// write writes p at offset and extends the file if necessary.
 func (n *inode) write(p []byte, offset int64) {
 	end := offset + int64(len(p))
 	n.resize(max(end, int64(len(n.now))))
@@ -72,7 +70,6 @@ func (n *inode) write(p []byte, offset int64) {
 	n.changed(offset, end)
 }
 
-// sync makes dirty sectors durable.
 func (n *inode) sync() {
 	n.sizes = nil
 	size := len(n.now)
@@ -88,10 +85,6 @@ func (n *inode) sync() {
 	clear(n.dirty)
 }
 
-// lose simulates a failed sync, after which dirty sectors count as clean.
-func (n *inode) lose() { clear(n.dirty) }
-
-// file is an open file.
 type file struct {
 	fs       *FS
 	name     string
@@ -99,7 +92,6 @@ type file struct {
 	readOnly bool
 }
 
-// errWritable is the error of writing to a file that was opened for reading.
 var errWritable = errors.New("not opened to be written")
 
 func (f *file) ReadAt(p []byte, offset int64) (int, error) {
@@ -146,7 +138,7 @@ func (f *file) Sync() error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
 	if err != nil {
-		f.node.lose()
+		clear(f.node.dirty) // after a failed sync, dirty sectors count as clean
 		return err
 	}
 	f.node.sync()

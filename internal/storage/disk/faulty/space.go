@@ -57,7 +57,6 @@ func (s *FS) Reserve(name string, size int64) error {
 	return nil
 }
 
-// Exists reports whether there is a file with that name.
 func (s *FS) Exists(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
