@@ -113,7 +113,6 @@ func (n *Node) OnHandoff(service string, h Handoff) error {
 // drain timeout.
 type whileSenderLives struct{ node *Node }
 
-// Register implements rpc.Registrar.
 func (w whileSenderLives) Register(h *rpc.Handler) error {
 	if serve := h.Serve; rpcstate.OfSpec(h.Spec).Stream {
 		h.Serve = func(ctx context.Context, stream any) (any, error) {

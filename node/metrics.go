@@ -55,7 +55,6 @@ func (n *Node) collect(s *metrics.Sink) {
 	}
 }
 
-// collectState adds the gauges.
 func (n *Node) collectState(s *metrics.Sink) {
 	s.Family("meshnode_info", "Always 1. The labels name the node, its cluster and its zone, for joins with other metrics.", "name", "cluster", "zone")
 	s.Gauge(1, n.cfg.Name, n.cfg.Cluster, n.cfg.Zone)
@@ -97,7 +96,6 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// collectGossip writes the gossip metrics to s.
 func (n *Node) collectGossip(s *metrics.Sink) {
 	cluster := n.router.Cluster()
 	if cluster == nil {

@@ -21,7 +21,6 @@ func FromSlog(log *slog.Logger) zerolog.Logger { return zerolog.New(&slogWriter{
 // slogWriter turns lines of JSON, as zerolog writes them, into records.
 type slogWriter struct{ to slog.Handler }
 
-// Write implements io.Writer.
 func (w *slogWriter) Write(line []byte) (int, error) { return w.WriteLevel(zerolog.NoLevel, line) }
 
 // WriteLevel implements zerolog.LevelWriter. zerolog reports its errors on stderr.

@@ -152,7 +152,6 @@ func (m mesh) stream(ctx context.Context, method rpc.Stream[[]byte, []byte], nod
 
 func noReply([]byte) error { return state.ErrMalformed }
 
-// Send implements replica.Network.
 func (m mesh) Send(ctx context.Context, node string, packet []byte) error {
 	if len(packet) <= min(m.maxBody, wire.MaxInline) { // the limit of a one-way call
 		return raftMethod.Notify(ctx, m.caller, &packet, rpc.Peer(node), rpc.Timeout(m.timeout))
@@ -160,7 +159,6 @@ func (m mesh) Send(ctx context.Context, node string, packet []byte) error {
 	return m.stream(ctx, largeRaftStream, node, packet, nil, noReply)
 }
 
-// SendSnapshot implements replica.Network.
 func (m mesh) SendSnapshot(ctx context.Context, node string, packet []byte, dump func(send func([]byte) error) error) error {
 	return m.stream(ctx, snapshotStream, node, packet, dump, noReply)
 }

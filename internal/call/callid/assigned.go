@@ -3,7 +3,6 @@ package callid
 // Origin says who chose the id of a call, and so whether its caller may change it.
 type Origin uint8
 
-// The origins of an id.
 const (
 	Generated Origin = iota // by the caller, which may replace or omit it
 	Derived                 // by a Parent; it may be omitted, but not replaced

@@ -15,7 +15,6 @@ import (
 // an error instead of terminating a library goroutine.
 type IsolatedCaller struct{ rpc.Caller }
 
-// Invoke implements rpc.Caller.
 func (c IsolatedCaller) Invoke(ctx context.Context, call *rpc.Call) error {
 	done := make(chan error, 1)
 	go GuardTo(
@@ -62,7 +61,6 @@ func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
 	return s, err
 }
 
-// Policies returns the balancing policies that rpc.Any accepts.
 func Policies() []rpc.Balancer {
 	return []rpc.Balancer{rpc.RoundRobin, rpc.Random, rpc.Weighted, rpc.LeastLoaded, rpc.ZoneFirst}
 }

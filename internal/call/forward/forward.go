@@ -83,7 +83,6 @@ type Reply struct {
 	Answers []Answer `json:"answers"`
 }
 
-// Answer is one node's answer.
 type Answer struct {
 	Node        string   `json:"node"`
 	Body        []byte   `json:"body"` // the encoded reply, if Code is OK

@@ -23,7 +23,6 @@ type Error struct {
 	Of string
 }
 
-// Error implements error.
 func (e *Error) Error() string {
 	switch {
 	case e.Of != "" && e.Exited:
@@ -85,7 +84,6 @@ func (e *Error) methodText() string {
 // which recovers them itself.
 type Unguarded struct{ Err error }
 
-// Error implements error.
 func (u Unguarded) Error() string { return u.Err.Error() }
 
 // GuardTo runs the application code f and passes its results to then, exactly once and on the same
@@ -158,7 +156,6 @@ func UnboundedText(err error) string {
 	return fmt.Sprintf("an error (%s) that unwraps without end", TypeOf(err))
 }
 
-// TypeOf returns the name of err's type, with a note if err is a nil pointer.
 func TypeOf(err error) string {
 	name := fmt.Sprintf("%T", err)
 	if v := reflect.ValueOf(err); v.Kind() == reflect.Pointer && v.IsNil() {

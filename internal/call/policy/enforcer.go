@@ -35,7 +35,6 @@ func (e *Enforcer) Set(p *Policy) {
 	}
 }
 
-// Enabled reports whether there is a policy.
 func (e *Enforcer) Enabled() bool { return e.policy.Load() != nil }
 
 // Restricts reports whether a policy applies to the caller.

@@ -23,7 +23,6 @@ type ServerContext[I any] struct {
 	Runs Runs
 }
 
-// Value implements context.Context.
 func (c *ServerContext[I]) Value(key any) any {
 	switch key {
 	case InfoKey{}:

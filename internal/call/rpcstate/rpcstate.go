@@ -21,17 +21,12 @@ func (h *ErrorHolder) ofError() *ErrorState       { return &h.state }
 func (h *HandlerHolder) ofHandler() *HandlerState { return &h.state }
 func (h *InfoHolder) ofInfo() *InfoState          { return &h.state }
 
-// OfHandler returns the state of an *rpc.Handler.
 func OfHandler(h interface{ ofHandler() *HandlerState }) *HandlerState { return h.ofHandler() }
 
-// OfSpec returns the state of an *rpc.Spec.
 func OfSpec(spec interface{ ofSpec() *Descriptor }) *Descriptor { return spec.ofSpec() }
 
-// OfCall returns the state of an *rpc.Call.
 func OfCall(call interface{ ofCall() *CallState }) *CallState { return call.ofCall() }
 
-// OfError returns the state of an *rpc.Error.
 func OfError(err interface{ ofError() *ErrorState }) *ErrorState { return err.ofError() }
 
-// OfInfo returns the state of an *rpc.Info.
 func OfInfo(info interface{ ofInfo() *InfoState }) *InfoState { return info.ofInfo() }

@@ -151,7 +151,6 @@ func (s *InfoState) Key() string {
 	return s.key
 }
 
-// SetKey sets the call's key.
 func (s *InfoState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
 
 // BorrowKey sets the call's key without copying it. key must not change until the handler returns.
@@ -159,10 +158,8 @@ func (s *InfoState) BorrowKey(key []byte) {
 	s.key, s.keyBorrowed = unsafe.String(unsafe.SliceData(key), len(key)), true
 }
 
-// SetRefused implements rpc.Info.SetRefused.
 func (s *InfoState) SetRefused() { s.refused = true }
 
-// Refused reports whether SetRefused was called.
 func (s *InfoState) Refused() bool { return s.refused }
 
 // CancelCall cancels the call that ctx belongs to, as if its caller had. It does nothing if ctx is

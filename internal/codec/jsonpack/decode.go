@@ -33,7 +33,6 @@ func ToJSON(b []byte) (json.RawMessage, error) {
 // document decodes a msgpack value of any kind into JSON.
 type document struct{ text []byte }
 
-// DecodeMsgpack implements msgpack.CustomDecoder.
 func (d *document) DecodeMsgpack(dec *msgpack.Decoder) (err error) {
 	r := reader{dec: dec}
 	d.text, err = r.value(nil)

@@ -15,13 +15,11 @@ type PathError struct {
 	Err  error
 }
 
-// Error implements error.
 func (e *PathError) Error() string { return e.Path() + ": " + e.Err.Error() }
 
 // Path returns the path. It consists of field names, indexes and keys.
 func (e *PathError) Path() string { return strings.TrimPrefix(e.path, ".") }
 
-// Unwrap returns the error without its path.
 func (e *PathError) Unwrap() error { return e.Err }
 
 // at prepends step, such as ".Name" or "[3]", to the error's path. It returns the size and syntax
@@ -77,7 +75,6 @@ func typeError(code byte, want string) error {
 	return fmt.Errorf("%s where %s goes", kindOf(code), want)
 }
 
-// kindOf returns the kind of a value that begins with code.
 func kindOf(code byte) string {
 	switch {
 	case code < 0x80 || code >= 0xe0 || code >= 0xcc && code <= 0xd3:

@@ -142,7 +142,6 @@ func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
 
 var errUnsupported = errors.New("cannot travel")
 
-// plan returns the plan for t's kind.
 func (c *compiler) plan(t reflect.Type) (*node, error) {
 	if t == reflect.TypeFor[time.Time]() {
 		return &node{op: opTime, typ: t, plain: true}, nil

@@ -36,7 +36,6 @@ type reader struct {
 	arenaSize int // size of the latest arena
 }
 
-// end returns an error if any input is left.
 func (r *reader) end() error {
 	if r.pos != len(r.buf) {
 		return wire.ErrTrailing

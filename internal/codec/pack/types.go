@@ -47,7 +47,6 @@ type Types struct {
 	nodes sync.Map // of reflect.Type to *node
 }
 
-// New returns an empty set of plans.
 func New(cfg Config) *Types { return &Types{cfg: cfg} }
 
 // Check returns an error, with the Go path of the field, if values of type t cannot be encoded. It
@@ -59,7 +58,6 @@ func (ts *Types) Check(t reflect.Type) error {
 	return err
 }
 
-// node returns the plan of t.
 func (ts *Types) node(t reflect.Type) (*node, error) {
 	if n, ok := ts.nodes.Load(t); ok {
 		return n.(*node), nil

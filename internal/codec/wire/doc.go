@@ -13,14 +13,6 @@
 // frame does. Parse allocates only the list of the user's metadata. The strings in a Header alias
 // the frame.
 //
-// Build a frame by appending. Begin reserves the length, an Append function writes the header, the
-// caller appends the body, and End fills in the length.
-//
-//	buf, at := wire.Begin(buf)
-//	buf = wire.AppendReply(buf, id, code, &wire.Meta{Partition: wire.NoPartition})
-//	buf = append(buf, body...)
-//	buf = wire.End(buf, at)
-//
 // All functions are pure and safe for concurrent use. Every parser accepts untrusted input. It
 // returns one of the package's errors, never panics, and allocates no more than in proportion to
 // the length of the input.

@@ -9,7 +9,6 @@ import (
 // Kind is the first number of a header. MessagePack-RPC also uses 0, 1 and 2.
 type Kind uint8
 
-// The kinds of frames.
 const (
 	KindCall Kind = iota
 	KindReply
@@ -133,7 +132,6 @@ func AppendCancel(dst []byte, id, code uint64) []byte {
 // AppendPing appends a ping. The answer is a pong with the same number.
 func AppendPing(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPing, n) }
 
-// AppendPong appends the answer to a ping.
 func AppendPong(dst []byte, n uint64) []byte { return appendNumbers(dst, KindPong, n) }
 
 // AppendGoAway appends the header of a goaway: calls with an ID above lastID have not been executed
@@ -216,7 +214,6 @@ func (c *cursor) finish(frame []byte, extra int) ([]byte, error) {
 	return nil, c.err
 }
 
-// PeekKind reads only the kind of a frame.
 func PeekKind(frame []byte) (Kind, error) {
 	if len(frame) >= 2 && frame[0]&0xf0 == 0x90 && frame[1] < byte(kindCount) {
 		return Kind(frame[1]), nil

@@ -32,7 +32,6 @@ type Hello struct {
 	ConnWindow uint64
 }
 
-// AppendHello appends the header of a hello, with its map.
 func AppendHello(dst []byte, h *Hello) []byte {
 	dst = AppendUint(append(dst, 0x93, byte(KindHello)), h.Version)
 	strs := [...]struct{ key, value string }{

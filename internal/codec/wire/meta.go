@@ -178,7 +178,6 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	return slices.Replace(dst, at, at+1, AppendMapHeader(head[:0], n)...)
 }
 
-// appendBytes appends b as a msgpack string.
 func appendBytes(dst, b []byte) []byte {
 	return append(appendStrHeader(dst, len(b)), b...)
 }

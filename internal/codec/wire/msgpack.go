@@ -14,12 +14,10 @@ var (
 	// ErrMalformed means that a value has the wrong type or range, or an array the wrong length.
 	ErrMalformed = errors.New("wire: malformed input")
 	// ErrTooDeep means that arrays and maps are nested deeper than the limit.
-	ErrTooDeep = errors.New("wire: nested too deep")
-	// ErrTrailing means that more bytes follow a complete value.
+	ErrTooDeep  = errors.New("wire: nested too deep")
 	ErrTrailing = errors.New("wire: bytes after the end of the value")
 	// ErrLength means that a declared length exceeds the rest of the input.
-	ErrLength = errors.New("wire: declared length exceeds the input")
-	// ErrUnknownKind means that the first number of a frame is not a known kind.
+	ErrLength      = errors.New("wire: declared length exceeds the input")
 	ErrUnknownKind = errors.New("wire: unknown frame kind")
 	// ErrHeaderTooLarge means that the header exceeds MaxHeader bytes or MaxPairs user pairs.
 	ErrHeaderTooLarge = errors.New("wire: frame header too large")
@@ -57,12 +55,10 @@ func AppendInt(dst []byte, v int64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, 0xd3), uint64(v))
 }
 
-// AppendFloat64 appends f as a 64-bit float.
 func AppendFloat64(dst []byte, f float64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, 0xcb), math.Float64bits(f))
 }
 
-// AppendStr appends s as a msgpack string.
 func AppendStr(dst []byte, s string) []byte {
 	return append(appendStrHeader(dst, len(s)), s...)
 }
@@ -79,7 +75,6 @@ func appendStrHeader(dst []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(dst, 0xdb), uint32(n))
 }
 
-// AppendMapHeader appends the header of a map of n pairs.
 func AppendMapHeader(dst []byte, n int) []byte {
 	if n < 16 {
 		return append(dst, 0x80|byte(n))
@@ -90,7 +85,6 @@ func AppendMapHeader(dst []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(dst, 0xdf), uint32(n))
 }
 
-// AppendArrayHeader appends the header of an array of n elements.
 func AppendArrayHeader(dst []byte, n int) []byte {
 	if n < 16 {
 		return append(dst, 0x90|byte(n))
@@ -236,5 +230,4 @@ func (c *cursor) isStr() bool {
 	return b >= 0xa0 && (b < 0xc0 || (b >= 0xc4 && b <= 0xc6) || (b >= 0xd9 && b <= 0xdb))
 }
 
-// skip skips one value of any type.
 func (c *cursor) skip() { c.value(headerDepth) }

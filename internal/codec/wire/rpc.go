@@ -120,18 +120,14 @@ func Uint(b []byte) (u uint64, ok bool) {
 	return uint64(f), true
 }
 
-// IsNil reports whether b is nil in msgpack.
 func IsNil(b []byte) bool { return len(b) == 1 && b[0] == nilByte }
 
-// IsBin reports whether b begins with a binary value.
 func IsBin(b []byte) bool { return len(b) > 0 && b[0] >= 0xc4 && b[0] <= 0xc6 }
 
 const nilByte = 0xc0
 
-// AppendNil appends the msgpack value nil.
 func AppendNil(dst []byte) []byte { return append(dst, nilByte) }
 
-// AppendBool appends a boolean.
 func AppendBool(dst []byte, b bool) []byte {
 	if b {
 		return append(dst, 0xc3)
@@ -164,7 +160,6 @@ func AppendRPCError(dst []byte, kind byte, text string) []byte {
 	return AppendStr(append(AppendArrayHeader(dst, 2), kind), text)
 }
 
-// Bool returns the value of b if it is a boolean.
 func Bool(b []byte) (v, ok bool) {
 	if len(b) != 1 {
 		return false, false

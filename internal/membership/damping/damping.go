@@ -102,7 +102,6 @@ func (d *Damper) addLocked(e failure) {
 	delete(d.returnedAt, e.name)
 }
 
-// forgetLocked drops the failures that are too old to count.
 func (d *Damper) forgetLocked(now time.Time) {
 	old := 0
 	for old < len(d.failures) && now.Sub(d.failures[old].at) > d.stablePeriod()+max(d.maxWait, 0) {

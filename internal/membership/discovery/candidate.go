@@ -50,7 +50,6 @@ type candidates struct {
 	addrs []netip.AddrPort // the hints
 }
 
-// hints returns a copy of the addresses kept for the next join round.
 func (c *candidates) hints() []netip.AddrPort {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -336,7 +336,6 @@ func (d *search) logRetry(err error) {
 	}
 }
 
-// targetKinds describes the targets of a round, for the log.
 func (c *Controller) targetKinds() string {
 	switch {
 	case len(c.join.known) == 0:

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// Errors for use within this package.
 var (
 	// ErrForeignCluster means that the process at an address other than a seed's failed
 	// checkSameCluster. It may belong to another cluster with the same name.
@@ -70,7 +69,6 @@ func (e *seedError) Unwrap() error { return e.err }
 // seedErrors are the errors of all seeds and known peers in one failed round. It is never empty.
 type seedErrors []*seedError
 
-// shownErrors is how many errors seedErrors.Error includes.
 const shownErrors = 8
 
 // Error implements error. It lists the first few errors in one line.

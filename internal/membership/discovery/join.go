@@ -121,7 +121,6 @@ func (j *joiner) forget(result chan error) {
 	delete(j.waiters, result)
 }
 
-// status reports whether the search is active, and whether it has succeeded.
 func (j *joiner) status() (active, done bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -148,14 +147,12 @@ func (j *joiner) deferJoin(d time.Duration) {
 	j.deferredUntil = time.Now().Add(d)
 }
 
-// deferred reports whether the period set by deferJoin is still running.
 func (j *joiner) deferred() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return time.Now().Before(j.deferredUntil)
 }
 
-// succeed makes all waiting Join calls return nil.
 func (j *joiner) succeed() {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -24,7 +24,6 @@ const (
 	memberDown                  // the seed cannot connect either: the member has crashed or is paused
 )
 
-// linkResult is the final state of one member's link.
 type linkResult struct {
 	member listedMember
 	state  linkState

@@ -16,7 +16,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// Limits for contacting other processes.
 const (
 	maxContacts      = 8 // concurrent probes or replaceMember calls; also heal's batch size
 	MaxPushPullTries = 4 // attempts of a repeated push/pull with one process

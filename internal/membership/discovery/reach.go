@@ -220,7 +220,6 @@ func (l *reachLimiter) begin(name string, host netip.Addr, now time.Time) bool {
 	return true
 }
 
-// end completes an attempt and records whether it failed.
 func (l *reachLimiter) end(name string, host netip.Addr, failed bool, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

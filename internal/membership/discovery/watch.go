@@ -16,7 +16,6 @@ const restartWindow = 5 * time.Minute
 // maxBeacons limits the beacons sent per watch interval.
 const maxBeacons = 64
 
-// watchInterval is the time between two calls of watchRestarts.
 func (c *Controller) watchInterval() time.Duration { return 2 * c.tune.ProbeInterval }
 
 // watchRestarts looks for restarted members at their old addresses. A member that restarts without

@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/membership"
 )
 
-// Errors of Cluster methods.
 var (
 	// ErrNotRunning means that a method was called before Start or after Stop, or Start twice.
 	ErrNotRunning = swim.ErrStopped
@@ -230,7 +229,6 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	}
 }
 
-// hasLeft reports whether Leave was called.
 func (c *Cluster) hasLeft() bool {
 	c.life.mu.Lock()
 	defer c.life.mu.Unlock()

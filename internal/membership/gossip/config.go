@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// Config describes this node and how it finds its cluster.
 type Config struct {
 	// Name is the node's name, unique in the cluster. It is 1 to 128 bytes of printable ASCII
 	// without spaces and slashes.
@@ -37,7 +36,6 @@ type Config struct {
 	// must not be an unspecified address.
 	Advertise netip.AddrPort
 
-	// Join specifies how the node finds its cluster, and when it bootstraps one.
 	Join member.JoinConfig
 	// Identify asks the process at addr over the mesh protocol for its identity. If the peer
 	// refuses because of its cluster, gossip key or protocol version, the error wraps
@@ -50,7 +48,6 @@ type Config struct {
 	// tested and unreachable nodes can join.
 	Reach func(ctx context.Context, addr netip.AddrPort, req member.ReachRequest) (member.ReachReply, error)
 
-	// Profile is LAN if unset.
 	Profile membership.Profile
 	// GossipKey encrypts gossip: 16, 24 or 32 bytes, or nil for no encryption. The caller must not
 	// change the bytes.
@@ -63,9 +60,7 @@ type Config struct {
 	// minutes, and a negative value disables damping.
 	Damping time.Duration
 
-	// Events are the callbacks for changes to the cluster and to this node's status.
 	Events Events
-	// Logger receives the log. The zero value discards it.
 	Logger zerolog.Logger
 	// RandSeed makes the order of seeds and the jitter of retries repeatable.
 	RandSeed uint64

@@ -24,7 +24,6 @@ func (c *Cluster) damp(wait time.Duration) {
 // is held down: it should own no keys until then. The result is zero if it never was.
 func (c *Cluster) DampedUntil() time.Time { return c.damping.Until() }
 
-// flappingBacklog is how many returned members may be queued for dampLoop.
 const flappingBacklog = 64
 
 // dampingNotifiers is how many members, the first by name, send a hold-down to a returned member.

@@ -66,7 +66,6 @@ func (d delegate) OnUpdate(n swim.Node) {
 	}
 }
 
-// set records a new or changed live member.
 func (d delegate) set(m member.Info) {
 	now := time.Now()
 	if old, live := d.c.roster.Get(m.Name); live && old.Boot != m.Boot && old.State != membership.StateDraining {

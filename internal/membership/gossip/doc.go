@@ -1,9 +1,5 @@
 // Package gossip runs the membership protocol for one node: SWIM (hashicorp/memberlist) on the port
 // that the node shares with its other traffic.
-//
-// A Cluster finds the other members, tracks joins, leaves and failures, and publishes the result as
-// immutable snapshots.
-//
 // All methods are safe for concurrent use. Errors that this package does not declare, such as
 // ErrNameTaken, are those of package membership.
 //

@@ -53,8 +53,6 @@ func (c *Cluster) Joined() bool { return c.discovery.Joined() }
 // bootstraps one. That happens if it has no address to try, or has found only joining nodes.
 func (c *Cluster) Listening() bool { return c.discovery.Listening() }
 
-// JoinError returns why the latest round of join attempts failed. It is nil before the first round
-// completes and after this node has joined.
 func (c *Cluster) JoinError() error { return c.discovery.JoinError() }
 
 // PermanentJoinError returns the part of JoinError that retrying will not fix, such as

@@ -41,8 +41,6 @@ func (o *ownMeta) bytes() []byte {
 	return o.encoded
 }
 
-// SetState changes the state that this node publishes, for example to StateDraining. See
-// UpdateMeta.
 func (c *Cluster) SetState(s membership.State) error {
 	return c.UpdateMeta(func(m *member.Meta) { m.State = s })
 }

@@ -49,7 +49,6 @@ func (c *Cluster) Ping(name string) bool {
 	return live && c.running() && c.list.Ping(m.Name, m.Addr) == nil
 }
 
-// udpBlocked reports whether any live member is reachable only by TCP.
 func (c *Cluster) udpBlocked() bool { return len(c.updates.packetLoss.members(c.roster)) > 0 }
 
 // addPacketLoss records that a live member is reachable only by TCP.
@@ -85,7 +84,6 @@ func (c *Cluster) recheckPacketLoss(report *lossReport, rnd *rand.Rand) bool {
 	return len(left) > 0
 }
 
-// lossReport is the state of logPacketLoss.
 type lossReport struct {
 	checks int       // consecutive checks that found TCP-only members
 	at     time.Time // when the last warning was logged; zero if UDP has recovered since

@@ -18,7 +18,6 @@ const suspicionBacklog = 64
 // suspicionFanout is how many members are sent a suspicion directly.
 const suspicionFanout = 3
 
-// suspicion identifies a process that was reported with Suspect.
 type suspicion struct {
 	name string
 	boot uint64
@@ -37,7 +36,6 @@ func (c *Cluster) Suspect(name string, boot uint64) {
 	}
 }
 
-// suspectLoop filters the calls of Suspect and passes the rest to memberlist.
 func (c *Cluster) suspectLoop() {
 	reported := make(map[suspicion]time.Time)
 	random := c.random(forSuspicions)
@@ -81,7 +79,6 @@ func (c *Cluster) gossipSuspicion(m member.Info, random *rand.Rand) {
 	}
 }
 
-// Limits on sweeps.
 const (
 	sweepThreshold   = 3  // failures since the last sweep that trigger a new one
 	maxSweepMembers  = 64 // members checked in one sweep

@@ -75,7 +75,6 @@ func (q *updateQueue) add(kinds updateKind) {
 	}
 }
 
-// addJoin records that this node has joined through contact.
 func (q *updateQueue) addJoin(contact member.Identity) {
 	q.mu.Lock()
 	q.pending.contact = contact
@@ -83,7 +82,6 @@ func (q *updateQueue) addJoin(contact member.Identity) {
 	q.add(clusterJoined)
 }
 
-// addReturned records that a departed process has returned.
 func (q *updateQueue) addReturned(name string) {
 	q.mu.Lock()
 	if len(q.pending.returned) < maxPendingUpdates {

@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Op is the operation of a Request.
 type Op string
 
 // The operations. The last three are the steps of a rotation, and are idempotent.
@@ -63,7 +62,6 @@ type State struct {
 	Ballot uint64
 }
 
-// IDs returns the ids of the keys.
 func (s State) IDs() (ids []string) {
 	for _, key := range s.Keys {
 		ids = append(ids, ID(key))

@@ -21,8 +21,7 @@ var (
 	// ErrLoopback means that only one of this node and the member that it wants to join advertises
 	// a loopback address.
 	ErrLoopback = errors.New("membership: the advertised address is a loopback address")
-	// ErrSeed means that a text is not a seed address.
-	ErrSeed = errors.New("membership: bad seed")
+	ErrSeed     = errors.New("membership: bad seed")
 )
 
 // NameTakenError is an membership.ErrNameTaken that identifies the process holding the name.
@@ -32,11 +31,9 @@ type NameTakenError struct {
 	Boot uint64         // of the other process; see BootTime
 }
 
-// Error implements error.
 func (e *NameTakenError) Error() string {
 	return fmt.Sprintf("%v: %q is a live node at %v, started %s", membership.ErrNameTaken, e.Name, e.Addr,
 		BootTime(e.Boot).UTC().Format("2006-01-02T15:04:05Z"))
 }
 
-// Is makes errors.Is(err, membership.ErrNameTaken) true.
 func (e *NameTakenError) Is(target error) bool { return target == membership.ErrNameTaken }

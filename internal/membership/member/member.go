@@ -26,7 +26,6 @@ const (
 
 var healthNames = [...]string{"alive", "suspect", "dead", "left"}
 
-// String returns "alive", "suspect", "dead" or "left".
 func (h Health) String() string {
 	if int(h) < len(healthNames) {
 		return healthNames[h]
@@ -34,7 +33,6 @@ func (h Health) String() string {
 	return fmt.Sprintf("health(%d)", uint8(h))
 }
 
-// MarshalText implements encoding.TextMarshaler.
 func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
 // Info is one process of the cluster as this node knows it.
@@ -84,7 +82,6 @@ type Snapshot struct {
 	Digest uint64
 }
 
-// Find returns the member with this name, and whether there is one.
 func (s *Snapshot) Find(name string) (Info, bool) {
 	i, ok := slices.BinarySearchFunc(s.Members, name, func(m Info, name string) int {
 		return strings.Compare(m.Name, name)

@@ -19,7 +19,6 @@ const metaLimit = 512
 // metadata for 55 services.
 const MaxZone = 128
 
-// Limits of Meta.Weight.
 const (
 	minWeight = 0.1
 	maxWeight = 100
@@ -73,7 +72,6 @@ type Services string
 
 const serviceBytes = 5
 
-// NewServices returns the set of the services with these names.
 func NewServices(names ...string) Services {
 	ids := make([]uint64, len(names))
 	for i, name := range names {
@@ -119,7 +117,6 @@ func (s Services) All() iter.Seq2[uint64, bool] {
 	}
 }
 
-// Len returns how many services are in the set.
 func (s Services) Len() int { return len(s) / serviceBytes }
 
 // Has reports whether the service with this id is in the set, and whether it is available.
@@ -144,7 +141,6 @@ func (s Services) Valid() bool {
 	return len(s)%serviceBytes == 0
 }
 
-// validate returns an error that wraps ErrBadMeta if a field is out of range.
 func (m *Meta) validate() error {
 	if w := m.Weight; math.IsNaN(w) || w < minWeight || w > maxWeight {
 		return fmt.Errorf("%w: weight %v is not within %v to %v", ErrBadMeta, w, minWeight, maxWeight)
@@ -158,7 +154,6 @@ func (m *Meta) validate() error {
 	return nil
 }
 
-// zoneProblem returns why a zone name is invalid, or "" if it is valid.
 func zoneProblem(zone string) string {
 	for _, r := range zone {
 		if r < ' ' || r == 0x7f || r == '\uFFFD' {

@@ -44,7 +44,6 @@ const (
 	ReachBusy                             // not tried: too many attempts in progress, or failed recently
 )
 
-// String describes the result.
 func (r Reachability) String() string {
 	switch r {
 	case ReachOK:

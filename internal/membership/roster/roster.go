@@ -28,7 +28,6 @@ type Roster struct {
 	digest   uint64
 }
 
-// New returns an empty Roster.
 func New() *Roster {
 	return &Roster{live: map[string]*member.Info{}, addrOf: map[netip.AddrPort]*member.Info{}, departed: map[string]departure{}}
 }
@@ -86,7 +85,6 @@ func (r *Roster) vacateLocked(m *member.Info) {
 	}
 }
 
-// At returns the live member at an address.
 func (r *Roster) At(addr netip.AddrPort) (member.Info, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,7 +111,6 @@ func (r *Roster) Members() []member.Info {
 	return members
 }
 
-// Get returns the live member with this name.
 func (r *Roster) Get(name string) (member.Info, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,7 +163,6 @@ func (r *Roster) HasHost(addr netip.Addr) bool {
 	return slices.ContainsFunc(r.sorted, func(m *member.Info) bool { return m.Addr.Addr() == addr })
 }
 
-// Addrs returns the addresses of the live members.
 func (r *Roster) Addrs() map[netip.AddrPort]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

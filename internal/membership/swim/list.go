@@ -48,7 +48,6 @@ type Node struct {
 	Health      member.Health
 }
 
-// Live reports whether the member is alive or suspect.
 func (n *Node) Live() bool {
 	return n.Health == member.HealthAlive || n.Health == member.HealthSuspect
 }
@@ -201,14 +200,12 @@ func (l *List) MuteLog() { l.log.muted.Store(true) }
 
 func (l *List) stopped() bool { return l.transport.ctx.Err() != nil }
 
-// Stats holds the counters of a List. See gossip.Stats.
 type Stats struct {
 	PacketsSent, PacketsReceived uint64
 	BytesSent, BytesReceived     uint64
 	HealthScore                  int // 0 is healthy; the probe interval is multiplied by HealthScore+1
 }
 
-// Stats returns the current counters.
 func (l *List) Stats() Stats {
 	t := l.transport
 	return Stats{

@@ -64,7 +64,6 @@ func (s *connSet) close() {
 	}
 }
 
-// stream is a connection of a connSet.
 type stream struct {
 	net.Conn
 	set     *connSet

@@ -50,7 +50,6 @@ type Logger struct {
 // logPeriod is the minimum time between two log lines with the same key.
 const logPeriod = 10 * time.Second
 
-// NewLogger returns a Logger that allows each key once in 10 s.
 func NewLogger(log zerolog.Logger) *Logger {
 	return &Logger{Logger: log, Throttle: Throttle{Period: logPeriod}}
 }

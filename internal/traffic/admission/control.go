@@ -150,7 +150,6 @@ func (l *Limiter) collectLocked(light bool) (ratio float64, typical time.Duratio
 	return math.Exp2(excess / known / octave), typical
 }
 
-// countLocked returns the number of calls in the window.
 func (l *Limiter) countLocked() int {
 	var sum uint64
 	for _, c := range l.classes {

@@ -1,15 +1,6 @@
 // Package admission limits how many calls of a service run at the same time. It adapts the limit to
 // the observed latency and rejects excess calls immediately.
 //
-//	limiter := admission.New(admission.Config{}) // one for each service
-//	class := limiter.Class()                     // one for each method, made once
-//
-//	ok, retryAfter := class.Acquire(admission.Default)
-//	if !ok {
-//		return exhausted(retryAfter)
-//	}
-//	defer func() { class.Release(time.Since(start), took, admission.Done) }()
-//
 // # Algorithm
 //
 // Each class of calls has a baseline, which is its latency without load. Every 20 ms the latencies
@@ -60,12 +51,6 @@
 // Some methods are either very fast or very slow. If the share of slow calls grows, such a method
 // looks loaded until the next light windows or probes adjust its baseline. The limit never falls
 // below four concurrent calls (Config.Min).
-//
-// # Cost
-//
-// A call costs 7 ns and no allocation, or 46 ns if two processors use one class all the time. A
-// caller that does not measure times already also needs two clock readings, 60 ns in all.
-// docs/concepts/decisions.md compares this with a library's limiter.
 //
 // # Concurrency and failures
 //

@@ -23,14 +23,12 @@ const priorities = 3
 // Outcome says how to interpret the latency of a call.
 type Outcome uint8
 
-// Outcomes.
 const (
 	Done    Outcome = iota // the handler ran, so the latency is sampled
 	Late                   // the caller had timed out or cancelled, which counts as overload
 	Ignored                // rejected or failed early, so the latency is not sampled
 )
 
-// Defaults of Config.
 const (
 	DefaultMin     = 4
 	DefaultInitial = 64
@@ -64,7 +62,6 @@ type Limiter struct {
 	control
 }
 
-// New returns a limiter with its initial limit.
 func New(cfg Config) *Limiter {
 	l := &Limiter{control: control{cfg: cfg.withDefaults()}}
 	l.limit = float64(l.cfg.Initial)

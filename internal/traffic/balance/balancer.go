@@ -44,10 +44,8 @@ const golden = 0x9e3779b97f4a7c15
 // RoundRobin picks the nodes one after the other.
 type RoundRobin struct{}
 
-// Name implements Balancer.
 func (RoundRobin) Name() string { return "round-robin" }
 
-// Pick implements Balancer.
 func (RoundRobin) Pick(s *Set, turn uint64, _ time.Duration) int {
 	return int(turn % uint64(len(s.Nodes)))
 }
@@ -55,10 +53,8 @@ func (RoundRobin) Pick(s *Set, turn uint64, _ time.Duration) int {
 // Random picks any node with equal probability.
 type Random struct{}
 
-// Name implements Balancer.
 func (Random) Name() string { return "random" }
 
-// Pick implements Balancer.
 func (Random) Pick(s *Set, turn uint64, _ time.Duration) int {
 	return int(mix(turn) % uint64(len(s.Nodes)))
 }
@@ -67,10 +63,8 @@ func (Random) Pick(s *Set, turn uint64, _ time.Duration) int {
 // the multiples of the golden ratio modulo 1, which fill the range from 0 to 1 evenly.
 type Weighted struct{}
 
-// Name implements Balancer.
 func (Weighted) Name() string { return "weighted" }
 
-// Pick implements Balancer.
 func (Weighted) Pick(s *Set, turn uint64, _ time.Duration) int {
 	return s.at(float64(turn*golden>>11) / (1 << 53))
 }

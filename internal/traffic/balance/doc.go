@@ -1,13 +1,5 @@
 // Package balance picks a node for a call that several nodes could serve.
 //
-//	b := balance.ByName("least-loaded")
-//	set := balance.NewSet(nodes, "eu-1")
-//	i := b.Pick(set, turn, now)
-//	node := set.Nodes[i]
-//	node.Begin()
-//	…
-//	node.End(now, latency, failed)
-//
 // A [Node] holds one caller's statistics for one node: its calls in flight, their recent latency,
 // and the load that the node reports. A [Set] is the nodes to pick from. Make a new Set when
 // members change, but keep its Nodes. A [Balancer] is a balancing policy. Those of this package are

@@ -10,10 +10,8 @@ import (
 // Choices in Randomized Load Balancing, 2001).
 type LeastLoaded struct{}
 
-// Name implements Balancer.
 func (LeastLoaded) Name() string { return "least-loaded" }
 
-// Pick implements Balancer.
 func (LeastLoaded) Pick(s *Set, turn uint64, now time.Duration) int {
 	draw := mix(turn)
 	a, b := pickTwo(draw, len(s.Nodes))
@@ -47,10 +45,8 @@ const (
 	minSpillCalls = 4
 )
 
-// Name implements Balancer.
 func (ZoneFirst) Name() string { return "zone-first" }
 
-// Pick implements Balancer.
 func (ZoneFirst) Pick(s *Set, turn uint64, now time.Duration) int {
 	if len(s.local) == 0 || len(s.other) == 0 {
 		return LeastLoaded{}.Pick(s, turn, now)
@@ -66,7 +62,6 @@ func (ZoneFirst) Pick(s *Set, turn uint64, now time.Duration) int {
 	return near
 }
 
-// lessLoaded returns the less loaded of two random nodes from a list of indices.
 func (s *Set) lessLoaded(among []int, draw uint64, now time.Duration) int {
 	a, b := pickTwo(draw, len(among))
 	if s.Nodes[among[b]].Load(now) < s.Nodes[among[a]].Load(now) {
@@ -91,10 +86,8 @@ const (
 	minBound = 8
 )
 
-// Name implements Balancer.
 func (Bounded) Name() string { return "bounded" }
 
-// Pick implements Balancer.
 func (b Bounded) Pick(s *Set, _ uint64, _ time.Duration) int {
 	if s.Nodes[0].InFlight() < minBound {
 		return 0

@@ -35,7 +35,6 @@ func NewNode(name, zone string, weight float64) *Node {
 	return &Node{Name: name, Zone: zone, Weight: weight}
 }
 
-// Begin records the start of a call.
 func (n *Node) Begin() { n.inFlight.Add(1) }
 
 // Done records the completion of a call without sampling its latency.
@@ -67,7 +66,6 @@ func (n *Node) Report(now time.Duration, load uint32) {
 	n.reportedAt.Store(int64(now))
 }
 
-// InFlight returns the number of this caller's calls in flight to the node.
 func (n *Node) InFlight() int64 { return n.inFlight.Load() }
 
 func (n *Node) average() float64 { return math.Float64frombits(n.latency.Load()) }

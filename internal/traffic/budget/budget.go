@@ -1,9 +1,4 @@
 // Package budget limits how much load retries may add. It is a token bucket: each call deposits a
-// fraction of a token, and each retry withdraws one.
-//
-//	b := budget.New()
-//	b.Deposit(time.Since(start))         // with each call
-//	if b.Withdraw(time.Since(start)) { … } // before each retry or hedge
 //
 // The idea comes from Finagle's RetryBudget. Retries may add a fixed share of the calls to the
 // load, however many calls fail. A small constant rate comes on top, so that a node with few calls
@@ -93,7 +88,6 @@ func (b *Budget) Withdraw(now time.Duration) bool {
 	return true
 }
 
-// Left returns the number of remaining tokens.
 func (b *Budget) Left(now time.Duration) float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

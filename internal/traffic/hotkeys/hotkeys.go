@@ -154,7 +154,6 @@ func (s *Sketch) appendRates(all []Key, now time.Duration, service, node string)
 // Set holds the sketches of a node's services. The zero value is empty. It is safe for concurrent use.
 type Set struct{ sketches sync.Map }
 
-// Of returns the sketch of a service.
 func (s *Set) Of(service string) *Sketch {
 	sketch, _ := s.sketches.LoadOrStore(service, new(Sketch))
 	return sketch.(*Sketch)

@@ -70,7 +70,6 @@ type Peer struct {
 	seenTook  int64     // took at the last comparison
 }
 
-// New returns a detector without peers.
 func New(cfg Config) *Detector {
 	cfg.setDefaults()
 	return &Detector{cfg: cfg}
@@ -80,7 +79,6 @@ func New(cfg Config) *Detector {
 // the detector's lock and must not use the detector. Call OnEject before recording any call.
 func (d *Detector) OnEject(f func(p *Peer, wait time.Duration)) { d.onEject = f }
 
-// Peer adds a node and returns its record.
 func (d *Detector) Peer() *Peer {
 	p := new(Peer)
 	d.mu.Lock()

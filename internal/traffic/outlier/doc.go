@@ -1,10 +1,4 @@
 // Package outlier detects failing or slow nodes from the outcomes of calls to them, and ejects them
-// temporarily.
-//
-//	d := outlier.New(outlier.Config{})
-//	p := d.Peer()
-//	d.Record(p, now, ok, latency)  // after each call
-//	if p.Ejected(now) { … }        // before each call that may go elsewhere
 //
 // A node is ejected for consecutive failures, for a success rate far below that of the others, or
 // for a latency far above theirs. The criteria for failures follow Envoy's outlier detection. The

@@ -61,7 +61,6 @@ type RefusedError struct {
 	By   string // the peer's name; empty if it is not known
 }
 
-// Error implements error.
 func (e *RefusedError) Error() string {
 	by := "the peer"
 	if e.By != "" {
@@ -76,5 +75,4 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("%v (reported by %s: %s)", e.Err, by, e.Text)
 }
 
-// Unwrap returns the named error.
 func (e *RefusedError) Unwrap() error { return e.Err }

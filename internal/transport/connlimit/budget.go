@@ -35,7 +35,6 @@ func NewBudget(files int) *Budget {
 // Limit returns the number of inbound connections above which idle ones are evicted.
 func (b *Budget) Limit() int { return b.limit }
 
-// Add counts the connections of the pools against the budget.
 func (b *Budget) Add(pools ...Pool) {
 	if b != nil {
 		b.mu.Lock()
@@ -75,7 +74,6 @@ func (b *Budget) evictOne(pools []Pool) {
 	}
 }
 
-// EvictIdle implements Pool.
 func (l *Limiter) EvictIdle() bool {
 	l.mu.Lock()
 	var victim *Entry

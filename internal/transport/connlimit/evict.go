@@ -20,7 +20,6 @@ type evictionError struct {
 	total int          // connections from all addresses
 }
 
-// Error implements error.
 func (e *evictionError) Error() string {
 	from := "one address"
 	switch {
@@ -32,7 +31,6 @@ func (e *evictionError) Error() string {
 	return fmt.Sprintf("%v: %d of %d %s are from %s", ErrEvicted, e.count, e.total, e.what, from)
 }
 
-// Unwrap returns ErrEvicted.
 func (e *evictionError) Unwrap() error { return ErrEvicted }
 
 // group holds the entries of one address, or of one IPv6 /64.
@@ -57,25 +55,20 @@ func (g *group) before(o *group) bool {
 // recently active entry.
 type groupHeap []*group
 
-// Len implements heap.Interface.
 func (c groupHeap) Len() int { return len(c) }
 
-// Less implements heap.Interface.
 func (c groupHeap) Less(i, j int) bool { return c[i].before(c[j]) }
 
-// Swap implements heap.Interface.
 func (c groupHeap) Swap(i, j int) {
 	c[i], c[j] = c[j], c[i]
 	c[i].index, c[j].index = i+1, j+1
 }
 
-// Push implements heap.Interface.
 func (c *groupHeap) Push(g any) {
 	*c = append(*c, g.(*group))
 	(*c)[len(*c)-1].index = len(*c)
 }
 
-// Pop implements heap.Interface.
 func (c *groupHeap) Pop() any {
 	last := len(*c) - 1
 	g := (*c)[last]

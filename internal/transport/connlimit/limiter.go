@@ -75,7 +75,6 @@ func newLimiter(what string, limit, reserve int, isMember func(netip.Addr) bool)
 	}
 }
 
-// SetMember replaces the function that reports whether an address belongs to a member.
 func (l *Limiter) SetMember(isMember func(netip.Addr) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,7 +143,6 @@ func (l *Limiter) removeLocked(e *Entry) {
 	}
 }
 
-// Len returns the number of connections.
 func (l *Limiter) Len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

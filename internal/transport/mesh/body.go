@@ -57,7 +57,6 @@ func (b *bodyAssembler) segmentSize(part int) int {
 	return max(size, part)
 }
 
-// join returns the body in one piece.
 func (b *bodyAssembler) join() []byte {
 	if len(b.segments) == 1 {
 		return b.segments[0]

@@ -251,7 +251,6 @@ func (c *Conn) writableLocked() error {
 	return nil
 }
 
-// checkSize returns an unsent error if req's header or body is too large; see fits.
 func (c *Conn) checkSize(req *Request) error {
 	if !c.fits(len(req.Method), &req.Meta, len(req.Body)) {
 		c.ep.stats.add(bodiesTooLarge, 1)

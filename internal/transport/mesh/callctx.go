@@ -28,13 +28,11 @@ type CallContext struct {
 // time means no deadline.
 func (c *CallContext) SetDeadline(deadline time.Time) { c.deadline = deadline }
 
-// Deadline implements context.Context.
 func (c *CallContext) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 // Value implements context.Context. The transport stores no values.
 func (c *CallContext) Value(any) any { return nil }
 
-// Done implements context.Context.
 func (c *CallContext) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,7 +46,6 @@ func (c *CallContext) Done() <-chan struct{} {
 	return c.done
 }
 
-// Err implements context.Context.
 func (c *CallContext) Err() error {
 	c.mu.Lock()
 	err := c.err
@@ -97,7 +94,6 @@ func (c *CallContext) Reset() (reusable bool) {
 	return true
 }
 
-// startTimerLocked starts the deadline timer, if there is a deadline and no timer yet.
 func (c *CallContext) startTimerLocked() {
 	if c.timer == nil && c.err == nil && !c.deadline.IsZero() {
 		c.timer = time.AfterFunc(time.Until(c.deadline), func() { c.End(context.DeadlineExceeded) })

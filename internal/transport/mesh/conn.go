@@ -119,7 +119,6 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	return c
 }
 
-// negotiateLimits combines the local limits with those in the peer's hello.
 func negotiateLimits(h *wire.Hello, cfg *Config) peerLimits {
 	l := peerLimits{
 		maxBody: cfg.MaxBody, maxCalls: cfg.MaxCalls,
@@ -173,14 +172,12 @@ func (c *Conn) read(f *frameReader) {
 	ended = true
 }
 
-// Peer returns the identity of the peer.
 func (c *Conn) Peer() Identity { return c.peer }
 
 // MaxBody returns the maximum length, in bytes, of a request on the connection and of a message of
 // a stream.
 func (c *Conn) MaxBody() int { return c.maxBody }
 
-// RemoteAddr returns the address of the peer.
 func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
 // usable reports whether the connection is open, has seen no goaway, and is not unresponsive.
@@ -300,7 +297,6 @@ func (c *Conn) abort(why error) {
 	c.fail(why)
 }
 
-// finishSending half-closes the connection if no outbound call is pending.
 func (c *Conn) finishSending() {
 	if half, ok := c.nc.(interface{ CloseWrite() error }); ok && c.outCalls.count() == 0 {
 		_ = half.CloseWrite()

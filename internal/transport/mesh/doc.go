@@ -5,11 +5,6 @@
 // Handler, and drains on shutdown. A Peer maintains one lazily dialled Conn to another process.
 // With TLS, a peer's certificate must contain the name in its hello.
 //
-//	ep, err := mesh.NewEndpoint(mesh.Config{Name: "a", Cluster: "c", Handler: h})
-//	conn, err := ep.Peer("b", "10.0.0.2:7101").Conn(ctx)
-//	reply, err := conn.Call(ctx, &mesh.Request{Method: "greeter.Hello", Body: body})
-//	defer reply.Release()
-//
 // # Concurrency
 //
 // All methods of Endpoint, Peer and Conn are safe for concurrent use. A connection has one reader

@@ -132,7 +132,6 @@ const (
 	stateClosed
 )
 
-// NewEndpoint validates cfg and returns an endpoint that is ready to accept and dial connections.
 func NewEndpoint(cfg Config) (*Endpoint, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
@@ -158,7 +157,6 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 	return ep, nil
 }
 
-// Stats returns a snapshot of the endpoint's counters, by name.
 func (ep *Endpoint) Stats() map[string]uint64 { return ep.stats.snapshot() }
 
 // Limits returns the limits in effect, including defaults.

@@ -7,7 +7,6 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/connerr"
 )
 
-// Errors of calls, streams and connections. Package transport has those of the handshake.
 var (
 	// ErrClosed means that the connection, peer or endpoint is closed.
 	ErrClosed = errors.New("transport: closed")
@@ -27,21 +26,17 @@ var (
 	ErrBodyTooLarge = errors.New("transport: body too large")
 	// ErrStreamEnded means that the stream has completed or was closed.
 	ErrStreamEnded = errors.New("transport: stream closed")
-	// ErrSendClosed means that a message was sent after CloseSend.
-	ErrSendClosed = errors.New("transport: no more can be sent on this stream")
+	ErrSendClosed  = errors.New("transport: no more can be sent on this stream")
 	// ErrStalled means that the other side accepted no data for StallTimeout.
 	ErrStalled = errors.New("transport: stream stalled: the peer is not reading")
 	// ErrUnresponsive means that the peer did not answer a liveness probe.
 	ErrUnresponsive = errors.New("transport: peer is unresponsive")
-	// ErrKeepalive means that the peer did not answer a ping in time.
-	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
+	ErrKeepalive    = errors.New("transport: no answer to a keepalive ping")
 	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
 	// errWrongSide means that a call's ID has the parity that its receiver uses.
-	errWrongSide = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
-	// errBodyLength means that a body's length differs from the declared one.
-	errBodyLength = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
-	// errUnexpectedFrame means that a frame of this kind is not allowed at this point.
+	errWrongSide       = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
+	errBodyLength      = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
 	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
 )
 
@@ -51,7 +46,6 @@ type CallError struct {
 	Err    error
 }
 
-// Error implements error.
 func (e *CallError) Error() string {
 	if e.Unsent {
 		return e.Err.Error() + " (not sent)"
@@ -59,7 +53,6 @@ func (e *CallError) Error() string {
 	return e.Err.Error() + " (outcome unknown)"
 }
 
-// Unwrap returns the cause.
 func (e *CallError) Unwrap() error { return e.Err }
 
 // IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call

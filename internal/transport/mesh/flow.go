@@ -139,7 +139,6 @@ func (c *Conn) sendDataLocked(s *sender, part []byte, more bool) error {
 	return c.checkWrite(c.out.commitLocked(from, byFlusher))
 }
 
-// recordEndLocked stores the end offset of the last part in s.end.
 func (s *sender) recordEndLocked(at uint64, more bool) {
 	if s.end != nil && !more {
 		*s.end = at

@@ -220,7 +220,6 @@ func readHello(nc net.Conn) (wire.Hello, error) {
 	return h, nil
 }
 
-// handshakeError wraps a timeout in ErrHandshakeTimeout. It returns other errors unchanged.
 func handshakeError(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return fmt.Errorf("%w: %w", connerr.ErrHandshakeTimeout, err)
@@ -228,7 +227,6 @@ func handshakeError(err error) error {
 	return err
 }
 
-// connect dials addr, and performs the TLS handshake if TLS is configured.
 func (ep *Endpoint) connect(ctx context.Context, addr string) (net.Conn, error) {
 	nc, err := ep.cfg.Network.Dial(ctx, addr)
 	if err != nil || ep.cfg.TLS == nil {

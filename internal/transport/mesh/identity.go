@@ -54,7 +54,6 @@ func (ep *Endpoint) verifyServerName(nc net.Conn, want string) error {
 	return err
 }
 
-// identityOf combines the peer's hello with its certificate, if any.
 func identityOf(nc net.Conn, h *wire.Hello) Identity {
 	id := CertificateIdentity(nc)
 	id.Name, id.Cluster, id.Boot = h.Name, h.Cluster, h.Boot

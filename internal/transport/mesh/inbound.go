@@ -81,7 +81,6 @@ func (ep *Endpoint) Refused(r portmux.Refusal) {
 	ep.log.Warn().Err(r.Err).Stringer("remote", r.Remote).Str("kind", r.Protocol).Msg("rejected connection")
 }
 
-// logEviction counts and logs the eviction of an unauthenticated connection.
 func (ep *Endpoint) logEviction(why error) {
 	ep.stats.add(unauthenticatedEvicted, 1)
 	ep.evictLog.Warn().Err(why).Msg("too many unauthenticated connections; evicting the least recently active")

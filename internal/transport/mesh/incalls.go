@@ -163,7 +163,6 @@ func (s *inCalls) removeLocked(in *Incoming) {
 	}
 }
 
-// notifyIfIdle wakes drain if the table is stopped and empty.
 func (s *inCalls) notifyIfIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,7 +213,6 @@ func (s *inCalls) bind(in *Incoming, ctx *CallContext) {
 	}
 }
 
-// releaseBuffers frees the ring if it is empty.
 func (s *inCalls) releaseBuffers() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -95,7 +95,6 @@ func (in *Incoming) Finish() { in.conn.finishCall(in) }
 // Inline reports whether the call runs on the connection's reader.
 func (in *Incoming) Inline() bool { return in.inline }
 
-// OneWay reports whether the caller expects no reply.
 func (in *Incoming) OneWay() bool { return in.oneWay }
 
 // Stream returns the stream that this call opened, or nil for a unary call. Reply closes the
@@ -109,7 +108,6 @@ func (in *Incoming) ConnValue() *atomic.Value { return &in.conn.value }
 // PeerName returns Peer().Name without copying the Identity.
 func (in *Incoming) PeerName() string { return in.conn.peer.Name }
 
-// Peer returns the identity of the caller.
 func (in *Incoming) Peer() Identity { return in.conn.peer }
 
 // Reply answers the call; later calls do nothing. meta may be nil. Unless the call is inline, Reply

@@ -26,7 +26,6 @@ type Liveness struct {
 // Watch selects how a call reacts to an unresponsive peer.
 type Watch uint8
 
-// The values of Watch.
 const (
 	Unwatched Watch = iota
 	Watched         // the peer is probed, but the call keeps waiting

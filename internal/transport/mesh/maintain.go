@@ -83,7 +83,6 @@ func (c *Conn) maintain(now int64) {
 	c.touchLimiter()
 }
 
-// tickLength returns the time between two ticks.
 func (ep *Endpoint) tickLength() time.Duration { return ep.cfg.Keepalive / ticksPerKeepalive }
 
 // keepalive pings a silent peer, and closes the connection if the ping times out. It reports
@@ -138,7 +137,6 @@ func (c *Conn) retire(now int64, why error) {
 // isIdle reports whether no call is in flight in either direction.
 func (c *Conn) isIdle() bool { return c.outCalls.count() == 0 && c.inCalls.empty() }
 
-// dropStalled rejects a call whose body has stopped arriving.
 func (c *Conn) dropStalled(id uint64) {
 	in := c.inCalls.drop(id)
 	if in == nil {

@@ -100,7 +100,6 @@ type outCalls struct {
 
 const minSlots = 8
 
-// sequence returns the sequence number of the call with that id.
 func sequence(id uint64) uint64 { return (id + 1) / 2 }
 
 // addLocked assigns r an ID and a slot. left is the time until r's deadline, if any; it saves a
@@ -168,7 +167,6 @@ func (t *outCalls) take(id uint64) (r *Reply, known bool) {
 	return r, true
 }
 
-// stream returns the stream that the call of id opened, or nil.
 func (t *outCalls) stream(id uint64) (s *Stream, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -179,7 +177,6 @@ func (t *outCalls) stream(id uint64) (s *Stream, known bool) {
 	return (*slot).stream, true
 }
 
-// slotLocked returns the slot that holds the call of id, or nil.
 func (t *outCalls) slotLocked(id uint64) (slot **Reply, known bool) {
 	n := sequence(id)
 	if id == 0 || n > t.last || id&1 != t.odd {
@@ -195,14 +192,12 @@ func (t *outCalls) slotLocked(id uint64) (slot **Reply, known bool) {
 	return slot, true
 }
 
-// issued returns the sequence number of the last call.
 func (t *outCalls) issued() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.last
 }
 
-// releaseBuffers frees the ring if it is empty.
 func (t *outCalls) releaseBuffers() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -217,7 +212,6 @@ func (t *outCalls) count() int {
 	return t.n
 }
 
-// takeIf removes and returns all calls that match.
 func (t *outCalls) takeIf(match func(*Reply) bool) (taken []*Reply) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,7 +270,6 @@ func (t *outCalls) expired() (late []*Reply, found probeAction) {
 	return late, found
 }
 
-// closeAll removes and returns all calls, and stops the timer.
 func (t *outCalls) closeAll() []*Reply {
 	t.mu.Lock()
 	defer t.mu.Unlock()

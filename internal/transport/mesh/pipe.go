@@ -78,23 +78,18 @@ func (p *Pipe) Status() error {
 	return p.status
 }
 
-// Caller returns the caller's end of the stream.
 func (p *Pipe) Caller() *PipeCaller { return &PipeCaller{p} }
 
-// Server returns the handler's end of the stream.
 func (p *Pipe) Server() *PipeServer { return &PipeServer{p} }
 
 // PipeCaller is the caller's end of a Pipe. Its methods work like those of a Stream that this side
 // opened.
 type PipeCaller struct{ p *Pipe }
 
-// Send sends a message, like Stream.Send.
 func (c *PipeCaller) Send(msg []byte) error { return c.p.down.send(msg) }
 
-// Recv returns the next message, like Stream.Recv.
 func (c *PipeCaller) Recv() ([]byte, error) { return c.p.up.recv() }
 
-// CloseSend half-closes the stream, like Stream.CloseSend.
 func (c *PipeCaller) CloseSend() error {
 	if c.p.down.stopSending(ErrSendClosed) {
 		c.p.down.finish()
@@ -102,7 +97,6 @@ func (c *PipeCaller) CloseSend() error {
 	return nil
 }
 
-// Close releases the stream, like Stream.Close.
 func (c *PipeCaller) Close() {
 	c.p.Abort(context.Canceled)
 	c.p.up.close()
@@ -112,10 +106,8 @@ func (c *PipeCaller) Close() {
 // accepted.
 type PipeServer struct{ p *Pipe }
 
-// Send sends a message, like Stream.Send.
 func (s *PipeServer) Send(msg []byte) error { return s.p.up.send(msg) }
 
-// Recv returns the next message, like Stream.Recv.
 func (s *PipeServer) Recv() ([]byte, error) { return s.p.down.recv() }
 
 // pipeHalf is one direction of a Pipe: a flow-controlled queue of parts. It is double-buffered like
@@ -153,10 +145,8 @@ func (h *pipeHalf) init(l *transport.Limits) {
 	h.canSend, h.canRecv = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
-// MaxMessage returns the largest size of a message, in bytes.
 func (c *PipeCaller) MaxMessage() int { return c.p.down.limits.MaxBody }
 
-// MaxMessage returns the largest size of a message, in bytes.
 func (s *PipeServer) MaxMessage() int { return s.p.up.limits.MaxBody }
 
 // send sends a message in parts and waits while the window is full.
@@ -212,7 +202,6 @@ func (h *pipeHalf) stopSending(why error) bool {
 	return true
 }
 
-// finish marks the end of the sender's messages.
 func (h *pipeHalf) finish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -89,7 +89,6 @@ func (f *frameReader) makeRoom() {
 	}
 }
 
-// releaseBuffers shrinks the buffer if it is empty.
 func (f *frameReader) releaseBuffers() {
 	if f.pos == f.end && len(f.buf) > minReadBuffer {
 		f.buf, f.pos, f.end = make([]byte, minReadBuffer), 0, 0
@@ -153,7 +152,6 @@ func (c *Conn) beforeRead() error {
 	return c.out.flushByReader()
 }
 
-// afterRead records that a batch of frames has arrived.
 func (c *Conn) afterRead(f *frameReader) {
 	if c.reader.inBatch {
 		return
@@ -169,7 +167,6 @@ func (c *Conn) afterRead(f *frameReader) {
 	c.activity.readBuffer.Store(int64(len(f.buf)))
 }
 
-// dispatch handles one frame.
 func (c *Conn) dispatch(frame []byte) error {
 	kind, err := wire.PeekKind(frame)
 	if err != nil {

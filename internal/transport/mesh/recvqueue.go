@@ -179,7 +179,6 @@ const (
 	recvFailed           // see the error
 )
 
-// part takes the next part from the buffer that was swapped out.
 func (q *recvQueue) part() (part []byte, more, ok bool) {
 	if len(q.draining) == 0 {
 		return nil, false, false

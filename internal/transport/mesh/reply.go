@@ -118,7 +118,6 @@ func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *wire.Meta, body 
 	return nil
 }
 
-// codeOf returns the status code for a context error, and codeUnavailable for any other error.
 func codeOf(err error) uint64 {
 	switch err {
 	case context.DeadlineExceeded:

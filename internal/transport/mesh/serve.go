@@ -67,7 +67,6 @@ func (c *Conn) handleCall(frame []byte) error {
 	return nil
 }
 
-// runsInline reports whether a call can be served on the reader.
 func (c *Conn) runsInline(in *Incoming) bool {
 	return c.ep.inliner != nil && in.head.Kind != wire.KindOpen && in.Meta.Length == 0 &&
 		c.ep.inliner.Inline(in) && !c.out.congested.Load()

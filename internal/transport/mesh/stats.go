@@ -6,7 +6,6 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/mtls"
 )
 
-// counter identifies one of an Endpoint's monotonic counters.
 type counter int
 
 // The counters; see their help texts below. Every kind of rejection or violation has one, so that

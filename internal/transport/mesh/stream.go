@@ -96,7 +96,6 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 	return nil, r, nil
 }
 
-// startStream queues the frame that opens the stream.
 func (c *Conn) startStream(ctx context.Context, r *Reply, s *Stream, req *Request) error {
 	if err := c.checkSize(req); err != nil {
 		return err
@@ -307,7 +306,6 @@ func (c *Conn) handleWindow(id, credit uint64) error {
 	return nil
 }
 
-// streams appends the outbound streams to to.
 func (t *outCalls) streams(to []*Stream) []*Stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -319,7 +317,6 @@ func (t *outCalls) streams(to []*Stream) []*Stream {
 	return to
 }
 
-// streams appends the inbound streams to to.
 func (s *inCalls) streams(to []*Stream) []*Stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -28,7 +28,6 @@ func (t *turnQueue) add() chan struct{} {
 	return ch
 }
 
-// wakeNext gives the next waiter its turn.
 func (t *turnQueue) wakeNext() {
 	for t.any() && !t.woken {
 		next := t.waiting[t.head]

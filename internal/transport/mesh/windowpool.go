@@ -64,5 +64,4 @@ func (p *windowPool) adjust(window, taken int64) (change int64) {
 	return -less
 }
 
-// release counts n bytes as no longer lent.
 func (p *windowPool) release(n int64) { p.lent.Add(-n) }

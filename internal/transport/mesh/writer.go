@@ -378,7 +378,6 @@ func (w *writer) drain() {
 	}
 }
 
-// releaseBuffers frees the buffers if the writer is idle.
 func (w *writer) releaseBuffers() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

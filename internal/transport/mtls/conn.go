@@ -29,7 +29,6 @@ type Conn struct {
 	*tls.Conn
 }
 
-// Read implements net.Conn.
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil && err != io.EOF {
@@ -40,7 +39,6 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn.
 func (c *Conn) Close() error {
 	timer := time.AfterFunc(closeTimeout, func() { _ = c.NetConn().Close() })
 	defer timer.Stop()

@@ -29,7 +29,6 @@ type Credentials struct {
 	CAs         *x509.CertPool  // trusted to sign the certificates of peers
 }
 
-// Config configures a TLS.
 type Config struct {
 	// Load returns the current credentials, and the same pointer as before if they have not
 	// changed. New calls it, and then Own does, at most once per Recheck and never concurrently.
@@ -116,10 +115,8 @@ type loadError struct {
 	err  error
 }
 
-// Error implements error.
 func (e *loadError) Error() string { return e.text }
 
-// Unwrap returns the user's own error.
 func (e *loadError) Unwrap() error { return e.err }
 
 // panicText formats a panic value. For arbitrary types it returns only the type name, because
@@ -224,7 +221,6 @@ func (t *TLS) rejectLocked(err error) {
 		Msg("failed to reload TLS credentials; keeping the previous ones")
 }
 
-// Stats returns a snapshot of the counters, by name.
 func (t *TLS) Stats() map[string]uint64 {
 	return map[string]uint64{
 		"tls_handshakes":        t.handshakes.Load(),

@@ -67,7 +67,6 @@ func verifyServer(chain []*x509.Certificate, roots *x509.CertPool) error {
 // it may reload the credentials first.
 func (t *TLS) Valid() error { return verifyOwn(t.Own()) }
 
-// verifyOwn verifies the certificate in creds against the CAs in creds.
 func verifyOwn(creds *Credentials) error {
 	pool := x509.NewCertPool()
 	for _, der := range creds.Certificate.Certificate[1:] {

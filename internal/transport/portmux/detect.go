@@ -147,7 +147,6 @@ type peekedConn struct {
 // byte.
 func (c *peekedConn) Unwrap() net.Conn { return c.Conn }
 
-// CloseWrite half-closes the connection if it supports that.
 func (c *peekedConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()

@@ -20,7 +20,6 @@ type foreignError struct {
 	prefix   string // the first bytes, at most maxPrefix
 }
 
-// Error implements error.
 func (e *foreignError) Error() string {
 	switch e.protocol {
 	case "":
@@ -31,10 +30,8 @@ func (e *foreignError) Error() string {
 	return fmt.Sprintf("%v: %s, beginning with %q", errForeign, e.protocol, e.prefix)
 }
 
-// Unwrap returns errForeign.
 func (e *foreignError) Unwrap() error { return errForeign }
 
-// isHTTP reports whether err is a foreignError for any version of HTTP.
 func isHTTP(err error) bool {
 	foreign, ok := errors.AsType[*foreignError](err)
 	return ok && (foreign.protocol == nameHTTP || foreign.protocol == nameHTTP2)

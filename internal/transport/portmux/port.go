@@ -90,7 +90,6 @@ func openBoth(ctx context.Context, network transport.Network, addr string) (*Por
 	return &Port{listener: ln, packets: pc, addr: bound, pending: connlimit.NewUnauthenticated(connlimit.MaxUnauthenticated, nil)}, nil
 }
 
-// bindError wraps a listen error with the protocol and address.
 func bindError(proto, addr string, err error) error {
 	return fmt.Errorf("cannot listen on %s %s (is another process using that port?): %w", proto, addr, err)
 }
@@ -118,7 +117,6 @@ type Handlers struct {
 	Budget *connlimit.Budget
 }
 
-// Refusal describes a rejected connection.
 type Refusal struct {
 	Remote   net.Addr
 	Protocol string // "unknown" if it was not recognized or the peer sent nothing
@@ -128,7 +126,6 @@ type Refusal struct {
 // Benign reports whether the peer sent nothing, as in a TCP health check, or the port was closing.
 func (r Refusal) Benign() bool { return r.Err == errNoData || r.Err == errClosed }
 
-// HTTP reports whether the peer sent an HTTP request.
 func (r Refusal) HTTP() bool { return isHTTP(r.Err) }
 
 var (
@@ -191,7 +188,6 @@ func (h *Handlers) refused(nc net.Conn, k protocol, why error) {
 	}
 }
 
-// accept registers a new connection and starts a goroutine to dispatch it.
 func (p *Port) accept(nc net.Conn, h *Handlers) {
 	var entry *connlimit.Entry
 	p.mu.Lock()

@@ -38,7 +38,6 @@ func Parse(text string) (netip.AddrPort, error) {
 	return addr, nil
 }
 
-// Choice is the address that a node advertises, and the reason for it.
 type Choice struct {
 	Addr netip.AddrPort
 	Why  string // empty if it was configured

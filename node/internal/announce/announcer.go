@@ -53,7 +53,6 @@ type Announcer struct {
 	verdict   atomic.Pointer[storageVerdict]  // written under mu; nil: nothing is refused
 }
 
-// New returns an Announcer without services.
 func New(n Node, cfg Config) *Announcer {
 	return &Announcer{cfg: cfg, node: n, repeats: ratelog.Limit(cfg.Log, 100), announced: announcement{weight: cfg.Weight}}
 }
@@ -182,7 +181,6 @@ func (an *Announcer) SetCordoned(cordoned bool) error {
 	return an.publish(func(a *announcement) { a.cordoned = cordoned })
 }
 
-// Cordoned returns the latest value of SetCordoned.
 func (an *Announcer) Cordoned() bool { return an.announcement().cordoned }
 
 // SetWeight announces a new weight. The error is InvalidArgument if it is out of range.

@@ -56,7 +56,6 @@ type storageVerdict struct {
 	services map[string]string // by name
 }
 
-// DeclareStorage implements extension.Storage.
 func (an *Announcer) DeclareStorage(service string, durable bool) error {
 	class := uint64(member.ClassMemory)
 	if durable {
@@ -70,12 +69,10 @@ func (an *Announcer) DeclareStorage(service string, durable bool) error {
 	})
 }
 
-// SetStore implements extension.Storage.
 func (an *Announcer) SetStore(state extension.StoreState) {
 	_ = an.publish(func(*announcement) { an.storage.state = &state }) // fails only after the node has left
 }
 
-// Refusal implements extension.Storage.
 func (an *Announcer) Refusal(service string) string {
 	switch v := an.verdict.Load(); {
 	case v == nil:

@@ -27,7 +27,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Config gives the built-in methods access to their node.
 type Config struct {
 	Name, Cluster string
 	Boot          uint64

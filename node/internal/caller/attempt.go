@@ -213,7 +213,6 @@ func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error)
 	return ambiguous, "", fmt.Errorf("the connection to %s broke after the call was sent: %w", peer, err)
 }
 
-// contextError returns the error of a call whose context is done.
 func (cc *clientCall) contextError(ctx context.Context) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return cc.expired(cc.lastErr)

@@ -27,7 +27,6 @@ import (
 // DefaultTimeout bounds a call that has no deadline, unless a policy sets another timeout.
 const DefaultTimeout = 5 * time.Second
 
-// Config configures a Caller.
 type Config struct {
 	Name         string         // node name, or a client's label in error messages
 	Zone         string         // may be empty

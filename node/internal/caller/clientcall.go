@@ -42,7 +42,6 @@ type clientCall struct {
 	crashes    *crashSet     // processes that the call may have crashed; may be nil
 }
 
-// request is the request of a call in its encoded form.
 type request struct {
 	body    []byte
 	encoded bool    // body is set

@@ -43,7 +43,6 @@ func (v *crashSet) all() []process {
 	return slices.Clone(v.processes)
 }
 
-// recordCrash records that p may have crashed: its connection broke while it served the call.
 func (cc *clientCall) recordCrash(p process) {
 	if cc.crashes == nil {
 		cc.crashes = new(crashSet)

@@ -194,7 +194,6 @@ func (cc *clientCall) sendHedge(ctx context.Context) error {
 	return errNoAlternative
 }
 
-// chargeHedge withdraws one attempt from the retry budget and reports whether that was allowed.
 func (cc *clientCall) chargeHedge() bool {
 	if cc.caller.askBudget() == denied {
 		return false

@@ -18,7 +18,6 @@ func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner 
 	})
 }
 
-// attemptOutcome converts the outcome of the last attempt to its public form.
 func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 	switch {
 	case o == redirect:

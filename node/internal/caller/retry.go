@@ -20,7 +20,6 @@ func (c *Caller) MayYield() bool {
 	return c.askBudget() == allowed
 }
 
-// Backoff limits for pause.
 const (
 	minPause = 5 * time.Millisecond
 	maxPause = 250 * time.Millisecond
@@ -96,13 +95,11 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 	return do, nil
 }
 
-// fillRetryPolicy sets the fields of e that determine whether the call may be retried.
 func (cc *clientCall) fillRetryPolicy(e *event) {
 	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
 	e.identified, e.unresolved = rpcstate.OfCall(cc.call).ID.Sent(), cc.unresolved()
 }
 
-// askBudget tries to withdraw one attempt from the node's retry budget.
 func (c *Caller) askBudget() budgetAnswer {
 	if c.budget.Withdraw(c.router.Now()) {
 		return allowed

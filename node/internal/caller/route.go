@@ -68,7 +68,6 @@ const (
 	denied
 )
 
-// action is what a call does next.
 type action uint8
 
 const (

@@ -22,7 +22,6 @@ type Node interface {
 	rpc.Registrar
 }
 
-// Config configures a Tracker.
 type Config struct {
 	Node   Node
 	Router *routing.Router
@@ -109,7 +108,6 @@ func (t *Tracker) newEpoch() *string {
 	return new(strconv.FormatUint(t.cfg.Boot, 36) + "-" + strconv.FormatUint(t.issued.Add(1), 36))
 }
 
-// Current implements extension.Epochs.
 func (s *service) Current(partition uint32) string {
 	// Check for a stall first: detectStalls replaces the epochs before it renews awakeUntil.
 	if !s.tracker.stalled(time.Now()) {
@@ -120,7 +118,6 @@ func (s *service) Current(partition uint32) string {
 	return *s.tracker.newEpoch()
 }
 
-// Served implements extension.Epochs.
 func (s *service) Served(partition uint32) {
 	p, t := &s.partitions[partition], s.tracker
 	if p.reported.Load() {
@@ -150,7 +147,6 @@ func (p *partition) renew(epoch *string) {
 	}
 }
 
-// Reset replaces all epochs.
 func (t *Tracker) Reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -114,7 +114,6 @@ func New(ctx context.Context, cfg Config) *Driver {
 	return d
 }
 
-// Takeovers reports whether fallback owners may serve the service's keys without their state.
 func (d *Driver) Takeovers() bool { return d.cfg.Takeovers }
 
 // Gate returns the gate that the service's keyed calls must pass.

@@ -71,7 +71,6 @@ func (g *Gate) tryEnter(partition, flag uint32) (Permit, bool) {
 	return Permit{}, false
 }
 
-// IsOpen reports whether calls may enter a partition.
 func (g *Gate) IsOpen(partition uint32) bool { return g.states[partition].Load()&flagOpen != 0 }
 
 // IsSealed reports whether not even nested calls may enter a partition.

@@ -34,7 +34,6 @@ func (s *Set) Add(d *Driver) {
 // Of returns the driver of a service, or nil if its state does not move.
 func (s *Set) Of(service uint64) *Driver { return s.all()[service] }
 
-// Resumed calls Driver.Resumed of all drivers.
 func (s *Set) Resumed() {
 	for _, d := range s.all() {
 		d.Resumed()

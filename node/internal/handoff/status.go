@@ -16,7 +16,6 @@ type Wait struct {
 	Err        error // the latest failure with Node, or of an import; may be nil
 }
 
-// The reasons of a Wait.
 const (
 	WaitCalls   = "calls"   // in-flight calls have yet to finish
 	WaitOwner   = "owner"   // this node holds the state, and there is no owner to send it to

@@ -57,7 +57,6 @@ type PushReply struct {
 	Error     string   `json:"error,omitempty"`   // why the latest import from the sender has failed
 }
 
-// Result is the decision about one partition.
 type Result struct {
 	Partition uint32 `json:"p"`
 	Accepted  bool   `json:"a,omitempty"`

@@ -17,7 +17,6 @@ type Counter struct {
 // closedBit is set in Counter.state by Close.
 const closedBit = 1 << 62
 
-// New returns an open Counter.
 func New() *Counter { return &Counter{drained: make(chan struct{})} }
 
 // Enter counts a call and returns true, unless the counter is closed.
@@ -36,7 +35,6 @@ func (c *Counter) Leave() {
 	}
 }
 
-// IsClosed reports whether Close has been called.
 func (c *Counter) IsClosed() bool { return c.state.Load()&closedBit != 0 }
 
 // Close rejects further calls, and returns a channel that is closed when the count reaches zero.

@@ -19,7 +19,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Events are the callbacks of a Joiner.
 type Events struct {
 	OnFailure func(error) // the node had to rejoin its cluster, and was refused
 	OnRefute  func()      // the node has refuted a report that it is suspect or dead
@@ -102,7 +101,6 @@ func (j *Joiner) WhyWaiting(v *routing.View) string {
 	return ""
 }
 
-// whyNotJoined describes why this node has not joined a cluster yet.
 func (j *Joiner) whyNotJoined(c *gossip.Cluster) string {
 	if c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"

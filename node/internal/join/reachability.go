@@ -74,7 +74,6 @@ type (
 	}
 )
 
-// AnswerReach serves Reach.
 func (j *Joiner) AnswerReach(ctx context.Context, req *ReachRequest) (*ReachReply, error) {
 	cluster := j.router.Cluster()
 	about, ok := rpc.InfoFrom(ctx)

@@ -128,7 +128,6 @@ func (j *Journal) Events(seq uint64) []adminrpc.Event {
 	return slices.Clone(j.list[at:])
 }
 
-// RecordSuspicion records that a process has failed a probe.
 func (j *Journal) RecordSuspicion(name string, boot uint64) {
 	j.add(adminrpc.Event{Kind: adminrpc.EventSuspected, Member: name, Boot: member.FormatBoot(boot)})
 }

@@ -246,7 +246,6 @@ var (
 	errStopping     = errors.New("mprpc: node is stopping")
 )
 
-// violation wraps a parser error in errTooLarge or errProtocol.
 func violation(err error) error {
 	if errors.Is(err, wire.ErrTooLarge) {
 		return fmt.Errorf("%w: %w", errTooLarge, err)

@@ -2,10 +2,6 @@
 // opens no sockets and does not depend on the node: the caller passes in the connections and a
 // function that makes calls.
 //
-//	g := mprpc.New(mprpc.Config{Invoke: n.Invoke, Served: served, Self: n.Name()})
-//	g.ServeConn(nc, who)  // until the connection closes
-//	g.Drain(ctx); g.Close()
-//
 // A request [0,id,method,params] is answered by [1,id,error,result]. A notification
 // [2,method,params] is never answered. params is [], [request] or [request, options].
 // docs/reference/msgpack-rpc.md is the reference for authors of clients. The bytes of the request become the

@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Defaults of Config.
 const (
 	DefaultMaxMessage  = 4 << 20 // bytes
 	DefaultMaxCalls    = 4096    // in flight on one connection
@@ -103,7 +102,6 @@ type Gateway struct {
 	stopping bool
 }
 
-// New returns a gateway that is ready to serve connections.
 func New(cfg Config) *Gateway {
 	cfg.Limits.setDefaults()
 	g := &Gateway{
@@ -164,7 +162,6 @@ type evictable struct {
 	c *conn
 }
 
-// Close implements net.Conn.
 func (g evictable) Close() error {
 	g.c.fail(connlimit.ErrEvicted)
 	return nil
@@ -209,7 +206,6 @@ func (g *Gateway) stop() []*conn {
 	return slices.Collect(maps.Keys(g.conns))
 }
 
-// wait blocks until all connections are closed or ctx is done.
 func (g *Gateway) wait(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

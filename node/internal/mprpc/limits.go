@@ -44,7 +44,6 @@ func (c *conn) end(r *request) {
 	c.changed.Broadcast()
 }
 
-// hold is holdLocked for callers that do not hold mu.
 func (c *conn) hold(bytes int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -34,7 +34,6 @@ func (r *reply) size() int {
 	return heads + len(r.body)
 }
 
-// append appends the response to request id.
 func (r *reply) append(dst []byte, id uint64) []byte {
 	dst = wire.AppendRPCResponse(dst, id)
 	if r.err != nil && r.full {

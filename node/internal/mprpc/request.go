@@ -60,7 +60,6 @@ func (r *request) serve() {
 	response = r.invoke(ctx)
 }
 
-// invoke parses the request and makes the mesh call.
 func (r *request) invoke(ctx context.Context) reply {
 	g := r.c.g
 	p, err := g.parseCall(r.method, r.params)

@@ -51,7 +51,6 @@ func (c *conn) respond(id uint64, r reply) {
 	c.changed.Broadcast()
 }
 
-// writeLoop writes the queued messages until the connection fails.
 func (c *conn) writeLoop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -62,7 +62,6 @@ func Load(ctx context.Context, g *guard.Guard, store Store) (*Tracker, []members
 	return t, slices.Clone(t.gone), nil
 }
 
-// Location returns the store's String, as read by Load.
 func (t *Tracker) Location() string { return t.where }
 
 // Observe updates the peer list from a snapshot. Members that were draining are dropped. Others
@@ -113,7 +112,6 @@ func (t *Tracker) Forget(name string) bool {
 	return len(t.gone) < before
 }
 
-// notifyLocked wakes Run if the list has changed.
 func (t *Tracker) notifyLocked() {
 	if slices.Equal(t.listLocked(), t.saved) {
 		return
@@ -136,7 +134,6 @@ func (t *Tracker) listLocked() []membership.KnownPeer {
 	return append(list, t.gone[:min(len(t.gone), member.MaxKnownPeers-len(list))]...)
 }
 
-// save writes the peers to the store if they have changed.
 func (t *Tracker) save() error {
 	t.mu.Lock()
 	list, before := t.listLocked(), t.saved

@@ -80,7 +80,6 @@ const (
 	bypassUnreachable = 250 * time.Millisecond
 )
 
-// bypassed reports whether keyed calls currently bypass the peer.
 func (l *link) bypassed(now time.Duration) bool { return l.bypassUntil.Load() > int64(now) }
 
 // onEject counts and logs the ejection of an outlier from calls to rpc.Any.

@@ -30,7 +30,6 @@ type Peer struct {
 	Load      *balance.Node // for calls that may go to several nodes
 }
 
-// Boot returns the boot id of the peer's process.
 func (p *Peer) Boot() uint64 { return p.boot }
 
 // Links opens and closes the connections to peers, probes them, and decides which of them calls avoid.
@@ -95,7 +94,6 @@ func (ls *Links) peerOf(m *member.Info, old *Peer) *Peer {
 	return p
 }
 
-// connectedTo reports whether p has an open connection to the process with the given boot id.
 func connectedTo(p *mesh.Peer, boot uint64) bool {
 	c := p.Current()
 	return c != nil && c.Peer().Boot == boot

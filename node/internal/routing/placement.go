@@ -86,7 +86,6 @@ func (p *placements) tableOf(service uint64) *router.Table {
 	return nil
 }
 
-// Owners returns the first n owners of a partition.
 func (p *Placement) Owners(partition uint32, n int) []string {
 	return p.Table.Owners(partition, n, make([]string, 0, n))
 }

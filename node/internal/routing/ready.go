@@ -63,7 +63,6 @@ func (r *Router) Readiness(v *View) (ready bool, why string) {
 	return false, r.WhyNotReady(v)
 }
 
-// AwaitRoutable implements extension.Routing.
 func (r *Router) AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error {
 	var expired <-chan time.Time
 	for v := r.View(); !v.Ready && !r.Stopping() && v.CheckServed(service) == nil; v = r.View() {

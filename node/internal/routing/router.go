@@ -116,7 +116,6 @@ func (r *Router) Config() *Config { return &r.cfg }
 // Go runs f on a goroutine that Wait waits for.
 func (r *Router) Go(f func()) { r.tasks.Go(f) }
 
-// History implements extension.Routing.
 func (r *Router) History() []adminrpc.TableChange { return r.Journal.History() }
 
 // SetCluster must be called before c starts.
@@ -128,10 +127,8 @@ func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
 // Self returns this node's own load. It is reset when the weight changes.
 func (r *Router) Self() *balance.Node { return r.placer.self.Load() }
 
-// View returns the current view.
 func (r *Router) View() *View { return r.view.Load() }
 
-// Members returns the members of the current view.
 func (r *Router) Members() *member.Snapshot { return r.View().Members }
 
 // Subscribe calls notify for each later view, in order. notify must not block or change the view.
@@ -163,7 +160,6 @@ func (r *Router) DampedUntil() time.Time {
 // MarkStopping makes the node report that it is not ready. It still routes.
 func (r *Router) MarkStopping() { r.stopping.Store(true) }
 
-// Stopping reports whether MarkStopping was called.
 func (r *Router) Stopping() bool { return r.stopping.Load() }
 
 // Wait waits for the router's goroutines. Cancel its context and stop its Cluster first.

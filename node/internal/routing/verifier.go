@@ -64,7 +64,6 @@ func (vf *Verifier) Describe(v *View, m *member.Info) (identity, doubt string, d
 	return "", "", false
 }
 
-// verifyResult is the outcome of verifying one peer.
 type verifyResult struct {
 	peer     *mesh.Peer
 	identity identityState

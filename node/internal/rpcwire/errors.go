@@ -35,7 +35,6 @@ func IsDeadline(err error) bool {
 	return err == context.DeadlineExceeded || errors.As(err, &ce) && ce.Err == context.DeadlineExceeded
 }
 
-// ErrorOf returns the error that a reply carries.
 func ErrorOf(reply *mesh.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
@@ -80,7 +79,6 @@ func MarkOutcomeUnknown(spec *rpc.Spec, e *rpc.Error) *rpc.Error {
 // Loss classifies how a call attempt lost contact with its peer.
 type Loss uint8
 
-// Kinds of Loss.
 const (
 	NotLost       Loss = iota
 	NoConnection       // no connection could be established

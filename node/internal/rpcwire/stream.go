@@ -31,7 +31,6 @@ type rawStream interface {
 	MaxMessage() int
 }
 
-// Send implements rpc.RawStream.
 func (s *clientStream) Send(msg []byte) error {
 	return brokenStream(s.spec, SendError(s.rawStream.Send(msg)))
 }
@@ -45,7 +44,6 @@ func brokenStream(spec *rpc.Spec, err error) error {
 	return err
 }
 
-// Recv implements rpc.RawStream.
 func (s *clientStream) Recv() ([]byte, error) {
 	msg, err := s.rawStream.Recv()
 	if err != io.EOF {
@@ -107,7 +105,6 @@ func RecvError(err error) error {
 	return rpc.Errorf(rpc.Unavailable, "%v", err)
 }
 
-// StreamTimeout returns the error for a stream whose deadline expired.
 func StreamTimeout() *rpc.Error {
 	return rpc.Errorf(rpc.DeadlineExceeded, "the stream exceeded its deadline")
 }

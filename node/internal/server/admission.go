@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// CollectAdmission writes the metrics of the adaptive admission limiters to the sink.
 func (s *Server) CollectAdmission(sink *metrics.Sink) {
 	sink.Family("meshnode_admission_limit", "Concurrency limit that adaptive admission has set for a service. A drop means that its latency rose.", "service")
 	s.limiters.each(func(service string, l *admission.Limiter) { sink.Gauge(float64(l.Limit()), service) })
@@ -115,7 +114,6 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 	return admission.Done
 }
 
-// replyOverloaded replies to a call that admission control rejected, with a retry delay.
 func (s *Server) replyOverloaded(in *mesh.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
 	refusal.Pushback = dispatch.Pushback(e)

@@ -116,7 +116,6 @@ func (r *registry) findWildcard(method string) *handler {
 	return h
 }
 
-// addService registers the factory that creates a service's wildcard handlers.
 func (r *registry) addService(service string, create func(method string) *handler) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

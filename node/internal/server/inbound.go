@@ -74,12 +74,10 @@ func (s *Server) refusal(v *routing.View, format string, args ...any) *wire.Meta
 	return m
 }
 
-// messageMeta returns reply metadata that holds only an error message.
 func messageMeta(format string, args ...any) *wire.Meta {
 	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(truncateMessage(fmt.Sprintf(format, args...)))}
 }
 
-// errorMeta returns the reply metadata for a handler's error.
 func errorMeta(key Key, e *rpc.Error) *wire.Meta {
 	return &wire.Meta{
 		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: dispatch.Pushback(e),

@@ -25,7 +25,6 @@ type LocalRequest struct {
 	Priority rpc.Priority
 }
 
-// LocalResult is the result of ServeLocal.
 type LocalResult struct {
 	Outcome  Outcome
 	Body     *[]byte // the encoded reply, in a buffer of the Codec; nil unless Executed without Err
@@ -39,7 +38,6 @@ type LocalResult struct {
 // Outcome reports how far a local call progressed.
 type Outcome uint8
 
-// Outcomes of a local call.
 const (
 	Executed   Outcome = iota // the handler has returned
 	Accepted                  // the handler of a one-way call or a stream is running

@@ -112,7 +112,6 @@ func (c *localCall) run() {
 	})
 }
 
-// finish cancels the handler's context and removes the call from the in-flight count.
 func (c *localCall) finish() {
 	c.call.End(context.Canceled)
 	if c.stopCancel != nil {
@@ -174,7 +173,6 @@ type waiter struct {
 	timer  *time.Timer
 }
 
-// newWaiter returns a waiter whose timer fires after remaining.
 func (s *Server) newWaiter(remaining time.Duration) *waiter {
 	if w, ok := s.waiters.Get().(*waiter); ok {
 		w.timer.Reset(remaining)

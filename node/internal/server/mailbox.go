@@ -30,7 +30,6 @@ func (s *Server) trackQueued(ctx *callContext, place *mesh.Place, t *ticket) {
 	}
 }
 
-// Waiting implements rpcstate.Queued.
 func (q *queuedCall) Waiting() {
 	if class := q.ticket.class; class != nil {
 		class.Release(q.server.router.Now(), 0, admission.Ignored)
@@ -39,7 +38,6 @@ func (q *queuedCall) Waiting() {
 	q.place.Release()
 }
 
-// Running implements rpcstate.Queued.
 func (q *queuedCall) Running() {
 	if class := q.paused; class != nil {
 		class.Resume()
@@ -48,7 +46,6 @@ func (q *queuedCall) Running() {
 	q.place.Release()
 }
 
-// Executed implements rpcstate.Queued.
 func (q *queuedCall) Executed() { q.executed = true }
 
 // release frees the admission ticket and the ordering place of a completed or failed call.

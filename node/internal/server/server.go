@@ -26,7 +26,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Config configures a Server.
 type Config struct {
 	Name         string // the node's name
 	TLS          bool   // connections have verified identities

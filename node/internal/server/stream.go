@@ -35,13 +35,10 @@ func (s *serverStream) continuation(reply any, e *rpc.Error) Detached {
 	return s.resume
 }
 
-// MaxMessage returns the maximum message size in bytes.
 func (s *serverStream) MaxMessage() int { return s.raw.MaxMessage() }
 
-// Send implements rpc.RawStream.
 func (s *serverStream) Send(msg []byte) error { return rpcwire.SendError(s.raw.Send(msg)) }
 
-// Recv implements rpc.RawStream.
 func (s *serverStream) Recv() ([]byte, error) {
 	msg, err := s.raw.Recv()
 	return msg, rpcwire.RecvError(err)
@@ -50,7 +47,6 @@ func (s *serverStream) Recv() ([]byte, error) {
 // CloseSend implements rpc.RawStream. It is a no-op: a handler closes its stream by returning.
 func (s *serverStream) CloseSend() error { return nil }
 
-// Close implements rpc.RawStream.
 func (s *serverStream) Close() {}
 
 // serveStream serves a stream that a peer opened.
@@ -116,7 +112,6 @@ func streamStatus(ctx context.Context, e *rpc.Error) *rpc.Error {
 	return e
 }
 
-// errStreamMoved returns the error that closes a stream whose key is moving to another node.
 func errStreamMoved(method string, partition uint32) *rpc.Error {
 	return rpc.Errorf(rpc.Unavailable, "%s: the key (partition %d) is moving to another node; open the stream again", method, partition)
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// setRelayMeta fills m with the metadata for forwarding a call on behalf of its caller.
 func (s *Server) setRelayMeta(m *wire.Meta, in *mesh.Incoming) {
 	*m = wire.Meta{
 		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,

@@ -10,7 +10,6 @@ import (
 // Counter identifies one of the cumulative counters of a node or client. The transport has its own.
 type Counter int
 
-// The counters.
 const (
 	LocalCalls         Counter = iota // calls that this node served for itself
 	Redirects                         // calls that a peer rejected with NotOwner
@@ -53,7 +52,6 @@ const (
 	counterCount
 )
 
-// counters holds the name and the metric help text of each counter.
 var counters = [counterCount]struct{ name, help string }{
 	LocalCalls:         {"local_calls", "Calls that this node made and served itself, without using the network."},
 	Redirects:          {"redirects", "Outgoing calls that a peer rejected with NotOwner. A brief increase follows every membership change; a sustained one means that ownership tables disagree."},
@@ -104,20 +102,16 @@ type Stats struct {
 	counts  [counterCount]atomic.Uint64
 }
 
-// New returns counters at zero.
 func New() *Stats {
 	s := new(Stats)
 	s.Methods.all.Store(&map[string]*Method{otherMethods: newMethod(otherMethods)})
 	return s
 }
 
-// Add increments a counter.
 func (s *Stats) Add(c Counter) { s.counts[c].Add(1) }
 
-// AddN adds n to a counter.
 func (s *Stats) AddN(c Counter, n uint64) { s.counts[c].Add(n) }
 
-// Values returns the counters by name.
 func (s *Stats) Values() map[string]uint64 {
 	all := make(map[string]uint64)
 	for c := range counterCount {
@@ -126,7 +120,6 @@ func (s *Stats) Values() map[string]uint64 {
 	return all
 }
 
-// Help returns the help texts of the counters by name.
 func Help() map[string]string {
 	all := make(map[string]string)
 	for _, c := range counters {

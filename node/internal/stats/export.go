@@ -12,7 +12,6 @@ const (
 	roleServer = "server"
 )
 
-// Collect writes the per-method call counts and latencies to s.
 func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
 	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."

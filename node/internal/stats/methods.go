@@ -76,7 +76,6 @@ type Methods struct {
 	all atomic.Pointer[map[string]*Method]
 }
 
-// cacheEntry maps a Spec to its counters.
 type cacheEntry struct {
 	spec  *rpc.Spec
 	stats *Method

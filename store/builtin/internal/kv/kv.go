@@ -129,7 +129,6 @@ type PanicError struct {
 	Stack []byte
 }
 
-// Unwrap returns an error that wraps disk.ErrCorrupt.
 func (e *PanicError) Unwrap() error { return e.error }
 
 // Guard calls f, and converts a panic or a memory fault into an error that wraps disk.ErrCorrupt.
@@ -150,7 +149,6 @@ func (db *DB) Put(it Item) {
 	db.bytes += len(it.Key) + len(it.Value)
 }
 
-// Delete deletes an item, if it exists.
 func (db *DB) Delete(key string) { db.Put(Item{Key: key}) }
 
 // Dirty returns the number of keys and of bytes that were written since the last checkpoint began.

@@ -30,10 +30,8 @@ func (db *DB) View(now int64) (*View, error) {
 	return &View{memtables: [2]*memtable{db.active, db.frozen}, file: f, lookup: f.cursor(), now: now}, nil
 }
 
-// Close releases the view.
 func (v *View) Close() { v.file.close() }
 
-// Get returns the item with the given key.
 func (v *View) Get(key string) (it Item, ok bool) {
 	for _, m := range v.memtables {
 		if it, ok := m.items[key]; ok {

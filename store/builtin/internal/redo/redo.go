@@ -93,7 +93,6 @@ func (l *Log) fill(fsys disk.FS, path string, records [][]byte) (err error) {
 	return f.Sync()
 }
 
-// ID returns the disk.File.ID of the log.
 func (l *Log) ID() uint64 { return l.id }
 
 // Append adds a record, and returns when it is durable.
@@ -110,10 +109,8 @@ func (l *Log) Append(record []byte) error {
 	return err
 }
 
-// Size returns the length of the log in bytes.
 func (l *Log) Size() int64 { return l.size }
 
-// Close closes the file.
 func (l *Log) Close() error { return l.file.Close() }
 
 func checksum(parts ...[]byte) (sum uint32) {
@@ -137,7 +134,6 @@ func appendRecord(b, data []byte) []byte {
 	return append(b, data...)
 }
 
-// Contents is the result of Read.
 type Contents struct {
 	Records [][]byte
 	Torn    int  // bytes of an unacknowledged write after the records

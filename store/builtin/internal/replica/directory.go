@@ -46,7 +46,6 @@ type Group struct {
 	Epoch uint64 `json:"epoch"`
 }
 
-// Identity identifies a replica.
 type Identity struct {
 	Group
 	ID uint64 `json:"id"`

@@ -154,7 +154,6 @@ func (p *peer) enqueue(m *raftpb.Message) {
 // The phases of send. Only a leader's appends and heartbeats need not wait for the sync of the log.
 const beforeSync, afterSync = true, false
 
-// send sends the messages that belong to the phase.
 func (r *Replica) send(messages []*raftpb.Message, early bool) {
 	for _, m := range messages {
 		kind := m.GetType()

@@ -26,7 +26,6 @@ type Config struct {
 	Members []Member `json:"members"`
 }
 
-// Member returns the member with the given id.
 func (c Config) Member(id uint64) (Member, bool) {
 	if i := slices.IndexFunc(c.Members, func(m Member) bool { return m.ID == id }); i >= 0 {
 		return c.Members[i], true
@@ -69,7 +68,6 @@ func count[T any](all []T, match func(T) bool) (n int) {
 // Presence is the state of a replica according to its node's latest report.
 type Presence uint8
 
-// The presences.
 const (
 	Absent   Presence = iota // it has not answered, or cannot run the replica
 	Present                  // it runs the replica, or is about to
@@ -102,7 +100,6 @@ type Change struct {
 	Promote, Remove []uint64
 }
 
-// IsZero reports whether the change does nothing.
 func (c Change) IsZero() bool {
 	return c.TransferTo == 0 && c.Add == nil && len(c.Promote)+len(c.Remove) == 0
 }

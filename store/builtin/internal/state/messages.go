@@ -64,7 +64,6 @@ func indexKeys(m *store.Message) (keys [3]string) {
 	return keys
 }
 
-// message returns the message with the given id, or nil.
 func (s *session) message(id string) *store.Message {
 	it, ok := s.view.Get(tableMessages + id)
 	if !ok {

@@ -83,7 +83,6 @@ func Validate(request []byte) (grows bool, err error) {
 	return grows, err
 }
 
-// Encode returns the encoded request.
 func (r *Request) Encode() []byte {
 	return encode(make([]byte, 0, 64+256*len(r.Txns)), r, (*coder).request)
 }
@@ -131,7 +130,6 @@ type Reply struct {
 	Resumed   bool // Info
 }
 
-// Encode returns the encoded reply.
 func (r *Reply) Encode() []byte {
 	return encode(make([]byte, 0, 64+12*len(r.Outcomes)), r, (*coder).reply)
 }
