@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,10 +82,7 @@ func (l *lifecycle) fail(err error) {
 func (l *lifecycle) reason(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.cause != nil {
-		return l.cause
-	}
-	return err
+	return cmp.Or(l.cause, err)
 }
 
 // Start listens, joins the cluster, and returns when the node is ready. A ready node has found a
@@ -187,7 +185,7 @@ func (n *Node) openLocked(ctx context.Context) error {
 		IsMember: n.router.IsMember, TLS: n.cfg.TLS, Budget: n.budget,
 	}
 	if !n.cfg.NoMsgpackRPC {
-		handlers.MsgpackRPC = n.server.MsgpackRPCHandler()
+		handlers.MsgpackRPC = n.server.ServeMsgpackRPC
 	}
 	n.life.tasks.Go(func() {
 		if err := port.Serve(handlers); err != nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -183,14 +184,7 @@ func (s *Store) register() {
 func (s *Store) replicaChanged(status *replica.Status) {
 	s.locator.pin(status.Group)
 	s.locator.learnFrom(status)
-	signal(s.wake)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	pause.Wake(s.wake)
 }
 
 // Close stops the replica, and returns when its files are closed. Call it after the node has

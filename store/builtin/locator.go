@@ -145,7 +145,7 @@ func (l *locator) target() (target, error) {
 	if !l.isMissingLocked() {
 		return target{route: l.route}, nil
 	}
-	signal(l.wanted)
+	pause.Wake(l.wanted)
 	switch missing := l.searched.Sub(l.missingSince); {
 	case l.latest.via != "" && missing >= relayAfter*l.grace:
 		return target{l.route, l.latest.via}, nil
@@ -159,7 +159,7 @@ func (l *locator) target() (target, error) {
 
 // await requests a search, and waits up to d for the route to change from old.
 func (l *locator) await(ctx context.Context, old target, d time.Duration) {
-	signal(l.wanted)
+	pause.Wake(l.wanted)
 	l.mu.Lock()
 	changed, same := l.changed, l.route.Group == old.Group && l.route.Leader == old.Leader
 	l.mu.Unlock()

@@ -38,7 +38,7 @@ func (s *Store) manage() {
 		} else {
 			s.peerConflicts.Store(false)
 			if r != nil && r.Status().Leader == 0 {
-				signal(s.locator.wanted) // the replica may have been removed or superseded
+				pause.Wake(s.locator.wanted) // the replica may have been removed or superseded
 			}
 		}
 		if !pause.For(s.ctx, minRound) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
@@ -77,7 +78,7 @@ func (s *Store) serveProbe(_ context.Context, _ string, p *probe) (*report, erro
 	before := s.locator.current()
 	s.learn(p.Route)
 	if p.Urgent || s.locator.current() != before {
-		signal(s.wake)
+		pause.Wake(s.wake)
 	}
 	return s.report(), nil
 }

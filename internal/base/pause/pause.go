@@ -1,4 +1,4 @@
-// Package pause provides a cancellable sleep and a periodic call.
+// Package pause provides a cancellable sleep, a periodic call and a wake-up signal.
 package pause
 
 import (
@@ -43,4 +43,12 @@ func Every(period time.Duration, f func()) (stop func()) {
 		close(quit)
 		wg.Wait()
 	})
+}
+
+// Wake sends on a channel of capacity 1, unless a signal is pending already.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

@@ -5,6 +5,7 @@ package dispatch
 
 import (
 	"context"
+	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -14,8 +15,8 @@ import (
 // ChainClient returns an Invoker that calls all interceptors and then last. The first interceptor
 // is the outermost.
 func ChainClient(all []rpc.ClientInterceptor, last rpc.Invoker) rpc.Invoker {
-	for i := len(all) - 1; i >= 0; i-- {
-		one, next := all[i], last
+	for _, one := range slices.Backward(all) {
+		next := last
 		last = func(ctx context.Context, call *rpc.Call) error { return one(ctx, call, next) }
 	}
 	return last

@@ -108,7 +108,7 @@ func (c *Controller) candidateLoop() {
 func (c *Controller) checkCandidate(cand candidate) {
 	if !c.Joined() || !c.roster.HadOthers(c.cfg.Name) {
 		c.candidates.addHint(cand.addr)
-		c.join.notify()
+		pause.Wake(c.join.wake)
 		return
 	}
 	if !pause.For(c.ctx, c.tune.ProbeInterval) {

@@ -262,7 +262,6 @@ type selfStatus struct {
 // because they may be the ones that failed.
 func (c *Controller) Replaced(members []member.Info) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.tune.ContactTimeout)
-	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

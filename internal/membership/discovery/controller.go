@@ -98,7 +98,7 @@ func New(ctx context.Context, cfg Config) (*Controller, error) {
 	c := &Controller{
 		cfg: cfg, tune: cfg.Timing, log: throttle.NewLogger(cfg.Logger), hooks: cfg.Hooks, ctx: ctx,
 		list: cfg.List, roster: cfg.Roster, tombstones: cfg.Tombstones, damping: cfg.Damper,
-		join: joiner{wake: make(chan struct{}, 1), known: usablePeers(&cfg)},
+		join: joiner{wake: make(chan struct{}, 1), known: usablePeers(&cfg), waiters: map[chan error]struct{}{}},
 		candidates: candidates{
 			queue:      make(chan candidate, candidateBacklog),
 			recent:     throttle.Throttle{Period: 4 * cfg.Timing.ProbeInterval},

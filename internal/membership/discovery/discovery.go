@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/roster"
 	"github.com/meshnode/meshnode/membership"
@@ -316,7 +317,7 @@ func (d *search) recordJoin(p peer) {
 // node is still joining.
 func (c *Controller) MemberJoined(name string) {
 	if name != c.cfg.Name && !c.Joined() {
-		c.join.notify()
+		pause.Wake(c.join.wake)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 )
@@ -122,7 +123,7 @@ func (d *search) healGroup(ctx context.Context, group []target) bool {
 		case out := <-results:
 			d.joinMissing(ctx, group[out.index], out)
 		case <-d.c.join.wake:
-			d.c.join.notify()
+			pause.Wake(d.c.join.wake)
 			return false
 		case <-ctx.Done():
 			return false

@@ -18,8 +18,8 @@ import (
 type joiner struct {
 	seeds     []member.Seed          // of JoinConfig.Seeds
 	known     []membership.KnownPeer // the usable ones of JoinConfig.KnownPeers
-	wake      chan struct{}
-	forgotten sync.Map // set of the names in known that are no longer dialed
+	wake      chan struct{}          // wakes discoveryLoop
+	forgotten sync.Map               // set of the names in known that are no longer dialed
 
 	mu            sync.Mutex
 	active        bool // Join was called and has not failed permanently
@@ -97,22 +97,11 @@ func (j *joiner) wait() chan error {
 	if j.done {
 		result <- nil
 	} else {
-		if j.waiters == nil {
-			j.waiters = map[chan error]struct{}{}
-		}
 		j.waiters[result] = struct{}{}
 	}
 	j.mu.Unlock()
-	j.notify()
+	pause.Wake(j.wake)
 	return result
-}
-
-// notify wakes discoveryLoop. It never blocks.
-func (j *joiner) notify() {
-	select {
-	case j.wake <- struct{}{}:
-	default:
-	}
 }
 
 func (j *joiner) forget(result chan error) {

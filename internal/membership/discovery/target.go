@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -112,7 +111,7 @@ func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPor
 			}
 			return 1
 		}
-		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Port(), b.Port()))
+		return a.Compare(b)
 	})
 	return slices.Compact(addrs), nil
 }

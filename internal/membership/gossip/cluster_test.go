@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
@@ -234,7 +235,7 @@ func TestLifecycle(t *testing.T) {
 			t.Error("a stream is served after Stop")
 		}
 		// Late calls by memberlist's timers are harmless.
-		n.publish.notify()
+		pause.Wake(n.publish.changes)
 		n.roster.Remove("a", time.Now())
 
 		unstarted, err := New(n.cfg)

@@ -94,19 +94,16 @@ type Events struct {
 
 // validate fills in defaults and returns an ErrConfig if cfg is invalid. swim.New checks the key.
 func (cfg *Config) validate() error {
-	bad := func(format string, args ...any) error {
-		return fmt.Errorf("%w: "+format, append([]any{membership.ErrConfig}, args...)...)
-	}
 	if err := member.CheckNames(cfg.Name, cfg.Cluster); err != nil {
 		return err
 	}
 	switch {
 	case !endpoint.ValidAddr(cfg.Advertise):
-		return bad("advertised address %v is not a reachable ip:port", cfg.Advertise)
+		return fmt.Errorf("%w: advertised address %v is not a reachable ip:port", membership.ErrConfig, cfg.Advertise)
 	case cfg.Meta.Boot == 0:
-		return bad("no boot id")
+		return fmt.Errorf("%w: no boot id", membership.ErrConfig)
 	case cfg.Profile > membership.Local:
-		return bad("unknown profile %d", cfg.Profile)
+		return fmt.Errorf("%w: unknown profile %d", membership.ErrConfig, cfg.Profile)
 	}
 	cfg.Advertise = endpoint.Unmap(cfg.Advertise)
 	cfg.Meta.Weight = cmp.Or(cfg.Meta.Weight, 1)

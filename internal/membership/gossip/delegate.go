@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/endpoint"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
@@ -75,7 +76,7 @@ func (d delegate) set(m member.Info) {
 		d.c.recordReturn(&m, now)
 	}
 	returned := d.c.roster.Set(m, now)
-	d.c.publish.notify()
+	pause.Wake(d.c.publish.changes)
 	if returned && d.c.tombstones.Any() {
 		d.c.updates.addReturned(m.Name)
 	}
@@ -96,7 +97,7 @@ func (d delegate) OnRemove(name string) {
 			d.c.list.CancelBroadcast(m.Name)
 		}
 	}
-	d.c.publish.notify()
+	pause.Wake(d.c.publish.changes)
 	d.c.updates.add(memberDeparted)
 }
 

@@ -29,16 +29,8 @@ func publishDelays(members int) (quiet, limit time.Duration) {
 // publisher holds the latest snapshot and the channels that wake publishLoop.
 type publisher struct {
 	snap    atomic.Pointer[member.Snapshot]
-	changes chan struct{}
+	changes chan struct{} // signaled when the roster changes
 	flushes chan chan<- struct{}
-}
-
-// notify signals that the roster has changed. It never blocks.
-func (p *publisher) notify() {
-	select {
-	case p.changes <- struct{}{}:
-	default:
-	}
 }
 
 // Snapshot returns the latest view of the live members. It is never nil and costs one atomic load.

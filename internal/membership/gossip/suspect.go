@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -43,11 +44,7 @@ func (c *Cluster) suspectLoop() {
 		select {
 		case s := <-c.suspicions:
 			now := time.Now()
-			for old, at := range reported {
-				if now.Sub(at) >= c.tune.ProbeInterval {
-					delete(reported, old)
-				}
-			}
+			maps.DeleteFunc(reported, func(_ suspicion, at time.Time) bool { return now.Sub(at) >= c.tune.ProbeInterval })
 			m, live := c.roster.Get(s.name)
 			if _, again := reported[s]; again || !live || m.Boot != s.boot || s.name == c.cfg.Name {
 				continue
@@ -119,10 +116,9 @@ func (c *Cluster) sweep(others []member.Info) {
 	for range min(len(others), sweepConcurrency) {
 		wg.Go(func() {
 			for m := range next {
-				if c.answers(m) || c.ctx.Err() != nil {
-					continue
+				if !c.answers(m) && c.ctx.Err() == nil {
+					c.Suspect(m.Name, m.Boot)
 				}
-				c.Suspect(m.Name, m.Boot)
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/discovery"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/membership/swim"
@@ -69,10 +70,7 @@ func (q *updateQueue) add(kinds updateKind) {
 	q.mu.Lock()
 	q.pending.kinds |= kinds
 	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	pause.Wake(q.wake)
 }
 
 func (q *updateQueue) addJoin(contact member.Identity) {

@@ -60,11 +60,6 @@ type TableParams struct {
 	SlackPermille uint16 // how far a member may exceed its share, in thousandths
 }
 
-// String formats both parameters for messages.
-func (p TableParams) String() string {
-	return fmt.Sprintf("%d partitions with %d‰ slack", p.Partitions, p.SlackPermille)
-}
-
 // Services is a set of services in its gossip encoding: ascending 5-byte ids (see wire.ServiceID).
 // The lowest bit of an id is set if the member has handlers for the service but is temporarily
 // unable to serve it. The type is comparable, and its zero value is the empty set.

@@ -3,6 +3,7 @@ package roster
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -87,27 +88,18 @@ const (
 func (t *Tombstones) Encode(now time.Time) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	type tombstone struct {
-		boot uint64
-		at   time.Time
-	}
-	last := make([]tombstone, 0, len(t.left))
-	for boot, at := range t.left {
-		if now.Sub(at) <= tombstoneTTL {
-			last = append(last, tombstone{boot, at})
-		}
-	}
+	last := slices.DeleteFunc(slices.Collect(maps.Keys(t.left)), func(boot uint64) bool { return now.Sub(t.left[boot]) > tombstoneTTL })
 	if len(last) == 0 {
 		return nil
 	}
-	slices.SortFunc(last, func(a, b tombstone) int {
-		return cmp.Or(b.at.Compare(a.at), cmp.Compare(a.boot>>1, b.boot>>1))
+	slices.SortFunc(last, func(a, b uint64) int {
+		return cmp.Or(t.left[b].Compare(t.left[a]), cmp.Compare(a>>1, b>>1))
 	})
 	last = last[:min(len(last), maxTombstonesSent)]
 	out := append(make([]byte, 0, 1+tombstoneSize*len(last)), tombstonesVersion)
-	for _, one := range last {
-		out = binary.BigEndian.AppendUint64(out, one.boot)
-		out = binary.BigEndian.AppendUint32(out, uint32(max(now.Sub(one.at), 0)/time.Second))
+	for _, boot := range last {
+		out = binary.BigEndian.AppendUint64(out, boot)
+		out = binary.BigEndian.AppendUint32(out, uint32(max(now.Sub(t.left[boot]), 0)/time.Second))
 	}
 	return out
 }

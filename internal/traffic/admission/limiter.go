@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"math"
 	"math/bits"
 	"sync"
@@ -71,16 +72,9 @@ func New(cfg Config) *Limiter {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Min <= 0 {
-		c.Min = DefaultMin
-	}
-	if c.Max <= 0 {
-		c.Max = DefaultMax
-	}
-	c.Max = max(c.Max, c.Min)
-	if c.Initial <= 0 {
-		c.Initial = DefaultInitial
-	}
+	c.Min = cmp.Or(max(c.Min, 0), DefaultMin)
+	c.Max = max(cmp.Or(max(c.Max, 0), DefaultMax), c.Min)
+	c.Initial = cmp.Or(max(c.Initial, 0), DefaultInitial)
 	c.Initial = min(max(c.Initial, c.Min), c.Max)
 	return c
 }

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"math"
 	"time"
 )
@@ -92,15 +93,9 @@ func (b Bounded) Pick(s *Set, _ uint64, _ time.Duration) int {
 	if s.Nodes[0].InFlight() < minBound {
 		return 0
 	}
-	if b.Factor == 0 {
-		b.Factor = DefaultFactor
-	}
-	of := s
-	if s.Of != nil {
-		of = s.Of
-	}
+	of := cmp.Or(s.Of, s)
 	fair := float64(of.inFlight()+1) / float64(len(of.Nodes))
-	bound := max(int64(math.Ceil(b.Factor*fair)), minBound)
+	bound := max(int64(math.Ceil(cmp.Or(b.Factor, DefaultFactor)*fair)), minBound)
 	for i, n := range s.Nodes {
 		if n.InFlight() < bound {
 			return i

@@ -49,7 +49,7 @@ type Entry struct {
 	group      *group
 	elem       *list.Element // position in group.list; nil once removed
 	lastActive uint64
-	evicted    *evictionError // set on eviction
+	evicted    error // set on eviction
 }
 
 // NewUnauthenticated returns a Limiter for up to limit connections whose peers have not identified
@@ -190,19 +190,12 @@ func (e *Entry) Leave() error {
 	e.limiter.mu.Lock()
 	defer e.limiter.mu.Unlock()
 	e.limiter.removeLocked(e)
-	return e.evictedLocked()
+	return e.evicted
 }
 
 // Evicted returns an error that wraps ErrEvicted if the connection was evicted, else nil.
 func (e *Entry) Evicted() error {
 	e.limiter.mu.Lock()
 	defer e.limiter.mu.Unlock()
-	return e.evictedLocked()
-}
-
-func (e *Entry) evictedLocked() error {
-	if e.evicted == nil {
-		return nil
-	}
 	return e.evicted
 }

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"sync/atomic"
@@ -61,10 +62,7 @@ func (b *bodyAssembler) join() []byte {
 	if len(b.segments) == 1 {
 		return b.segments[0]
 	}
-	whole := make([]byte, 0, b.received)
-	for _, seg := range b.segments {
-		whole = append(whole, seg...)
-	}
+	whole := bytes.Join(b.segments, nil)
 	b.segments = nil
 	return whole
 }

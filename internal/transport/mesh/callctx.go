@@ -61,15 +61,14 @@ func (c *CallContext) Err() error {
 func (c *CallContext) AfterFunc(f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.watched = true
 	if c.err != nil {
-		c.watched = true
 		go f()
 		return func() bool { return false }
 	}
 	if c.after == nil {
 		c.after = make(map[*func()]struct{})
 	}
-	c.watched = true
 	key := &f
 	c.after[key] = struct{}{}
 	c.startTimerLocked()

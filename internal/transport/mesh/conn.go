@@ -115,7 +115,7 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	} else {
 		c.inCalls.odd = 1
 	}
-	c.inCalls.init()
+	c.inCalls.idleCh = make(chan struct{})
 	return c
 }
 
@@ -276,7 +276,7 @@ func (c *Conn) drain(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { c.abort(ErrStopped) })
 	defer stop()
 	select {
-	case <-c.inCalls.idle():
+	case <-c.inCalls.idleCh:
 		c.out.drain()
 		c.finishSending()
 		// The peer closes the connection once it has all replies. Closing first could cause a TCP

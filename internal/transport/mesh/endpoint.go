@@ -266,18 +266,15 @@ func (ep *Endpoint) add(c *Conn) error {
 
 func (ep *Endpoint) remove(c *Conn) {
 	ep.stats.add(connsClosed, 1)
-	c.leaveLimiter()
+	if c.limiterEntry != nil {
+		_ = c.limiterEntry.Leave()
+	}
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
 	delete(ep.conns, c)
 }
 
-// Conns returns the number of open connections.
-func (ep *Endpoint) Conns() int {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	return len(ep.conns)
-}
+func (ep *Endpoint) Conns() int { return len(ep.openConns()) }
 
 // Serving returns the number of calls being served over all connections, except inline ones.
 func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
@@ -300,14 +297,6 @@ func (ep *Endpoint) advance(to endpointState) []*Conn {
 	return slices.Collect(maps.Keys(ep.conns))
 }
 
-func (ep *Endpoint) stopMaintaining() {
-	ep.mu.Lock()
-	defer ep.mu.Unlock()
-	if ep.maintaining != nil {
-		close(ep.maintaining)
-	}
-}
-
 // Close closes all connections immediately and waits for every goroutine, including handlers. It is
 // idempotent.
 func (ep *Endpoint) Close() {
@@ -316,20 +305,18 @@ func (ep *Endpoint) Close() {
 			c.Close()
 		}
 		ep.handshaking.Close()
-		ep.closePeers()
-		ep.stopMaintaining()
+		ep.mu.Lock()
+		peers, maintaining := ep.peers, ep.maintaining
+		ep.peers = nil
+		ep.mu.Unlock()
+		for p := range peers {
+			p.Close()
+		}
+		if maintaining != nil {
+			close(maintaining)
+		}
 		ep.active.Wait()
 		ep.workers.Close()
 		ep.workers.Wait()
 	})
-}
-
-func (ep *Endpoint) closePeers() {
-	ep.mu.Lock()
-	peers := ep.peers
-	ep.peers = nil
-	ep.mu.Unlock()
-	for p := range peers {
-		p.Close()
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/transport/connerr"
 )
@@ -171,7 +172,7 @@ func (c *Conn) stopSender(s *sender, why error) {
 		s.blocked = false
 		c.flow.waiting = slices.DeleteFunc(c.flow.waiting, func(other *sender) bool { return other == s })
 	}
-	signal(s.wake)
+	pause.Wake(s.wake)
 }
 
 // addCredit adds send credit to stream id or, for id 0, to the connection. It ignores closed
@@ -192,12 +193,12 @@ func (c *Conn) addCredit(id, credit uint64) error {
 	}
 	*to += int64(credit)
 	if s != nil {
-		signal(s.wake)
+		pause.Wake(s.wake)
 		return nil
 	}
 	for _, s := range c.flow.waiting {
 		s.blocked = false
-		signal(s.wake)
+		pause.Wake(s.wake)
 	}
 	c.flow.waiting = c.flow.waiting[:0]
 	return nil
@@ -242,12 +243,4 @@ func (c *Conn) grant(id uint64, credit int64, mode flushMode) {
 // allow.
 func largestPart(window, connWindow int64) int {
 	return int(min(window, connWindow, 2*(wire.Chunk+frameCost)))/2 - frameCost
-}
-
-// signal sends on a channel of capacity 1 without blocking.
-func signal(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
 }

@@ -91,15 +91,15 @@ func CertificateExpiry(nc net.Conn) (end time.Time) {
 		return end
 	}
 	for _, chain := range s.ConnectionState().VerifiedChains { // one valid chain is enough
-		if one := chainExpiry(chain); one.After(end) {
+		if one := ChainExpiry(chain); one.After(end) {
 			end = one
 		}
 	}
 	return end
 }
 
-// chainExpiry returns the earliest NotAfter in chain.
-func chainExpiry(chain []*x509.Certificate) time.Time {
+// ChainExpiry returns the earliest NotAfter in chain.
+func ChainExpiry(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 

@@ -49,13 +49,6 @@ func (c *Conn) evict() {
 	c.abort(why)
 }
 
-// leaveLimiter removes a closed inbound connection from the limiter.
-func (c *Conn) leaveLimiter() {
-	if c.limiterEntry != nil {
-		_ = c.limiterEntry.Leave()
-	}
-}
-
 // touchLimiter reports new activity to the limiter, which evicts the least recently used
 // connections.
 func (c *Conn) touchLimiter() {

@@ -29,8 +29,6 @@ type inCalls struct {
 	idleCh   chan struct{} // closed when stopped and empty
 }
 
-func (s *inCalls) init() { s.idleCh = make(chan struct{}) }
-
 // admit registers a call, unless limit calls are registered already. Inline calls only set
 // s.inline, because no frame can refer to one while the reader is running it. Errors are
 // ErrTooManyCalls, ErrShutdown, errDuplicateID and errWrongSide.
@@ -154,12 +152,10 @@ func (s *inCalls) removeLocked(in *Incoming) {
 	s.n--
 	if in.oneWay {
 		delete(s.oneWay, in)
+	} else if slot := &s.slots[s.indexOf(in.id)]; *slot == in {
+		*slot = nil
 	} else {
-		if slot := &s.slots[s.indexOf(in.id)]; *slot == in {
-			*slot = nil
-		} else {
-			delete(s.overflow, in.id)
-		}
+		delete(s.overflow, in.id)
 	}
 }
 
@@ -188,9 +184,6 @@ func (s *inCalls) stop() uint64 {
 	s.notifyIfIdleLocked()
 	return s.lastID
 }
-
-// idle returns a channel that is closed once stop was called and no call is left.
-func (s *inCalls) idle() <-chan struct{} { return s.idleCh }
 
 func (s *inCalls) empty() bool {
 	s.mu.Lock()

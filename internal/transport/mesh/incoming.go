@@ -112,7 +112,7 @@ func (in *Incoming) Peer() Identity { return in.conn.peer }
 
 // Reply answers the call; later calls do nothing. meta may be nil. Unless the call is inline, Reply
 // blocks while the write queue is full and until a multi-part body is queued. If body exceeds
-// MaxReply, or MaxStreamDetail for a stream, the caller gets ResourceExhausted instead. An error
+// MaxBody, or MaxStreamDetail for a stream, the caller gets ResourceExhausted instead. An error
 // means that the connection has closed. For a one-way call nothing is sent, but a refusal is
 // counted as a drop. body is not retained, and meta only by a multi-part inline reply.
 func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
@@ -138,9 +138,6 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 	}
 	return err
 }
-
-// MaxReply returns the maximum length of a reply in bytes: the smaller of the two sides' MaxBody.
-func (in *Incoming) MaxReply() int { return in.conn.maxBody }
 
 // ReplyMeta returns an empty meta for Reply without allocating. It belongs to the call and is valid
 // until ServeCall returns.

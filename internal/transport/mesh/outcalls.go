@@ -295,7 +295,7 @@ func (r *Reply) finish(err error) {
 func (r *Reply) parse() error {
 	body, err := wire.Parse(r.frame, &r.head)
 	inParts := err == nil && r.head.Meta.Length > 0
-	if inParts && (len(body) > 0 || r.head.Meta.Length != r.partsLength()) {
+	if inParts && (len(body) > 0 || r.parts == nil || r.head.Meta.Length != uint64(r.parts.received)) {
 		err = errBodyLength
 	}
 	if err != nil {
@@ -319,12 +319,4 @@ func (r *Reply) parse() error {
 	}
 	r.Code, r.Meta, r.Body = r.head.Code, &r.head.Meta, body
 	return nil
-}
-
-// partsLength returns the length, in bytes, of a body that arrived in parts before the reply.
-func (r *Reply) partsLength() uint64 {
-	if r.parts == nil {
-		return 0
-	}
-	return uint64(r.parts.received)
 }

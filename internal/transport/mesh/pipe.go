@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -99,7 +100,8 @@ func (c *PipeCaller) CloseSend() error {
 
 func (c *PipeCaller) Close() {
 	c.p.Abort(context.Canceled)
-	c.p.up.close()
+	c.p.up.closed.Store(true)
+	c.p.up.stopReceiving(ErrStreamEnded)
 }
 
 // PipeServer is the handler's end of a Pipe. Its methods work like those of a Stream that this side
@@ -121,7 +123,7 @@ type pipeHalf struct {
 	part    int           // the largest part, in bytes
 	canSend chan struct{} // capacity 1: credit or sendErr has changed
 	canRecv chan struct{} // capacity 1; signalled on data, EOF or failure
-	closed  atomic.Bool   // set by close
+	closed  atomic.Bool   // set by PipeCaller.Close
 
 	mu       sync.Mutex
 	filling  []byte // parts, as in recvQueue
@@ -180,7 +182,7 @@ func (h *pipeHalf) sendPart(part []byte, more bool) error {
 			h.credit -= cost
 			h.filling = appendPart(h.filling, part, more)
 			h.mu.Unlock()
-			signal(h.canRecv)
+			pause.Wake(h.canRecv)
 			return nil
 		}
 		h.mu.Unlock()
@@ -198,7 +200,7 @@ func (h *pipeHalf) stopSending(why error) bool {
 		return false
 	}
 	h.sendErr = why
-	signal(h.canSend)
+	pause.Wake(h.canSend)
 	return true
 }
 
@@ -206,7 +208,7 @@ func (h *pipeHalf) finish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.finished = true
-	signal(h.canRecv)
+	pause.Wake(h.canRecv)
 }
 
 // stopReceiving makes the receiver fail with why and drops unread parts. Only the first reason
@@ -218,13 +220,7 @@ func (h *pipeHalf) stopReceiving(why error) {
 		h.recvErr = why
 	}
 	h.filling = nil
-	signal(h.canRecv)
-}
-
-// close drops unread parts and makes recv fail.
-func (h *pipeHalf) close() {
-	h.closed.Store(true)
-	h.stopReceiving(ErrStreamEnded)
+	pause.Wake(h.canRecv)
 }
 
 // recv returns the next message. It is valid until the following call.
@@ -296,7 +292,7 @@ func (h *pipeHalf) consume(cost int64) {
 	h.credit += h.consumed
 	h.mu.Unlock()
 	h.consumed = 0
-	signal(h.canSend)
+	pause.Wake(h.canSend)
 }
 
 // awaitSignal waits up to d for a signal, and reports whether it arrived.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/transport/connerr"
 )
@@ -93,7 +94,7 @@ func (q *recvQueue) put(part []byte, more bool) error {
 	q.blocked = false
 	q.mu.Unlock()
 	if wake {
-		signal(q.wake)
+		pause.Wake(q.wake)
 	}
 	return nil
 }
@@ -107,7 +108,7 @@ func (q *recvQueue) setEOF(release bool) {
 		q.releaseWindowLocked()
 	}
 	q.mu.Unlock()
-	signal(q.wake)
+	pause.Wake(q.wake)
 }
 
 // fail drops the parts not yet swapped out. After the others, next returns the first err given.
@@ -119,7 +120,7 @@ func (q *recvQueue) fail(err error) {
 	q.filling = nil
 	q.releaseWindowLocked()
 	q.mu.Unlock()
-	signal(q.wake)
+	pause.Wake(q.wake)
 }
 
 // next returns the next message without blocking. The message is valid until the following call,

@@ -19,7 +19,8 @@ func (c *Conn) reply(in *Incoming, code uint64, meta *wire.Meta, body []byte) er
 		if in.stream != nil {
 			limit = min(limit, MaxStreamDetail)
 		}
-		code, meta, body = codeResourceExhausted, noRetryMeta(ReplyTooLong(len(body), limit)), nil
+		code, meta, body = codeResourceExhausted, errorMeta(ReplyTooLong(len(body), limit)), nil
+		meta.Pushback = wire.NoRetry
 	}
 	if len(body) > wire.MaxInline {
 		if in.inline {
@@ -92,10 +93,8 @@ func (c *Conn) replyInParts(in *Incoming, code uint64, meta *wire.Meta, body []b
 	if err != nil {
 		return codeOf(err), errorMeta("the reply could not be sent: " + err.Error()), nil
 	}
-	var m wire.Meta
-	if meta == nil {
-		m.Partition = wire.NoPartition
-	} else {
+	m := wire.Meta{Partition: wire.NoPartition}
+	if meta != nil {
 		m = *meta
 	}
 	m.Length = uint64(len(body))
@@ -110,8 +109,7 @@ func (c *Conn) replyLongInline(in *Incoming, code uint64, meta *wire.Meta, body 
 	c.inCalls.adopt(long)
 	c.ep.served.Add(1)
 	if meta != nil {
-		copied := *meta
-		meta = &copied
+		meta = new(*meta)
 	}
 	body = append([]byte(nil), body...)
 	c.loops.Go(func() { _ = long.Reply(code, meta, body) })
@@ -136,13 +134,6 @@ func ReplyTooLong(length, limit int) string {
 
 func errorMeta(text string) *wire.Meta {
 	return &wire.Meta{Partition: wire.NoPartition, Message: []byte(text)}
-}
-
-// noRetryMeta is like errorMeta, and also tells the caller not to retry.
-func noRetryMeta(text string) *wire.Meta {
-	m := errorMeta(text)
-	m.Pushback = wire.NoRetry
-	return m
 }
 
 // refusalMeta is like errorMeta, and also marks the call as not executed.

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -86,10 +87,11 @@ func (in *Incoming) copyFrame(frame []byte) {
 // for the call, but a rejected call still consumes its ID.
 func (c *Conn) admit(in *Incoming) error {
 	if err := c.admitBody(in); err != nil {
-		return c.reject(in, err)
+		return cmp.Or(c.inCalls.skip(in), err)
 	}
 	if in.head.Kind == wire.KindOpen {
-		in.stream = newServerStream(c, in)
+		in.stream = newStream(c, in.id)
+		in.stream.call = in
 	}
 	in.started = in.parts == nil
 	if in.inline { // completes before the next frame is read
@@ -97,7 +99,7 @@ func (c *Conn) admit(in *Incoming) error {
 	}
 	var err error
 	if c.ep.served.Add(1) > int64(c.ep.cfg.MaxServed) {
-		err = c.reject(in, ErrTooManyServed)
+		err = cmp.Or(c.inCalls.skip(in), ErrTooManyServed)
 	} else {
 		err = c.inCalls.admit(in, c.ep.cfg.MaxCalls, false)
 	}
@@ -156,15 +158,6 @@ func (in *Incoming) declared() int {
 	return in.parts.total
 }
 
-// reject consumes the ID of a rejected call and returns why. It returns a different error if the ID
-// is invalid or the connection no longer admits calls.
-func (c *Conn) reject(in *Incoming, why error) error {
-	if err := c.inCalls.skip(in); err != nil {
-		return err
-	}
-	return why
-}
-
 // replyRejected replies to a call that admit rejected with err, unless it is one-way or came after
 // a goaway. It returns err if that is a protocol violation. It runs on the reader and must not
 // block, so the reply is dropped if the write queue is full.
@@ -200,18 +193,14 @@ func (c *Conn) abandon(in *Incoming) {
 
 // handleCancel handles a cancel frame. It ignores calls that have already completed.
 func (c *Conn) handleCancel(id, code uint64) {
-	if in := c.inCalls.cancel(id, causeOf(code)); in != nil {
+	why := context.Canceled
+	if code == codeDeadlineExceeded {
+		why = context.DeadlineExceeded
+	}
+	if in := c.inCalls.cancel(id, why); in != nil {
 		c.abandon(in)
 		c.closeIfDrained()
 	}
-}
-
-// causeOf converts the code of a cancel frame to a context error.
-func causeOf(code uint64) error {
-	if code == codeDeadlineExceeded {
-		return context.DeadlineExceeded
-	}
-	return context.Canceled
 }
 
 // serve runs one admitted call. The call is cleaned up even if the Handler calls runtime.Goexit.

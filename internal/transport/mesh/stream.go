@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -37,12 +38,6 @@ type Stream struct {
 func newStream(c *Conn, id uint64) *Stream {
 	s := &Stream{conn: c, out: c.newStreamSender(id)}
 	s.in.init(c, s.out)
-	return s
-}
-
-func newServerStream(c *Conn, in *Incoming) *Stream {
-	s := newStream(c, in.id)
-	s.call = in
 	return s
 }
 
@@ -134,18 +129,14 @@ func (s *Stream) Send(msg []byte) error {
 	if err != nil && len(rest) < len(msg) {
 		c.stopSender(s.out, err) // the peer would read the next message as the rest of this one
 	}
-	return s.sendError(err)
-}
-
-// MaxMessage returns the largest size of a message to the peer, in bytes.
-func (s *Stream) MaxMessage() int { return s.conn.maxBody }
-
-func (s *Stream) sendError(err error) error {
-	if err != nil && errors.Is(err, context.Canceled) && s.cancel != nil {
+	if errors.Is(err, context.Canceled) && s.cancel != nil {
 		return context.Cause(s.ctx)
 	}
 	return err
 }
+
+// MaxMessage returns the largest size of a message to the peer, in bytes.
+func (s *Stream) MaxMessage() int { return s.conn.maxBody }
 
 // CloseSend half-closes the caller's side of the stream. On the server's side it does nothing,
 // because the reply closes that direction.
@@ -301,7 +292,7 @@ func (c *Conn) handleWindow(id, credit uint64) error {
 		}
 	}
 	if s != nil {
-		signal(s.accepted)
+		pause.Wake(s.accepted)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -351,10 +352,7 @@ func (w *writer) waitRoomLocked(ctx context.Context) error {
 	for len(w.buf) >= w.limit && w.err == nil && ctx.Err() == nil {
 		w.waitLocked()
 	}
-	if w.err != nil {
-		return w.err
-	}
-	return ctx.Err()
+	return cmp.Or(w.err, ctx.Err())
 }
 
 // close makes all further writes fail with err. It returns how many bytes may have reached the

@@ -12,25 +12,16 @@ import (
 	"github.com/meshnode/meshnode/internal/transport/mtls"
 )
 
-// protocol is the protocol of a connection to the shared port.
-type protocol uint8
+// protocol names the protocol of a connection to the shared port.
+type protocol string
 
-// The protocols that share the port.
 const (
-	protoUnknown    protocol = iota
-	protoMesh                // the mesh preface
-	protoGossip              // memberlist, whose connections begin with a label
-	protoMsgpackRPC          // a plain MessagePack-RPC client
-	protoTLS                 // TLS, before the inner protocol is known
+	protoUnknown    protocol = "unknown"
+	protoMesh       protocol = "mesh"
+	protoGossip     protocol = "gossip"
+	protoMsgpackRPC protocol = "msgpack-rpc"
+	protoTLS        protocol = "tls" // before the inner protocol is known
 )
-
-// String returns the protocol's name for logs.
-func (k protocol) String() string {
-	if k > protoTLS {
-		k = protoUnknown
-	}
-	return [...]string{protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls"}[k]
-}
 
 // classify identifies a protocol by its first byte:
 //

@@ -184,7 +184,7 @@ func (h *Handlers) refused(nc net.Conn, k protocol, why error) {
 		mtls.CountRejected(h.TLS)
 	}
 	if h.Refused != nil {
-		h.Refused(Refusal{nc.RemoteAddr(), k.String(), why})
+		h.Refused(Refusal{nc.RemoteAddr(), string(k), why})
 	}
 }
 

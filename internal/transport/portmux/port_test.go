@@ -1,6 +1,7 @@
 package portmux
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,12 +135,12 @@ func TestClassify(t *testing.T) {
 		0x16: protoTLS,
 	}
 	for b := range 256 {
-		same(t, fmt.Sprintf("first byte %#x", b), classify(byte(b)), want[byte(b)])
+		same(t, fmt.Sprintf("first byte %#x", b), classify(byte(b)), cmp.Or(want[byte(b)], protoUnknown))
 	}
 	for k, name := range map[protocol]string{
-		protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls", 77: "unknown",
+		protoUnknown: "unknown", protoMesh: "mesh", protoGossip: "gossip", protoMsgpackRPC: "msgpack-rpc", protoTLS: "tls",
 	} {
-		same(t, "name", k.String(), name)
+		same(t, "name", string(k), name)
 	}
 }
 

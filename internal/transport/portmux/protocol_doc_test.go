@@ -42,7 +42,7 @@ func TestProtocolFirstBytes(t *testing.T) {
 				t.Fatal(err)
 			}
 			named[byte(b)] = true
-			same(t, "a stream of "+digits, classify(byte(b)).String(), map[string]string{"MessagePack-rpc": "msgpack-rpc", "TLS": "tls"}[kind]+
+			same(t, "a stream of "+digits, string(classify(byte(b))), map[string]string{"MessagePack-rpc": "msgpack-rpc", "TLS": "tls"}[kind]+
 				map[string]string{"mesh": "mesh", "gossip": "gossip"}[kind])
 		}
 	}

@@ -75,7 +75,7 @@ func TestDispatchByProtocol(t *testing.T) {
 			"":             protoUnknown,    // closed before its first byte
 		} {
 			nc := s.send(data)
-			same(l, fmt.Sprintf("refused %q as", data), receive(l, "refusal", s.refused), kind.String())
+			same(l, fmt.Sprintf("refused %q as", data), receive(l, "refusal", s.refused), string(kind))
 			_ = nc.SetReadDeadline(time.Now().Add(waitTimeout))
 			if n, _ := nc.Read(make([]byte, 1)); n != 0 {
 				l.Error("a refused stream is answered")
@@ -223,7 +223,7 @@ func FuzzClassify(f *testing.F) {
 		p.accept(far, &Handlers{
 			Mesh: note(protoMesh), Gossip: note(protoGossip), MsgpackRPC: note(protoMsgpackRPC),
 			Refused: func(r Refusal) {
-				if r.Protocol != want.String() || want != protoUnknown && want != protoTLS {
+				if r.Protocol != string(want) || want != protoUnknown && want != protoTLS {
 					t.Errorf("% x was refused as %v", data, r.Protocol)
 				}
 				got, why = append(got, "refused"), r.Err

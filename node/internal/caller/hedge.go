@@ -1,6 +1,7 @@
 package caller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -43,10 +44,7 @@ const (
 // hedgeDelay returns how long to wait for a reply before sending a second attempt, or 0 if the call
 // is not hedged.
 func (cc *clientCall) hedgeDelay() time.Duration {
-	after := rpcstate.OfSpec(cc.call.Spec).Policy.Hedge
-	if after == 0 {
-		after = cc.caller.cfg.Calls.Hedge
-	}
+	after := cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Hedge, cc.caller.cfg.Calls.Hedge)
 	if after == rpc.Off || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || rpcstate.OfSpec(cc.call.Spec).Stream {
 		return 0
 	}
@@ -65,8 +63,7 @@ func (cc *clientCall) hedgeDelay() time.Duration {
 // withHedge delivers the call and starts a second attempt after the given delay. It works on a heap
 // copy of cc, so that cc itself does not escape and unhedged calls do not allocate.
 func (cc *clientCall) withHedge(ctx context.Context, after time.Duration) error {
-	shared := new(clientCall)
-	*shared = *cc
+	shared := new(*cc)
 	err := shared.hedged(ctx, after)
 	*cc = *shared
 	return err

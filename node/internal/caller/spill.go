@@ -1,6 +1,7 @@
 package caller
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -23,11 +24,7 @@ func (cc *clientCall) spillFactor() float64 {
 	if cc.call.Dest.Balancer == dispatch.Bounded {
 		return balance.DefaultFactor
 	}
-	factor := rpcstate.OfSpec(cc.call.Spec).Policy.Spill
-	if factor == 0 {
-		factor = cc.caller.cfg.Calls.Spill
-	}
-	return max(factor, 0)
+	return max(cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Spill, cc.caller.cfg.Calls.Spill), 0)
 }
 
 // trySpill makes one attempt at a fallback owner if the owner's load exceeds the spill factor. If

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -76,10 +77,7 @@ func (t *Tracker) send(ctx context.Context, to string, final uint64) {
 	if len(sent) == 0 && final == 0 {
 		return
 	}
-	n := &notice{Final: final}
-	for p := range sent {
-		n.Served = append(n.Served, p)
-	}
+	n := &notice{Served: slices.Collect(maps.Keys(sent)), Final: final}
 	_, err := notify.Call(ctx, dispatch.IsolatedCaller{Caller: t.cfg.Node}, n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
 	if queue == nil || err != nil && !errors.Is(err, rpc.Unimplemented) { // Unimplemented: it has no epochs
 		return

@@ -1,6 +1,10 @@
 package mprpc
 
-import "github.com/meshnode/meshnode/rpc"
+import (
+	"cmp"
+
+	"github.com/meshnode/meshnode/rpc"
+)
 
 // begin waits while too many response bytes are queued, and then counts r as in flight. refused is
 // the response to send if a limit is reached. err means that the
@@ -14,10 +18,8 @@ func (c *conn) begin(r *request) (refused *rpc.Error, err error) {
 	}
 	limits := &c.g.cfg.Limits
 	switch {
-	case c.err != nil:
-		return nil, c.err
-	case c.drainErr != nil:
-		return nil, c.drainErr
+	case c.err != nil || c.drainErr != nil:
+		return nil, cmp.Or(c.err, c.drainErr)
 	case c.calls >= limits.MaxCalls:
 		return rpc.Errorf(rpc.ResourceExhausted, "%d calls are in flight on this connection, as many as may be", c.calls), nil
 	case c.g.inFlight.Add(1) > int64(limits.MaxAllCalls):

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/guard"
@@ -113,12 +114,8 @@ func (t *Tracker) Forget(name string) bool {
 }
 
 func (t *Tracker) notifyLocked() {
-	if slices.Equal(t.listLocked(), t.saved) {
-		return
-	}
-	select {
-	case t.changed <- struct{}{}:
-	default:
+	if !slices.Equal(t.listLocked(), t.saved) {
+		pause.Wake(t.changed)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -83,7 +82,7 @@ func (vf *Verifier) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed
 	if p.identity != identityVerified || len(p.chain) == 0 {
 		return due, false
 	}
-	end, now := notAfter(p.chain), time.Now()
+	end, now := mesh.ChainExpiry(p.chain), time.Now()
 	margin := min(maxRenewMargin, end.Sub(p.chain[0].NotBefore)/10)
 	switch {
 	case now.After(end):
@@ -93,11 +92,6 @@ func (vf *Verifier) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed
 		return end.Add(time.Millisecond), true
 	}
 	return end.Add(-margin), false
-}
-
-// notAfter returns the earliest expiry time in a certificate chain.
-func notAfter(chain []*x509.Certificate) time.Time {
-	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
 // reverify verifies a member's current certificate. It dials a new connection, because an open one

@@ -2,6 +2,7 @@ package routing
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -91,13 +92,10 @@ func (v *View) pending() string {
 // VerifiedNames returns a new sorted slice with the names of this node and all verified live
 // members.
 func (v *View) VerifiedNames() []string {
-	names := make([]string, 0, len(v.Members.Members))
-	for _, m := range v.Members.Members {
-		if p := v.Peers[m.Name]; p == nil || p.identity == identityVerified {
-			names = append(names, m.Name)
-		}
-	}
-	return names
+	return slices.DeleteFunc(v.Members.Names(), func(name string) bool {
+		p := v.Peers[name]
+		return p != nil && p.identity != identityVerified
+	})
 }
 
 // IsVerified reports whether the identity of a member of v, which may be this node, is verified.

@@ -11,9 +11,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/node/internal/rpcwire"
 )
 
 const (
@@ -98,10 +95,6 @@ func (is *Isolation) responds(p *Peer) bool {
 	if err != nil {
 		return rejectedByLivePeer(err)
 	}
-	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &mesh.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: emptyRequest(), Meta: rpcwire.NodeMeta()})
-	if err == nil {
-		reply.Release()
-	}
+	err = sendPing(ctx, conn)
 	return err == nil || rejectedByLivePeer(err)
 }

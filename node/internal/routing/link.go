@@ -158,7 +158,6 @@ func (ls *Links) startProbeLocked(p *Peer) bool {
 func (ls *Links) ping(p *Peer) bool {
 	ctx, cancel := context.WithTimeout(ls.ctx, ls.cfg.ProbeTimeout)
 	defer cancel()
-	due, _ := ctx.Deadline()
 	for range 2 {
 		conn, err := p.Probe(ctx)
 		if err != nil {
@@ -169,12 +168,7 @@ func (ls *Links) ping(p *Peer) bool {
 			return false // the peer has restarted
 		}
 		heard := conn.LastActivity()
-		reply, err := conn.Call(ctx, &mesh.Request{
-			Method: adminrpc.Ping.Name(), Deadline: due, Body: emptyRequest(),
-			Meta: rpcwire.NodeMeta(),
-		})
-		if err == nil {
-			reply.Release()
+		if err = sendPing(ctx, conn); err == nil {
 			return true
 		}
 		if ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) {
@@ -206,8 +200,15 @@ func rejectedByLivePeer(err error) bool {
 	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, mesh.ErrClosed)
 }
 
-// emptyRequest returns the encoding of a request without fields.
-func emptyRequest() []byte { return []byte{0x80} }
+func sendPing(ctx context.Context, conn *mesh.Conn) error {
+	const emptyMap = 0x80
+	due, _ := ctx.Deadline()
+	reply, err := conn.Call(ctx, &mesh.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
+	if err == nil {
+		reply.Release()
+	}
+	return err
+}
 
 // MarkDown records that neither this node nor a fallback owner could reach the named members. Calls
 // bypass them, and gossip suspects them immediately.

@@ -38,8 +38,7 @@ func (v *View) IsDurable(service uint64) bool { return slices.Contains(v.durable
 
 // IsMember reports whether a live member has this address.
 func (r *Router) IsMember(addr netip.Addr) bool {
-	v := r.view.Load()
-	return v != nil && slices.ContainsFunc(v.Members.Members, func(m member.Info) bool { return m.Addr.Addr() == addr })
+	return slices.ContainsFunc(r.Members().Members, func(m member.Info) bool { return m.Addr.Addr() == addr })
 }
 
 // Update publishes a view of the members in s. Call it with each snapshot, in order.

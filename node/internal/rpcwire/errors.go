@@ -31,8 +31,7 @@ func Cause(err error) error {
 // IsDeadline reports whether err means that the call's own deadline expired. It uses == instead of
 // errors.Is, so that a dial timeout does not match.
 func IsDeadline(err error) bool {
-	var ce *mesh.CallError
-	return err == context.DeadlineExceeded || errors.As(err, &ce) && ce.Err == context.DeadlineExceeded
+	return Cause(err) == context.DeadlineExceeded
 }
 
 func ErrorOf(reply *mesh.Reply) *rpc.Error {

@@ -97,14 +97,11 @@ func (s *Server) isWildcard(method string) bool {
 	return h != nil && h.wildcard
 }
 
-// MsgpackRPCHandler returns the function that serves a MessagePack-RPC client's connection.
-func (s *Server) MsgpackRPCHandler() func(net.Conn) {
-	return func(nc net.Conn) {
-		client := mprpc.Client{Until: mesh.CertificateExpiry(nc)}
-		id := mesh.CertificateIdentity(nc)
-		client.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
-		s.Gateway.ServeConn(nc, client)
-	}
+func (s *Server) ServeMsgpackRPC(nc net.Conn) {
+	client := mprpc.Client{Until: mesh.CertificateExpiry(nc)}
+	id := mesh.CertificateIdentity(nc)
+	client.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
+	s.Gateway.ServeConn(nc, client)
 }
 
 // inboundCall is the state of one unary call from a peer.

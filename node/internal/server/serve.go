@@ -171,7 +171,7 @@ func (s *Server) admitOwned(in *mesh.Incoming, h *handler, key *Key) bool {
 	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited
 	for {
 		v := s.router.View()
-		if refusal := s.checkOwner(v, h.Spec, in.Meta); refusal != nil {
+		if refusal := s.checkOwner(v, rpcstate.OfSpec(h.Spec).ServiceID, in.Meta); refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
@@ -207,12 +207,12 @@ func (s *Server) refusePaused(in *mesh.Incoming) {
 
 // checkOwner returns nil if this node owns the call's partition in v, or else a refusal. The
 // refusal names the owner if the node is ready.
-func (s *Server) checkOwner(v *routing.View, spec *rpc.Spec, m *wire.Meta) *wire.Meta {
+func (s *Server) checkOwner(v *routing.View, service uint64, m *wire.Meta) *wire.Meta {
 	if refusal := s.refuseKeyed(v, m); refusal != nil {
 		return refusal
 	}
 	partition := uint32(m.Partition)
-	if owner := v.Of(rpcstate.OfSpec(spec).ServiceID).Table.Owner(partition); owner != s.cfg.Name {
+	if owner := v.Of(service).Table.Owner(partition); owner != s.cfg.Name {
 		return s.notOwner(v, partition, owner)
 	}
 	return nil
@@ -274,13 +274,7 @@ func (s *Server) refuseUnserved(in *mesh.Incoming) {
 	v, method := s.router.View(), string(in.Method)
 	key := Key{Keyed: in.Meta.Partition != wire.NoPartition, Partition: uint32(in.Meta.Partition)}
 	if key.Keyed {
-		refusal := s.refuseKeyed(v, in.Meta)
-		if refusal == nil {
-			if owner := v.Of(wire.ServiceID(wire.ServiceOf(method))).Table.Owner(key.Partition); owner != s.cfg.Name {
-				refusal = s.notOwner(v, key.Partition, owner)
-			}
-		}
-		if refusal != nil {
+		if refusal := s.checkOwner(v, wire.ServiceID(wire.ServiceOf(method)), in.Meta); refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return
 		}

@@ -92,9 +92,6 @@ var counters = [counterCount]struct{ name, help string }{
 	IdentitiesLapsed:   {"identities_lapsed", "Verified members whose certificate has since expired or is no longer trusted. Any increase means a certificate to replace; the log names the member."},
 }
 
-// String returns the counter's name in snake case, as metrics use it.
-func (c Counter) String() string { return counters[c].name }
-
 // Stats holds all counters of one node or client. It is safe for concurrent use.
 type Stats struct {
 	HotKeys hotkeys.Set
@@ -115,7 +112,7 @@ func (s *Stats) AddN(c Counter, n uint64) { s.counts[c].Add(n) }
 func (s *Stats) Values() map[string]uint64 {
 	all := make(map[string]uint64)
 	for c := range counterCount {
-		all[c.String()] = s.counts[c].Load()
+		all[counters[c].name] = s.counts[c].Load()
 	}
 	return all
 }
