@@ -204,7 +204,13 @@ func TestCommitWithUnknownOutcomeIsAppliedOnce(t *testing.T) {
 }
 
 func TestIdempotencyKey(t *testing.T) {
+	t.Run("default", func(t *testing.T) { checkIdempotencyKey(t, 0, 24*time.Hour) })
+	t.Run("Retention", func(t *testing.T) { checkIdempotencyKey(t, time.Hour, time.Hour) })
+}
+
+func checkIdempotencyKey(t *testing.T, option, retention time.Duration) {
 	runDurable(t, func(t *testing.T, h *harness) {
+		h.retention = option
 		code := rpc.Unavailable
 		h.actions["fail"] = func(*entity.Context, *node.Node, *Account) (string, error) { return "", rpc.Errorf(code, "no") }
 		n := h.start("a")
@@ -223,6 +229,8 @@ func TestIdempotencyKey(t *testing.T) {
 		h.wantBalance(t, n, "x", 5)
 		_, err := h.add.Call(t.Context(), n, "x", new(6), rpc.IdempotencyKey("order"))
 		wantError(t, err, rpc.FailedPrecondition, "different request")
+		_, err = h.add.Call(t.Context(), n, "x", new(5), rpc.IdempotencyKey("order"), rpc.OnBehalf(rpc.Identity{Name: "other"}))
+		wantError(t, err, rpc.FailedPrecondition, "another caller")
 
 		// A transient error is not recorded; a permanent one is.
 		for _, step := range [][2]rpc.Code{{rpc.Unavailable, rpc.Unavailable}, {rpc.NotFound, rpc.NotFound}, {rpc.AlreadyExists, rpc.NotFound}} {
@@ -237,8 +245,11 @@ func TestIdempotencyKey(t *testing.T) {
 		add(5) // the result outlives the entity
 		h.wantBalance(t, n, "x", 0)
 		h.Crash("a")
-		time.Sleep(retention)
+		time.Sleep(retention - time.Minute)
 		n = h.start("b")
+		add(5)
+		h.wantBalance(t, n, "x", 0)
+		time.Sleep(time.Minute)
 		add(5)
 		h.wantBalance(t, n, "x", 5)
 	})

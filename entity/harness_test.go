@@ -21,10 +21,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-const (
-	timeout   = 20 * time.Second
-	retention = 30 * time.Minute
-)
+const timeout = 20 * time.Second
 
 func TestMain(m *testing.M) {
 	// These tests are CPU-bound, and each leak check scans the whole heap, so more parallelism only
@@ -51,6 +48,7 @@ type harness struct {
 	store      store.Store       // nil unless the kind is durable
 	faults     *faultstore.Store // the store of newDurableHarness
 	pause      time.Duration     // duration of an Add
+	retention  time.Duration     // 0: the default
 	partitions uint32
 	extra      func(*node.Node)      // registers additional handlers
 	log        testkit.Log           // of all nodes
@@ -103,7 +101,10 @@ func forBothKinds(t *testing.T, test func(t *testing.T, h *harness), opts ...ent
 func (h *harness) serve(n *node.Node) *entity.Host {
 	var opts []entity.HostOption
 	if h.store != nil {
-		opts = append(opts, entity.WithStore(h.store), entity.Retention(retention))
+		opts = append(opts, entity.WithStore(h.store))
+	}
+	if h.retention > 0 {
+		opts = append(opts, entity.Retention(h.retention))
 	}
 	host := entity.NewHost(n, opts...)
 	h.balance.Handle(host, func(_ *entity.Context, a *Account, _ *struct{}) (*int, error) { return &a.Balance, nil })

@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -41,16 +43,19 @@ func (ld *load) run(n *Node, name, do string) {
 			return
 		default:
 		}
-		key := fmt.Sprintf("%s.%d", name, i)
-		if _, err := work.Call(context.Background(), n, &job{Key: key, Do: do}, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil {
-			select {
-			case ld.failed <- fmt.Errorf("%s: %w", key, err):
-			default:
-			}
-		}
-		ld.keys.Store(key, true)
-		ld.calls.Add(1)
+		ld.call(n, fmt.Sprintf("%s.%d", name, i), do)
 	}
+}
+
+func (ld *load) call(n *Node, key, do string) {
+	if _, err := work.Call(context.Background(), n, &job{Key: key, Do: do}, rpc.Key(key), rpc.Timeout(waitTimeout)); err != nil {
+		select {
+		case ld.failed <- fmt.Errorf("%s: %w", key, err):
+		default:
+		}
+	}
+	ld.keys.Store(key, true)
+	ld.calls.Add(1)
 }
 
 // more waits for so many further calls.
@@ -98,11 +103,18 @@ func TestJoinAndLeaveUnderLoad(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
 		l.slowLinks(2 * time.Millisecond)
+		l.do["slow"] = func(ctx context.Context, _ *Node, _ *job) (*report, error) {
+			pause.For(ctx, 5*time.Second) // longer than a leave waits for the other tables
+			return &report{}, ctx.Err()
+		}
 		nodes := l.cluster("a", "b", "c")
 		ld := newLoad(t, "", nodes[0], nodes[1])
 		d := l.start("d")
 		agree(t, nodes[0], nodes[1], nodes[2], d)
 		ld.more(t, 200)
+		slow := keysOf(nodes[0], "c", 1)[0]
+		ld.wg.Go(func() { ld.call(nodes[0], slow, "slow") })
+		testkit.Eventually(t, waitTimeout, "the slow call to start", func() bool { return len(l.executed(slow)) > 0 })
 		stopNode(t, nodes[2])
 		ld.more(t, 200)
 		stopNode(t, d)

@@ -22,6 +22,10 @@ func TestRetriesKeepOrder(t *testing.T) {
 			return rpc.Errorf(rpc.Internal, "not yet")
 		case req == "m1":
 			return &rpc.Error{Code: rpc.NotFound, Message: "never", Detail: []byte("detail")}
+		case req == "failing":
+			return rpc.Errorf(rpc.Internal, "always")
+		case req == "unavailable":
+			return rpc.Errorf(rpc.Unavailable, "always")
 		}
 		return nil
 	}, func(t *testing.T, c *cluster) {
@@ -36,6 +40,20 @@ func TestRetriesKeepOrder(t *testing.T) {
 		if err := rpc.AsError(c.await(via, "m1", time.Second)); err.Error() != "NotFound: never" || string(err.Detail) != "detail" {
 			t.Errorf("the dead letter has %+v", err)
 		}
+
+		for _, id := range []string{"failing", "unavailable", "last"} {
+			c.send(via, "k", id)
+		}
+		if c.wantCode(c.await(via, "failing", 5*time.Minute), rpc.Internal); len(c.received("failing")) != 12 {
+			t.Errorf("%d attempts, want 12", len(c.received("failing")))
+		}
+		time.Sleep(time.Second)
+		c.must(c.memory.Advance(t.Context(), time.Now().Add(24*time.Hour-time.Minute)))
+		if time.Sleep(30 * time.Second); len(c.received("last")) > 0 {
+			t.Error("the delivery to an unavailable handler gave up before 24 hours")
+		}
+		c.wantCode(c.await(via, "unavailable", time.Minute), rpc.Unavailable)
+		c.must(c.await(via, "last", 2*time.Second))
 	})
 }
 

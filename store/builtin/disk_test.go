@@ -31,6 +31,21 @@ func TestPowerLossOnAllNodes(t *testing.T) {
 			c.start(voters[round%3])
 			c.awaitHealthy()
 		}
+		// The leader's disk is faster than those of its followers, and they restart without it.
+		for round := range testkit.Size(6, 20) {
+			voters = c.awaitHealthy()
+			for _, follower := range voters[1:] {
+				c.inject(follower, func(faulty.Op) error { time.Sleep(10 * syncTime); return nil })
+			}
+			stop := c.writer("x", 100*time.Microsecond)
+			time.Sleep(time.Duration(100+4*round) * syncTime)
+			c.powerOff(voters...)
+			stop()
+			c.start(voters[1:]...)
+			c.verify("x")
+			c.start(voters[0])
+		}
+		c.awaitHealthy()
 		if after := c.replicaIDs(); !maps.Equal(before, after) {
 			t.Errorf("a torn write was taken for damage: the replicas have changed from %v to %v", before, after)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -143,8 +144,12 @@ func TestNoCallFailsWhenTheLeaderDies(t *testing.T) {
 		})
 		stop := c.writer("x", 250*time.Millisecond)
 		for round := range testkit.Size(2, 30) {
-			leader := c.awaitHealthy()[0]
+			voters := c.awaitHealthy()
+			leader := voters[0]
 			time.Sleep(time.Second)
+			for _, follower := range voters[1:] { // votes are synced, so the election takes time
+				c.inject(follower, func(faulty.Op) error { time.Sleep(50 * syncTime); return nil })
+			}
 			if round%2 == 0 { // with calls in flight
 				c.Freeze(leader)
 				time.Sleep(500 * time.Millisecond)
@@ -156,6 +161,8 @@ func TestNoCallFailsWhenTheLeaderDies(t *testing.T) {
 				c.setDisk(leader, nil)
 			}
 			time.Sleep(3 * time.Second)
+			c.inject(voters[1], nil)
+			c.inject(voters[2], nil)
 			c.start(leader)
 		}
 		if pause := stop(); pause > 3*time.Second {

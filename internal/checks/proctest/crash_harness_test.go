@@ -88,7 +88,7 @@ func newCrash(t *testing.T, where storeLocation, plant string) *crash {
 	c.await("ready", c.nodes...)
 	c.observer = startObserver(t, node.Config{
 		Bind: freeAddrs(t, 1)[0], Seeds: c.addrs, Cluster: "crash", Profile: membership.Local, Table: router.Params{Partitions: 512},
-	}, where, bank.Debit.Kind(), crashNodes)
+	}, where, bank.Accounts.Name(), crashNodes)
 	fmt.Fprintln(c.nodes[0].in, "deposit")
 	c.await("funded", c.nodes[0])
 	c.await("busy", c.nodes...)

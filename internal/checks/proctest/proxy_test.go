@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -135,8 +137,8 @@ func (c *chats) load(through ...string) func() (requests int64, failed map[strin
 }
 
 // request makes one request and describes its failure, or returns "".
-func (c *chats) request(method, url string) string {
-	r, err := http.NewRequest(method, url, strings.NewReader(strings.Repeat("x", 100)))
+func (c *chats) request(method, target string) string {
+	r, err := http.NewRequest(method, target, strings.NewReader(strings.Repeat("x", 100)))
 	if err != nil {
 		return err.Error()
 	}
@@ -153,6 +155,27 @@ func (c *chats) request(method, url string) string {
 		return fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("Mesh-Outcome"), " ", string(text))
 	}
 	return ""
+}
+
+// hold returns once the owner's app has received a request that it never answers. Any app would answer a
+// retry. The channel receives the result of request.
+func (c *chats) hold(method, through, owner string) <-chan string {
+	c.t.Helper()
+	var room string
+	rooms := 0
+	eventually(c.t, 20*time.Second, func() bool {
+		rooms++
+		room = fmt.Sprintf("http://%s/rooms/%d", c.proxies[through], rooms)
+		resp, err := c.client.Head(room)
+		return err == nil && resp.Body.Close() == nil && resp.Header.Get("Mesh-Node") == owner
+	}, func() string { return owner + " has no room" })
+	file, result := filepath.Join(c.t.TempDir(), "received"), make(chan string, 1)
+	go func() { result <- c.request(method, room+"?hold="+url.QueryEscape(file)) }()
+	eventually(c.t, 10*time.Second, func() bool {
+		_, err := os.Stat(file)
+		return err == nil
+	}, func() string { return "no app has received the " + method })
+	return result
 }
 
 // TestProxyUnderLoad restarts nodes and their apps, and kills one, under requests with mixed HTTP
@@ -181,6 +204,7 @@ func TestProxyUnderLoad(t *testing.T) {
 		t.Logf("restart of %s and its program: %d requests, %d failed", p.name, requests, len(failed))
 	}
 	stop := c.load("node-1", "node-2")
+	get, post := c.hold(http.MethodGet, "node-1", "node-3"), c.hold(http.MethodPost, "node-1", "node-3")
 	for _, p := range c.members {
 		if p.name == "node-3" {
 			p.kill()
@@ -189,6 +213,12 @@ func TestProxyUnderLoad(t *testing.T) {
 	}
 	c.waitConverged(2, 10*time.Second)
 	requests, failed := stop()
+	if problem := <-get; problem != "" {
+		t.Errorf("the GET in flight was not retried: %s", problem)
+	}
+	if problem := <-post; !strings.HasPrefix(problem, "502 unknown ") {
+		t.Errorf("the POST in flight has the error %q, want 502 with an unknown outcome", problem)
+	}
 	unknown := 0
 	for what, n := range failed {
 		if !strings.HasPrefix(what, "POST: 502 unknown ") {

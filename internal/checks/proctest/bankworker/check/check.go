@@ -67,7 +67,7 @@ const pageSize = 100
 
 func readAccounts(ctx context.Context, s store.Store) (map[string]*bank.Account, error) {
 	accounts := map[string]*bank.Account{}
-	for query := (store.ScanQuery{Kind: bank.Debit.Kind(), Limit: pageSize}); ; {
+	for query := (store.ScanQuery{Kind: bank.Accounts.Name(), Limit: pageSize}); ; {
 		page, err := s.Scan(ctx, query)
 		if err != nil || len(page) == 0 {
 			return accounts, err

@@ -3,6 +3,7 @@
 'use strict';
 
 const { createHash } = require('crypto');
+const fs = require('fs');
 const http = require('http');
 
 const rooms = new Map(); // by name: the sockets in the room
@@ -42,6 +43,12 @@ function unframe(data) {
 const server = http.createServer((request, response) => {
   if (!request.url.startsWith('/rooms/')) {
     response.writeHead(302, { Location: '/rooms/lobby' }).end();
+    return;
+  }
+  // The first attempt of a request with ?hold=FILE creates the file, and gets no response.
+  const hold = new URL(request.url, 'http://chat').searchParams.get('hold');
+  if (hold && !fs.existsSync(hold)) {
+    fs.writeFileSync(hold, '');
     return;
   }
   response.writeHead(200, { 'Content-Type': 'text/html' }).end(page);
