@@ -1,0 +1,394 @@
+# At least one mutant for each row of docs/concepts/guarantees.md, in its order.
+
+- name: leave-abandons-calls
+  why: Once no member routes to a leaving node, it seems to have nothing to wait for.
+  package: node
+  test: TestJoinAndLeaveUnderLoad
+  reports: at least one failed
+  edits:
+    - file: node/stop.go
+      old: deadline.AwaitAll(early, handlers, drained)
+      new: deadline.AwaitAll(early, drained)
+    - file: node/stop.go
+      old: n.router.Endpoint.Drain(ctx)
+      new: |-
+        brief, stop := context.WithTimeout(ctx, 100*time.Millisecond)
+        defer stop()
+        n.router.Endpoint.Drain(brief)
+    - file: node/stop.go
+      old: deadline.AwaitAll(ctx, handlers, drained, late, calls)
+      new: |-
+        _ = late
+        deadline.AwaitAll(ctx, drained, calls)
+
+- name: export-skips-unchanged
+  why: An entity that has not changed since it arrived seems to need no export.
+  package: entity
+  test: TestEntitiesMove
+  runs: 3
+  reports: '; want [0-9]|entities with'
+  edits:
+    - file: internal/entities/backend/memory/handoff.go
+      old: if e.state.Data == nil {
+      new: if e.state.Data == nil || e.shared {
+
+- name: no-shutdown-delay
+  why: The node leaves before a load balancer has seen that it is not ready.
+  package: internal/checks/proctest
+  test: TestProxyRollingRestart
+  tags: process
+  reports: through node-
+  edits:
+    - file: node/stop.go
+      old: n.delayShutdown(ctx)
+      new: ''
+
+- name: no-failover
+  why: An inverted condition makes the fallback owner refuse. Calls still succeed, after gossip has noticed the crash.
+  package: node
+  test: TestFailover
+  reports: no failover was counted
+  edits:
+    - file: node/internal/server/takeover.go
+      old: if !s.MayTakeOver(
+      new: if s.MayTakeOver(
+
+- name: crashed-call-repeated
+  why: A call that died with its owner seems safe to run on a fallback owner.
+  package: node
+  test: TestOwnerCrashWithCallsInFlight
+  reports: not idempotent
+  edits:
+    - file: node/internal/caller/retry.go
+      old: cc.fillRetryPolicy(&e) if e.idempotent
+      new: |-
+        cc.fillRetryPolicy(&e)
+        e.idempotent = e.idempotent || e.owners > 1
+        if e.idempotent
+
+- name: idempotent-call-not-repeated
+  why: The two conditions for a retry are combined with the wrong operator.
+  package: node
+  test: TestOwnerCrashWithCallsInFlight
+  reports: what is idempotent was executed
+  edits:
+    - file: node/internal/caller/route.go
+      old: if !e.idempotent && !e.identified {
+      new: if !e.idempotent || !e.identified {
+
+- name: proxy-repeats-posts
+  why: A request without a response seems safe to retry.
+  package: internal/checks/proctest
+  test: TestProxyUnderLoad
+  tags: process
+  reports: the POST in flight
+  edits:
+    - file: cmd/meshnode/internal/proxy/retry.go
+      old: case http.MethodGet,
+      new: case http.MethodPost, http.MethodGet,
+
+- name: takeovers-by-default
+  why: Plain calls fail over, so calls to entities do too.
+  package: entity
+  test: TestTakeovers
+  reports: after the crash took
+  edits:
+    - file: internal/entities/backend/memory/memory.go
+      old: 'Takeovers: opts.Takeovers'
+      new: 'Takeovers: true'
+
+- name: only-retries-store-results
+  why: A first attempt cannot be a duplicate, so its result seems not worth storing.
+  package: internal/checks/proctest
+  test: TestEntityKills
+  tags: process
+  runs: 3
+  reports: '[1-9][0-9]* lost or doubled'
+  edits:
+    - file: internal/entities/runtime/machine.go
+      old: '(r == changed || m.mayBeDuplicate() && !mustRunAgain)'
+      new: m.mayBeDuplicate() && (r == changed || !mustRunAgain)
+
+- name: interrupted-stream-not-aborted
+  why: The retry passes on the error of the caller's closed sink.
+  package: entity
+  test: TestCrashAfterTheLastChunkAbortsTheCall
+  reports: the reply
+  edits:
+    - file: internal/entities/runtime/run.go
+      old: return r.Abort("its node failed")
+      new: return err
+
+- name: gap-needs-a-count
+  why: A gap without a known number of missed events looks like no gap.
+  package: entity
+  test: TestSubscriptionSurvivesOwnerFaults
+  reports: gap
+  edits:
+    - file: internal/entities/feed/feed.go
+      old: before != s.last {
+      new: missed(s.last, before) > 0 {
+
+- name: message-acknowledged-early
+  why: Writing messages behind, in batches, makes sending faster.
+  package: internal/checks/proctest
+  test: TestCrash
+  tags: process
+  reports: is in no journal
+  edits:
+    - file: internal/entities/delivery/service.go
+      old: 'outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{m}})'
+      new: |-
+        var outcome store.Outcome
+        time.AfterFunc(50*time.Millisecond, func() { s.store.Commit(context.Background(), store.Txn{Send: []store.Message{m}}) })
+
+- name: bystanders-blamed
+  why: Any call in flight during a crash may have caused it.
+  package: cmd/meshnode/internal/sidecar
+  test: TestCrashingCallLeavesOthersRunning
+  reports: crashes in counter.Slow
+  edits:
+    - file: cmd/meshnode/internal/sidecar/suspects.go
+      old: known.blame >= maxBlame
+      new: known.blame > 0
+
+- name: frozen-owner-awaited
+  why: The connection to a frozen owner is still open, so its reply may yet come.
+  package: node
+  test: TestFrozenOwner
+  reports: no answer to lab.Safe
+  edits:
+    - file: node/internal/caller/retry.go
+      old: return c.askBudget() == allowed
+      new: return false
+
+- name: broken-connection-repeats
+  why: HTTP clients repeat a request once if a pooled connection breaks.
+  package: node
+  test: TestAmbiguousFailure
+  reports: Unavailable
+  edits:
+    - file: node/internal/caller/retry.go
+      old: cc.fillRetryPolicy(&e) if e.idempotent
+      new: |-
+        cc.fillRetryPolicy(&e)
+        e.idempotent = e.idempotent || !cc.route.redialed
+        if e.idempotent
+
+- name: fallback-trusts-caller
+  why: The caller has already found the owner unreachable.
+  package: node
+  test: TestFailoverRelays
+  reports: 'as a takeover: true'
+  edits:
+    - file: node/internal/server/takeover.go
+      old: 'case !alive:'
+      new: 'case !alive || m.Hops == 0:'
+
+- name: minority-keeps-table
+  why: A node that has lost most members assumes that it is the one at fault.
+  package: internal/checks/proctest
+  test: TestPartitionSplit
+  tags: process
+  reports: timed out .* [3-5] owners
+  edits:
+    - file: node/internal/routing/view.go
+      old: r.wantsTable(next, owners) {
+      new: r.wantsTable(next, owners) && (len(owners) >= 3 || len(owners) >= old.Table.Len()) {
+
+- name: merge-ignores-write-times
+  why: The same side of a merge always wins.
+  package: entity
+  test: TestMergeKeepsTheLatestWrite
+  reports: merge_test.go.*want
+  edits:
+    - file: internal/entities/backend/memory/merge.go
+      old: if newer.written < older.written {
+      new: if false {
+
+- name: store-ignores-version
+  why: Only the owner writes an entity, so the version check seems redundant.
+  package: entity
+  test: TestLinearizabilityOnBuiltinStore
+  runs: 3
+  reports: '[1-9][0-9]* (lost|doubled|violations)'
+  edits:
+    - file: store/builtin/internal/state/state.go
+      old: s.record(c.Entity).Version != c.Version
+      new: c.Op == store.Check && s.record(c.Entity).Version != c.Version
+
+- name: results-expire-after-a-minute
+  why: Retries follow their call within seconds.
+  package: entity
+  test: TestIdempotencyKey
+  reports: durable_test.go.*want 0
+  edits:
+    - file: internal/entities/backend/durable/records.go
+      old: b.Now().Add(b.retention)
+      new: b.Now().Add(time.Minute)
+    - file: internal/entities/backend/durable/records.go
+      old: import (
+      new: import ( "time"
+
+- name: lost-commit-runs-as-new-call
+  why: A commit without an acknowledgement is taken for one that has failed.
+  package: entity
+  test: TestCommitWithUnknownOutcomeIsAppliedOnce
+  reports: want 200
+  edits:
+    - file: internal/entities/runtime/call.go
+      old: 'case backend.ErrUnknown:'
+      new: 'case backend.ErrUnknown: c.ID = callid.New(c.ID.Expires)'
+
+- name: store-retried-three-times
+  why: A few retries seem enough for a store.
+  package: entity
+  test: TestStoreOutage
+  reports: Unavailable
+  edits:
+    - file: internal/entities/backend/durable/read.go
+      old: return pause.For(ctx,
+      new: return retries < 3 && pause.For(ctx,
+
+- name: dispatcher-stops-at-an-error
+  why: A failed claim is taken for the shutdown of the node.
+  package: entity
+  test: TestTimerWaitsForTheStore
+  reports: want 1
+  edits:
+    - file: internal/entities/delivery/dispatcher.go
+      old: 'case <-time.After(idlePoll):'
+      new: 'case <-time.After(idlePoll): return'
+
+- name: election-fails-calls
+  why: A store without a leader looks like one without a majority.
+  package: store/builtin
+  test: TestNoCallFailsWhenTheLeaderDies
+  reports: call [0-9]+ to entity
+  edits:
+    - file: store/builtin/locator.go
+      old: 'case l.latest.via == "" && missing >= l.grace:'
+      new: |-
+        case l.latest.via == "":
+          return target{route: l.route}, noQuorum{store.ErrUnavailable}
+        case l.latest.via == "" && missing >= l.grace:
+
+- name: lost-majority-awaited
+  why: A missing majority looks like a long election.
+  package: store/builtin
+  test: TestWithoutMajorityOnlyDurableCallsFail
+  reports: 'loaded: .* after'
+  edits:
+    - file: store/builtin/locator.go
+      old: 'return target{route: l.route}, noQuorum{l.latest.outage}'
+      new: 'return target{route: l.route}, nil'
+
+- name: follower-acknowledges-before-sync
+  why: The leader may send entries before its sync, so the responses seem to belong to the same phase.
+  package: store/builtin
+  test: TestPowerLossOnAllNodes
+  reports: was acknowledged
+  edits:
+    - file: store/builtin/internal/replica/network.go
+      old: kind == raftpb.MsgApp ||
+      new: kind == raftpb.MsgApp || kind == raftpb.MsgAppResp ||
+
+- name: wrong-store-takes-over
+  why: A conflict seems to be over when the other side is gone.
+  package: entity
+  test: TestNodeWithAnotherStoreServesNothing
+  reports: succeeded on the wrong store
+  edits:
+    - file: node/internal/agreement/agreement.go
+      old: s.Gone = len(conflicts) == 0 &&
+      new: s.Gone = false &&
+
+- name: store-time-follows-wall-clocks
+  why: Setting the store's clock is simpler than keeping an offset to it.
+  package: store/builtin
+  test: TestClockJumpChangesNothingStored
+  reports: '(kept|week|delay|rate) has'
+  edits:
+    - file: internal/storage/monitor/timekeeper.go
+      old: next.Offset, next.Changed, k.wrongSince = offset, now, time.Time{}
+      new: _ = k.client.Advance(ctx, now.Add(offset))
+
+- name: full-disk-rejects-deletes
+  why: A delete is a write too.
+  package: store/builtin
+  test: TestFullDisksOnlyRejectNewData
+  reports: a write, a deletion
+  edits:
+    - file: store/builtin/internal/state/request.go
+      old: c.Op == store.Put &&
+      new: c.Op != store.Check &&
+
+- name: panic-is-unavailable
+  why: A panic is reported like a crash of the node, which invites retries.
+  package: node
+  test: TestHandlerPanicsAreContained
+  reports: Unavailable
+  edits:
+    - file: node/internal/guard/guard.go
+      old: rpc.Errorf(rpc.Internal,
+      new: rpc.Errorf(rpc.Unavailable,
+
+- name: failed-call-sends-messages
+  why: The rollback covers the state and the timers, but forgets the messages.
+  package: entity
+  test: TestFailedCallChangesNothing
+  reports: want 0
+  edits:
+    - file: internal/entities/runtime/run.go
+      old: 'backend.Effects{Outcome:'
+      new: 'backend.Effects{Messages: r.effects.Messages, Outcome:'
+
+- name: retries-stop-after-ten-minutes
+  why: Two timeouts are confused.
+  package: queue
+  test: TestRetriesKeepOrder
+  reports: gave up before 24 hours
+  edits:
+    - file: internal/entities/delivery/retry.go
+      old: cmp.Or(f.header.Timeout, defaultTimeout)
+      new: cmp.Or(f.header.Timeout, rolloutTimeout)
+
+- name: one-attempt-too-many
+  why: The limit is taken for the number of retries.
+  package: queue
+  test: TestRetriesKeepOrder
+  reports: '13 attempts'
+  edits:
+    - file: internal/entities/delivery/retry.go
+      old: h.Failures >= cmp
+      new: h.Failures > cmp
+
+- name: refusal-not-marked
+  why: A rejection is sent like any other error.
+  package: node
+  test: TestNotExecutedWhenFull
+  reports: ResourceExhausted
+  edits:
+    - file: internal/transport/mesh/serve.go
+      old: meta := refusalMeta(err.Error())
+      new: meta := errorMeta(err.Error())
+
+- name: mailbox-takes-one-more
+  why: The comparison with the limit is off by one.
+  package: entity
+  test: TestMailbox
+  reports: a full mailbox
+  edits:
+    - file: internal/entities/mailbox/mailbox.go
+      old: len(b.queue) >= limit
+      new: len(b.queue) > limit
+
+- name: drop-not-counted
+  why: A one-way call has no reply, so there seems to be nothing to do.
+  package: entity
+  test: TestDroppedSendsAreCounted
+  reports: of 100 calls
+  edits:
+    - file: internal/transport/mesh/incoming.go
+      old: in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
+      new: ''

@@ -1,0 +1,245 @@
+# Mutants that the simulator's invariants, the linearizability runs and the store's scenarios must detect.
+
+- name: stale-table
+  why: The table is rebuilt only for new members.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/eventful
+  tags: long
+  reports: agreement at
+  edits:
+    - file: node/internal/routing/view.go
+      old: r.wantsTable(next, owners) {
+      new: r.wantsTable(next, owners) && (!old.Ready || len(owners) >= old.Table.Len()) {
+
+- name: serve-foreign
+  why: The caller has already looked up the owner.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/eventful
+  tags: long
+  runs: 3
+  reports: ownership at
+  edits:
+    - file: node/internal/server/serve.go
+      old: Owner(partition); owner != s.cfg.Name {
+      new: Owner(partition); owner == "" {
+
+- name: retry-ambiguous
+  why: A call without a reply is taken for one that did not run.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/eventful
+  tags: long
+  runs: 3
+  reports: once at
+  edits:
+    - file: node/internal/caller/retry.go
+      old: cc.fillRetryPolicy(&e) if e.idempotent
+      new: |-
+        cc.fillRetryPolicy(&e)
+        e.idempotent = true
+        if e.idempotent
+
+- name: no-refutation
+  why: An alive message with unchanged metadata looks like a duplicate.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/eventful
+  tags: long
+  runs: 3
+  reports: alive at
+  edits:
+    - file: internal/membership/gossip/delegate.go
+      old: if err == nil && d.c.tombstoned(
+      new: |-
+        if err == nil && d.c.roster.IsDuplicate(n.Name, meta) {
+          return swim.ErrTombstone
+        }
+        if err == nil && d.c.tombstoned(
+    - file: internal/membership/roster/roster.go
+      old: '// Others returns'
+      new: |-
+        func (r *Roster) IsDuplicate(name string, m member.Meta) bool {
+          return r.latest(name).Boot == m.Boot && r.latest(name).State == m.State
+        }
+        // Others returns
+
+- name: let-in-unreachable
+  why: A node that can reach a member seems reachable itself.
+  package: internal/simulation/runner
+  test: TestShippedOthers/unreachable-address
+  tags: long
+  reports: flapping at
+  edits:
+    - file: internal/membership/discovery/reach.go
+      old: p peer) error { if c.cfg.Reach == nil {
+      new: p peer) error { if true {
+
+- name: found-alone
+  why: A node without other seeds seems to be the first of its cluster.
+  package: internal/simulation/runner
+  test: TestShippedOthers/first-restarts
+  tags: long
+  reports: alone at
+  edits:
+    - file: internal/membership/discovery/bootstrap.go
+      old: 'case !alone:'
+      new: |-
+        case alone:
+          return "no seeds", 0
+        case !alone:
+
+- name: forget-left
+  why: Gossip has already told every member of a leave.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/missed-leave
+  tags: long
+  runs: 3
+  reports: grave at
+  edits:
+    - file: internal/membership/gossip/departures.go
+      old: c.tombstones.Add(time.Now(), m.Since, m.Boot)
+      new: _, _ = m, time.Now()
+
+- name: trust-gossip
+  why: A member that answers by UDP seems reachable by TCP.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/blocked-tcp
+  tags: long
+  reports: blocked at
+  edits:
+    - file: node/internal/builtin/members.go
+      old: found[i] = s.Router.Links.StateOf(p)
+      new: |-
+        found[i] = routing.LinkUp
+        continue
+
+- name: one-table
+  why: All members are assumed to serve all services.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/two-services
+  tags: long
+  reports: served at
+  edits:
+    - file: node/internal/routing/placement.go
+      old: there, can := kind.Has(service)
+      new: _, there, can := kind, true, true
+
+- name: heal-rarely
+  why: Contacting dead members looks like wasted traffic.
+  package: internal/simulation/runner
+  test: TestInvariantsHold/long-partition
+  tags: long
+  runs: 3
+  reports: expectation at
+  edits:
+    - file: internal/membership/discovery/discovery.go
+      old: wait := d.c.tune.HealInterval
+      new: wait := d.c.tune.HealInterval * 30
+    - file: internal/membership/discovery/watch.go
+      old: if !c.Joined() || c.hooks.HasLeft() {
+      new: if true {
+
+- name: heal-one
+  why: One random missing member per round is enough, unless most of them are gone for good.
+  package: internal/simulation/runner
+  test: TestShippedOthers/ghosts
+  tags: long
+  runs: 5
+  reports: expectation at
+  edits:
+    - file: internal/membership/discovery/heal.go
+      old: limit -= len(seeds) + len(recent)
+      new: |-
+        all := append(append(seeds, recent...), rest...)
+        d.rnd.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+        seeds, recent, rest = all[:min(len(all), 1)], nil, nil
+    - file: internal/membership/discovery/watch.go
+      old: if !c.Joined() || c.hooks.HasLeft() {
+      new: if true {
+
+- name: packets-only
+  why: Gossip spreads joins and leaves by itself, unless UDP is blocked.
+  package: internal/simulation/runner
+  test: TestShippedOthers/tcp-only
+  tags: long
+  runs: 5
+  reports: alive at
+  edits:
+    - file: internal/membership/gossip/updates.go
+      old: pushPullNode(m member.Info) bool {
+      new: pushPullNode(m member.Info) bool { return false
+
+- name: log-written-behind
+  why: Writing the log once per tick saves syncs.
+  package: entity
+  test: TestLinearizabilityOnBuiltinStore
+  runs: 10
+  reports: '[1-9][0-9]* lost'
+  edits:
+    - file: store/builtin/internal/replica/replica.go
+      old: type Replica struct {
+      new: type Replica struct { unsynced [][]byte
+    - file: store/builtin/internal/replica/replica.go
+      old: if err := r.log.Append(record); err != nil { return err }
+      new: r.unsynced = append(r.unsynced, record)
+    - file: store/builtin/internal/replica/replica.go
+      old: r.calls.dropCanceled()
+      new: |-
+        r.calls.dropCanceled()
+        for ; len(r.unsynced) > 0; r.unsynced = r.unsynced[1:] {
+          if err := r.log.Append(r.unsynced[0]); err != nil { return err }
+        }
+    - file: store/builtin/internal/replica/checkpoint.go
+      old: r.log = log
+      new: r.log, r.unsynced = log, nil
+
+- name: read-without-quorum
+  why: A leader seems to have the latest state.
+  package: store/builtin
+  test: TestFrozenLeaderServesNoStaleRead
+  reports: has answered a read
+  edits:
+    - file: store/builtin/internal/replica/calls.go
+      old: r.node.ReadIndex(id)
+      new: '_ = r.answerReads([]raft.ReadState{{Index: r.applied.Applied, RequestCtx: id}})'
+
+- name: trust-damaged-log
+  why: Raft seems to repair a log that has lost its end.
+  package: store/builtin
+  test: TestDamagedVoterDoesNotVoteAndIsRebuilt
+  reports: has succeeded
+  edits:
+    - file: store/builtin/internal/replica/directory.go
+      old: return c, logErr
+      new: return c, nil
+
+- name: reply-before-commit
+  why: Commits hardly ever fail, and waiting for them adds latency.
+  package: entity
+  test: TestLinearizability
+  runs: 5
+  reports: '[1-9][0-9]* lost'
+  edits:
+    - file: internal/entities/runtime/call.go
+      old: else if pending == nil {
+      new: else if true {
+
+- name: unchecked-reads
+  why: A call that changes nothing seems to have no need for the store.
+  package: entity
+  test: TestLinearizability
+  runs: 5
+  reports: '[1-9][0-9]* violations'
+  edits:
+    - file: internal/entities/backend/durable/entity.go
+      old: e.fresh && isReadOnly(&txn)
+      new: isReadOnly(&txn)
+
+- name: no-deduplication
+  why: The version check alone seems to prevent duplicates.
+  package: entity
+  test: TestLinearizability
+  runs: 5
+  reports: '[1-9][0-9]* doubled'
+  edits:
+    - file: internal/entities/backend/durable/records.go
+      old: if effects.Record {
+      new: if false {
