@@ -46,14 +46,17 @@ func TestMutantsAreKilled(t *testing.T) {
 }
 
 // quickBuild turns off optimization and debug information, because building takes most of the time.
-const quickBuild = `-ldflags=-s '-gcflags=github.com/meshnode/meshnode/...=-N -l -dwarf=false'`
+const quickBuild = `'-gcflags=github.com/meshnode/meshnode/...=-N -l -dwarf=false'`
 
 // runTest passes buildFlag in GOFLAGS, so that it also applies to the programs that the test builds.
 func (m *mutant) runTest(t *testing.T, runs int, buildFlag string) (string, error) {
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-v", "-vet=off", "-failfast", "-timeout=5m", fmt.Sprint("-count=", runs),
 		"-tags="+m.Tags, "-run=^"+strings.ReplaceAll(m.Test, "/", "$/^")+"$", "./"+m.Package)
 	cmd.Dir = repoRoot
-	cmd.Env = append(cmd.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" "+quickBuild+" "+buildFlag)
+	if m.Tags != "process" { // real processes must keep up with their load
+		buildFlag += " " + quickBuild
+	}
+	cmd.Env = append(cmd.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -ldflags=-s "+buildFlag)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
