@@ -47,15 +47,27 @@ run_durable() {
 
 run_leader() { proctest leader 15m '^TestLeader'; }
 
+# build_commit COMMIT DIRECTORY: builds DIRECTORY/meshnode from an earlier commit.
+build_commit() {
+  mkdir "$2"
+  git archive "$1" | tar -x -C "$2" || unavailable "the commit $1; fetch the whole history"
+  go -C "$2" build -o "$2/meshnode" ./cmd/meshnode
+}
+
 # A full run upgrades from the commit in .ci/previous, and rolls back.
 run_operate() {
   if ((full)); then
-    mkdir "$work/previous"
-    git archive "$(<.ci/previous)" | tar -x -C "$work/previous" || unavailable 'the commit in .ci/previous; fetch the whole history'
+    build_commit "$(<.ci/previous)" "$work/previous"
     export PROCTEST_PREVIOUS=$work/previous/meshnode
-    go -C "$work/previous" build -o "$PROCTEST_PREVIOUS" ./cmd/meshnode
   fi
   proctest operate 10m '^TestOperate'
+}
+
+run_upgrade() {
+  require_postgres
+  require python3 has python3
+  build_commit 6b56148f "$work/first" # version 0.1
+  PROCTEST_FIRST_RELEASE=$work/first/meshnode proctest upgrade 10m '^TestUpgradeKeeps'
 }
 
 require_netns() {
@@ -185,10 +197,10 @@ run_traces() {
 run_browser() {
   local dir=$work/console status=0
   has google-chrome || require chromium has chromium
-  npm_install gateway/internal/console "$dir"
+  npm_install internal/observability/console "$dir"
   npm --prefix "$dir" run build
-  if ! diff -rq gateway/internal/console/dist "$dir/dist"; then
-    echo 'gateway/internal/console/dist is out of date: run npm run build in gateway/internal/console and commit the result'
+  if ! diff -rq internal/observability/console/dist "$dir/dist"; then
+    echo 'internal/observability/console/dist is out of date: run npm run build in internal/observability/console and commit the result'
     return 1
   fi
   export AXE=$dir/node_modules/axe-core/axe.min.js
