@@ -13,8 +13,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/gateway/internal/console"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/node"

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/gateway/internal/console"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
