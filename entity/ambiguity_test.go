@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -274,5 +275,25 @@ func TestRapidRollbacks(t *testing.T) {
 		}
 		callers.Wait()
 		h.wantBalance(t, n, "x", 1000)
+	})
+}
+
+func TestDuplicateThatWouldBeTooLargeGetsTheFirstReply(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		h.actions["grow"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+			time.Sleep(time.Second) // both have looked for a result by then
+			a.Log = map[string]int{strings.Repeat("x", len(a.Log)*store.MaxTxnSize): 1}
+			return "", nil
+		}
+		n := h.start("a")
+		var calls sync.WaitGroup
+		for range 2 {
+			calls.Go(func() {
+				if _, err := h.do.Call(t.Context(), n, "x", new("grow"), rpc.IdempotencyKey("k")); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
 	})
 }

@@ -93,10 +93,10 @@ func (scriptedApp) Invoke(_ context.Context, req *appproto.Request) (*appproto.R
 		wanted bool
 		value  any
 	}{
-		"state":        {s.Add != 0, balance},
-		"send":         {s.Credit != 0, []object{{"method": "account.Run", "key": "other", "request": script{Add: s.Credit}}}},
+		"state":         {s.Add != 0, balance},
+		"send":          {s.Credit != 0, []object{{"method": "account.Run", "key": "other", "request": script{Add: s.Credit}}}},
 		"cancel_timers": {s.Cancel, []string{"t"}},
-		"publish":      {s.Publish, []int{balance}},
+		"publish":       {s.Publish, []int{balance}},
 	} {
 		if effect.wanted {
 			resp[member] = effect.value
@@ -235,4 +235,17 @@ func TestOptionsThatDoNotApplyPanic(t *testing.T) {
 			declare()
 		}()
 	}
+}
+
+func TestMessageGetsTheTimeoutOfItsMethod(t *testing.T) {
+	forBothKinds(t, func(t *testing.T, h *harness) {
+		h.add, h.pause = entity.NewMethod[int, Account](h.kind, "Add", rpc.MethodTimeout(time.Minute)), 40*time.Second
+		h.actions["send"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+			return h.add.Send(ctx, nil, "x", new(1))
+		}
+		n := h.start("a")
+		h.mustDo(n, "y", "send")
+		time.Sleep(time.Minute)
+		h.wantQuery(t, n, 1)
+	})
 }

@@ -15,6 +15,9 @@ type Context struct {
 	run *runtime.Run
 }
 
+// AfterFunc is context.AfterFunc. Package context uses it to cancel derived contexts without a goroutine.
+func (c *Context) AfterFunc(f func()) (stop func() bool) { return c.run.AfterFunc(f) }
+
 // Key returns the key of the entity.
 func (c *Context) Key() string { return c.run.Key() }
 
@@ -44,7 +47,8 @@ func (c *Context) CancelTimer(name string) { _ = c.run.SetTimer(backend.Timer{Na
 // Cache returns the entity's one cached value: something derived from the state that is never stored, such
 // as a parsed document. If the previous run has not left a *T, Cache calls build and returns its results.
 //
-// A handler that calls Cache must keep the value in step with its changes to the state. The value is
+// A handler that calls Cache must keep the value in step with its changes to the state. Do not keep
+// pointers into the state in it: the next run has another copy, so writes through them are lost. The value is
 // dropped if a handler changes the state without calling Cache, and by a failed run, a conflict, an
 // eviction or a move. A query always builds its own.
 func Cache[T any](ctx *Context, build func() (*T, error)) (value *T, err error) {

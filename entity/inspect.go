@@ -20,7 +20,7 @@ type Summary struct {
 type Details struct {
 	Summary
 	State  []byte      `json:"state"`  // MessagePack for rpc.Decode, or JSON if an app serves the kind
-	Timers []TimerInfo `json:"timers"` // the oldest 1,000
+	Timers []TimerInfo `json:"timers"` // at most 1,000
 }
 
 // TimerInfo describes a timer of an entity.
@@ -28,7 +28,7 @@ type TimerInfo struct {
 	ID       string    `json:"id"` // for package queue, if the kind is durable
 	Name     string    `json:"name"`
 	Method   string    `json:"method"`
-	Due      time.Time `json:"due"`                // on the store's clock, if the kind is durable
+	Due      time.Time `json:"due"`                // in wall time
 	Schedule string    `json:"schedule,omitempty"` // empty unless the timer is periodic
 	Error    string    `json:"error,omitempty"`    // of the latest attempt
 	Dead     bool      `json:"dead,omitempty"`     // the timer is a dead letter

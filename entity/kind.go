@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // Kind is a type of entity, such as "cart". S is the state of one entity. Kinds are safe for concurrent use.
@@ -40,7 +41,11 @@ func (k *kind) require(ok bool, format string, args ...any) {
 // Each run gets a freshly decoded S, so its cost grows with the state. New panics if S cannot be encoded,
 // or has fields that would be lost, such as unexported ones. To drop a field on purpose, tag it
 // `msgpack:"-"`. If only a value shows such a loss, as with a struct in a field of type any, the call that
-// wrote it fails with Internal. Both messages name the field. New also panics if an option does not apply.
+// wrote it fails with Internal. Both messages name the field. These changes are not reported: a time comes back
+// in the local zone, an error as a new one with its text, an empty map or slice with omitempty as nil, and a
+// shared one as two copies.
+//
+// New also panics if an option does not apply.
 func New[S any](name string, opts ...Option) Kind[S] {
 	k := &kind{cfg: runtime.KindConfig{Name: name, Durable: true}}
 	err := entityrpc.CheckKind(name)
@@ -69,8 +74,8 @@ type Option func(*kind)
 // when members join or leave, and are lost if their process crashes. Calls are not deduplicated.
 func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 
-// Expire deletes an entity, with its timers, once its state has not changed for d. It applies to states
-// that are written while the option is set, and ends when you remove the option.
+// Expire deletes an entity, with its timers, once it has neither changed nor published an event for d. It
+// applies to states that are written while the option is set, and ends when you remove the option.
 func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } }
 
 // Idle evicts an entity from memory once it has had no call for d. A durable entity is reloaded by
@@ -104,22 +109,19 @@ func Takeovers() Option { return func(k *kind) { k.cfg.Memory.Takeovers = true }
 // modify and return either. The states may have a common history. If fn panics, both copies are
 // kept and the merge is retried.
 //
-// Without Merge, or if either state cannot be decoded, the newer state wins. Every conflict is
-// counted and logged.
+// Without Merge, or if a state cannot be decoded or the result encoded, the newer state wins. Every
+// conflict is counted and logged.
 func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	return func(k *kind) {
 		requireState[S](k, "Merge")
-		k.cfg.Memory.Merge = func(key string, newer, older backend.State) (backend.State, error) {
+		k.cfg.Memory.Merge = func(key string, newer, older backend.State) (backend.State, *rpc.Error) {
 			a, errNewer := k.codec.Decode(&newer)
 			b, errOlder := k.codec.Decode(&older)
-			if errNewer != nil || errOlder != nil {
-				return newer, nil
+			if err := cmp.Or(errNewer, errOlder); err != nil {
+				return newer, err
 			}
 			merged, _, err := k.codec.Encode(cmp.Or(fn(key, a.(*S), b.(*S)), a.(*S)), newer)
-			if err != nil {
-				return merged, err
-			}
-			return merged, nil
+			return merged, err
 		}
 	}
 }
@@ -138,7 +140,8 @@ func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, 
 	return func(k *kind) {
 		requireState[S](k, "Schema")
 		k.require(version > 0, "schema versions start at 1")
-		if k.codec.Schema = version; migrate != nil {
+		k.codec.Schema = version
+		if migrate != nil {
 			k.codec.Migrate = func(from uint32, state []byte) (any, error) {
 				migrated, err := migrate(from, bytes.Clone(state))
 				return cmp.Or(migrated, new(S)), err

@@ -156,3 +156,34 @@ func TestMergeOfACopyWithItsDescendantIsNoConflict(t *testing.T) {
 		})
 	}
 }
+
+func TestMergeResultThatCannotBeEncodedKeepsTheNewerCopy(t *testing.T) {
+	t.Parallel()
+	testcluster.Run(t, func(t *testing.T) {
+		h := newHarness(t)
+		lossy := entity.Merge(func(string, *any, *any) *any { return new(any(Account{})) })
+		swap := entity.NewMethod[string, any](entity.New[any]("cell", entity.InMemory(), lossy), "Swap")
+		h.extra = func(*node.Node) {
+			swap.Handle(h.host, func(_ *entity.Context, cell *any, text *string) (*any, error) {
+				old := *cell
+				*cell = *text
+				return &old, nil
+			})
+		}
+		a, b := h.start("a"), h.start("b")
+		h.Cut("a", "b")
+		for _, n := range []*node.Node{a, b} {
+			h.Agree(n)
+			time.Sleep(time.Second) // b writes later
+			if _, err := swap.Call(t.Context(), n, "x", new(n.Name())); err != nil {
+				t.Fatal(err)
+			}
+		}
+		h.Heal()
+		testkit.Eventually(t, time.Minute, "the merge", func() bool { return strings.Contains(h.log.String(), "the newer one wins") })
+		h.Agree()
+		if got, err := swap.Call(t.Context(), a, "x", nil); err != nil || *got != "b" {
+			t.Errorf("%v, %v", got, err)
+		}
+	})
+}

@@ -65,8 +65,8 @@ func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key str
 // Send stores a message for the entity, and returns its id. See rpc.Method.Send.
 //
 // With a handler's context, the message is sent if and only if the handler's call commits, and c may be
-// nil. Its reply is discarded. An in-memory kind does not store it: it is delivered at most once, has at
-// most 64 KiB, and cannot be delayed.
+// nil. An in-memory kind does not store it: it is delivered at most once, is dropped if the target's mailbox
+// is full, has at most 64 KiB, and cannot be delayed.
 func (m Method[S, Req, Reply]) Send(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (id string, err error) {
 	return m.rpc.Send(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
@@ -133,7 +133,8 @@ func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOptio
 // to respond. Any other declaration with this option panics.
 func CachedRead() rpc.MethodOption {
 	return func(s *rpc.Spec) {
-		if rpcstate.OfSpec(s).CachedRead = true; !rpcstate.OfSpec(s).Durable {
+		rpcstate.OfSpec(s).CachedRead = true
+		if !rpcstate.OfSpec(s).Durable {
 			panic("entity: CachedRead applies to the queries of durable kinds, not to " + s.Name())
 		}
 	}
@@ -148,8 +149,8 @@ func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string
 	return q.method.Call(ctx, c, key, req, opts...)
 }
 
-// Handle registers fn like Method.Handle. If fn modifies the state, or attempts any other effect, the
-// query fails with FailedPrecondition.
+// Handle registers fn like Method.Handle. If fn modifies the state or a timer, or sends a message or an event,
+// the query fails with FailedPrecondition. Its own calls must be safe to repeat, because queries are retried.
 func (q Query[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
 	m := q.method.untyped(fn)
 	m.Query = true

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/simulation/faultstore"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -174,5 +175,27 @@ func TestEmitRevealsNoUncommittedState(t *testing.T) {
 		_ = h.add.Notify(t.Context(), n, "x", new(1)) // it first runs on the stale 1
 		h.mustDo(n, "x", "tell")
 		s.expect("open:0 ~0=101")
+	})
+}
+
+func TestSlowQueryFollowsAHandoff(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newHarness(t, entity.InterruptAfter(time.Second))
+		slow := entity.NewQuery[struct{}, int](h.kind, "Slow")
+		h.extra = func(n *node.Node) {
+			slow.Handle(h.host, func(ctx *entity.Context, a *Account, _ *struct{}) (*int, error) {
+				if n.Name() == "b" {
+					_ = n.SetNodeServing(false)
+					<-ctx.Done()
+				}
+				return &a.Balance, ctx.Err()
+			})
+		}
+		a, b := h.start("a"), h.start("b")
+		h.Agree()
+		key := h.fundedKeys(t, b, 1)[0]
+		if got, err := slow.Call(t.Context(), a, key, nil); err != nil || *got != 5 {
+			t.Errorf("%v, %v", got, err)
+		}
 	})
 }

@@ -38,8 +38,10 @@ func encodeTo[T any](send func([]byte) error, v *T) error {
 }
 
 // Stream is Call, from a node or a client, that passes each chunk to each, on the calling goroutine and
-// before it returns the reply. If each fails, the call is canceled, and Stream returns that error. A
-// deduplicated retry has no chunks, and a client can miss the last ones if a node crashes after the commit.
+// before it returns the reply. If each fails, Stream cancels the call, which may commit nevertheless, and
+// returns that error. A client must not have Config.ContactOnly.
+//
+// A deduplicated retry has no chunks, and a client can miss the last ones if a node crashes after the commit.
 //
 // The error is Aborted if the reply broke off and nothing was committed: because the entity's node
 // or app crashed, or because another node changed the entity meanwhile. Discard the chunks, and call

@@ -227,6 +227,8 @@ func TestClientStreams(t *testing.T) {
 			}
 			key := keyAt(c.Node(1))
 			expectText(t, "the reply", h.stream(client, key, nil), "1.0 1.1 1.2 done")
+			guest := rpc.OnBehalf(rpc.Identity{Name: "guest", Role: rpc.RoleRead})
+			expectText(t, "a wrapped node", h.stream(struct{ rpc.Caller }{c.Node(0)}, key, nil, guest), "InvalidArgument")
 			expectText(t, "a caller that stops", h.stream(client, key, func() error { return rpc.NotFound }), "2.0 NotFound")
 			expectText(t, "a crash", h.stream(client, key, func() error { c.Crash(1); return nil }), want)
 			if *runs != 3 {

@@ -168,3 +168,22 @@ func TestSubscriptionErrors(t *testing.T) {
 		}
 	})
 }
+
+func TestEmittedEventHasItsOwnName(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newTallyHarness(t, false, Config{})
+		resp, err := l.client.Get(l.urls[0] + "/v1/entities/tally/k/events")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		l.send(http.MethodPost, l.urls[0]+"/v1/call/tally.Next?key=k", `{"item":"emit"}`)
+		var lines []string
+		for in := bufio.NewScanner(resp.Body); len(lines) < 10 && in.Scan(); {
+			lines = append(lines, eventEpoch.ReplaceAllString(in.Text(), "E-"))
+		}
+		if got := strings.Join(lines, "|"); !strings.Contains(got, `event: transient|id: E-1.0-0|data: {"typing":1}`) {
+			t.Error(got)
+		}
+	})
+}

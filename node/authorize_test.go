@@ -31,7 +31,7 @@ func TestBuiltinRoles(t *testing.T) {
 	got, want := map[string]rpc.Role{}, map[string]rpc.Role{}
 	for role, names := range map[rpc.Role]string{
 		rpc.RoleRead:  "Activity Echo Explain Forward Members Methods Metrics Owner Ping Ring Stats Watch",
-		rpc.RoleAdmin: "Chunks ChunksAwait ChunksMoved Drain Evict Forget HandoffConfirm HandoffPush Keyring Leave Reach SetWeight Uncordon",
+		rpc.RoleAdmin: "Drain Evict Forget HandoffConfirm HandoffPush Keyring Leave Reach SetWeight Uncordon",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			want["mesh."+name] = role

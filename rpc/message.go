@@ -44,7 +44,8 @@ func After(d time.Duration) CallOption { return CallOption{kind: optAfter, timeo
 // OnBehalf. A nil req means the zero Req.
 //
 // If ctx derives from the context of an entity's handler, the message joins that call's transaction:
-// it is sent if and only if the call succeeds. c is then not used, and may be nil.
+// it is sent if and only if the call succeeds. c is then not used, and may be nil. Such a message takes no
+// IdempotencyKey, and cannot be awaited: it is deleted once it is delivered.
 //
 // Send fails with Unimplemented if no node has a store, and with ResourceExhausted if the store is full
 // or the request exceeds 16 MiB. It fails with InvalidArgument unless the key has 1 to 1,024 bytes and the

@@ -30,8 +30,11 @@ type Codec struct {
 	shapes sync.Map // reflect.Type → *shape
 }
 
-// maxUnchecked is the size in bytes above which even an exact state might exceed the decoder's limits.
-const maxUnchecked = 64 << 10
+// A state within these limits, in bytes, cannot exceed the memory that the decoder may allocate.
+const (
+	maxUnchecked = 64 << 10 // its encoding
+	maxElement   = 256      // each element of a slice or map
+)
 
 // New returns the codec of S, or an error if its type shows that values would lose data. It panics if S
 // cannot be encoded at all.
@@ -49,7 +52,12 @@ func New[S any](kind string) (*Codec, error) {
 
 // Initial returns the zero value, encoded.
 func (c *Codec) Initial() (backend.State, *rpc.Error) {
-	return c.encode(reflect.New(c.Type).Interface(), 0)
+	zero := reflect.New(c.Type).Interface()
+	s, invalid := c.encode(zero, 0)
+	if invalid != nil {
+		return s, invalid
+	}
+	return s, c.verify(zero, s.Data)
 }
 
 // Decode returns a new value with the content of s. It first migrates *s to the codec's schema.
@@ -65,7 +73,7 @@ func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 			return nil, rpc.Errorf(rpc.Internal, "cannot be migrated from schema version %d: %v", s.Schema, rpc.AsError(err).Message)
 		}
 	default:
-		if value, err = c.codec.Decode(s.Data); err != nil {
+		if value, err = c.decode(s.Data); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v; %s.DeleteState deletes it", err, c.kind)
 		}
 	}
@@ -85,37 +93,44 @@ func (c *Codec) Encode(value any, before backend.State) (after backend.State, ch
 	if after, invalid = c.encode(value, len(before.Data)); invalid != nil || bytes.Equal(after.Data, before.Data) {
 		return before, false, invalid
 	}
-	if !before.Native { // the same value may have had another encoding, or none
-		unmodified, invalid := c.reencode(before)
-		if invalid != nil || bytes.Equal(after.Data, unmodified.Data) {
+	// The same value may have had another encoding: in another process, or by a marshaller that ranges over a map.
+	if !before.Native || !c.exact && len(after.Data) == len(before.Data) {
+		original, invalid := c.Decode(&before)
+		if invalid != nil {
 			return before, false, invalid
 		}
-		if field := droppedField(c.Type, before.Data, unmodified.Data); field != "" {
+		reencoded, _ := c.encode(original, len(before.Data)) // a zero value may have no encoding
+		if bytes.Equal(after.Data, reencoded.Data) || !c.exact && reflect.DeepEqual(value, original) {
+			return before, false, nil
+		}
+		if field := droppedField(c.Type, before.Data, reencoded.Data); field != "" {
 			return before, false, rpc.Errorf(rpc.Unavailable,
 				"has the field %.128s, which this node would drop; upgrade the node, or raise entity.Schema to remove the field", field).After(time.Second)
 		}
 	}
-	if c.exact && len(after.Data) <= maxUnchecked {
-		return after, true, nil
-	}
-	decoded, err := c.codec.Decode(after.Data)
-	if err != nil {
-		return before, false, errLossy("it cannot be decoded: " + err.Error())
-	}
-	if !c.exact {
-		if difference := (&comparison{shapes: &c.shapes}).values(reflect.ValueOf(value), reflect.ValueOf(decoded)); difference != "" {
-			return before, false, errLossy(c.kind + difference)
-		}
-	}
-	return after, true, nil
+	return after, true, c.verify(value, after.Data)
 }
 
-func (c *Codec) reencode(s backend.State) (backend.State, *rpc.Error) {
-	value, invalid := c.Decode(&s)
-	if invalid != nil {
-		return s, invalid
+// verify checks that data decodes to value, unless the type proves it.
+func (c *Codec) verify(value any, data []byte) *rpc.Error {
+	if c.exact && len(data) <= maxUnchecked {
+		return nil
 	}
-	return c.encode(value, len(s.Data))
+	decoded, err := c.decode(data)
+	if err != nil {
+		return errLossy("it cannot be decoded: " + err.Error())
+	}
+	if difference := (&comparison{shapes: &c.shapes}).values(reflect.ValueOf(value), reflect.ValueOf(decoded)); difference != "" {
+		return errLossy(c.kind + difference)
+	}
+	return nil
+}
+
+func (c *Codec) decode(data []byte) (any, error) {
+	if !c.exact { // an unmarshaller may keep its argument, and the handler may then modify it
+		data = bytes.Clone(data)
+	}
+	return c.codec.Decode(data)
 }
 
 // encode is deterministic. size estimates the result's.
@@ -134,20 +149,21 @@ func errLossy(why string) *rpc.Error {
 	return rpc.Errorf(rpc.Internal, "was not changed, because it would not survive its encoding: %s", why)
 }
 
-// isExact reports whether t has no pointers, interfaces, custom encodings or recursion. outer lists the
-// types that contain it.
+// isExact reports whether t has no pointers, interfaces, custom encodings, recursion or large elements.
+// outer lists the types that contain it.
 func isExact(t reflect.Type, outer []reflect.Type) bool {
 	if slices.Contains(outer, t) || isOpaque(t) {
 		return t == reflect.TypeFor[time.Time]()
 	}
-	switch outer = append(outer, t); t.Kind() {
+	outer = append(outer, t)
+	switch t.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		return false
 	case reflect.Map:
 		key := t.Key().Kind()
-		return (key == reflect.String || key <= reflect.Uintptr) && isExact(t.Key(), outer) && isExact(t.Elem(), outer)
+		return (key == reflect.String || key <= reflect.Uintptr) && isExact(t.Key(), outer) && t.Elem().Size() <= maxElement && isExact(t.Elem(), outer)
 	case reflect.Slice, reflect.Array:
-		return isExact(t.Elem(), outer)
+		return t.Elem().Size() <= maxElement && isExact(t.Elem(), outer)
 	case reflect.Struct:
 		return !slices.ContainsFunc(dataFields(t), func(f reflect.StructField) bool { return !isExact(f.Type, outer) })
 	}
@@ -156,5 +172,5 @@ func isExact(t reflect.Type, outer []reflect.Type) bool {
 
 // isOpaque reports whether t has a custom encoding.
 func isOpaque(t reflect.Type) bool {
-	return encoderOf(t) != "" || t.Kind() == reflect.Struct && isRegistered(t)
+	return encoderOf(t) != "" || decoderOf(t) != "" || t.Kind() == reflect.Struct && isRegistered(t)
 }

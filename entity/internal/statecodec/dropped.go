@@ -58,7 +58,7 @@ func memberType(t reflect.Type, name string) reflect.Type {
 		return t.Elem()
 	case t.Kind() == reflect.Struct:
 		for _, f := range reflect.VisibleFields(t) {
-			if tag, _, _ := strings.Cut(cmp.Or(f.Tag.Get("msgpack"), f.Tag.Get("json")), ","); f.IsExported() && cmp.Or(tag, f.Name) == name {
+			if tag, _, _ := strings.Cut(tagOf(f), ","); f.IsExported() && cmp.Or(tag, f.Name) == name {
 				return f.Type
 			}
 		}

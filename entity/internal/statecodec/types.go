@@ -91,7 +91,7 @@ func checkNames(t reflect.Type, path string, names map[string]string, outer []re
 
 // checkMethods checks that a type with the marshalling method can be decoded without loss.
 func checkMethods(t reflect.Type, method, path string) error {
-	if methodOf(t, "DecodeMsgpack", "UnmarshalMsgpack", "UnmarshalBinary", "UnmarshalText") == "" {
+	if decoderOf(t) == "" {
 		// Such a type is decoded by its kind, which may or may not fit what the method writes.
 		if zero := encodeZero(t); zero == nil || rpc.Decode(zero, reflect.New(t).Interface()) != nil {
 			return fmt.Errorf("%s has %s but no method that decodes it, so it could not be read again", path, method)
@@ -157,6 +157,10 @@ func encodeZero(t reflect.Type) []byte {
 // encoderOf returns the name of the method by which a type is encoded, or "".
 func encoderOf(t reflect.Type) string {
 	return methodOf(t, "EncodeMsgpack", "MarshalMsgpack", "MarshalBinary", "MarshalText")
+}
+
+func decoderOf(t reflect.Type) string {
+	return methodOf(t, "DecodeMsgpack", "UnmarshalMsgpack", "UnmarshalBinary", "UnmarshalText")
 }
 
 // methodOf returns the first of the methods that t or a pointer to it has, or "".

@@ -24,12 +24,12 @@ type Backend interface {
 	// Open keeps the call's entity in memory until Close. The entity need not exist. It fails with
 	// ErrTooManyEntities, or mailbox.ErrFull if too many commits are pending.
 	Open(c *Call) (Entity, error)
-	// Read returns the last committed state, without waiting for the entity's turn. It is linearizable
-	// unless cached is set.
-	Read(c *Call, cached bool) (Snapshot, error)
+	// Read passes the last committed state to use, without waiting for the entity's turn. It is
+	// linearizable unless cached is set.
+	Read(c *Call, cached bool, use func(Snapshot)) error
 	// LookUp returns the outcome that an earlier attempt of the call has committed, or nil.
 	LookUp(c *Call) (*Outcome, error)
-	// Timers returns the entity's oldest entityrpc.PageSize timers.
+	// Timers returns at most entityrpc.PageSize timers.
 	Timers(c *Call) ([]entityrpc.Timer, error)
 	// List returns at most req.Limit entities, ordered by key.
 	List(ctx context.Context, req entityrpc.ListRequest) ([]entityrpc.Summary, error)
@@ -43,8 +43,9 @@ type Backend interface {
 	Wall() time.Time
 }
 
-// Entity is an entity in memory. A call takes its turn in the Mailbox, calls Begin, runs its handler,
-// and calls Commit.
+// Entity is an entity in memory. A call enters the Mailbox, waits for its turn, calls Begin, runs its
+// handler, and calls Commit, which releases the turn. After ErrStale the call requeues itself. After a failed
+// Pending the backend has requeued it, and it may get the turn while it still looks up its outcome.
 //
 // Invariant: only Commit changes the entity, and it applies all effects or none.
 type Entity interface {
@@ -54,7 +55,8 @@ type Entity interface {
 	// AwaitCommits blocks until the state that Begin has returned is committed, and returns its version.
 	AwaitCommits(ctx context.Context, c *Call) (store.Version, error)
 	// Commit applies the effects and releases the turn. It returns nil, nil if they are committed already.
-	// It fails if the caller has given up. After an error, nothing has changed, and the call still holds the turn.
+	// It rejects the changes of a call whose caller has given up. After an error, such as ErrStale or
+	// InvalidEffects, nothing has changed, and the call still holds the turn.
 	Commit(c *Call, effects *Effects) (*Pending, error)
 	// Close leaves the mailbox, and discards a run that has not reached Commit.
 	Close(c *Call)
@@ -66,9 +68,11 @@ type Pending struct {
 	Err  error // once Done is closed: nil, ErrRolledBack, ErrUnknown, or the call's final error
 }
 
-// The errors of a backend. Any other one is for the caller.
+// The errors of a backend.
 var (
-	// ErrRolledBack means that the run builds on a stale state, or on one that was not committed.
+	// ErrStale means that the commit of an earlier call has failed while this one held the turn.
+	ErrStale = errors.New("the state was rolled back; the handler runs again")
+	// ErrRolledBack means that the commit has had a conflict, or builds on one that has failed.
 	ErrRolledBack = errors.New("the state was rolled back")
 	// ErrUnknown means that the commit may have been applied, or may still be.
 	ErrUnknown = errors.New("the outcome of the commit is unknown")
@@ -78,6 +82,11 @@ var (
 	ErrTooManyEntities = errors.New("too many entities")
 )
 
+// InvalidEffects means that the effects of a run violate a limit of the store.
+type InvalidEffects struct{ Err *rpc.Error }
+
+func (e InvalidEffects) Error() string { return e.Err.Error() }
+
 // Call is what a backend knows about a call.
 type Call struct {
 	context.Context
@@ -85,12 +94,12 @@ type Call struct {
 	Key    string
 	Ticket mailbox.Ticket
 	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
-	Streamed  bool
-	*Identity // nil for an in-memory kind
+	Streamed bool
+	*Dedup   // nil for an in-memory kind
 }
 
-// Identity tells a call to a durable entity from others, and from its own retries.
-type Identity struct {
+// Dedup tells a call to a durable entity from others, and from its own retries.
+type Dedup struct {
 	ID      callid.ID
 	Request []byte            // encoded deterministically
 	Receipt *queuerpc.Receipt // of the message that the call delivers, or nil
@@ -108,7 +117,7 @@ type State struct {
 // Snapshot is the input of a run.
 type Snapshot struct {
 	State
-	Version store.Version // the latest committed one; 0 in memory
+	Version store.Version // the latest committed one, which is also its time in Unix microseconds; 0 in memory
 	Cache   any           // the Effects.Cache of the run that directly precedes this one, or nil
 	Tick    *Timer        // the timer that makes the call, with At set to when it was due; or nil
 }

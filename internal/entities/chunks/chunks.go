@@ -117,12 +117,12 @@ func (s *sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []by
 	if err := stream.Send(nil); err != nil {
 		return err
 	}
-	owner := false
+	claimed := false
 	for chunk, err := range stream.All() {
 		if err != nil {
 			return err
 		}
-		if owner = owner || k.state.CompareAndSwap(unused, streaming); !owner {
+		if claimed = claimed || k.state.CompareAndSwap(unused, streaming); !claimed {
 			return k.rejectRerun()
 		}
 		select {
@@ -131,7 +131,7 @@ func (s *sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []by
 			return errAborted("the caller has disconnected")
 		}
 	}
-	if owner && !k.state.CompareAndSwap(streaming, completed) {
+	if claimed && !k.state.CompareAndSwap(streaming, completed) {
 		return errAborted("the call was retried on another node")
 	}
 	return nil

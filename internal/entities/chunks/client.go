@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -55,6 +56,9 @@ func ServeClients(n *node.Node) {
 
 // invokeThroughHost makes a client's call. One with an id is retried if the forwarding node fails.
 func (c Caller) invokeThroughHost(ctx context.Context, call *rpc.Call) error {
+	if call.For != nil {
+		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.InvalidArgument, "%s: only a *node.Node can stream with rpc.OnBehalf", call.Spec.Name()), true)
+	}
 	spec := rpcstate.OfSpec(call.Spec)
 	deadline, bounded := ctx.Deadline()
 	timeout := cmp.Or(call.Timeout, spec.Policy.Timeout)

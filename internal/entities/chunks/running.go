@@ -37,7 +37,7 @@ const (
 	probeTimeout = 300 * time.Millisecond
 )
 
-// isSilent reports whether another member fails to answer a probe.
+// isSilent reports whether another member fails to answer a probe, which awaits a key that has no calls.
 func isSilent(ctx context.Context, n *node.Node, member string) bool {
 	if member == "" || member == n.Name() {
 		return false

@@ -34,9 +34,9 @@ type Ticket struct {
 	Call   context.Context
 	Method string
 
-	arrival uint64
-	waiter  *waiter // of the latest time that it was queued; nil if it never was
-	left    bool
+	arrival           uint64
+	waiter            *waiter // of the latest time that it was queued; nil if it never was
+	left, interrupted bool
 }
 
 // waiter is a queued ticket.
@@ -59,7 +59,8 @@ func (m *Mailbox) Enter(t *Ticket, limit int) (holder *Ticket, err error) {
 	t.arrival = m.arrivals
 	switch b := m.backlog; {
 	case m.holder == nil:
-		if m.holder = t; b != nil {
+		m.holder = t
+		if b != nil {
 			b.running, b.started = b.costOf(t.Method), time.Now()
 		}
 		return nil, nil
@@ -85,6 +86,9 @@ func (m *Mailbox) Wait(t *Ticket, alarm <-chan time.Time) error {
 	case <-t.Call.Done():
 	case <-alarm:
 		return ErrAlarm
+	}
+	if m.Interrupted(t) {
+		return ErrInterrupted
 	}
 	return t.Call.Err()
 }
@@ -130,13 +134,25 @@ func (m *Mailbox) Leave(t *Ticket) {
 	}
 }
 
-// Interrupt fails the queued calls with ErrInterrupted.
-func (m *Mailbox) Interrupt() {
+// Interrupt fails the queued calls with ErrInterrupted. It marks the ticket that holds the turn, if any, and
+// returns it.
+func (m *Mailbox) Interrupt() *Ticket {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for b := m.backlog; b != nil && len(b.queue) > 0; {
 		b.remove(0, ErrInterrupted)
 	}
+	if m.holder != nil {
+		m.holder.interrupted = true
+	}
+	return m.holder
+}
+
+// Interrupted reports whether Interrupt has marked t.
+func (m *Mailbox) Interrupted(t *Ticket) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return t.interrupted
 }
 
 // Holder returns the ticket that holds the turn, or nil.
@@ -171,7 +187,8 @@ func (m *Mailbox) queueLocked(t *Ticket) {
 // passLocked gives the turn to the first queued call that is not shed.
 func (m *Mailbox) passLocked() {
 	b := m.backlog
-	if m.holder = nil; b == nil {
+	m.holder = nil
+	if b == nil {
 		return
 	}
 	now := time.Now()

@@ -27,7 +27,7 @@ func (k *Kind) serveBuiltins() error {
 }
 
 // delete also serves the expiry timer. That may be outdated: the option may have been removed, or a node
-// without it may have written the entity since.
+// without it may have written the entity since. Only a durable entity's version tells when that was.
 func (k *Kind) delete(r *Run, _ any) (any, error) {
 	expire := k.declared.Load().Expire
 	switch left := time.UnixMicro(int64(r.input.Version)).Add(expire).Sub(k.backend.Now()); {
@@ -68,8 +68,8 @@ func (k *Kind) inspect(ctx context.Context, _ *struct{}) (*entityrpc.Details, er
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 	}
-	s, err := k.backend.Read(&c.Call, false)
-	if err != nil {
+	var s backend.Snapshot
+	if err := k.backend.Read(&c.Call, false, func(read backend.Snapshot) { s = read }); err != nil {
 		return nil, c.failure(err)
 	} else if s.Data == nil {
 		return nil, rpc.Errorf(rpc.NotFound, "%s does not exist", c)
@@ -84,6 +84,8 @@ const (
 	// maxFeedCheck. That finds the events which other nodes have committed: the previous owner soon
 	// after a move, or a fallback owner.
 	minFeedCheck, maxFeedCheck = 500 * time.Millisecond, 30 * time.Second
+	// maxFeedRetries lets a new subscription wait for the store for about half a second.
+	maxFeedRetries = 7
 	// takeoverWatch is how long a fallback owner serves a subscription before it is routed again.
 	takeoverWatch = 2 * time.Second
 )
@@ -101,7 +103,7 @@ func (k *Kind) watch(ctx context.Context, stream *rpc.ServerStream[entityrpc.Wat
 	sub, opened := k.feeds.Subscribe(c.Key), time.Now()
 	defer sub.Close()
 	for retries := 0; !k.backend.SyncFeed(c, sub) && !sub.HasReached(req.After); retries++ {
-		if !durable.BackOff(ctx, retries) || retries == 6 {
+		if retries == maxFeedRetries || !durable.BackOff(ctx, retries) {
 			return rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", k.cfg.Name, c.Key, backend.ErrStoreTimeout)
 		}
 	}

@@ -25,7 +25,7 @@ type call struct {
 	backend.Call
 	kind         *Kind
 	method       *Method
-	life         machine
+	machine      machine
 	req          any            // nil once a run has consumed it
 	entity       backend.Entity // nil before the first turn, and in a query
 	run          *Run           // the latest one
@@ -81,21 +81,21 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 
 // identify reads the id or the receipt of a call to a durable entity.
 func (c *call) identify() (err error) {
-	c.Identity = new(backend.Identity)
+	c.Dedup = new(backend.Dedup)
 	if c.Receipt, err = queuerpc.ReceiptOf(c.Info.Metadata); err != nil {
 		return err
 	}
 	switch text, identified := c.Info.Metadata[callid.Metadata]; {
 	case c.Receipt != nil: // Due changes when a dead letter is retried, so that its handler's calls run again
 		c.ID = callid.ID{Token: c.Receipt.ID}.Derive(c.Receipt.Nonce, binary.AppendVarint(nil, c.Receipt.Due.UnixMicro()))
-		c.life = machine{message: true}
+		c.machine = machine{message: true}
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {
 			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
 		}
-		c.life = machine{explicit: c.ID.Explicit(), nested: c.ID.Nested, retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}
+		c.machine = machine{explicit: c.ID.Explicit(), nested: c.ID.Nested, retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}
 	default:
-		c.life = machine{oneWay: true}
+		c.machine = machine{oneWay: true}
 	}
 	c.Request, err = rpcstate.OfSpec(c.method.Spec).Request.EncodeSorted(nil, c.req, rpcstate.MaxBody)
 	return err
@@ -103,18 +103,23 @@ func (c *call) identify() (err error) {
 
 // query runs the handler on the last committed state. It has no effects, so it needs no machine.
 func (c *call) query() (reply any, err error) {
-	if c.life.explicit && !c.life.nested {
+	if c.machine.explicit && !c.machine.nested {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
 	}
 	c.kind.stats.queries.Add(1)
 	r := c.run
-	r.call, c.life = c, machine{}
-	if r.input, err = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead); err != nil {
-		return nil, c.failure(err)
-	}
-	rpcstate.OfInfo(c.Info).Transaction.Runs++
-	if err = r.invoke(c.req); err == nil && r.effects.Op != store.Check {
-		err = r.errQuery()
+	r.call, c.machine = c, machine{}
+	failure := c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) {
+		r.input = s
+		err = r.invoke(c.req)
+	})
+	switch {
+	case failure != nil:
+		return nil, c.failure(failure)
+	case err != nil && c.Err() == context.Canceled && !c.kind.Owns(c.Info.Partition): // a handoff has interrupted it
+		return nil, c.kind.redirect(&c.Call)
+	case err == nil && r.effectInQuery:
+		return nil, r.errQuery()
 	}
 	return r.reply, err
 }
@@ -133,10 +138,11 @@ func (c *call) transact() (_ any, err error) {
 	if out.Err != nil {
 		return nil, out.Err
 	}
-	switch state.Consumed = c.life.message; {
+	state.Consumed = c.machine.message
+	switch {
 	case out.Reply == nil:
 		return c.method.NewReply(), nil
-	case out == &c.run.effects.Outcome && !c.run.usedCache: // else the next run could change the reply
+	case !state.Transaction.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
 	reply, err := rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
@@ -149,19 +155,19 @@ func (c *call) transact() (_ any, err error) {
 // drive performs the machine's steps. Its error is a failure of the runtime; that of the handler is part
 // of the outcome.
 func (c *call) drive() (stored *backend.Outcome, err error) {
-	for next := c.life.start(); err == nil; {
+	for next := c.machine.start(); err == nil; {
 		switch next {
 		case lookUp:
 			stored, err = c.lookUp()
-			next = c.life.lookedUp(stored != nil)
+			next = c.machine.lookedUp(stored != nil)
 		case takeTurn:
 			next, err = c.takeTurn()
 		case commit:
 			next, err = c.commit()
 		case backOff:
-			next, err = c.life.backedOff(), c.backOff()
+			next, err = c.machine.backedOff(), c.backOff()
 		case checkRerun:
-			next, err = c.life.rerunChecked(c.obstacles()), c.Err()
+			next, err = c.machine.rerunChecked(c.obstacles()), c.Err()
 		case reply:
 			return cmp.Or(stored, &c.run.effects.Outcome), nil
 		case redirect:
@@ -169,11 +175,11 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 		case abort:
 			err = c.run.Abort("the entity changed on another node, or the store failed,")
 		case giveUp:
-			err = cmp.Or(c.run.effects.Err, rpc.Errorf(rpc.Unavailable, "the call's id has expired"))
+			err = cmp.Or(c.run.effects.Err, rpc.Errorf(rpc.Unavailable, "the call cannot run again, because it has sent chunks or its id has expired"))
 		}
-		if err == backend.ErrRolledBack { // while the call held the turn
+		if err == backend.ErrStale {
 			c.entity.Mailbox().Requeue(&c.Ticket)
-			next, err = c.life.rolledBack(), nil
+			next, err = c.machine.rolledBack(), nil
 		}
 	}
 	return nil, err
@@ -181,7 +187,8 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 
 func (c *call) lookUp() (*backend.Outcome, error) {
 	stored, err := c.kind.backend.LookUp(&c.Call)
-	if rpcstate.OfInfo(c.Info).Transaction.Deduplicated = stored != nil; stored != nil {
+	rpcstate.OfInfo(c.Info).Transaction.Deduplicated = stored != nil
+	if stored != nil {
 		c.kind.stats.deduplicated.Add(1)
 	}
 	return stored, err
@@ -206,7 +213,7 @@ func (c *call) takeTurn() (_ step, err error) {
 	} else if err != nil {
 		return 0, err
 	}
-	if c.life.oneWay && c.ID.Token == "" { // after the load, which has set the clock
+	if c.machine.oneWay && c.ID.Token == "" { // after the load, which has set the clock
 		c.ID = callid.New(c.kind.backend.Now().Add(time.Until(mailbox.Deadline(c))))
 	}
 	r.call = c
@@ -214,7 +221,7 @@ func (c *call) takeTurn() (_ step, err error) {
 	if state.Refused() {
 		return 0, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}
-	return c.life.ran(result), nil
+	return c.machine.ran(result), nil
 }
 
 // enter opens the entity, and waits for the call's first turn.
@@ -247,7 +254,7 @@ func (c *call) awaitTurn(holder *mailbox.Ticket) error {
 		err = box.Wait(&c.Ticket, nil)
 	}
 	if err != nil && err == c.Err() && !time.Now().Before(mailbox.Deadline(c)) {
-		_ = c.overloaded(mailbox.ErrShed)
+		_ = c.overloaded(mailbox.ErrShed) // counts and logs it; the caller gets its timeout
 	}
 	return err
 }
@@ -260,34 +267,37 @@ func (c *call) reportWaiting() {
 
 // commit passes the effects to the backend, which releases the turn, and waits for the outcome.
 func (c *call) commit() (step, error) {
-	c.run.effects.Record = c.life.record
+	c.run.effects.Record = c.machine.record
 	pending, err := c.entity.Commit(&c.Call, &c.run.effects)
-	if err != nil {
+	if invalid, ok := err.(backend.InvalidEffects); ok && c.run.effects.Err == nil {
+		c.kind.stats.rejected.Add(1)
+		return c.machine.revised(c.run.fail(invalid.Err)), nil
+	} else if err != nil {
 		return 0, err
 	} else if pending == nil {
-		return c.life.committed(), nil
+		return c.machine.committed(), nil
 	}
 	c.reportWaiting()
 	defer c.addCommitWait(time.Now())
 	select {
 	case <-pending.Done:
 	case <-c.Done():
-		return c.life.lost(), backend.ErrStoreTimeout
+		return c.machine.lost(), backend.ErrStoreTimeout
 	}
 	switch pending.Err {
 	case nil:
-		return c.life.committed(), nil
+		return c.machine.committed(), nil
 	case backend.ErrRolledBack:
-		return c.life.rolledBack(), nil
+		return c.machine.rolledBack(), nil
 	case backend.ErrUnknown:
-		return c.life.lost(), nil
+		return c.machine.lost(), nil
 	}
 	return 0, pending.Err
 }
 
 func (c *call) backOff() error {
 	defer c.addCommitWait(time.Now())
-	if !durable.BackOff(c, int(c.life.unknown)-1) {
+	if !durable.BackOff(c, int(c.machine.unknown)-1) {
 		return backend.ErrStoreTimeout
 	}
 	return nil
@@ -314,10 +324,13 @@ func (c *call) leave(err *error) {
 	if c.finishStream != nil {
 		c.finishStream()
 	}
-	if c.life.rollbacks > 0 {
-		k.stats.rollbacks.Add(uint64(c.life.rollbacks))
+	if c.machine.rollbacks > 0 {
+		k.stats.rollbacks.Add(uint64(c.machine.rollbacks))
 	}
-	if rpcstate.OfInfo(c.Info).Transaction.Runs += c.life.runs; !c.life.mayBeApplied() {
+	if k.cfg.Durable {
+		rpcstate.OfInfo(c.Info).Transaction.Runs += c.machine.runs
+	}
+	if !c.machine.mayBeApplied() {
 		return
 	}
 	if value := recover(); value != nil {

@@ -38,7 +38,7 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 		return rpc.Errorf(rpc.FailedPrecondition, "the handler of %s has returned, so it can have no more effects; wait for its goroutines first", c.Info.Method)
 	}
 	if r.call.method.Query {
-		r.effects.Op = store.Put // fails the query, even if its handler ignores the error
+		r.effectInQuery = true
 		return r.errQuery()
 	}
 	return change(&r.effects)
@@ -198,7 +198,8 @@ func (r *Run) complete() error {
 	// The position of the events is stored with the state, and an entity with a timer exists.
 	creates := before.Data == nil && slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })
 	if e.Op == store.Check && (e.Events != nil || creates) {
-		if e.Op, e.State = store.Put, before.State; before.Data == nil {
+		e.Op, e.State = store.Put, before.State
+		if before.Data == nil {
 			var err *rpc.Error
 			if e.State, err = k.cfg.NewState(); err != nil {
 				return r.StateError(err)
@@ -208,7 +209,8 @@ func (r *Run) complete() error {
 	if e.Op != store.Put {
 		return nil
 	}
-	if e.State.Position = before.Position; e.Events != nil {
+	e.State.Position = before.Position
+	if e.Events != nil {
 		e.State.Position = e.Events.End()
 	}
 	if expire := k.declared.Load().Expire; expire > 0 {

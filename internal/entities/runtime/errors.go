@@ -26,13 +26,11 @@ func (c *call) failure(err error) error {
 		return err
 	case err == mailbox.ErrFull, err == mailbox.ErrShed, err == backend.ErrTooManyEntities:
 		err = c.overloaded(err)
-	case dispatch.TooLarge(err):
-		k.stats.rejected.Add(1)
 	case err == backend.ErrStoreTimeout, k.cfg.Durable && c.Err() != nil && k.host.store.LastError() != nil:
 		err = rpc.Errorf(rpc.Unavailable, "%s: %v", c, cmp.Or(k.host.store.LastError(), err))
 	}
 	e := dispatch.HandlerError(c, err)
-	if c.life.mayBeApplied() {
+	if c.machine.mayBeApplied() {
 		return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", c.Info.Method, e.Message))
 	}
 	return e
@@ -65,7 +63,7 @@ func (k *Kind) redirect(c *backend.Call) *rpc.Error {
 // Refuse returns err for the handler to return. It lets the caller retry at the key's owner, unless an
 // earlier run may have committed.
 func (r *Run) Refuse(err *rpc.Error) error {
-	if r.call.life.unknown == 0 {
+	if r.call.machine.unknown == 0 {
 		rpcstate.OfInfo(r.Info()).SetRefused()
 	}
 	return err

@@ -136,7 +136,8 @@ func (k *Kind) Handle(m *Method) error {
 // handler accepts ids for the queries of a durable kind too, so that all its calls are retried alike.
 func (k *Kind) handler(m *Method) *rpc.Handler {
 	h := &rpc.Handler{Spec: m.Spec, Serve: func(ctx context.Context, req any) (any, error) { return k.serve(ctx, m, req) }}
-	if rpcstate.OfHandler(h).Mailbox = !m.Query; k.cfg.Durable {
+	rpcstate.OfHandler(h).Mailbox = !m.Query
+	if k.cfg.Durable {
 		rpcstate.OfHandler(h).StoreClock = k.backend.Now
 	}
 	return h

@@ -6,7 +6,7 @@ type step uint8
 const (
 	lookUp     step = iota // read the stored outcome; report lookedUp
 	takeTurn               // wait in the mailbox and run the handler; report ran or rolledBack
-	commit                 // commit the run's effects; report committed, rolledBack or lost
+	commit                 // commit the run's effects; report committed, rolledBack, lost or revised
 	backOff                // pause before the store is used again; report backedOff
 	checkRerun             // report rerunChecked
 
@@ -48,8 +48,8 @@ type result uint8
 const (
 	changed result = iota
 	unchanged
-	failedForGood
-	failedForNow // a retry may succeed
+	failedPermanently
+	failedTransiently // a retry may succeed
 )
 
 // obstacles are the facts that can keep a call from running again.
@@ -94,17 +94,27 @@ func (m *machine) lookedUp(found bool) step {
 // ran always leads to a commit, because even an error may be due to a stale state.
 func (m *machine) ran(r result) step {
 	m.runs++
-	m.record, m.failed = m.records(r), r >= failedForGood
+	return m.revised(r)
+}
+
+// revised reports that the latest run has failed after all, because its effects are invalid.
+func (m *machine) revised(r result) step {
+	m.record, m.failed = m.storesOutcome(r), r >= failedPermanently
 	return commit
 }
 
-// records reports whether a run stores its outcome. One that changes nothing does so only to keep an
-// earlier attempt from committing later, and only if a later attempt need not run again: callers retry
-// transient errors, and a handler that is retried for hours must not keep reading the same state of
-// another entity.
-func (m *machine) records(r result) bool {
-	mustRunAgain := m.explicit && m.nested || (m.explicit || m.idempotent) && r == failedForNow
-	return !m.message && (r == changed || m.mayBeDuplicate() && !mustRunAgain)
+func (m *machine) storesOutcome(r result) bool {
+	switch {
+	case m.message:
+		return false
+	case r == changed:
+		return true
+	case m.explicit && m.nested: // a handler that is retried for hours must not keep getting the same answer
+		return false
+	case r == failedTransiently && (m.explicit || m.idempotent): // the caller will retry with the same id
+		return false
+	}
+	return m.mayBeDuplicate() // this keeps an earlier attempt from committing later
 }
 
 func (m *machine) committed() step {
@@ -123,7 +133,8 @@ func (m *machine) lost() step {
 
 // rolledBack reports a conflict, or the failed commit of an earlier call that this one builds on.
 func (m *machine) rolledBack() step {
-	if m.rollbacks++; m.unknown > 0 {
+	m.rollbacks++
+	if m.unknown > 0 {
 		return backOff
 	} else if m.runs > 0 { // the conflict may have been with another attempt
 		return lookUp
@@ -136,11 +147,11 @@ func (m *machine) backedOff() step { return lookUp }
 func (m *machine) rerunChecked(o obstacles) step {
 	contended := o.foreign && (!o.failover || m.runs >= maxFailoverRuns)
 	switch {
-	case o.streamed:
+	case o.streamed && m.unknown == 0:
 		return abort
 	case (o.expired || contended) && m.unknown == 0 && !m.oneWay:
 		return redirect
-	case o.expired:
+	case o.streamed || o.expired:
 		return giveUp
 	}
 	return takeTurn

@@ -41,6 +41,8 @@ func (m *machine) apply(words []string) step {
 		return m.start()
 	case "found", "not-found":
 		return m.lookedUp(has("found"))
+	case "invalid":
+		return m.revised(failedTransiently)
 	case "checked":
 		return m.rerunChecked(obstacles{has("streamed"), has("expired"), has("foreign"), has("failover")})
 	}

@@ -38,7 +38,7 @@ func (r *Run) ChildID(method, key string, request []byte) (callid.ID, bool) {
 	c := r.call
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.returned || c.Identity == nil || c.ID.Token == "" {
+	if r.returned || c.Dedup == nil || c.ID.Token == "" {
 		return callid.ID{}, false
 	}
 	if r.children == nil {
@@ -47,7 +47,7 @@ func (r *Run) ChildID(method, key string, request []byte) (callid.ID, bool) {
 	id := c.ID.Derive([]byte(r.Kind()), []byte(c.Key), []byte(method), []byte(key), request)
 	r.children[id.Token]++
 	id = id.Derive(binary.AppendUvarint(nil, r.children[id.Token]))
-	id.Retry, id.Nested = id.Retry || c.life.runs > 0, true
+	id.Retry, id.Nested = id.Retry || c.machine.runs > 0, true
 	return id, true
 }
 

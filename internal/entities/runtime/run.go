@@ -23,16 +23,18 @@ import (
 //
 // Invariant: the effects do not change once the handler has returned. A later attempt to add one fails.
 type Run struct {
-	call   *call
-	input  backend.Snapshot
-	chunks *chunks.Writer // nil unless the caller wants chunks
-	reply  any
+	call        *call
+	input       backend.Snapshot
+	chunks      *chunks.Writer // nil unless the caller wants chunks
+	reply       any
+	replyBuffer [16]byte // saves an allocation
 
-	mu        sync.Mutex
-	returned  bool
-	usedCache bool
-	effects   backend.Effects
-	children  map[string]uint64 // counts the handler's identical calls
+	mu            sync.Mutex
+	returned      bool
+	usedCache     bool
+	effectInQuery bool // fails the query, even if its handler ignores the error
+	effects       backend.Effects
+	children      map[string]uint64 // counts the handler's identical calls
 }
 
 func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }
@@ -62,7 +64,7 @@ func (r *Run) CallID() string {
 		return receipt.CallID()
 	}
 	id := strconv.FormatUint(c.ensureChainID(), 10)
-	if c.Identity != nil && c.ID.Token != "" {
+	if c.Dedup != nil && c.ID.Token != "" {
 		id = c.ID.Stored()
 	} else if r.input.Tick != nil {
 		id = memory.TickID(c.Info)
@@ -97,12 +99,7 @@ func (r *Run) Streamed() bool { return r.chunks.Used() }
 // execute runs a method's handler, and completes its effects.
 func (r *Run) execute() result {
 	if err := r.handle(); err != nil {
-		e := dispatch.HandlerError(r.call, err)
-		r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}
-		if dispatch.IsTransient(e.Code) || e.Code == rpc.Internal {
-			return failedForNow
-		}
-		return failedForGood
+		return r.fail(err)
 	}
 	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 {
 		return unchanged
@@ -110,10 +107,21 @@ func (r *Run) execute() result {
 	return changed
 }
 
+// fail replaces the effects by an error.
+func (r *Run) fail(err error) result {
+	e := dispatch.HandlerError(r.call, err)
+	r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}
+	if dispatch.IsTransient(e.Code) || e.Code == rpc.Internal {
+		return failedTransiently
+	}
+	return failedPermanently
+}
+
 func (r *Run) handle() (err error) {
 	c, codecs := r.call, rpcstate.OfSpec(r.call.method.Spec)
 	req := c.req
-	if c.req = nil; req == nil { // an earlier run may have modified it
+	c.req = nil
+	if req == nil { // an earlier run may have modified it
 		if req, err = codecs.Request.Decode(c.Request); err != nil {
 			return rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
 		}
@@ -127,7 +135,7 @@ func (r *Run) handle() (err error) {
 		return err
 	}
 	// Encode the reply now, because the call must not fail after its commit.
-	if r.effects.Reply, err = codecs.Reply.Encode([]byte{}, r.reply, c.kind.maxBody); err != nil {
+	if r.effects.Reply, err = codecs.Reply.Encode(r.replyBuffer[:0], r.reply, c.kind.maxBody); err != nil {
 		return err
 	}
 	return r.complete()
@@ -150,7 +158,7 @@ func (r *Run) invokeStreamed(req any) (err error) {
 		return err
 	}
 	r.chunks, err = chunks.Open(c, c.kind.node, c.Info)
-	if errors.Is(err, rpc.Unavailable) && c.life.records(failedForNow) {
+	if errors.Is(err, rpc.Unavailable) && c.machine.storesOutcome(failedTransiently) {
 		// An earlier run may be committing. This error is committed under the same id, so the caller
 		// gets it only if that run has failed for good.
 		return r.Abort("its node failed")

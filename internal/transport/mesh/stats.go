@@ -71,7 +71,7 @@ var counters = [counterCount]struct{ name, help string }{
 	unauthenticatedEvicted: {"strangers_displaced", "Unauthenticated connections evicted to admit new ones. An increase indicates a connection flood; the log names its source."},
 	connsEvicted:           {"conns_displaced", "Inbound connections evicted at MaxConns. An increase indicates too many clients or a flood; the log names its source."},
 	connsExpired:           {"conns_expired", "Inbound connections closed because the peer's certificate expired. The log names the peer."},
-	oneWayDropped:          {"one_way_dropped", "One-way calls that could not be sent, or were rejected before their handler ran. Any increase means lost messages; the log names the method and the reason."},
+	oneWayDropped:          {"one_way_dropped", "One-way calls that could not be sent, or were rejected before their handler ran. Any increase means lost calls; the log names the method and the reason."},
 }
 
 // CounterHelp returns the help text of each counter in Endpoint.Stats and transport.TLS.Stats.

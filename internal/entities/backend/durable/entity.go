@@ -60,7 +60,7 @@ func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 	p := &e.pipeline
 	if e.fresh = !p.Loaded() || c.Streamed && p.Len() == 0; e.fresh {
 		if e.mailbox.Ahead(&c.Ticket) > 0 { // earlier calls were rolled back after this one got its turn
-			return backend.Snapshot{}, backend.ErrRolledBack
+			return backend.Snapshot{}, backend.ErrStale
 		}
 		e.mu.Unlock() // the pipeline is idle, so no rollback can intervene
 		v, err := e.backend.load(c, store.Read{Entity: e.backend.idOf(e.key)})
@@ -93,7 +93,7 @@ func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Versi
 	}
 	defer e.mu.Unlock()
 	if e.running != c {
-		return 0, backend.ErrRolledBack
+		return 0, backend.ErrStale
 	}
 	return e.pipeline.Committed().Version, nil
 }
@@ -106,11 +106,11 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 	defer e.mu.Unlock()
 	switch {
 	case e.running != c:
-		return nil, backend.ErrRolledBack
+		return nil, backend.ErrStale
 	case canceled != nil:
 		return nil, canceled
 	case invalid != nil:
-		return nil, e.rejection(invalid)
+		return nil, backend.InvalidEffects{Err: e.rejection(invalid)}
 	case effects.Op != store.Check:
 		e.native = effects.State.Native
 	}
@@ -131,7 +131,8 @@ func (e *entity) Close(c *backend.Call) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.running == c {
-		if e.running = nil; e.pipeline.Len() == 0 {
+		e.running = nil
+		if e.pipeline.Len() == 0 {
 			e.pipeline.Abort() // the next call reloads, because a stale state may have caused the failure
 		}
 	}
@@ -143,7 +144,7 @@ func (e *entity) Close(c *backend.Call) {
 func (e *entity) Prepare() (store.Txn, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.pipeline.Begin(), true
+	return e.pipeline.Send(), true
 }
 
 // Finish implements storeclient.Job.
@@ -169,7 +170,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
-	for _, run := range e.pipeline.Commit(version) {
+	for _, run := range e.pipeline.Confirm(version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
 		}
@@ -186,7 +187,8 @@ func (e *entity) rollBackLocked(cause error) {
 	e.running = nil
 	tickets := make([]*mailbox.Ticket, len(runs))
 	for i, run := range runs {
-		if tickets[i], run.Err = run.ticket, backend.ErrRolledBack; i < sent {
+		tickets[i], run.Err = run.ticket, backend.ErrRolledBack
+		if i < sent {
 			run.Err = cause
 		}
 	}
@@ -197,7 +199,7 @@ func (e *entity) rollBackLocked(cause error) {
 }
 
 // rejection returns the caller's error for a transaction that the store does not accept.
-func (e *entity) rejection(cause error) error {
+func (e *entity) rejection(cause error) *rpc.Error {
 	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", e.backend.cfg.Kind, e.key, cause)
 	switch {
 	case errors.Is(cause, store.ErrFull):
@@ -238,7 +240,8 @@ func (e *entity) readCached(c *backend.Call) (record store.Record, err error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.checked = time.Now(); err == nil && e.committed.Version == known.Version { // else a commit has replaced it
+	e.checked = time.Now()
+	if err == nil && e.committed.Version == known.Version { // else a commit has replaced it
 		e.committed = v.Record
 	}
 	return e.committed, nil

@@ -60,7 +60,7 @@ func (p *pipeline[C]) Head() (state []byte, schema uint32, exists bool) {
 
 // Append adds a call that has run on Head. txn is its effect: a valid transaction with one Change,
 // whose Version is ignored, and with no id in both Remove and Send. If Append returns true,
-// the pipeline was idle, and the caller must arrange for a call of Begin.
+// the pipeline was idle, and the caller must arrange for a call of Send.
 func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
 	p.calls++
 	size := txn.Size() - len(txn.Changes[0].State)
@@ -124,16 +124,16 @@ func (t *transaction[C]) merge(next *store.Txn) {
 	}
 }
 
-// Begin returns the oldest transaction, and marks it as in flight until Commit or Abort.
-func (p *pipeline[C]) Begin() store.Txn {
+// Send returns the oldest transaction, and marks it as in flight until Confirm or Abort.
+func (p *pipeline[C]) Send() store.Txn {
 	t := p.pending[0]
 	p.inFlight, t.Changes[0].Version = true, p.committed.Version
 	return t.Txn
 }
 
-// Commit records that the transaction in flight has succeeded, and returns its calls. If the
-// pipeline is not idle afterwards, the caller must arrange for a call of Begin.
-func (p *pipeline[C]) Commit(version store.Version) []C {
+// Confirm records that the transaction in flight has succeeded, and returns its calls. If the
+// pipeline is not idle afterwards, the caller must arrange for a call of Send.
+func (p *pipeline[C]) Confirm(version store.Version) []C {
 	t := p.pending[0]
 	if c := &t.Changes[0]; c.Op != store.Check {
 		p.committed = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State}

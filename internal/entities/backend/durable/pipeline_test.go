@@ -80,8 +80,8 @@ func TestMerging(t *testing.T) {
 			p.Append(i, parse(call))
 		}
 		var got []string
-		for ; p.Len() > 0; p.Commit(1) {
-			got = append(got, format(p.Begin()))
+		for ; p.Len() > 0; p.Confirm(1) {
+			got = append(got, format(p.Send()))
 		}
 		if text := strings.Join(got, " | "); text != test[1] {
 			t.Errorf("%s became %s; want %s", test[0], text, test[1])
@@ -91,7 +91,7 @@ func TestMerging(t *testing.T) {
 
 func TestTranscript(t *testing.T) {
 	var p pipeline[string]
-	begin := func() string { txn := p.Begin(); return fmt.Sprint(txn.Changes[0].Version, " ", format(txn)) }
+	begin := func() string { txn := p.Send(); return fmt.Sprint(txn.Changes[0].Version, " ", format(txn)) }
 	head := func() string { state, _, exists := p.Head(); return fmt.Sprint(string(state), " ", exists) }
 	p.Load(store.Record{Version: 7, State: []byte("a")})
 	for i, step := range []struct{ got, want string }{
@@ -101,7 +101,7 @@ func TestTranscript(t *testing.T) {
 		{fmt.Sprint(p.Append("B", parse("check"))), "false"}, // a read waits for the next round trip
 		{fmt.Sprint(p.Append("C", parse("delete"))), "false"},
 		{fmt.Sprint(head(), " ", p.Last(), " ", p.Len()), " false C 3"},
-		{fmt.Sprint(p.Commit(9), " ", string(p.Committed().State)), "[A] b"},
+		{fmt.Sprint(p.Confirm(9), " ", string(p.Committed().State)), "[A] b"},
 		{begin(), "9 delete"},
 		{fmt.Sprint(p.Append("D", parse("put:c"))), "false"},
 		{fmt.Sprint(p.Abort()), "[B C D] 2"},

@@ -41,16 +41,23 @@ func addLoadWait(c *backend.Call, since time.Time) {
 	rpcstate.OfInfo(c.Info).Transaction.LoadWait += time.Since(since)
 }
 
-func (b *Backend) Read(c *backend.Call, cached bool) (backend.Snapshot, error) {
+func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
+	record, err := b.read(c, cached)
+	if err == nil {
+		use(snapshotOf(record))
+	}
+	return err
+}
+
+func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 	if cached {
 		if e := b.pin(c.Key); e != nil {
 			defer e.Close(c)
-			record, err := e.readCached(c)
-			return snapshotOf(record), err
+			return e.readCached(c)
 		}
 	}
 	v, err := b.load(c, store.Read{Entity: b.idOf(c.Key)})
-	return snapshotOf(v.Record), err
+	return v.Record, err
 }
 
 func (b *Backend) LookUp(c *backend.Call) (*backend.Outcome, error) {

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -52,18 +52,22 @@ func (e *entity) shareLocked() record {
 	return record{e.key, e.state, e.ticksLocked(), e.history}
 }
 
-// interrupt cancels the running calls of a partition that is being handed off, and rejects the
-// queued ones, so that their callers retry at the new owner.
+// interrupt cancels the running calls and queries of a partition that is being handed off, and rejects
+// the queued ones, so that their callers retry at the new owner.
 func (b *Backend) interrupt(partition uint32) {
-	var running []*mailbox.Ticket
+	var running []context.Context
 	b.shards[partition].Load().each(func(e *entity) {
-		e.mailbox.Interrupt()
-		if t := e.mailbox.Holder(); t != nil {
-			running, e.interrupted = append(running, t), true
+		if t := e.mailbox.Interrupt(); t != nil {
+			running = append(running, t.Call)
 		}
 	})
-	for _, t := range running {
-		rpcstate.CancelCall(t.Call)
+	for reader := range b.readers.Range {
+		if c := reader.(*backend.Call); c.Info.Partition == partition {
+			running = append(running, c)
+		}
+	}
+	for _, call := range running {
+		rpcstate.CancelCall(call)
 	}
 }
 
@@ -142,7 +146,7 @@ func readRecords(export io.Reader) (records []record, err error) {
 		return nil, err
 	}
 	for in := (recordReader{rest: buf.Bytes()}); len(in.rest) > 0; {
-		r := record{key: string(in.bytes()), state: backend.State{Data: in.bytes()}}
+		r := record{key: string(in.bytes()), state: backend.State{Data: bytes.Clone(in.bytes())}}
 		if encoded := in.bytes(); encoded != nil {
 			var ticks []tick
 			in.err = rpc.Decode(encoded, &ticks)
@@ -150,7 +154,8 @@ func readRecords(export io.Reader) (records []record, err error) {
 		}
 		r.state.Schema, r.written, r.base = uint32(in.number()), stamp(in.number()), stamp(in.number())
 		r.state.Position = entityrpc.Position{Epoch: in.number(), Seq: in.number()}
-		if records = append(records, r); in.err != nil {
+		records = append(records, r)
+		if in.err != nil {
 			return nil, fmt.Errorf("entity %d of the partition: %w", len(records), in.err)
 		}
 	}

@@ -34,8 +34,8 @@ const takeoverTTL = 2 * time.Minute
 type Options struct {
 	InterruptAfter time.Duration
 	Takeovers      bool
-	// Merge combines two states that have both changed. If it is nil, the newer one wins.
-	Merge func(key string, newer, older backend.State) (backend.State, error)
+	// Merge combines two states that have both changed. If it is nil or fails, the newer one wins.
+	Merge func(key string, newer, older backend.State) (backend.State, *rpc.Error)
 }
 
 // Backend implements backend.Backend.
@@ -48,6 +48,7 @@ type Backend struct {
 	opts      Options
 	shards    []atomic.Pointer[shard] // by partition; created on first use
 	takenOver sync.Map                // partition → *shard
+	readers   sync.Map                // has the *backend.Call of each running query, for interrupt
 	start     time.Time
 	evicted   time.Time // when Evict last scanned all shards
 	stampID   stamp     // the low bits of this node's stamps
@@ -73,10 +74,9 @@ type entity struct {
 	cache   any
 	timers  map[string]*timer // by name
 	history
-	exported    bool // it was exported with calls still running, which must not commit
-	interrupted bool // a handoff has canceled the running call
-	pins        int32
-	lastUsed    uint32 // in seconds since Backend.start, rounded down
+	exported bool // it was exported with calls still running, which must not commit
+	pins     int32
+	lastUsed uint32 // in seconds since Backend.start, rounded down
 }
 
 // New returns the backend of a kind, and registers its handoff.
@@ -128,7 +128,8 @@ func (sh *shard) addLocked(key string) *entity {
 }
 
 func (sh *shard) removeLocked(e *entity) {
-	if e.cancelTimersLocked(); sh.entities[e.key] == e {
+	e.cancelTimersLocked()
+	if sh.entities[e.key] == e {
 		delete(sh.entities, e.key)
 		sh.cfg.Stats.Active.Add(-1)
 	}
@@ -158,9 +159,13 @@ func (b *Backend) view(c *backend.Call, f func(*entity)) {
 	f(e)
 }
 
-func (b *Backend) Read(c *backend.Call, _ bool) (s backend.Snapshot, err error) {
+func (b *Backend) Read(c *backend.Call, _ bool, use func(backend.Snapshot)) error {
+	var s backend.Snapshot
 	b.view(c, func(e *entity) { s.State, e.lastUsed = e.state, b.seconds() })
-	return s, nil
+	b.readers.Store(c, nil)
+	defer b.readers.Delete(c)
+	use(s)
+	return nil
 }
 
 func (b *Backend) SyncFeed(c *backend.Call, _ *feed.Subscriber) bool {
@@ -183,7 +188,8 @@ func (b *Backend) Open(c *backend.Call) (backend.Entity, error) {
 		e = sh.addLocked(strings.Clone(c.Key))
 		b.cfg.Stats.Created.Add(1)
 	}
-	if e.pins++; c.Info.Failover {
+	e.pins++
+	if c.Info.Failover {
 		sh.takeovers++
 	}
 	return e, nil
@@ -201,7 +207,7 @@ func (e *entity) Begin(c *backend.Call) (s backend.Snapshot, err error) {
 			return s, backend.ErrTimerGone
 		}
 	}
-	s.State, s.Cache, e.cache, e.interrupted = e.state, e.cache, nil, false
+	s.State, s.Cache, e.cache = e.state, e.cache, nil
 	return s, nil
 }
 
@@ -225,7 +231,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	defer sh.mu.Unlock()
 	if e.exported {
 		return rpc.Errorf(rpc.Unavailable, "%s %.128q was handed off during the call; nothing was committed", sh.cfg.Kind, e.key)
-	} else if canceled != nil && !e.interrupted { // the caller of an interrupted call still waits
+	} else if canceled != nil && !e.mailbox.Interrupted(&c.Ticket) { // the caller of an interrupted call still waits
 		return canceled
 	}
 	if id := TickID(c.Info); id != "" {
@@ -237,7 +243,8 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	if effects.Events != nil {
 		sh.cfg.Feeds.Publish(e.key, effects.Events)
 	}
-	switch e.cache = effects.Cache; effects.Op {
+	e.cache = effects.Cache
+	switch effects.Op {
 	case store.Put:
 		e.state = effects.State
 	case store.Delete:
@@ -263,7 +270,14 @@ func (b *Backend) notify(ctx context.Context, m *store.Message) {
 	spec, _ := dispatch.Untyped(m.Method)
 	_ = dispatch.IsolatedCaller{Caller: b.cfg.Node}.Invoke(context.WithoutCancel(ctx), &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Metadata: header.Metadata, For: header.Caller, OneWay: true,
+		Timeout: b.timeoutOf(ctx, m.Method),
 	})
+}
+
+// timeoutOf returns the timeout that an entity's method declares, or 0.
+func (b *Backend) timeoutOf(ctx context.Context, method string) time.Duration {
+	m, _ := entityrpc.CatalogOf(b.cfg.Node).KindOf(ctx, method).Find(method)
+	return m.Timeout
 }
 
 func (e *entity) Close(c *backend.Call) {

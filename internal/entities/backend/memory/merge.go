@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -51,11 +50,7 @@ func (sh *shard) mergeLocked(a *node.Arrival, theirs []record) (install []record
 		case own.written == 0 || own.written == other.base: // this copy is absent or an ancestor
 			install = append(install, other)
 		default:
-			resolved, err := sh.resolve(own, other)
-			if err != nil {
-				return nil, fmt.Errorf("the result of Merge for %s %.128q: %w", sh.cfg.Kind, other.key, err)
-			}
-			install, conflicts = append(install, resolved), append(conflicts, other.key)
+			install, conflicts = append(install, sh.resolve(own, other)), append(conflicts, other.key)
 		}
 	}
 	for _, key := range conflicts {
@@ -68,7 +63,7 @@ func (sh *shard) mergeLocked(a *node.Arrival, theirs []record) (install []record
 
 // resolve combines two copies that have both changed. It keeps the timers of both; for a name that both
 // have, the newer copy wins.
-func (b *Backend) resolve(own, other record) (merged record, err error) {
+func (b *Backend) resolve(own, other record) (merged record) {
 	newer, older := own, other
 	if newer.written < older.written {
 		newer, older = older, newer
@@ -81,8 +76,12 @@ func (b *Backend) resolve(own, other record) (merged record, err error) {
 		}
 	}
 	if b.opts.Merge != nil {
-		merged.state, err = b.opts.Merge(own.key, newer.state, older.state)
+		if state, err := b.opts.Merge(own.key, newer.state, older.state); err == nil {
+			merged.state = state
+		} else {
+			b.log.Error().Str("kind", b.cfg.Kind).Str("key", own.key).Str("error", "the state "+err.Message).Msg("cannot merge two copies of an entity; the newer one wins")
+		}
 	}
 	merged.state.Position = feed.Merged(newer.state.Position, older.state.Position, time.Now())
-	return merged, err
+	return merged
 }

@@ -19,9 +19,9 @@ import (
 // timerMetadata is the metadata key for the id of the tick that makes a call.
 const timerMetadata = "mesh-entity-timer"
 
-// A failed tick is retried after a delay equal to its lateness, within these bounds. If its method is
-// not registered, it is dropped once it is timerExpiry late. Until then the entity may move to a node
-// that has the method, as in a rolling upgrade.
+// A failed tick is retried after a delay equal to its lateness, within these bounds. If its handler keeps
+// failing or is not registered, the tick is dropped once it is timerExpiry late. Until then the entity may
+// move to a node that has the method, as in a rolling upgrade.
 const (
 	minTimerBackoff = time.Second
 	maxTimerBackoff = time.Minute
@@ -31,9 +31,6 @@ const (
 // TickID returns the id of the tick that makes a call, or "". It is a random text, a colon and the
 // timer's name.
 func TickID(info *rpc.Info) string {
-	if len(info.Metadata) == 0 {
-		return ""
-	}
 	return info.Metadata[timerMetadata]
 }
 
@@ -124,16 +121,18 @@ func (t *timer) fire() {
 	spec, err := dispatch.Untyped(t.Method)
 	if err == nil {
 		err = dispatch.IsolatedCaller{Caller: sh.cfg.Node}.Invoke(context.Background(), &rpc.Call{
-			Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: e.key}, Req: new(t.Body), Timeout: time.Minute, Metadata: map[string]string{timerMetadata: t.ID},
+			Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: e.key}, Req: new(t.Body),
+			Timeout: max(time.Minute, sh.timeoutOf(context.Background(), t.Method)), Metadata: map[string]string{timerMetadata: t.ID},
 		})
-	}
-	if err == nil || extension.Of(sh.cfg.Node).Lifetime.Err() != nil {
-		return
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	// A tick that is still pending after a success belongs to a takeover, and its call has reached the owner.
+	if e.timers[t.Name] != t || extension.Of(sh.cfg.Node).Lifetime.Err() != nil {
+		return
+	}
 	late := time.Since(t.At)
-	again := !t.began || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err)
+	again := !t.began || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err) && late <= timerExpiry
 	if !t.began && rpc.CodeOf(err) == rpc.Unimplemented {
 		if again = late <= timerExpiry; !again {
 			sh.log.Error().Err(err).Str("method", t.Method).Str("key", e.key).Msg("entity timer dropped: its method is no longer registered")
@@ -141,7 +140,6 @@ func (t *timer) fire() {
 	}
 	sh.log.Warn().Err(err).Str("method", t.Method).Str("key", e.key).Bool("again", again).Msg("entity timer failed")
 	switch next := t.Timer; {
-	case e.timers[t.Name] != t:
 	case again:
 		t.began = false
 		t.alarm.Reset(min(max(late, minTimerBackoff), maxTimerBackoff))
