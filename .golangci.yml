@@ -283,3 +283,6 @@ linters:
         text: codecs do not read the clock
       - path: ^(cmd|examples|bench|tools|internal/checks|internal/simulation/exact/simulator)/
         text: libraries return errors
+      # Packages rpcstate and extension use these embedded fields through their promoted methods.
+      - path: ^(rpc|node)/
+        text: (field|type) ((spec|call|error|info|handler)State|extensible) is unused

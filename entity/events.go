@@ -19,7 +19,7 @@ func NewEvents[E, S any](k Kind[S]) Events[E] {
 	rpc.NewMethod[struct{}, E](k.Name() + ".WatchEvents") // checks the type
 	other := k.kind.eventType.Swap(reflect.TypeFor[E]())
 	k.kind.require(other == nil || other == reflect.TypeFor[E](), "its events already have the type %v", other)
-	return Events[E]{k.kind}
+	return Events[E](k)
 }
 
 // Publish sends an event to the current entity's subscribers, if and when the call commits.

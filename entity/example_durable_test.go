@@ -13,7 +13,7 @@ import (
 )
 
 // A cart survives its node. Repeating a call with the same idempotency key has no further effect.
-func ExampleDurable() {
+func ExampleWithStore() {
 	carts := entity.New[Cart]("cart")
 	addItem := entity.NewMethod[string, int](carts, "Add")
 	clearCart := entity.NewMethod[struct{}, struct{}](carts, "Clear")

@@ -29,7 +29,7 @@ func TestAllocationsPerCall(t *testing.T) {
 		if n.Name() == "server" {
 			raw.Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
 			typed.Handle(n, func(_ context.Context, req *message) (*message, error) { return req, nil })
-			count.Handle(entity.NewHost(n), func(_ *entity.Context, state, _ *int) (*int, error) { return state, nil })
+			count.Handle(entity.NewHost(n), func(_ *entity.Context, state, _ *int) (*int, error) { *state++; return state, nil })
 		}
 	}
 	server, client := c.Start("server"), c.Start("client")
@@ -45,7 +45,7 @@ func TestAllocationsPerCall(t *testing.T) {
 		{"typed", 4, 486, func() (any, error) { return typed.Call(ctx, client, small, key) }},
 		{"typed, local", 3, 608, func() (any, error) { return typed.Call(ctx, server, small, key) }},
 		{"typed, 64 KiB", 10, 131_750, func() (any, error) { return typed.Call(ctx, client, large, key) }},
-		{"entity", 5, 408, func() (any, error) { return count.Call(ctx, client, "alice", one) }},
+		{"entity", 7, 960, func() (any, error) { return count.Call(ctx, client, "alice", one) }}, // with a copy of the state, and the effects
 	} {
 		allocs, bytes := allocationsOf(t, want.call)
 		t.Logf("%s: %d allocations, %d bytes", want.name, allocs, bytes)

@@ -23,7 +23,7 @@ func TestCallsAwaitCommits(t *testing.T) {
 			_, called := work.Call(ctx, c, &job{Key: "k"}, dest)
 			errs := []error{called, work.Notify(ctx, c, &job{Key: "k"}, dest)}
 			if kind != "contact only" || i == 2 {
-				_, opened := whoStream.Open(ctx, c.(rpc.Caller), dest)
+				_, opened := whoStream.Open(ctx, c, dest)
 				errs = append(errs, opened)
 			}
 			for _, err := range errs {

@@ -58,7 +58,7 @@ func TestDurableDecisionsEqualSingleProcessDuringCrash(t *testing.T) {
 func TestCrashRefillsOnlyInMemoryBucketsOfLostNode(t *testing.T) {
 	sim.TestEntities(t, sim.Config{}, Serve, func(t *testing.T, c *sim.Cluster) {
 		burst(t.Context(), t, c, InMemory, 3)
-		table := c.Node(0).TableOf(InMemory.Kind())
+		table := c.Node(0).TableOf("rate")
 		c.Crash(0)
 		c.MustConverge(t, time.Minute)
 		allowed := burst(t.Context(), t, c, InMemory, 8)

@@ -106,8 +106,8 @@
   reports: '[1-9][0-9]* lost or doubled'
   edits:
     - file: internal/entities/runtime/machine.go
-      old: '(r == changed || m.mayBeDuplicate() && !mustRunAgain)'
-      new: m.mayBeDuplicate() && (r == changed || !mustRunAgain)
+      old: 'case r == changed:'
+      new: 'case r == changed && m.mayBeDuplicate():'
 
 - name: interrupted-stream-not-aborted
   why: The retry passes on the error of the caller's closed sink.
