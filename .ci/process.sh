@@ -30,7 +30,7 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList)'
 }
 
 run_dev() { proctest dev 5m '^TestDev'; }

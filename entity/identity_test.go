@@ -88,9 +88,9 @@ func TestIDsBelongToTheirCaller(t *testing.T) {
 			{b, "2", as("", false), rpc.FailedPrecondition},
 		} {
 			_, err := h.add.Call(t.Context(), c.via, "x", new(1), rpc.IdempotencyKey(c.id), c.who)
-			_, enqueued := h.add.Send(t.Context(), c.via, "y", new(1), rpc.IdempotencyKey(c.id), c.who)
-			if rpc.CodeOf(err) != c.want || rpc.CodeOf(enqueued) != c.want {
-				t.Errorf("%+v: %v, and enqueued: %v", c, err, enqueued)
+			_, sent := h.add.Send(t.Context(), c.via, "y", new(1), rpc.IdempotencyKey(c.id), c.who)
+			if rpc.CodeOf(err) != c.want || rpc.CodeOf(sent) != c.want {
+				t.Errorf("%+v: %v, and sent: %v", c, err, sent)
 			}
 		}
 		time.Sleep(2 * time.Second)

@@ -343,6 +343,26 @@
       old: 'backend.Effects{Outcome:'
       new: 'backend.Effects{Messages: r.effects.Messages, Outcome:'
 
+- name: failed-call-in-memory-sends-messages
+  why: Only a store seems to need a rollback.
+  package: entity
+  test: TestAllKindsBehaveAlike
+  reports: other=30
+  edits:
+    - file: internal/entities/runtime/run.go
+      old: 'r.effects = backend.Effects{Outcome: backend.Outcome{Err: e}}'
+      new: 'if r.call.kind.cfg.Durable { r.effects = backend.Effects{} }; r.effects.Err = e'
+
+- name: query-trusts-the-cache
+  why: The owner seems to know the latest state.
+  package: entity
+  test: TestQuerySeesExactlyTheCommittedState
+  reports: want 7
+  edits:
+    - file: internal/entities/backend/durable/read.go
+      old: 'if cached {'
+      new: 'if cached || !c.Info.Failover {'
+
 - name: retries-stop-after-ten-minutes
   why: Two timeouts are confused.
   package: queue
