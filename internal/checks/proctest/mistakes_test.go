@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,6 +22,7 @@ import (
 type boxCluster struct {
 	t     *testing.T
 	seeds []string
+	sdk   string // the directory of the Python SDK; empty for that of this tree
 }
 
 // start starts a node. enter is the command prefix for its network namespace, if any.
@@ -34,7 +36,7 @@ func (c *boxCluster) start(name, addr string, enter []string, flags ...string) *
 	args := slices.Concat(enter, []string{daemon, "run", "--name", name, "--bind", addr, "--log-format", "json"}, flags, []string{"--", "python3", "testdata/box.py"})
 	p := &process{name: name, addr: addr, cmd: exec.Command(args[0], args[1:]...), log: &testkit.Log{}, done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
-	p.cmd.Env = append(os.Environ(), "PYTHONPATH=../../../sdk/python", "PYTHONDONTWRITEBYTECODE=1", "PGPASSWORD="+pgtest.Password)
+	p.cmd.Env = append(os.Environ(), "PYTHONPATH="+cmp.Or(c.sdk, "../../../sdk/python"), "PYTHONDONTWRITEBYTECODE=1", "PGPASSWORD="+pgtest.Password)
 	p.launch(c.t)
 	return p
 }

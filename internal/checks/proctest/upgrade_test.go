@@ -24,6 +24,9 @@ func TestUpgradeKeepsDataOfFirstRelease(t *testing.T) {
 	}
 	start := func(flags []string) (*boxCluster, *process) {
 		c := &boxCluster{t: t}
+		if daemon == first { // it was built in its own tree
+			c.sdk = filepath.Join(filepath.Dir(first), "sdk/python")
+		}
 		p := c.start("node-1", freeAddrs(t, 1)[0], nil, flags...)
 		c.await(p, `call box.Add {"n":0} --key other`, 0)
 		return c, p
