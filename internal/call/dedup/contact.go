@@ -14,7 +14,8 @@ import (
 const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 
 // ThroughContact makes a client's call through its contact node. It assigns the call's id, and
-// retries a call with an id until the deadline if the contact node fails or stops.
+// retries a call with an id until the deadline if the contact node fails or stops. It retries an idempotent
+// keyed call once.
 //
 // send makes one attempt, and marks the call as reached if it may have been executed. Otherwise its
 // error satisfies rpc.NotExecuted. call.Peer names the node that answered.
@@ -22,6 +23,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 	if err := m.Assign(ctx, call, deadline, false); err != nil {
 		return err
 	}
+	repeated := false
 	var crashed uint64 // boot id of a contact node that may have crashed during the call
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		err := send()
@@ -29,6 +31,10 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 			if err = m.Refused(ctx, call, deadline, rpc.AsError(err)); err == nil {
 				continue
 			}
+		}
+		if err != nil && !rpcstate.OfCall(call).ID.Sent() && !repeated && mayRepeat(call, rpc.AsError(err)) {
+			repeated = true
+			continue
 		}
 		if err == nil || !rpcstate.OfCall(call).ID.Sent() {
 			return err
@@ -49,6 +55,12 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 		}
 		return e
 	}
+}
+
+// mayRepeat reports whether a call without an id may go through another contact node after e. A call to
+// rpc.Any may not, because it is meant for the contact node.
+func mayRepeat(call *rpc.Call, e *rpc.Error) bool {
+	return rpcstate.OfError(e).Interrupted && call.Dest.Kind == rpc.ToKey && call.Spec.Idempotent() && rpcstate.OfSpec(call.Spec).Policy.Retries != rpc.Off
 }
 
 // jittered returns a duration from half of backoff to backoff. The call's deadline seeds it.
