@@ -249,3 +249,22 @@ func TestMessageGetsTheTimeoutOfItsMethod(t *testing.T) {
 		h.wantQuery(t, n, 1)
 	})
 }
+
+func TestTimerOutlastsALongOutage(t *testing.T) {
+	forBothKinds(t, func(t *testing.T, h *harness) {
+		recovery := time.Now().Add(15 * time.Minute)
+		h.actions["set"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) {
+			return "", h.do.SetTimer(ctx, "t", entity.After(0), new("tick"))
+		}
+		h.actions["tick"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
+			if a.Balance++; time.Now().Before(recovery) {
+				return "", rpc.Unavailable
+			}
+			return "", nil
+		}
+		n := h.start("a")
+		h.mustDo(n, "x", "set")
+		time.Sleep(20 * time.Minute)
+		h.wantQuery(t, n, 1)
+	})
+}

@@ -132,7 +132,8 @@ func (t *timer) fire() {
 		return
 	}
 	late := time.Since(t.At)
-	again := !t.began || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err) && late <= timerExpiry
+	outage := !t.began || rpc.NotExecuted(err) || rpc.CodeOf(err) == rpc.Unavailable // such as an app that is down
+	again := outage || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err) && late <= timerExpiry
 	if !t.began && rpc.CodeOf(err) == rpc.Unimplemented {
 		if again = late <= timerExpiry; !again {
 			sh.log.Error().Err(err).Str("method", t.Method).Str("key", e.key).Msg("entity timer dropped: its method is no longer registered")
