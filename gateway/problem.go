@@ -9,64 +9,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// statusClientClosed is the status of a call that its client canceled. The client has usually
-// disconnected, so it mostly appears in metrics.
-const statusClientClosed = 499
-
 // CodeOf maps an HTTP error status to an RPC error code.
-func CodeOf(status int) rpc.Code {
-	for _, code := range dispatch.Codes() {
-		if code != rpc.NotOwner && statusOf(code) == status {
-			return code
-		}
-	}
-	switch {
-	case status == http.StatusRequestTimeout:
-		return rpc.DeadlineExceeded
-	case status == http.StatusRequestEntityTooLarge:
-		return rpc.ResourceExhausted
-	case status == http.StatusBadGateway:
-		return rpc.Unavailable
-	case status >= 400 && status < 500:
-		return rpc.InvalidArgument
-	}
-	return rpc.Internal
-}
-
-func statusOf(code rpc.Code) int {
-	switch code {
-	case rpc.OK:
-		return http.StatusOK
-	case rpc.Canceled:
-		return statusClientClosed
-	case rpc.InvalidArgument:
-		return http.StatusBadRequest
-	case rpc.DeadlineExceeded:
-		return http.StatusGatewayTimeout
-	case rpc.NotFound:
-		return http.StatusNotFound
-	case rpc.AlreadyExists, rpc.Aborted:
-		return http.StatusConflict
-	case rpc.PermissionDenied:
-		return http.StatusForbidden
-	case rpc.ResourceExhausted:
-		return http.StatusTooManyRequests
-	case rpc.FailedPrecondition:
-		return http.StatusPreconditionFailed
-	case rpc.Unimplemented:
-		return http.StatusNotImplemented
-	case rpc.Unavailable:
-		return http.StatusServiceUnavailable
-	case rpc.Unauthenticated:
-		return http.StatusUnauthorized
-	case rpc.NotOwner:
-		return http.StatusMisdirectedRequest
-	}
-	return http.StatusInternalServerError
-}
+func CodeOf(status int) rpc.Code { return httpstatus.CodeOf(status) }
 
 // httpError is an error raised by the gateway itself, as opposed to a failed call.
 type httpError struct {
@@ -133,7 +81,7 @@ func problemOf(h http.Header, err error) problem {
 			h.Set("WWW-Authenticate", err.auth)
 		}
 	case *callError:
-		p.Status, p.Code, p.Detail, p.Outcome = statusOf(err.err.Code), err.err.Code.String(), err.err.Message, err.outcome()
+		p.Status, p.Code, p.Detail, p.Outcome = httpstatus.Of(err.err), err.err.Code.String(), err.err.Message, err.outcome()
 		p.Data = dataOf(err.err.Detail)
 		h.Set("Mesh-Outcome", p.Outcome)
 		retryAfter = err.err.RetryAfter
@@ -144,7 +92,7 @@ func problemOf(h http.Header, err error) problem {
 	if retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(int((retryAfter+time.Second-1)/time.Second)))
 	}
-	if p.Title = http.StatusText(p.Status); p.Status == statusClientClosed {
+	if p.Title = http.StatusText(p.Status); p.Status == httpstatus.ClientClosed {
 		p.Title = "Client Closed Request"
 	}
 	p.Detail = cmp.Or(p.Detail, strings.ToLower(p.Title))

@@ -110,7 +110,7 @@ const (
 	ToOwners = 4 // the first N owners of a key
 )
 
-// ErrorState holds the fields of an rpc.Error that a handler does not pass on to its caller.
+// ErrorState holds the unexported fields of an rpc.Error. A handler passes on only HTTPStatus to its caller.
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
 	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
@@ -118,6 +118,7 @@ type ErrorState struct {
 	// Interrupted means that a node stopped while it made or served the call, or that a client lost
 	// its contact node. A client retries such a call if it has an id.
 	Interrupted bool
+	HTTPStatus  uint16 // 0 if it follows from the code; see package httpstatus
 	LostBoot    uint64 // boot id of the contact node, if it may have crashed during the call
 	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta
 }

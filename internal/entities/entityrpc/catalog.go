@@ -3,6 +3,7 @@ package entityrpc
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
@@ -39,6 +40,9 @@ type Method struct {
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
 	Attempts int           `json:"attempts,omitempty"`
 	Backoff  time.Duration `json:"backoff_ns,omitempty"`
+	// RequestSchema and ReplySchema are JSON Schemas (2020-12), or empty. Their content is not trusted.
+	RequestSchema json.RawMessage `json:"request_schema,omitempty"`
+	ReplySchema   json.RawMessage `json:"reply_schema,omitempty"`
 }
 
 // Find returns the method with a full name such as "cart.Add". k may be nil.
