@@ -62,7 +62,6 @@ const electionTicks, heartbeatTicks = 8, 2
 type Replica struct {
 	cfg      *Config
 	id       Identity
-	limits   limits
 	ctx      context.Context // done when Run stops
 	cancel   context.CancelFunc
 	workers  sync.WaitGroup
@@ -80,6 +79,7 @@ type Replica struct {
 	calls     calls
 	peers     map[uint64]*peer
 	space     space
+	limits    limits // they follow the space
 	lastWrite int64 // the time of the last entry in the log at Open
 
 	leaderContact time.Time          // when a leader's message last arrived

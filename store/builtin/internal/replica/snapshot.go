@@ -74,7 +74,8 @@ func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]
 			done <- errors.New("the replica is receiving another snapshot")
 		} else {
 			r.abortReceive = cancel
-			r.workers.Go(func() { done <- r.receive(ctx, p, chunks) })
+			maxDirty := r.limits.bytes / 2 // a worker must not read r.limits
+			r.workers.Go(func() { done <- r.receive(ctx, p, chunks, maxDirty) })
 		}
 		return nil
 	})
@@ -97,7 +98,7 @@ func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]
 var errTransfer = errors.New("the snapshot is incomplete or malformed")
 
 // receive writes the chunks to snapshotFile, and then passes the snapshot's message to Raft.
-func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte) error {
+func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte, maxDirty int) error {
 	var db *kv.DB
 	err := r.detectStall(func() error {
 		err := r.cfg.FS.Remove(r.cfg.path(snapshotFile)) // in case an earlier attempt to remove it has failed
@@ -107,7 +108,7 @@ func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte) 
 		return err
 	})
 	if err == nil {
-		err = r.fill(ctx, db, in.messages[0].GetSnapshot().GetData(), chunks)
+		err = r.fill(ctx, db, in.messages[0].GetSnapshot().GetData(), chunks, maxDirty)
 	}
 	discard := func(db *kv.DB) {
 		if db != nil {
@@ -137,8 +138,8 @@ func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte) 
 	return errors.Join(err, stopped)
 }
 
-// fill writes the chunks of a snapshot to an empty database.
-func (r *Replica) fill(ctx context.Context, db *kv.DB, meta []byte, chunks <-chan []byte) error {
+// fill writes the chunks of a snapshot to an empty database, with a checkpoint every maxDirty bytes.
+func (r *Replica) fill(ctx context.Context, db *kv.DB, meta []byte, chunks <-chan []byte, maxDirty int) error {
 	for machine := (state.Machine{DB: db}); ; {
 		select {
 		case <-ctx.Done():
@@ -153,7 +154,7 @@ func (r *Replica) fill(ctx context.Context, db *kv.DB, meta []byte, chunks <-cha
 				return errTransfer
 			}
 		}
-		if _, size := db.Dirty(); size >= r.limits.bytes/2 {
+		if _, size := db.Dirty(); size >= maxDirty {
 			if err := r.detectStall(func() error { return db.Checkpoint(nil, 0) }); err != nil {
 				return err
 			}
