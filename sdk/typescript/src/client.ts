@@ -1,6 +1,8 @@
-import { duration, type Duration, type Entity } from "./entity.js";
+import type { Duration } from "./context.js";
+import { duration, rejectOptions, type Entity } from "./entity.js";
 import { CallError } from "./errors.js";
 import { parse, randomToken, stringify } from "./json.js";
+import { shared } from "./shared.js";
 import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, MethodName, ReplyOf } from "./types.js";
 
@@ -25,7 +27,8 @@ export interface CallOptions {
 }
 
 export interface SendOptions extends Omit<CallOptions, "idempotencyKey"> {
-  delay?: Duration;
+  /** Postpones the delivery. */
+  after?: Duration;
   /** Sending the same id again adds no second call. The default is random. */
   id?: string;
 }
@@ -36,11 +39,11 @@ export interface SubscribeOptions {
   signal?: AbortSignal;
 }
 
-/** "open" starts each connection, and "gap" reports missed events. Read the state after either. */
+/** "open" starts each connection, and "gap" reports missed events. Read the state after either. Emitted events and their gaps are `transient`. */
 export type Notice<T = any> =
   | { type: "open"; id: string; seq: number }
-  | { type: "event"; id: string; seq: number; data: T }
-  | { type: "gap"; id: string; seq: number; missed?: number };
+  | { type: "event"; id: string; seq: number; data: T; transient?: true }
+  | { type: "gap"; id: string; seq: number; missed?: number; transient?: true };
 
 /** The chunks of one call, which starts with the iteration. Leaving the loop early cancels it. */
 export interface Stream<Chunk, Reply> extends AsyncIterable<Chunk> {
@@ -107,11 +110,12 @@ export class Client<E extends Entity = Entity> {
   }
 
   /** Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a store. */
-  async send<N extends MethodName<E>>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, SendOptions>): Promise<string> {
-    const { id = randomToken(), delay, timeout, signal } = args[1] ?? {};
+  async send<N extends MethodName<E, "methods">>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, SendOptions>): Promise<string> {
+    const { id = randomToken(), after, timeout, signal, ...unknown } = args[1] ?? {};
+    rejectOptions("send", unknown);
     if (!id) throw new TypeError("the id is empty");
     const headers: Record<string, string> = { "mesh-durable": escape(id, "id"), prefer: "respond-async" };
-    if (delay) headers["mesh-delay"] = escape(duration(delay)!, "delay");
+    if (after) headers["mesh-delay"] = escape(duration(after)!, "after");
     await this.#post(method, key, args[0], { timeout, signal }, headers).next();
     return id;
   }
@@ -148,9 +152,11 @@ export class Client<E extends Entity = Entity> {
 
   /** Makes the attempts of one call. It yields the chunks, and returns the reply. */
   async *#post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
-    const { timeout = this.#timeout, idempotencyKey, signal } = options;
+    const { timeout = this.#timeout, idempotencyKey, signal, ...rest } = options;
+    rejectOptions(method, rest);
     const path = `/v1/call/${escape(method, "method")}?key=${escape(key, "key")}`;
-    const body = stringify(request, "request");
+    const body = request === undefined ? undefined : stringify(request, "request");
+    await shared.current?.getStore()?.beforeClientCall();
     const headers = new Headers({ ...this.#authorization, "content-type": "application/json", ...extra });
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);
@@ -171,10 +177,10 @@ export class Client<E extends Entity = Entity> {
         const storeTime = Number(response.headers.get("mesh-store-time"));
         if (storeTime) this.#clockOffset = storeTime * 1000 - Date.now();
         if (!response.ok) throw await errorOf(response);
-        if (!response.headers.get("content-type")?.startsWith("application/x-ndjson")) return parse(await response.text());
+        if (!response.headers.get("content-type")?.startsWith("application/x-ndjson")) return await replyOf(response);
         for await (const line of lines(response)) {
           const message = line ? parse(line) : {};
-          if ("reply" in message) return message.reply;
+          if ("reply" in message) return message.absent ? undefined : message.reply;
           if ("error" in message) throw problemError(message.error, "unknown");
           if (!("chunk" in message)) continue;
           streamed = true;
@@ -188,7 +194,7 @@ export class Client<E extends Entity = Entity> {
         watchdog.close();
       }
       if (error.outcome === "unknown") unknown = error;
-      if (error.status === idExpiresEarly && !unknown && !extended) {
+      if (error.status === idExpiresEarly && error.outcome !== "answered" && !unknown && !extended) {
         headers.set("mesh-call-id", callId(this.#clockOffset + lifetime + maxMethodTimeout));
         extended = true;
         continue;
@@ -203,6 +209,11 @@ export class Client<E extends Entity = Entity> {
       throw error;
     }
   }
+}
+
+async function replyOf(response: Response): Promise<unknown> {
+  const reply = parse(await response.text());
+  return response.headers.get("mesh-reply") === "absent" ? undefined : reply;
 }
 
 /** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */
@@ -230,7 +241,9 @@ async function* notices(response: Response, watchdog: Watchdog): AsyncGenerator<
       fields = new Map();
       if (type === "error") throw problemError(data, "unknown");
       if (type === "open" || type === "gap") yield { type, id, ...data };
-      if (type === undefined) yield { type: "event", id, seq: Number(id.slice(id.lastIndexOf("-") + 1)), data };
+      const seq = Number(id.slice(id.lastIndexOf("-") + 1));
+      if (type === undefined) yield { type: "event", id, seq, data };
+      if (type === "transient") yield { type: "event", id, seq, data, transient: true };
     }
     watchdog.reset(maxSilence);
   }

@@ -1,3 +1,13 @@
+// A bundler may load the SDK twice, and instanceof would not recognize the errors of the other copy.
+const brand = Symbol.for("meshnode.error");
+
+type Errors = { EntityError: EntityError; JsonError: JsonError; EffectError: EffectError; CallError: CallError };
+
+/** Reports whether a value is an error of that class, from any copy of the SDK. */
+export function isError<N extends keyof Errors>(error: any, name: N): error is Errors[N] {
+  return error?.[brand] === name;
+}
+
 /** Throw this from a handler to fail the call with an HTTP status. The call then changes nothing. */
 export class EntityError extends Error {
   override name = "EntityError";
@@ -17,10 +27,15 @@ export class JsonError extends TypeError {
   override name = "JsonError";
 }
 
+/** A handler has tried an effect that would be discarded or could not be delivered. */
+export class EffectError extends Error {
+  override name = "EffectError";
+}
+
 /** Whether a failed call ran: never, up to an error, or possibly to its commit. */
 export type Outcome = "not-executed" | "answered" | "unknown";
 
-/** A client's call failed. The outcome is "unknown" if that of any attempt was. */
+/** A call or a query failed. The outcome is "unknown" if that of any attempt was. */
 export class CallError extends Error {
   override name = "CallError";
   /** The HTTP status, or 0 if the connection failed. */
@@ -40,4 +55,8 @@ export class CallError extends Error {
     this.code = details.code;
     this.data = details.data ?? undefined;
   }
+}
+
+for (const [value, { prototype }] of Object.entries({ EntityError, JsonError, EffectError, CallError })) {
+  Object.defineProperty(prototype, brand, { value });
 }

@@ -1,6 +1,18 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
 export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
-export { entity, type Context, type Definition, type Duration, type Entity, type Schedule } from "./entity.js";
-export { CallError, EntityError, JsonError, type Outcome } from "./errors.js";
-export { fetchHandler } from "./fetch.js";
+export type { Caller, Context, Duration, QueryContext, Schedule } from "./context.js";
+export { entity, type Definition, type Entity } from "./entity.js";
+export { CallError, EffectError, EntityError, JsonError, type Outcome } from "./errors.js";
 export { parse, stringify } from "./json.js";
+export type { Schema } from "./schema.js";
+export type { Signatures } from "./types.js";
+
+/**
+ * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`
+ * to a kind that is written in another language.
+ *
+ *     declare module "meshnode" {
+ *       interface Kinds { cart: typeof cart; stock: typeof stock }
+ *     }
+ */
+export interface Kinds {}

@@ -3,72 +3,94 @@ import { JsonError } from "./errors.js";
 const maxDepth = 64; // the node's limit; it also stops cycles
 const loneSurrogate = /\p{Surrogate}/u;
 
-/** Unwinds the encoder and collects the path, so that valid values do not pay for it. */
+/** Unwinds the check and collects the path, so that valid values do not pay for it. */
 class Refusal {
   path = "";
   constructor(readonly reason: string) {}
 }
 
 /**
- * Encodes a value as JSON, or throws a JsonError if JSON would change it. A bigint becomes an
- * integer. Object members that are undefined are omitted. `root` starts the path in the error.
+ * Encodes a value as JSON, or throws a JsonError if it would not decode to the same value. Object members that are
+ * undefined are omitted. `root` starts the path in the error.
  */
 export function stringify(value: unknown, root = "value"): string {
   try {
-    return encode(value ?? null, 0);
+    const text = check(value, 0, false) ? encodeExactly(value) : JSON.stringify(value);
+    if (text.includes("\\ud")) check(value, 0, true); // JSON.stringify escapes only those surrogates that are lone
+    return text;
   } catch (error) {
     throw error instanceof Refusal ? new JsonError(`${root}${error.path}: ${error.reason}`) : error;
   }
 }
 
-function encode(value: unknown, depth: number): string {
-  switch (typeof value) {
-    case "boolean":
-      return String(value);
-    case "string":
-      if (loneSurrogate.test(value)) throw new Refusal("a lone surrogate is not valid Unicode");
-      return JSON.stringify(value);
-    case "number":
-      if (!Number.isFinite(value)) throw new Refusal(`JSON cannot hold ${value}`);
-      if (Object.is(value, -0)) return "-0.0";
-      // Without an exponent, a large float would read back as an integer.
-      return Math.abs(value) > Number.MAX_SAFE_INTEGER ? value.toExponential() : String(value);
-    case "bigint":
-      if (value < -(2n ** 63n) || value >= 2n ** 64n) throw new Refusal("the integer does not fit in 64 bits");
-      return String(value);
-    case "object":
-      return value === null ? "null" : encodeContainer(value, depth + 1);
-    default:
-      throw new Refusal(`JSON cannot hold a value of type ${typeof value}`);
+/** Throws a Refusal for an invalid value, and reports whether it holds a number that needs encodeExactly. */
+function check(value: unknown, depth: number, strings: boolean): boolean {
+  if (typeof value === "string") {
+    if (strings && loneSurrogate.test(value)) throw new Refusal("a lone surrogate is not valid Unicode");
+    return false;
   }
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) throw new Refusal(`JSON cannot hold ${value}`);
+    return resemblesInteger(value);
+  }
+  if (typeof value === "boolean" || value === null) return false;
+  if (typeof value === "object") return checkContainer(value, depth + 1, strings);
+  if (typeof value !== "bigint") throw new Refusal(`JSON cannot hold a value of type ${typeof value}`);
+  if (value < -(2n ** 63n) || value >= 2n ** 64n) throw new Refusal("the integer does not fit in 64 bits");
+  if (Number.isSafeInteger(Number(value))) throw new Refusal(`the bigint ${value} would come back as a number; convert it to a number or a string`);
+  return true;
 }
 
-function encodeContainer(value: object, depth: number): string {
+function checkContainer(value: any, depth: number, strings: boolean): boolean {
   if (depth > maxDepth) throw new Refusal(`the value is cyclic, or nests deeper than ${maxDepth} levels`);
   const prototype = Object.getPrototypeOf(value);
   const isArray = Array.isArray(value);
-  // Comparing with Object.prototype would refuse the plain objects of other realms, such as Jest's.
-  if (!isArray && prototype !== null && Object.getPrototypeOf(prototype) !== null) {
+  // Other realms, such as Jest's, have their own Array.prototype and Object.prototype.
+  const plain = isArray ? Array.isArray(prototype) : prototype === Object.prototype || !prototype || !Object.getPrototypeOf(prototype);
+  if (!plain) {
     const hint = ArrayBuffer.isView(value) || value instanceof ArrayBuffer ? "encode it as base64" : "convert it to plain data";
     throw new Refusal(`JSON cannot hold a value of type ${value.constructor?.name}; ${hint}`);
   }
+  if (typeof (value as any).toJSON === "function") throw new Refusal("JSON cannot hold a toJSON function");
   if (!isArray && Object.getOwnPropertySymbols(value).length > 0) throw new Refusal("JSON cannot hold a symbol as a key");
-  let text = "";
+  let exact = false;
   let at: string | number = 0;
   try {
     if (isArray) {
-      for (; at < value.length; at++) text += (at ? "," : "") + encode(value[at], depth);
-      return `[${text}]`;
+      for (; at < value.length; at++) exact = check(value[at], depth, strings) || exact;
+      return exact;
     }
-    for (at of Object.keys(value)) {
-      const member = (value as Record<string, unknown>)[at];
-      if (member !== undefined) text += `${text && ","}${encode(at, depth)}:${encode(member, depth)}`;
+    for (const key in value) {
+      at = key;
+      const member = value[key];
+      if (strings) check(key, depth, strings);
+      if (member !== undefined) exact = check(member, depth, strings) || exact;
     }
-    return `{${text}}`;
+    return exact;
   } catch (error) {
-    if (error instanceof Refusal) error.path = (/^[A-Za-z_]\w*$/.test(`${at}`) ? `.${at}` : `[${JSON.stringify(at)}]`) + error.path;
+    if (error instanceof Refusal) error.path = pathSegment(at) + error.path;
     throw error;
   }
+}
+
+/** Reports whether JSON.stringify may write a float so that it reads back as an integer. */
+function resemblesInteger(value: number): boolean {
+  return Math.abs(value) > Number.MAX_SAFE_INTEGER || Object.is(value, -0);
+}
+
+/** JSON.rawJSON exists only from Node.js 21, so the numbers that JSON.stringify would change pass as marked strings. */
+function encodeExactly(value: unknown): string {
+  const mark = randomToken();
+  const text = JSON.stringify(value, (_, v) => {
+    if (typeof v === "bigint") return mark + v;
+    return typeof v === "number" && resemblesInteger(v) ? mark + (v === 0 ? "-0.0" : v.toExponential()) : v;
+  });
+  return text.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
+}
+
+/** Formats one step of a path, such as `.items` or `[2]`. */
+export function pathSegment(key: string | number): string {
+  return /^[A-Za-z_]\w*$/.test(`${key}`) ? `.${key}` : `[${JSON.stringify(key)}]`;
 }
 
 const mayHaveLongInteger = /(?:^|[\s:,[-])\d{16}/;

@@ -1,89 +1,99 @@
-import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
-import { App, contentType, lastLine, maxBody, problem, proxiedHeader, proxiedProblem, type Result } from "./app.js";
-import type { Connection, Entity } from "./entity.js";
+import { connect, type NetConnectOpts } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { App } from "./app.js";
+import { Connection } from "./connection.js";
+import { rejectOptions, type Entity } from "./entity.js";
+import { register } from "./process.js";
 
+const protocol = 1;
+const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
+const minBackoff = 50;
+const maxBackoff = 1000;
+
+/** How to reach the node. A node sets the defaults for the command that it starts. */
 export interface ServeOptions {
-  /** The default is $PORT, which the node sets. */
-  port?: number;
-  /** The default is 127.0.0.1. Whoever reaches the port can run the handlers. */
-  host?: string;
+  /** The path of a Unix socket, or a loopback address such as "127.0.0.1:7190". The default is $MESHNODE_APP_SOCKET. */
+  socket?: string;
+  /** The default is $MESHNODE_APP_SECRET. */
+  secret?: string;
 }
 
-/** A listening server. */
+/** Entities that are being served. */
 export interface Server {
-  readonly port: number;
-  /** Stops listening, and waits for the calls in flight. */
+  /** Resolves after a drain. It rejects if the node refuses a reconnection for good, which fails the process unless you catch it. */
+  readonly closed: Promise<void>;
+  /** Takes no more calls, and waits for those in flight. */
   close(): Promise<void>;
 }
 
-/** Serves entities to a node. On SIGTERM, it completes the calls in flight and exits the process. */
+/**
+ * Connects to the node, and resolves once that has accepted the entities. It waits for an absent node, and reconnects.
+ * On SIGTERM, it completes the calls in flight, and then exits the process unless other code listens for that signal.
+ */
 export async function serve(entities: Entity | Entity[], options: ServeOptions = {}): Promise<Server> {
-  const port = options.port ?? Number(process.env.PORT || NaN);
-  if (Number.isNaN(port)) throw new Error("PORT is not set: start this app with `meshnode dev --app-command` or `meshnode run --`");
+  const { socket = process.env.MESHNODE_APP_SOCKET, secret = process.env.MESHNODE_APP_SECRET, ...unknown } = options;
+  rejectOptions("serve", unknown);
+  if (!socket || !secret) {
+    const name = socket ? "MESHNODE_APP_SECRET" : "MESHNODE_APP_SOCKET";
+    throw new Error(`${name} is not set: start this app with \`meshnode dev --app-command\` or \`meshnode run --\`, or set it for both the node and the app`);
+  }
   const app = new App(entities);
-  // Only the node closes idle connections. If the app did, a call could race with the close.
-  const server = createServer({ keepAliveTimeout: 0, noDelay: true }, (request, response) => receive(app, request, response));
-  server.maxHeadersCount = 0; // the default drops excess headers, which could hide proxiedHeader
-  await new Promise<void>((resolve, reject) => server.once("error", reject).listen(port, options.host ?? "127.0.0.1", resolve));
-  const terminate = () => void close().then(() => process.exit());
-  const close = async () => {
-    process.off("SIGTERM", terminate);
-    const sweep = setInterval(() => server.closeIdleConnections(), 20);
-    await new Promise((resolve) => server.close(resolve));
-    clearInterval(sweep);
-  };
-  process.on("SIGTERM", terminate);
-  return { port: (server.address() as AddressInfo).port, close };
+  const hello = JSON.stringify({ hello: { protocol, secret, worker: Number(process.env.MESHNODE_APP_WORKER) || undefined, kinds: app.kinds() } });
+  const dialer = new Dialer(app, socket, hello);
+  await new Promise<void>((resolve, reject) => dialer.start(resolve).then(resolve, reject));
+  const closed = dialer.stopped.then(); // a promise without a handler yet
+  return { closed, close: () => dialer.drain().then(() => closed) };
 }
 
-function receive(app: App, request: IncomingMessage, response: ServerResponse) {
-  if (proxiedHeader in request.headers) return finish(response, proxiedProblem);
-  const parts: Buffer[] = [];
-  let size = 0;
-  request.on("data", (part: Buffer) => {
-    if ((size += part.length) <= maxBody) parts.push(part);
-  });
-  request.on("end", () => {
-    if (size > maxBody) return finish(response, problem(413, "the body is too large"));
-    const body = (parts.length === 1 ? parts[0]! : Buffer.concat(parts)).toString();
-    void app.handle(request.method!, request.url!, body, new NodeConnection(response)).then((result) => finish(response, result));
-  });
-}
+/** Keeps at most one connection to the node, and opens none after `drain`. */
+class Dialer {
+  stopped!: Promise<void>;
+  #connection?: Connection;
+  #welcomed = false; // by the current connection
+  #draining = new AbortController();
 
-function finish(response: ServerResponse, result: Result) {
-  if (response.headersSent) return void response.end(lastLine(result));
-  response.writeHead(result.status, { "content-type": contentType(result), "content-length": Buffer.byteLength(result.body) });
-  response.end(result.body);
-}
+  constructor(
+    private readonly app: App,
+    private readonly address: string,
+    private readonly hello: string,
+  ) {}
 
-/** Creates its signal on first use, because most calls need none and it is expensive. */
-class NodeConnection implements Connection {
-  #signal?: AbortSignal;
-  #drained?: Promise<void>;
-
-  constructor(private readonly response: ServerResponse) {}
-
-  get signal() {
-    if (this.#signal) return this.#signal;
-    const abort = new AbortController();
-    const closed = () => this.response.writableEnded || abort.abort();
-    if (this.response.destroyed) closed();
-    else this.response.once("close", closed);
-    return (this.#signal = abort.signal);
+  start(onWelcome: () => void): Promise<void> {
+    const unregister = register(() => this.drain());
+    return (this.stopped = this.#redial(onWelcome).finally(unregister));
   }
 
-  async write(line: string) {
-    const { response } = this;
-    if (!response.headersSent) response.writeHead(200, { "content-type": "application/x-ndjson" });
-    if (response.write(line) || response.destroyed) return;
-    await (this.#drained ??= new Promise((resolve) => {
-      const resume = () => {
-        response.off("drain", resume).off("close", resume);
-        this.#drained = undefined;
-        resolve();
-      };
-      response.on("drain", resume).on("close", resume);
-    }));
+  drain(): Promise<void> {
+    if (!this.#welcomed) this.#connection?.close({});
+    else if (!this.#draining.signal.aborted) this.#connection!.write(`{"drain":true}\n`);
+    this.#draining.abort();
+    return this.stopped;
   }
+
+  async #redial(onWelcome: () => void) {
+    const { signal } = this.#draining;
+    let logged = ""; // the last failure, which is not repeated
+    for (let wait = minBackoff; !signal.aborted; wait = Math.min(2 * wait, maxBackoff)) {
+      this.#connection = new Connection(this.app, connect(endpoint(this.address)), () => {
+        if (logged) console.error(`meshnode: connected to the node at ${this.address}`);
+        [this.#welcomed, logged, wait] = [true, "", minBackoff];
+        onWelcome();
+      });
+      this.#connection.write(`${this.hello}\n`);
+      const { reason = "", detail } = await this.#connection.closed;
+      this.#welcomed = false;
+      if (reason === "drained" || signal.aborted) return;
+      const failure = [reason, detail].filter(Boolean).join(": ");
+      if (fatalReasons.includes(reason)) throw new Error(`the node at ${this.address} has refused this app: ${failure}`);
+      if (failure !== logged) console.error(`meshnode: waiting for the node at ${this.address}: ${(logged = failure)}`);
+      await sleep(wait, undefined, { signal }).catch(() => {}); // rejects on drain
+    }
+  }
+}
+
+function endpoint(address: string): NetConnectOpts {
+  if (address.includes("/")) return { path: address };
+  const [, host, port] = /^\[?(.+?)\]?:(\d+)$/.exec(address) ?? [];
+  if (!port) throw new TypeError(`socket ${address}: want a path with a "/", or an address such as 127.0.0.1:7190`);
+  return { host, port: Number(port), noDelay: true };
 }

@@ -1,5 +1,10 @@
-import { invoke, loadState, type Entity } from "./entity.js";
+import { App } from "./app.js";
+import type { Caller } from "./context.js";
+import type { Entity } from "./entity.js";
+import { CallError, isError } from "./errors.js";
 import { parse, randomToken, stringify } from "./json.js";
+import { Run, type Host } from "./run.js";
+import { loadState } from "./state.js";
 import type { ReplyOf, RequestOf } from "./types.js";
 
 /** A pending timer, as the node receives it. */
@@ -14,29 +19,50 @@ export interface Timer {
   zone?: string;
 }
 
+/** The entity that a Harness starts with, and the surroundings of its calls. */
+export interface HarnessOptions {
+  key?: string;
+  state?: unknown;
+  /** The schema of `state`. Give an older one to test a migration. */
+  schema?: number;
+  caller?: Caller;
+  metadata?: Record<string, string>;
+  /** Answers `ctx.query` for other entities, by a name such as "stock.Level". */
+  queries?: Record<string, (key: string, request: any) => unknown>;
+}
+
 /**
  * One entity without a node, for unit tests. Values make the same JSON round trip as in
- * production. A call that throws changes nothing except `chunks`. Await each call before the next.
+ * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Await each method before the next.
  */
-export class Harness<S, M> {
+export class Harness<S, M, Q = {}> {
   /** The pending timers by name. */
   readonly timers = new Map<string, Timer>();
   /** The messages of all calls. They are not delivered. */
   readonly sent: { method: string; key: string; request?: unknown; after?: string }[] = [];
   /** The events of all calls. */
   readonly events: unknown[] = [];
-  /** The chunks of the last call. */
+  /** The transient events of all calls. */
+  readonly emitted: unknown[] = [];
+  /** The next method's `ctx.cache`. Set it to undefined to test an eviction. */
+  cache: unknown;
+  /** The chunks of the last method. */
   chunks: unknown[] = [];
   #entity: Entity;
+  #app: App;
+  #options: HarnessOptions;
   #key: string;
   #stored?: { text: string; schema: number };
   #version = 0;
 
-  /** Starts with a new entity, or with `state`. Give an older `schema` to test a migration. */
-  constructor(entity: Entity<string, S, M>, options: { key?: string; state?: unknown; schema?: number } = {}) {
+  /** Starts with a new entity, or with `state`. */
+  constructor(entity: Entity<string, S, M, Q>, options: HarnessOptions = {}) {
+    this.#app = new App(entity);
+    this.#options = options;
     this.#entity = entity;
     this.#key = options.key ?? "test";
     if (options.state !== undefined) this.#stored = { text: stringify(options.state, "state"), schema: options.schema ?? entity.schema };
+    if (this.#stored) this.#version = 1;
   }
 
   /** Whether a state is stored. */
@@ -49,12 +75,18 @@ export class Harness<S, M> {
     return loadState(this.#entity, this.#load()) as S;
   }
 
-  /** Runs a handler and returns its reply, or throws its error. */
-  async call<Name extends keyof M & string>(method: Name, request?: RequestOf<M[Name]>): Promise<ReplyOf<M[Name]>> {
-    const envelope = { key: this.#key, call_id: randomToken(), version: this.#version, ...this.#load() };
-    const chunks: unknown[] = (this.chunks = []);
-    const connection = { signal: new AbortController().signal, write: async (line: string) => void chunks.push(parse(line).chunk) };
-    const done = parse(await invoke(this.#entity, method, { ...envelope, request: parse(stringify(request, "request")) }, connection));
+  /** Runs a method or a query and returns its reply, or throws its error. */
+  async call<Name extends keyof (M & Q) & string>(method: Name, request?: RequestOf<(M & Q)[Name]>): Promise<ReplyOf<(M & Q)[Name]>> {
+    const route = this.#app.route(`${this.#entity.kind}.${method}`);
+    const { caller, metadata } = this.#options;
+    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request: copy(request, "request"), ...this.#load() };
+    if (route.handler.query) return parse((await new Run(this.#app, route, call, this.#host()).execute()).text).reply;
+    const run = new Run(this.#app, route, call, this.#host(), this.cache);
+    this.chunks = [];
+    this.cache = undefined;
+    const { text, cache } = await run.execute();
+    const done = parse(text);
+    this.cache = cache;
     if (done.delete) {
       this.#stored = undefined;
       this.#version = 0;
@@ -79,7 +111,34 @@ export class Harness<S, M> {
     return reply;
   }
 
+  #host(): Host {
+    const stored = this.#stored?.text ?? "null";
+    const version = this.#entity.storage === "memory" ? 0 : this.#version;
+    return {
+      isStored: (state) => state === stored,
+      stored: () => parse(stored),
+      push: async (type, value) => void (type === "chunk" ? this.chunks : this.emitted).push(parse(value)),
+      ask: async (type, value) => (type === "committed" ? version : this.#query(parse(value))),
+      late() {}, // the error itself fails the test
+    };
+  }
+
+  async #query({ method, key, request }: { method: string; key: string; request: never }): Promise<unknown> {
+    const answer = this.#options.queries?.[method];
+    try {
+      if (key === this.#key && this.#app.serves(method)) return await this.call(method.slice(this.#entity.kind.length + 1) as never, request);
+      if (answer) return copy(await answer(key, request), "reply");
+    } catch (error) {
+      throw isError(error, "EntityError") ? new CallError(error.message, "answered", error) : error;
+    }
+    throw new Error(`the harness cannot answer ${method}: add it to the option queries`);
+  }
+
   #load() {
     return { state: parse(this.#stored?.text ?? "null"), schema: this.#stored?.schema ?? 0 };
   }
+}
+
+function copy(value: unknown, root: string): unknown {
+  return value === undefined ? undefined : parse(stringify(value, root));
 }

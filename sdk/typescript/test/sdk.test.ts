@@ -2,11 +2,9 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { Client, entity, EntityError, fetchHandler, parse, stringify } from "meshnode";
-import { serve } from "meshnode/node";
+import { Client, entity, EntityError, parse, stringify } from "meshnode";
 import { Harness } from "meshnode/testing";
 
-let closed = () => {};
 const cart = entity("cart", {
   state: { items: [] as string[] },
   schema: 2,
@@ -25,17 +23,8 @@ const cart = entity("cart", {
       yield* ctx.state.items;
       return true;
     },
-    async *Endless() {
-      try {
-        for (;;) yield "x".repeat(100_000);
-      } finally {
-        closed();
-      }
-    },
   },
 });
-
-const post = { method: "POST", body: stringify({ key: "k", schema: 2, state: { items: ["é"] } }) };
 
 test("an unknown storage is rejected", () => {
   // @ts-expect-error: there is no such storage
@@ -56,35 +45,21 @@ test("the harness records effects, fires timers, and discards a failed call", as
 });
 
 test("JSON keeps large integers apart from large floats", () => {
-  const value = [2n ** 53n, 2 ** 53, -(2n ** 63n), -0, '\\" 12345678901234567', 1e21];
+  const value = [2n ** 53n, 2 ** 53, -(2n ** 63n), -0, '\\" 12345678901234567', 1e21, "\\ud800"];
   assert.deepEqual(parse(stringify(value)), value);
 });
 
 test("JSON refuses what it would change", () => {
-  for (const bad of [[undefined], new Array(1), { [Symbol()]: 1 }, { "\udc00": 1 }, { toJSON() {} }, new String("")]) {
+  for (const bad of [[undefined], new Array(1), { [Symbol()]: 1 }, { "\udc00": 1 }, { toJSON() {} }, new String(""), 1n, new (class extends Array {})()]) {
     assert.throws(() => stringify({ "a b": [bad] }), { name: "JsonError", message: /^value\["a b"\]\[0\]/ });
   }
 });
 
-test("the fetch handler replies and streams", async () => {
-  const call = async (method: string) => (await fetchHandler(cart)(new Request(`http://app/cart.${method}`, post))).text();
-  assert.equal(await call("Clear"), '{"reply":null,"delete":true}');
-  assert.equal(await call("List"), '{"chunk":"é"}\n{"done":{"reply":true}}\n');
-});
-
-test("the fetch handler rejects a proxied request", async () => {
-  const request = new Request("http://app/cart.Clear", { ...post, headers: { "X-Forwarded-For": "192.0.2.1" } });
-  assert.equal((await fetchHandler(cart)(request)).status, 403);
-});
-
-test("both servers close a generator when the node closes the request", { timeout: 20_000 }, async () => {
-  const server = await serve(cart, { port: 0 });
-  for (const send of [fetchHandler(cart), fetch]) {
-    const done = new Promise<void>((resolve) => (closed = resolve));
-    await (await send(new Request(`http://127.0.0.1:${server.port}/cart.Endless`, post))).body!.cancel();
-    await done;
-  }
-  await server.close();
+test("a misspelled or renamed option is rejected", async () => {
+  // @ts-expect-error: the option is called requests
+  assert.throws(() => entity("x", { state: 0, request: {}, methods: {} }), /x: there is no option request/);
+  // @ts-expect-error: the option is called after
+  await assert.rejects(new Client().send("x.Set", "k", 1, { delay: "1s" }), /there is no option delay; use after/);
 });
 
 test("durations are checked as on a node", async () => {
@@ -95,7 +70,7 @@ test("durations are checked as on a node", async () => {
 
 test("only meshnode/node imports from Node.js", () => {
   const importers = readdirSync("dist").filter((file) => file.endsWith(".js") && /from "[^.]/.test(readFileSync(`dist/${file}`, "utf8")));
-  assert.deepEqual(importers, ["node.js"]);
+  assert.deepEqual(importers, ["node.js", "process.js"]);
 });
 
 // The compiler checks this function; it never runs.

@@ -1,0 +1,158 @@
+import { EffectError, isError } from "./errors.js";
+import { parse, stringify } from "./json.js";
+import type { Envelope, Host, Run } from "./run.js";
+import { problemError } from "./transport.js";
+
+// The protocol's window of unanswered requests, and the limits of the queue behind it.
+const windowCount = 64;
+const windowBytes = 1 << 20;
+const maxQueued = 100_000;
+const maxQueuedBytes = 16 << 20;
+
+interface Request {
+  type: "chunk" | "emit" | "committed" | "query";
+  line: string;
+  bytes: number;
+  resolve(reply?: any): void;
+  reject(error: Error): void;
+}
+
+/** The connection, as a call needs it. */
+export interface Output {
+  write(line: string): void;
+  forget(id: number): void;
+}
+
+/**
+ * The lines of one call.
+ *
+ * Invariant: it writes its requests in order and within the window, then exactly one result, and no request after that.
+ */
+export class Call implements Host {
+  run?: Run;
+  finished = false;
+  #requests?: Map<number, Request>; // unanswered, by seq; those after #sent are queued
+  #seq = 0;
+  #sent = 0;
+  #sentCount = 0;
+  #sentBytes = 0;
+  #queuedBytes = 0;
+  #awaitsCommit = false; // holds back the result, or a client's call that the handler has not awaited would never start
+  #result?: string;
+  #reportedLate = false;
+
+  constructor(
+    private readonly output: Output,
+    readonly id: number,
+    readonly envelope: Envelope,
+    private readonly line: string,
+  ) {}
+
+  isStored(state: string) {
+    const start = this.line.length - state.length - "}}".length;
+    return this.line.endsWith(`,"state":`, start) && this.line.slice(start, -2) === state;
+  }
+
+  stored() {
+    return parse(this.line).call.state;
+  }
+
+  push(type: Request["type"], value: string) {
+    return this.ask(type, value);
+  }
+
+  ask(type: Request["type"], value: string): Promise<any> {
+    if (this.#seq - this.#sent >= maxQueued || this.#queuedBytes >= maxQueuedBytes) {
+      throw new EffectError(`ctx.${type}: too many values are waiting for the node; await each one`);
+    }
+    const line = `{"id":${this.id},"seq":${++this.#seq},"${type}":${value}}\n`;
+    const bytes = Buffer.byteLength(line);
+    this.#queuedBytes += bytes;
+    if (type === "committed") this.#awaitsCommit = true;
+    return new Promise((resolve, reject) => {
+      (this.#requests ??= new Map()).set(this.#seq, { type, line, bytes, resolve, reject });
+      this.#advance();
+    });
+  }
+
+  /** Reports only the first late effect, because a loop or an interval would flood the logs. */
+  late(error: Error) {
+    if (this.#reportedLate) return;
+    this.#reportedLate = true;
+    const { method, key } = this.envelope;
+    console.error(`meshnode: ${method} tried an effect for key ${JSON.stringify(key)} after it returned:`, error);
+    this.output.write(`${JSON.stringify({ late: { method, key, detail: error.message } })}\n`);
+  }
+
+  /** Handles the node's answer to a request. */
+  answer({ seq, reply, error }: { seq: number; reply?: unknown; error?: unknown }) {
+    const request = this.#requests?.get(seq);
+    if (!request) return;
+    this.#requests!.delete(seq);
+    this.#sentCount--;
+    this.#sentBytes -= request.bytes;
+    if (request.type === "committed") this.#awaitsCommit = false;
+    if (error) request.reject(problemError(error, "answered"));
+    else request.resolve(reply);
+    this.#advance();
+  }
+
+  /** Finishes the call with these members, after its queued requests. */
+  finish(members: string) {
+    if (this.finished) return;
+    this.#result = members;
+    this.#advance();
+  }
+
+  /** Finishes the call with a handler's error. Only the SDK's own errors reveal their message. */
+  fail(error: unknown): void {
+    if (this.finished) return;
+    if (isError(error, "EntityError") || isError(error, "CallError")) {
+      try {
+        return this.finish(problem(error.status >= 400 ? error.status : 503, error.message, error.data));
+      } catch (invalidData) {
+        return this.fail(invalidData);
+      }
+    }
+    console.error(`${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`, error);
+    this.finish(problem(500, isError(error, "JsonError") || isError(error, "EffectError") ? error.message : "the handler failed; see the app's log"));
+  }
+
+  cancel() {
+    this.#close(canceled, "the call is canceled");
+    this.run?.cancel();
+  }
+
+  #advance() {
+    while (this.#sent < this.#seq && this.#sentCount < windowCount && this.#sentBytes < windowBytes) {
+      const request = this.#requests!.get(++this.#sent)!;
+      this.#sentCount++;
+      this.#sentBytes += request.bytes;
+      this.#queuedBytes -= request.bytes;
+      this.output.write(request.line);
+      if (!hasReply(request)) request.resolve();
+    }
+    if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit) this.#close(this.#result, "the handler has returned; await all of its work first");
+  }
+
+  #close(members: string, reason: string) {
+    this.finished = true;
+    this.output.write(`{"id":${this.id},${members}}\n`);
+    this.output.forget(this.id);
+    this.#requests?.forEach((request) => {
+      if (hasReply(request)) request.reject(new EffectError(`ctx.${request.type} gets no reply: ${reason}`));
+      else request.resolve();
+    });
+  }
+}
+
+/** The result of a canceled call. */
+export const canceled = `"error":{"status":499}`;
+
+function hasReply({ type }: Request): boolean {
+  return type === "committed" || type === "query";
+}
+
+function problem(status: number, detail: string, data?: unknown): string {
+  return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${data === undefined ? "" : `,"data":${stringify(data, "data")}`}}`;
+}

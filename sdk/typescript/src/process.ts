@@ -1,0 +1,41 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+import { isError } from "./errors.js";
+import type { Run } from "./run.js";
+import { shared } from "./shared.js";
+
+/** Has a server drained on SIGTERM, until you call the result. The first server also prepares the process. */
+export function register(drain: () => Promise<void>): () => void {
+  if (!shared.register) {
+    shared.current = new AsyncLocalStorage<Run>();
+    shared.register = drainOnSignal();
+    process.prependListener("uncaughtException", surviveLateEffect);
+  }
+  return shared.register(drain);
+}
+
+/** A late effect throws in a task that nobody awaits. That must not fail the calls of all other entities. */
+function surviveLateEffect(error: Error) {
+  if (shared.current!.getStore()?.absorb(error)) return;
+  if (isError(error, "EffectError")) return console.error(error);
+  if (process.listenerCount("uncaughtException") > 1) return;
+  // Listening has disabled the default, which applies to all other errors.
+  console.error(error);
+  process.exit(1);
+}
+
+function drainOnSignal() {
+  const drains = new Set<() => Promise<void>>();
+  const terminate = async () => {
+    const alone = process.listenerCount("SIGTERM") === 1; // otherwise the app decides when to exit
+    await Promise.allSettled(Array.from(drains, (drain) => drain()));
+    if (alone) process.exit();
+  };
+  return (drain: () => Promise<void>) => {
+    if (drains.size === 0) process.prependListener("SIGTERM", terminate); // ahead of listeners that remove themselves
+    drains.add(drain);
+    return () => {
+      drains.delete(drain);
+      if (drains.size === 0) process.off("SIGTERM", terminate);
+    };
+  };
+}
