@@ -93,19 +93,25 @@ export function pathSegment(key: string | number): string {
   return /^[A-Za-z_]\w*$/.test(`${key}`) ? `.${key}` : `[${JSON.stringify(key)}]`;
 }
 
-const mayHaveLongInteger = /(?:^|[\s:,[-])\d{16}/;
 const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** Decodes JSON. An integer becomes a bigint if, and only if, a number cannot hold it safely. */
 export function parse(text: string): any {
   const value = JSON.parse(text);
-  if (!mayHaveLongInteger.test(text)) return value;
+  if (!hasUnsafeNumber(value)) return value;
   // Revivers see the source text only from Node.js 21, so long integers pass as marked strings.
   const mark = randomToken();
   const marked = text.replace(stringOrNumber, (token) =>
     /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token,
   );
   return JSON.parse(marked, (_, v) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
+}
+
+function hasUnsafeNumber(value: any): boolean {
+  if (typeof value !== "object") return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  if (Array.isArray(value)) return value.some(hasUnsafeNumber);
+  for (const key in value) if (hasUnsafeNumber(value[key])) return true;
+  return false;
 }
 
 /** Returns 128 random bits in hex. Browsers have crypto.randomUUID only on secure origins. */
