@@ -10,11 +10,16 @@ type Stock = { reserved: number; sold: number; released: number };
 export type Board = { stock: Partial<Record<Product, Stock>>; orders: (Order & { id: string })[] };
 export type Shop = typeof cart | typeof wallet | typeof board;
 
+// With this, the compiler checks the method and the request of each ctx.send.
+declare module "meshnode" {
+  interface Kinds { cart: typeof cart; order: typeof order; stock: typeof stock; wallet: typeof wallet; board: typeof board }
+}
+
 /** One per customer. */
 const cart = entity("cart", {
   state: { items: [] as Item[], checkouts: 0 },
+  queries: { Get: (ctx) => ctx.state.items },
   methods: {
-    Get: (ctx) => ctx.state.items,
     Add({ state }, product: Product) {
       if (typeof product !== "string" || !Object.hasOwn(catalog, product)) throw new EntityError(400, "unknown product");
       const item = state.items.find((item) => item.product === product);
@@ -34,8 +39,8 @@ const cart = entity("cart", {
 /** One per checkout. It runs the saga: reserve every item, charge the customer, then sell or release the items. */
 const order = entity("order", {
   state: { customer: "", items: [], status: "reserving", reserved: {} } as Order,
+  queries: { Get: (ctx) => ctx.state },
   methods: {
-    Get: (ctx) => ctx.state,
     Place(ctx, request: { customer: string; items: Item[] }) {
       ctx.state = { ...ctx.state, ...request };
       for (const { product, quantity } of request.items) ctx.send("stock.Reserve", product, { order: ctx.key, quantity });
@@ -64,13 +69,14 @@ function finish(ctx: Context<Order>, status: Status) {
 /** One per product. Its calls run one at a time, so reserved + sold never exceeds the supply. */
 const stock = entity("stock", {
   state: { reserved: 0, sold: 0, released: 0 },
+  queries: { Get: (ctx) => ctx.state },
   methods: {
-    Get: (ctx) => ctx.state,
     Reserve(ctx, { order, quantity }: { order: string; quantity: number }) {
-      const ok = ctx.state.reserved + ctx.state.sold + quantity <= catalog[ctx.key as Product].supply;
+      const product = ctx.key as Product;
+      const ok = ctx.state.reserved + ctx.state.sold + quantity <= catalog[product].supply;
       if (ok) ctx.state.reserved += quantity;
       // A refusal is a message too. If the handler threw, the order would never get an answer.
-      ctx.send("order.Reserved", order, { product: ctx.key, ok });
+      ctx.send("order.Reserved", order, { product, ok });
     },
     Sell: (ctx, quantity: number) => settle(ctx, "sold", quantity),
     Release: (ctx, quantity: number) => settle(ctx, "released", quantity),
@@ -86,8 +92,8 @@ function settle(ctx: Context<Stock>, outcome: "sold" | "released", quantity: num
 /** One per customer, who starts with $100. */
 const wallet = entity("wallet", {
   state: { balance: 100 },
+  queries: { Get: (ctx) => ctx.state.balance },
   methods: {
-    Get: (ctx) => ctx.state.balance,
     Charge(ctx, { order, amount }: { order: string; amount: number }) {
       const ok = amount <= ctx.state.balance;
       if (ok) ctx.state.balance -= amount;
@@ -99,8 +105,8 @@ const wallet = entity("wallet", {
 /** A copy of the stock levels and the latest orders, so that a page needs only one subscription. */
 const board = entity("board", {
   state: { stock: {}, orders: [] } as Board,
+  queries: { Get: (ctx) => ctx.state },
   methods: {
-    Get: (ctx) => ctx.state,
     SetStock(ctx, levels: Board["stock"]) {
       Object.assign(ctx.state.stock, levels);
       ctx.publish(ctx.state);

@@ -14,6 +14,7 @@ const chat = entity("chat", {
   state: { turns: [] },
   storage: process.env.STORAGE,
   timeouts: { Say: "2m" },
+  queries: { History: (ctx) => ctx.state.turns },
   methods: {
     async *Say(ctx, request) {
       if (typeof request?.text !== "string") throw new EntityError(400, 'want {"text": "…"}');
@@ -27,7 +28,6 @@ const chat = entity("chat", {
       ctx.setTimer("idle", "Expire", { after: process.env.IDLE ?? "30m" }); // replaces the previous turn's timer
       return ctx.state.turns.length;
     },
-    History: (ctx) => ctx.state.turns,
     Expire(ctx) {
       if (process.env.ARCHIVE) ctx.send(process.env.ARCHIVE, ctx.key, ctx.state.turns);
       ctx.publish({ expired: true });
