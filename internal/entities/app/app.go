@@ -114,33 +114,37 @@ func (h *Host) collect(s *metrics.Sink) {
 func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	k.host.mu.Lock() // waits for Serve to set k.Kind
 	defer k.host.mu.Unlock()
+	declared := k.find(spec.Name())
 	// Admission control would mistake slow methods for overload.
-	rpcstate.OfSpec(spec).Unlimited = k.timeoutOf(spec.Name()) > node.DefaultCallTimeout
-	return &runtime.Method{Spec: spec, NewReply: func() any { return new([]byte) }, Handle: k.handle}
+	rpcstate.OfSpec(spec).Unlimited = declared.Timeout > node.DefaultCallTimeout
+	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle}
+	if err := appproto.CheckMethod(k.name, spec.Name()[len(k.name)+1:]); err != nil {
+		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
+	}
+	return m
 }
 
-func (k *kind) timeoutOf(method string) time.Duration {
+func (k *kind) find(method string) entityrpc.Method {
 	m, _ := new(k.Describe()).Find(method)
-	return m.Timeout
+	return m
 }
 
 func (k *kind) handle(r *runtime.Run, request any) (reply any, err error) {
-	req := &appproto.Request{Method: r.Info().Method, Key: r.Key(), CallID: r.CallID(), Schema: r.State().Schema, Chunk: r.SendChunk}
-	if err := appproto.CheckMethod(k.name, req.Method[len(k.name)+1:]); err != nil {
-		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
+	info := r.Info()
+	req := &appproto.Request{
+		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
+		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host},
 	}
 	if !utf8.ValidString(req.Key) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)
 	}
-	if req.Request, err = jsonpack.ToJSON(*request.(*[]byte)); err != nil {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", req.Method, err)
+	if body := *request.(*[]byte); len(body) > 0 {
+		if req.Request, err = jsonpack.ToJSON(body); err != nil {
+			return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", req.Method, err)
+		}
 	}
 	if req.State, err = jsonOf(r.State().Data); err != nil {
 		return nil, r.StateError(rpc.Errorf(rpc.Internal, "cannot be converted to JSON: %v", err))
-	}
-	// The node cannot hold back the app's own calls, so the app sees only committed states.
-	if req.Version, err = r.Version(r); err != nil {
-		return nil, err
 	}
 	resp, err := k.invoke(r, req)
 	if err == nil {
@@ -167,7 +171,7 @@ func jsonOf(state []byte) ([]byte, error) {
 // invoke calls the app. While the app restarts, the call waits, until another node owns its key.
 func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response, error) {
 	timeout := runtime.TimeLeft(r)
-	if own := k.timeoutOf(req.Method); own > 0 {
+	if own := k.find(req.Method).Timeout; own > 0 {
 		timeout = min(timeout, own)
 	}
 	ctx, cancel := context.WithTimeout(r, timeout)

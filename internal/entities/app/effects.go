@@ -42,6 +42,9 @@ func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Respo
 			return invalid("publish", i, "", err)
 		}
 	}
+	if req.Cache != nil || resp.Cache != nil {
+		r.SetCache(resp.Cache)
+	}
 	if resp.Delete {
 		r.Delete()
 	}
@@ -85,17 +88,16 @@ func (k *kind) setTimer(r *runtime.Run, t *appproto.Timer) (member string, err e
 	return "method", k.checkMethod(r, timer.Method)
 }
 
-// send adds a message, or returns an error and the name of the invalid field, if any. The message has the
-// same caller name and role as the app's own calls.
+// send adds a message, or returns an error and the name of the invalid field, if any.
 func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err error) {
 	if err := k.host.checkTarget(r, m.Method); err != nil {
 		return "method", err
 	}
-	sender := rpc.Identity{Name: dispatch.AppPrefix + k.host.node.Name(), Role: rpc.RoleCall}
-	if denied := extension.Of(k.host.node).Policy.Check(sender, m.Method, m.Key); denied != nil {
+	sender := k.host.identity()
+	if denied := extension.Of(k.host.node).Policy.Check(*sender, m.Method, m.Key); denied != nil {
 		return "", denied
 	}
-	_, err = r.SendMessage(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, &sender)
+	_, err = r.SendMessage(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender)
 	switch rpc.CodeOf(err) {
 	case rpc.ResourceExhausted:
 		member = "request"

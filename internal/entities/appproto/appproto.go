@@ -1,15 +1,13 @@
 // Package appproto is the JSON protocol between a node and an app that serves entities, as
 // specified in docs/reference/app-protocol.md. It also declares the interfaces between the entity runtime
-// and the sidecar, which carries the protocol over HTTP. Its parsers accept untrusted input.
+// and the sidecar, which carries the protocol over HTTP or package appconn. Its parsers accept untrusted input.
 package appproto
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -30,7 +28,7 @@ type Host interface {
 
 // App runs the handlers of a kind.
 type App interface {
-	// Invoke runs a handler once. Its error is ErrRetry, a *Fault, the error of Request.Chunk or of
+	// Invoke runs a handler once. Its error is ErrRetry, a *Fault, the error of Request.Run or of
 	// ctx, or the *rpc.Error with which the app has answered.
 	Invoke(ctx context.Context, req *Request) (*Response, error)
 	// Refresh reads the app's manifest again, and passes its kinds to Host.Serve.
@@ -39,6 +37,9 @@ type App interface {
 
 // ErrRetry means that the app is not running, or has exited during the call.
 var ErrRetry = errors.New("the app is not running")
+
+// ErrBroken means that the connection to the app has failed during a call, which may be the cause.
+var ErrBroken = errors.New("the connection to the app has failed")
 
 // Cause classifies a Fault. It is a metric label.
 type Cause string
@@ -64,32 +65,6 @@ func Invalidf(member, format string, args ...any) error {
 	return &Fault{Invalid, member + ": " + fmt.Sprintf(format, args...)}
 }
 
-// Request is one run of a handler.
-type Request struct {
-	Method  string // such as "cart.Add"
-	Key     string // valid UTF-8
-	CallID  string
-	Version uint64
-	Schema  uint32
-	State   json.RawMessage
-	Request json.RawMessage
-	// Chunk receives each chunk of a streamed reply, as MessagePack.
-	Chunk func(chunk []byte) error
-}
-
-// Body returns the body of the HTTP request. It contains State unchanged.
-func (r *Request) Body() []byte {
-	key, _ := json.Marshal(r.Key) // strings always encode
-	id, _ := json.Marshal(r.CallID)
-	b := make([]byte, 0, 100+len(key)+len(id)+len(r.State)+len(r.Request))
-	b = append(append(b, `{"key":`...), key...)
-	b = append(append(b, `,"call_id":`...), id...)
-	b = strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
-	b = strconv.AppendUint(append(b, `,"schema":`...), uint64(r.Schema), 10)
-	b = append(append(b, `,"state":`...), r.State...)
-	return append(append(append(b, `,"request":`...), r.Request...), '}')
-}
-
 // Kind is an app's declaration of a kind.
 type Kind struct {
 	Name    string
@@ -108,7 +83,7 @@ var ErrNoManifest = errors.New(`want a JSON object with the member "kinds"`)
 func ParseManifest(text []byte) (kinds []Kind, err error) {
 	var p parser
 	top := p.object("", text)
-	if top.members["kinds"] == nil {
+	if !top.has("kinds") {
 		return nil, ErrNoManifest
 	}
 	for o := range top.objects("kinds") {
@@ -121,8 +96,11 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 		k.Memory = o.choice("storage", "durable", "memory") == "memory"
 		for m := range o.objects("methods") {
 			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
+			method.Query, method.RequestSchema, method.ReplySchema = m.flag("query"), m.schema("request_schema"), m.schema("reply_schema")
 			if err := CheckMethod(k.Name, method.Name); err != nil {
 				m.fail("name", "%v", err)
+			} else if slices.ContainsFunc(k.Methods, func(other entityrpc.Method) bool { return other.Name == method.Name }) {
+				m.fail("name", "%q occurs twice", method.Name)
 			} else if method.Timeout > maxTimeout {
 				m.fail("timeout", "want at most %v", maxTimeout)
 			}

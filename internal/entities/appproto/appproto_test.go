@@ -124,7 +124,7 @@ func FuzzParse(f *testing.F) {
 		_, _ = ParseLine(text)
 		_, _ = ParseManifest(text)
 		if r, err := ParseResponse(text); err == nil && r.State != nil {
-			if body := (&Request{Key: "é\"", State: r.State, Request: []byte("1")}).Body(); !json.Valid(body) {
+			if body := (&Request{Key: "é\"", State: r.State, Request: []byte("1")}).Body(1); !json.Valid(body) {
 				t.Errorf("%s", body)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,10 +14,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 )
 
-// maxElements limits the length of each array of the protocol.
-const maxElements = 1000
+// The limits of each array and object of the protocol.
+const maxElements, maxMembers = 1000, 32
 
 // parser reads JSON strictly, and keeps the first error with the path of its member. After an
 // error, its results are meaningless. encoding/json alone would ignore the case of names, and omit
@@ -58,16 +58,33 @@ func isNull(raw []byte) bool { return raw == nil || string(raw) == "null" }
 type object struct {
 	*parser
 	path    string // empty for the whole document
-	members map[string]json.RawMessage
+	members []member
 	known   []string
 }
 
+type member struct {
+	name  string
+	value json.RawMessage
+}
+
 func (p *parser) object(path string, raw []byte) *object {
-	o := &object{parser: p, path: path, known: make([]string, 0, 8)}
+	o := &object{parser: p, path: path, members: make([]member, 0, 3), known: make([]string, 0, 8)}
 	if path == "" && !utf8.Valid(raw) {
 		p.failAt(path, "not UTF-8")
 	}
-	p.decode(path, raw, &o.members, "an object")
+	err := jsonscan.Members(raw, func(name string, value []byte) error {
+		if o.has(name) {
+			o.fail(fmt.Sprintf("%.64s", name), "occurs twice")
+		} else if len(o.members) < maxMembers { // any more are unknown, like some of these
+			o.members = append(o.members, member{name, value})
+		}
+		return nil
+	})
+	if err == jsonscan.ErrNotObject {
+		p.decode(path, raw, new(struct{}), "an object")
+	} else if err != nil {
+		p.failAt(path, "not JSON: %v", err)
+	}
 	return o
 }
 
@@ -80,10 +97,22 @@ func (o *object) pathOf(name string) string {
 
 func (o *object) fail(name, format string, args ...any) { o.failAt(o.pathOf(name), format, args...) }
 
-// take returns a member, or nil if it is absent.
+// peek returns a member, or nil if it is absent.
+func (o *object) peek(name string) json.RawMessage {
+	for _, m := range o.members {
+		if m.name == name {
+			return m.value
+		}
+	}
+	return nil
+}
+
+func (o *object) has(name string) bool { return o.peek(name) != nil }
+
+// take is peek, and marks the member as read.
 func (o *object) take(name string) json.RawMessage {
-	raw := o.members[name]
-	delete(o.members, name)
+	raw := o.peek(name)
+	o.members = slices.DeleteFunc(o.members, func(m member) bool { return m.name == name })
 	o.known = append(o.known, name)
 	return raw
 }
@@ -99,17 +128,34 @@ func (o *object) optional(name string) json.RawMessage {
 // finish fails if a member was not read.
 func (o *object) finish() {
 	if len(o.members) > 0 {
-		name := slices.Min(slices.Collect(maps.Keys(o.members)))
-		o.fail(fmt.Sprintf("%.64s", name), "unknown member; there are %s", strings.Join(o.known, ", "))
+		o.fail(fmt.Sprintf("%.64s", o.members[0].name), "unknown member; there are %s", strings.Join(o.known, ", "))
 	}
 }
 
-// value returns a member as MessagePack. An absent one is nil in MessagePack.
+// value returns a member as MessagePack. An absent one is empty.
 func (o *object) value(name string) []byte {
-	if raw := o.optional(name); raw != nil {
+	if raw := o.take(name); raw != nil {
 		return o.pack(o.pathOf(name), raw)
 	}
-	return []byte{0xc0}
+	return []byte{}
+}
+
+// flag returns an optional boolean.
+func (o *object) flag(name string) bool {
+	raw := o.optional(name)
+	if raw != nil && string(raw) != "true" && string(raw) != "false" {
+		o.fail(name, "%.64s; want true or false", raw)
+	}
+	return string(raw) == "true"
+}
+
+// schema returns an optional JSON Schema.
+func (o *object) schema(name string) json.RawMessage {
+	raw := o.optional(name)
+	if raw != nil && raw[0] != '{' {
+		o.fail(name, "%.64s; want an object", raw)
+	}
+	return raw
 }
 
 func (o *object) text(name string, required bool) (text string) {

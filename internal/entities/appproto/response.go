@@ -6,6 +6,8 @@ import (
 	"math"
 	"strconv"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
 // Limits of a response, in bytes.
@@ -15,7 +17,7 @@ const (
 	MaxResponse = 16 << 20
 )
 
-// Response holds the effects of a handler. All values but State are MessagePack.
+// Response holds the effects of a handler. All values but State are MessagePack, or empty if absent.
 type Response struct {
 	Reply        []byte
 	State        json.RawMessage // nil: unchanged
@@ -25,6 +27,7 @@ type Response struct {
 	Send         []Message
 	Publish      [][]byte
 	Delete       bool
+	Cache        any // identifies the cache that the handler has left; nil: none
 }
 
 // Timer is an element of the member "timers".
@@ -39,7 +42,7 @@ type Timer struct {
 	Cron, Zone string
 }
 
-// Message is an element of the member "send".
+// Message is an element of the member "send", or a query.
 type Message struct {
 	Method, Key string
 	Request     []byte
@@ -53,7 +56,19 @@ func ParseResponse(text []byte) (*Response, error) {
 	}
 	var p parser
 	r := parseEffects(p.object("", text))
+	r.defaultReply()
 	return r, p.err
+}
+
+// defaultReply applies the rule of HTTP apps that an absent reply is null.
+func (r *Response) defaultReply() {
+	if len(r.Reply) == 0 {
+		r.Reply = wire.AppendNil(nil)
+	}
+}
+
+func parseMessage(o *object) Message {
+	return Message{Method: o.text("method", true), Key: o.text("key", true), Request: o.value("request")}
 }
 
 func parseEffects(o *object) *Response {
@@ -76,14 +91,14 @@ func parseEffects(o *object) *Response {
 		r.CancelTimers = append(r.CancelTimers, name)
 	}
 	for m := range o.objects("send") {
-		r.Send = append(r.Send, Message{m.text("method", true), m.text("key", true), m.value("request"), m.duration("after")})
+		message := parseMessage(m)
+		message.After = m.duration("after")
+		r.Send = append(r.Send, message)
 	}
 	for path, raw := range o.elements("publish") {
 		r.Publish = append(r.Publish, o.pack(path, raw))
 	}
-	if raw := o.optional("delete"); raw != nil {
-		o.decode(o.pathOf("delete"), raw, &r.Delete, "true or false")
-	}
+	r.Delete = o.flag("delete")
 	o.finish()
 	return r
 }
@@ -91,7 +106,7 @@ func parseEffects(o *object) *Response {
 func parseTimer(o *object) Timer {
 	t := Timer{Name: o.text("name", true), Method: o.text("method", true), Request: o.value("request")}
 	for _, member := range []string{"after", "every", "at", "cron"} {
-		if isNull(o.members[member]) {
+		if isNull(o.peek(member)) {
 			o.take(member)
 			continue
 		}
@@ -114,37 +129,4 @@ func parseTimer(o *object) Timer {
 		o.failAt(o.path, `want one of the members "after", "every", "at" and "cron"`)
 	}
 	return t
-}
-
-// Line is one line of a streamed reply. Exactly one of Chunk, Done and Problem is set.
-type Line struct {
-	Chunk   []byte // MessagePack
-	Done    *Response
-	Problem json.RawMessage // the body of an error
-	Status  int             // of the Problem, 400 to 599
-}
-
-// ParseLine parses a line of a streamed reply. Its error is a *Fault.
-func ParseLine(text []byte) (line Line, err error) {
-	var p parser
-	o := p.object("", text)
-	switch {
-	case p.err != nil:
-	case len(o.members) != 1:
-		p.failAt("a line", `want exactly one of the members "chunk", "done" and "error"`)
-	case o.members["chunk"] != nil:
-		line.Chunk = o.value("chunk")
-	case o.members["done"] != nil:
-		line.Done = parseEffects(p.object("done", o.take("done")))
-	case o.members["error"] != nil:
-		line.Problem = o.take("error")
-		line.Status, _ = strconv.Atoi(string(p.object("error", line.Problem).take("status")))
-		if line.Status < 400 || line.Status > 599 {
-			p.failAt("error.status", "want an integer from 400 to 599")
-		}
-	default:
-		o.known = []string{"chunk", "done", "error"}
-		o.finish()
-	}
-	return line, p.err
 }

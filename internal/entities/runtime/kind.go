@@ -144,7 +144,12 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 }
 
 // Declare replaces the kind's declaration.
-func (k *Kind) Declare(d Declaration) { k.declared.Store(&d) }
+func (k *Kind) Declare(d Declaration) {
+	k.declared.Store(&d)
+	if k.cfg.AnyMethod != nil { // its results depend on the declaration
+		extension.Of(k.node).ResetService(k.cfg.Name)
+	}
+}
 
 // Describe returns the kind's entry in the catalog.
 func (k *Kind) Describe() entityrpc.Kind {

@@ -49,9 +49,11 @@ type Node struct {
 	// HandleService serves the methods of a service that have no handler of their own. create
 	// returns the handler for a new untyped spec.
 	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
-	Policy        *policy.Enforcer
-	Budget        *connlimit.Budget
-	HotKeys       *hotkeys.Set // its times are those of Routing.Now
+	// ResetService discards the handlers that create has returned.
+	ResetService func(service string)
+	Policy       *policy.Enforcer
+	Budget       *connlimit.Budget
+	HotKeys      *hotkeys.Set // its times are those of Routing.Now
 
 	attached sync.Map // (*T)(nil) → func() T
 }

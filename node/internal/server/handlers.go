@@ -108,7 +108,7 @@ func (r *registry) findWildcard(method string) *handler {
 	if all[method] != nil {
 		return all[method]
 	}
-	if len(all) < maxCachedHandlers {
+	if len(all) < maxCachedHandlers && r.services.Load() == services { // else h may precede a reset
 		next := maps.Clone(all)
 		next[method] = h
 		r.all.Store(&next)
@@ -173,6 +173,19 @@ func (s *Server) HandleService(service string, fn ServiceFunc) error {
 			return &reply, err
 		}}
 	})
+}
+
+// ResetService discards the cached wildcard handlers of a service.
+func (s *Server) ResetService(service string) {
+	r := &s.handlers
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if services := r.services.Load(); services != nil {
+		all := maps.Clone(*r.all.Load())
+		maps.DeleteFunc(all, func(method string, h *handler) bool { return h.wildcard && wire.ServiceOf(method) == service })
+		r.all.Store(&all)
+		r.services.Store(new(*services))
+	}
 }
 
 // HandleAll serves every method of service. It calls create to get the handler for a method.

@@ -136,7 +136,7 @@ var serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT$|_PORT_\d+_`)
 // UnknownEnv returns the MESHNODE_ variables in environ that no command reads, each followed by its
 // Suggestion.
 func UnknownEnv(cmd *cobra.Command, environ []string) (unknown []string) {
-	known := append(envNames(cmd.Root()), EnvPrefix+"APP_TOKEN") // a node passes this variable to its app
+	known := append(envNames(cmd.Root()), EnvPrefix+"APP_TOKEN", EnvPrefix+"APP_WORKER") // a node passes these variables to its app
 	for _, pair := range environ {
 		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) && !serviceLink.MatchString(name) {
 			unknown = append(unknown, name+Suggestion(name, envNames(cmd)))

@@ -145,7 +145,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 	}
 	var watching sync.WaitGroup
 	watched := t.Context()
-	watching.Go(func() { app.Watch(watched, s.node) })
+	watching.Go(func() { _ = app.Run(watched, s.node) })
 	t.Cleanup(watching.Wait)
 	all = append(all, s)
 	testkit.Eventually(t, testTimeout, "all share the keys", func() bool {

@@ -114,7 +114,7 @@ func redact(name, value string) string {
 	const redacted = "REDACTED"
 	scheme, rest, isURL := strings.Cut(value, "://")
 	switch {
-	case (name == "gossip-key" || name == "http-token") && !strings.HasPrefix(value, "@"), name == "store" && scheme != "postgres" && scheme != "postgresql" && value != builtinStore:
+	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && scheme != "postgres" && scheme != "postgresql" && value != builtinStore:
 		return redacted
 	case !isURL:
 		return value

@@ -65,7 +65,7 @@ func serveSocket(path string, n *node.Node, cfg *node.Config) (wait func(), err 
 	if path == "" {
 		return func() {}, nil
 	}
-	l, err := listenUnix(path)
+	l, err := listenUnix(path, 0o600)
 	if err != nil {
 		return func() {}, cli.Failf(rpc.Unavailable, "--socket %s: %w", path, err)
 	}
@@ -80,7 +80,7 @@ func serveSocket(path string, n *node.Node, cfg *node.Config) (wait func(), err 
 }
 
 // listenUnix listens on a Unix socket, replacing a stale socket file if there is one.
-func listenUnix(path string) (net.Listener, error) {
+func listenUnix(path string, mode fs.FileMode) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
 		if nc, err := net.DialTimeout("unix", path, time.Second); err == nil {
 			return nil, errors.Join(errors.New("another process is listening on it"), nc.Close())
@@ -93,7 +93,7 @@ func listenUnix(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(path, 0o600); err != nil {
+	if err := os.Chmod(path, mode); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil

@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"errors"
 	"flag"
 	"net/http"
 	"net/http/httptest"
@@ -70,7 +71,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := host.Serve(appproto.Kind{Name: "cart"}, nil); err != nil {
+	if err := errors.Join(host.Serve(appproto.Kind{Name: "cart"}, nil), app.ServeEntities(a, sidecar.EntityConfig{})); err != nil {
 		t.Fatal(err)
 	}
 	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})

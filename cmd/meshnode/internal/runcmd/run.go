@@ -168,6 +168,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 	env, shutdown, err := f.openListeners(ctx, a, n, runner, cfg)
 	if err != nil {
 		n.Close()
+		runner.close()
 		shutdown()
 		return err
 	}

@@ -18,9 +18,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
@@ -32,7 +32,7 @@ import (
 
 // Config describes how to reach an app and which services it serves.
 type Config struct {
-	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS
+	URL      string   // "http://host:port", or "h2c://host:port" for HTTP/2 without TLS; empty if the app only connects
 	Services []string // the services that the app implements
 	Proxied  string   // the proxy's service; empty: none
 	Health   string   // health check path, which must return 2xx; if empty, a TCP connect is used
@@ -40,17 +40,18 @@ type Config struct {
 	Logger   zerolog.Logger
 }
 
-// App is the node's HTTP client for an app. All methods are safe for concurrent use.
+// App is the node's handle of its app. All methods are safe for concurrent use.
 type App struct {
-	cfg    Config
-	host   string // of the URL: "host:port"
-	h2c    bool
-	epochs map[string]extension.Epochs // by service; set by Register, before the node starts
-	client http.Client
-	active atomic.Int64  // in-flight requests
-	failed chan struct{} // signaled when a connection is refused
+	cfg     Config
+	host    string // of the URL: "host:port"
+	h2c     bool
+	epochs  map[string]extension.Epochs // by service; set by Register, before the node starts
+	client  http.Client
+	active  atomic.Int64  // in-flight HTTP requests
+	changed chan struct{} // triggers a health check
 
 	entities *entities // nil unless the app may serve some
+	workers  []*Child  // empty unless the node starts the app; set by Run
 }
 
 // idleTimeout is how long an idle connection to the app is kept. Many servers close idle
@@ -62,6 +63,9 @@ const maxReply = 64 << 20
 
 // New returns a client for the app at cfg.URL, which need not be running yet.
 func New(cfg Config) (*App, error) {
+	if cfg.URL == "" {
+		return &App{cfg: cfg, changed: make(chan struct{}, 1)}, nil
+	}
 	u, err := url.Parse(cfg.URL)
 	if err != nil || u.Scheme != "http" && u.Scheme != "h2c" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return nil, fmt.Errorf("%q; want http or h2c, host and port, such as http://127.0.0.1:3000", cfg.URL)
@@ -72,7 +76,7 @@ func New(cfg Config) (*App, error) {
 	if cfg.Network == nil {
 		cfg.Network = transport.System()
 	}
-	a := &App{cfg: cfg, host: u.Host, failed: make(chan struct{}, 1)}
+	a := &App{cfg: cfg, host: u.Host, changed: make(chan struct{}, 1)}
 	a.cfg.URL = "http://" + u.Host
 	pool := &http.Transport{
 		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return cfg.Network.Dial(ctx, addr) },
@@ -246,10 +250,7 @@ func (a *App) refused(err error) bool {
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return false
 	}
-	select {
-	case a.failed <- struct{}{}:
-	default:
-	}
+	pause.Wake(a.changed)
 	return true
 }
 
@@ -288,7 +289,7 @@ const (
 // statusError converts a non-2xx response to an RPC error. Its detail is the body, or only the
 // "data" member of an RFC 9457 problem or of an object with just "detail" and "data".
 func statusError(resp *http.Response, body []byte) error {
-	e := rpc.Errorf(gateway.CodeOf(resp.StatusCode), "%s", http.StatusText(resp.StatusCode))
+	e := httpstatus.Errorf(resp.StatusCode, "%s", http.StatusText(resp.StatusCode))
 	kind := resp.Header.Get("Content-Type")
 	if strings.HasPrefix(kind, mediaMsgpack) && wire.Scan(body, wire.MaxDepth) == nil {
 		body, _ = jsonpack.ToJSON(body)

@@ -176,7 +176,7 @@ func TestWatch(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	watching := make(chan struct{})
 	go func() {
-		a.Watch(ctx, n)
+		_ = a.Run(ctx, n)
 		close(watching)
 	}()
 	defer func() {

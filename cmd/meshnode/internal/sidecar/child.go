@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -23,29 +24,27 @@ const (
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 10 * time.Second
 	stableAfter  = 10 * time.Second // uptime that resets the backoff and clears a crash loop
-	stopTimeout  = 10 * time.Second // between SIGTERM and SIGKILL
-	// restartTimeout is how long Restart waits for in-flight requests, and again for the app's exit.
-	restartTimeout = 2 * time.Second
 )
 
-// Child is an app that the node starts, restarts and stops.
+// Child is one worker of an app that the node starts, restarts and stops.
 //
-// Invariant: at most one process tree of the app exists. All of its processes have exited before
-// the next start, and before Run returns. If the supervisor itself is killed, that holds only for
-// the processes in the app's process group.
+// Invariant: all processes of one run have exited before the next starts, unless they are being replaced
+// and hold no port. None outlives App.Run. If the supervisor itself is killed, that holds only for the
+// processes in the app's process group.
 type Child struct {
 	Command  []string // program and arguments
 	Env      []string // the complete environment
 	Out, Err io.Writer
-	App      *App // must dial through Gate
+	Worker   int  // from 1
+	App      *App // must dial through the Gate of the first worker
 	Logger   zerolog.Logger
 
 	state    atomic.Pointer[childState]
-	changed  chan struct{} // wakes the monitor
+	replaced sync.WaitGroup // the earlier runs that are finishing their calls
 	once     sync.Once
-	restarts chan string       // the reason of a pending Restart; use restartRequests
-	network  transport.Network // without the gate
-	start    func(*Child) (processTree, error)
+	restarts chan string                       // the reason of a pending Restart; use restartRequests
+	network  transport.Network                 // without the gate; nil unless this worker has the port
+	start    func(*Child) (processTree, error) // nil: start Command
 }
 
 // childState is an immutable snapshot of a Child.
@@ -55,6 +54,7 @@ type childState struct {
 	exits     uint64
 	crashed   bool   // the previous run exited on its own, and no Restart has followed
 	crashLoop bool   // the app exited again within stableAfter of a restart
+	reloading bool   // this run replaces one that was working
 	reason    string // why the app is not running, or why it last was not
 }
 
@@ -99,26 +99,10 @@ func (g gatedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 func (c *Child) publish(s childState) {
 	c.state.Store(&s)
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	pause.Wake(c.App.changed)
 }
 
-// Run keeps the app running and reports its health to n until ctx is done. Then it stops the app.
-// Once n is stopping, an app that exits is not restarted. An error means that the command cannot be
-// executed.
-func (c *Child) Run(ctx context.Context, n *node.Node) error {
-	signals := make(chan os.Signal, 8)
-	for _, s := range forwardedSignals() {
-		signal.Notify(signals, s)
-	}
-	defer signal.Stop(signals)
-	c.start = startTree
-	return c.run(ctx, n, signals)
-}
-
-// Restart stops the app gracefully and starts it again, or ends the backoff after a crash. It does
+// Restart replaces the app gracefully, or ends the backoff after a crash. It does
 // not count as a crash, and does not block. reason is for the log.
 func (c *Child) Restart(reason string) {
 	select {
@@ -126,6 +110,9 @@ func (c *Child) Restart(reason string) {
 	default:
 	}
 }
+
+// hungReason is that of a restart during which calls should not wait for the app.
+const hungReason = "it is unresponsive"
 
 func (c *Child) restartRequests() chan string {
 	c.once.Do(func() { c.restarts = make(chan string, 1) })
@@ -135,51 +122,66 @@ func (c *Child) restartRequests() chan string {
 // Starting is the reason why an app is unhealthy before its first health check.
 const Starting = "the app is starting"
 
-func (c *Child) run(ctx context.Context, n *node.Node, signals <-chan os.Signal) error {
-	c.changed = make(chan struct{}, 1)
-	var monitoring sync.WaitGroup
-	defer monitoring.Wait()
+// run keeps the app running until ctx is done, and then stops it. Once n is stopping, an app that exits is not
+// restarted. An error means that the command cannot be executed.
+func (c *Child) run(ctx context.Context, n *node.Node) error {
+	signals := make(chan os.Signal, 8)
+	if c.start == nil {
+		c.start = startTree
+		for _, s := range forwardedSignals() {
+			signal.Notify(signals, s)
+		}
+		defer signal.Stop(signals)
+	}
+	defer c.replaced.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	monitoring.Go(func() { (&monitor{node: n, app: c.App, child: c, log: c.Logger}).run(ctx) })
-	for backoff := firstBackoff; ctx.Err() == nil && !stopping(n); backoff = min(2*backoff, maxBackoff) {
+	for failures := 0; ctx.Err() == nil && !stopping(n); {
 		s := c.snapshot()
 		if c.portInUse(ctx) {
-			s.reason = fmt.Sprintf("port %s is in use by another process, so the app was not started", c.App.port())
-			c.Logger.Error().Str("port", c.App.port()).Dur("retry_in_ms", backoff).Msg("the app's port is in use by another process; not starting the app")
+			s.running, s.reason = false, fmt.Sprintf("port %s is in use by another process, so the app was not started", c.App.port())
+			c.Logger.Error().Str("port", c.App.port()).Dur("retry_in_ms", c.backoff(failures)).Msg("the app's port is in use by another process; not starting the app")
 		} else {
-			exit, requested, err := c.runOnce(ctx, signals)
+			exit, replaced, err := c.runOnce(ctx, signals)
 			if err != nil || ctx.Err() != nil {
 				return err
 			}
-			if s = c.snapshot(); requested {
-				c.publish(childState{exits: s.exits, reason: Starting})
-				backoff = firstBackoff / 2
+			s = c.snapshot()
+			stable := time.Since(s.started) >= stableAfter
+			if stable || replaced {
+				failures = 0
+			}
+			if replaced {
 				continue
 			}
-			stable := time.Since(s.started) >= stableAfter
-			if stable {
-				backoff = firstBackoff
-			}
-			s.running, s.crashLoop, s.reason = false, s.crashed && !stable, "the app "+exit
+			s.running, s.reloading, s.crashLoop, s.reason = false, false, s.crashed && !stable, "the app "+exit
 			if stopping(n) {
 				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
 			} else {
 				s.exits, s.crashed = s.exits+1, true
-				c.Logger.Warn().Str("status", exit).Dur("retry_in_ms", backoff).Msg("the app exited; restarting it")
+				c.Logger.Warn().Str("status", exit).Dur("retry_in_ms", c.backoff(failures)).Msg("the app exited; restarting it")
 			}
 		}
 		c.publish(s)
 		select {
-		case <-time.After(backoff):
+		case <-time.After(c.backoff(failures)):
+			failures++
 		case <-ctx.Done():
 		case <-c.restartRequests():
 			c.publish(childState{exits: s.exits, reason: Starting})
-			backoff = firstBackoff / 2
+			failures = 0
 		}
 	}
-	<-ctx.Done() // the monitor has yet to report the exit
 	return nil
+}
+
+// backoff returns the delay before a start that follows this many failed ones. It stays short while calls wait
+// for the search of the one that crashes the app.
+func (c *Child) backoff(failures int) time.Duration {
+	if e := c.App.entities; e != nil && failures < maxCrashes && e.suspects.searching() {
+		return firstBackoff
+	}
+	return min(firstBackoff<<min(failures, 10), maxBackoff)
 }
 
 func stopping(n *node.Node) bool {
@@ -196,12 +198,12 @@ func stopping(n *node.Node) bool {
 func (c *Child) portInUse(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return connect(ctx, c.network, c.App.host) == nil
+	return c.network != nil && connect(ctx, c.network, c.App.host) == nil
 }
 
-// runOnce starts the app and returns when all of its processes have exited. It stops them when ctx
-// is done, or when a restart is requested.
-func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit string, requested bool, err error) {
+// runOnce starts the app. It returns when the app has exited, has been replaced on request, or has been stopped
+// because ctx is done.
+func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit string, replaced bool, err error) {
 	tree, err := c.start(c)
 	if err != nil {
 		return "", false, err
@@ -210,28 +212,21 @@ func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit str
 	s := c.snapshot()
 	s.running, s.started = true, time.Now()
 	c.publish(s)
-	exited := make(chan string, 1)
-	go func() { exited <- tree.wait() }()
-	var timeout <-chan time.Time
-	for done, restart := ctx.Done(), c.restartRequests(); ; {
+	p := process{tree, make(chan string, 1)}
+	go func() { p.exited <- tree.wait() }()
+	for {
 		select {
-		case exit := <-exited:
-			return exit, requested, nil
-		case reason := <-restart:
+		case exit := <-p.exited:
+			return exit, false, nil
+		case reason := <-c.restartRequests():
 			c.Logger.Info().Str("reason", reason).Msg("restarting the app")
-			idle, cancel := context.WithTimeout(ctx, restartTimeout)
-			c.App.AwaitIdle(idle)
-			cancel()
-			tree.signal(syscall.SIGTERM)
-			requested, restart, done, timeout = true, nil, nil, time.After(restartTimeout)
+			c.replace(ctx, p, reason != hungReason)
+			return "", true, nil
 		case s := <-signals:
 			tree.signal(s.(syscall.Signal))
-		case <-done:
-			tree.signal(syscall.SIGTERM)
-			done, restart, timeout = nil, nil, time.After(stopTimeout)
-		case <-timeout:
-			c.Logger.Warn().Int("pid", tree.pid()).Msg("the app did not exit after SIGTERM; killing it")
-			tree.signal(syscall.SIGKILL)
+		case <-ctx.Done():
+			c.terminate(p, stopTimeout)
+			return "", false, nil
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (c *childTest) run(behave func(run int32, f *fakeTree)) {
 		return f, nil
 	}}
 	var err error
-	if child.App, err = New(Config{URL: "http://" + appAddr, Services: []string{"shop"}, Network: child.Gate(c.network)}); err != nil {
+	if child.App, err = New(Config{URL: "http://" + appAddr, Services: []string{"shop"}, Network: child.Gate(c.network), Logger: child.Logger}); err != nil {
 		c.Fatal(err)
 	}
 	if err := child.App.Register(c.node); err != nil {
@@ -105,7 +105,7 @@ func (c *childTest) run(behave func(run int32, f *fakeTree)) {
 	}
 	ctx, cancel := context.WithCancel(c.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = child.run(ctx, c.node, nil) })
+	running.Go(func() { _ = child.App.Run(ctx, c.node, child) })
 	c.stop = func() { cancel(); running.Wait() }
 	c.Cleanup(c.stop)
 }

@@ -2,14 +2,16 @@
 //
 //	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:3000", Services: []string{"cart"}})
 //	err = app.Register(n)
-//	go app.Watch(ctx, n)
+//	go app.Run(ctx, n)
 //
 // A call to cart.Add reaches the app as POST /cart.Add with a JSON body. Headers carry the fields
 // of rpc.Info, and the response status maps to the call's error code. See docs/reference/app-protocol.md.
 //
-// Watch checks the app's health. While the app is unhealthy, the node is not ready and other nodes
+// Run checks the app's health. While the app is unhealthy, the node is not ready and other nodes
 // own the keys of its services.
 //
-// A Child is an app that the node starts itself. On Unix it runs under a supervisor process, which
+// An app serves entities over HTTP too, until it connects with an SDK; see package appconn.
+//
+// A Child is a worker of an app that the node starts itself. On Unix it runs under a supervisor process, which
 // re-executes this binary, so main must call RunSupervisor first.
 package sidecar

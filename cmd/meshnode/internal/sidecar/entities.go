@@ -1,27 +1,29 @@
 package sidecar
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
+	"net"
 	"net/http"
-	"net/url"
 	"reflect"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/appconn"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 )
 
+// EntityConfig configures ServeEntities.
 type EntityConfig struct {
 	Host  appproto.Host
 	Kinds []appproto.Kind // served even if the app has no manifest
+	// Listener accepts SDK apps that present Secret, until App.Run returns. It may be nil.
+	Listener net.Listener
+	Secret   string
 }
 
 const (
@@ -42,6 +44,7 @@ type entities struct {
 	app      *App
 	node     *node.Node
 	cfg      EntityConfig
+	pool     *appconn.Pool
 	suspects suspects
 	rejected atomic.Bool // the latest declaration has failed, so the app gets no calls
 
@@ -54,11 +57,18 @@ type entities struct {
 }
 
 // ServeEntities makes n serve the app's kinds once it is healthy: those of cfg, and those that its
-// manifest announces. Call it before Watch or Child.Run. Even the kinds of cfg wait for the app,
+// manifest announces. Call it before Run. Even the kinds of cfg wait for the app,
 // because its manifest may declare their storage.
 func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
-	a.entities = &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
-	return a.entities.checkNames(cfg.Kinds)
+	e := &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
+	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
+	e.pool = appconn.NewPool(appconn.Config{
+		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger,
+		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Hung: a.restartHung,
+	})
+	extension.Of(n).Metrics.Add(e.pool.Collect)
+	a.entities = e
+	return e.checkNames(cfg.Kinds)
 }
 
 func (e *entities) checkNames(kinds []appproto.Kind) error {
@@ -120,15 +130,16 @@ func hasKind(kinds []appproto.Kind, name string) bool { return slices.Contains(n
 func (e *entities) announce(kind string, up bool) { e.app.announce(e.node, kind, up) }
 
 // observe updates the announcement after a health check. reachable is the result of that check, and
-// healthy is the app's status, which also considers earlier checks and crash loops.
-func (e *entities) observe(reachable, healthy bool) {
+// healthy is the app's status, which also considers earlier checks and crash loops. An unreachable app
+// keeps its kinds for grace.
+func (e *entities) observe(reachable, healthy bool, grace time.Duration) {
 	defer e.acquire()()
 	if reachable {
 		e.downSince = time.Time{}
 	} else if e.plain = false; e.downSince.IsZero() {
 		e.downSince = time.Now()
 	}
-	serving := healthy || e.serving && (reachable || time.Since(e.downSince) < restartGrace)
+	serving := healthy || e.serving && (reachable || time.Since(e.downSince) < grace)
 	if serving != e.serving {
 		e.serving = serving
 		for _, k := range e.declared {
@@ -154,133 +165,52 @@ func (e *entities) hung() bool {
 	return true
 }
 
-// errNoKinds means that an app answers over HTTP, but announces no kinds.
-var errNoKinds = errors.New("the app announces no entities; an HTTP app without an SDK needs --entity, --serve or --proxy")
+// overConnection reports whether the app serves its kinds over the app connection, rather than HTTP.
+func (e *entities) overConnection() bool { return e.pool.Used() || e.app.host == "" }
 
-// discover reads the app's manifest, and serves its kinds.
-func (e *entities) discover(ctx context.Context) error {
-	release := e.acquire()
-	plain, declared := e.plain, e.declared
-	release()
-	if plain {
+// connectionsOf returns the app connections of a worker, if any.
+func (a *App) connectionsOf(worker int) appconn.Worker {
+	if a.entities == nil {
 		return nil
 	}
-	resp, err := e.app.get(ctx, appproto.ManifestPath)
-	if err != nil && len(e.cfg.Kinds) == 0 {
-		return err
-	}
-	var kinds []appproto.Kind
-	if err == nil && resp.status == http.StatusOK {
-		kinds, err = appproto.ParseManifest(resp.body)
-	} else {
-		err = appproto.ErrNoManifest
-	}
-	switch {
-	case err == nil && len(kinds) > 0:
-		return e.declare(kinds)
-	case err != nil && err != appproto.ErrNoManifest:
-		return fmt.Errorf("invalid manifest: %w", err)
-	case len(e.cfg.Kinds) == 0:
-		return errNoKinds
-	}
-	if err := e.declare(declared); err != nil {
-		return err
-	}
-	defer e.acquire()()
-	e.plain = resp.status != 0 && (resp.status < 500 || resp.status == http.StatusNotImplemented) // otherwise it may have one later
-	return nil
+	return a.entities.pool.Worker(worker)
 }
 
-func (e *entities) Refresh(ctx context.Context) { _ = e.discover(ctx) } // the next health check reports an error
-
-func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
+func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *appproto.Response, err error) {
 	if e.rejected.Load() {
 		return nil, appproto.ErrRetry
 	}
-	defer e.app.Track()()
-	attempt, err := e.suspects.admit(ctx, callKey{req.Method, req.Key}, func() bool {
-		_, err := e.app.get(ctx, appproto.ManifestPath) // a dying process may still accept connections
-		return err == nil || len(e.cfg.Kinds) > 0 && e.app.checkHealth(ctx) == nil
+	err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, func() (err error) {
+		if e.overConnection() {
+			resp, err = e.pool.Invoke(ctx, req)
+		} else {
+			resp, err = e.post(ctx, req)
+		}
+		return err
 	})
-	if err != nil {
-		return nil, err
+	if p, ok := err.(*appproto.Problem); ok {
+		err = statusError(&http.Response{StatusCode: p.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, p.Body)
 	}
-	defer attempt.release()
-	resp, err := e.post(ctx, req)
-	broken, isBroken := errors.AsType[brokenError](err)
-	switch {
-	case !isBroken:
-		attempt.answered()
-		return resp, err
-	case ctx.Err() != nil:
-		return nil, ctx.Err()
-	case e.app.refused(broken.error):
-		return nil, appproto.ErrRetry
-	}
-	return nil, attempt.crashed()
+	return resp, err
 }
 
-// brokenError is a failure of the connection to the app.
-type brokenError struct{ error }
-
-func (e *entities) post(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, e.app.cfg.URL+"/"+url.PathEscape(req.Method), bytes.NewReader(req.Body()))
-	if err != nil {
-		return nil, err
+// awaitApp reports whether the app answers within restartGrace.
+func (e *entities) awaitApp() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), restartGrace)
+	defer cancel()
+	for !e.answers(ctx) {
+		if !pause.For(ctx, 10*time.Millisecond) || stopping(e.node) {
+			return false
+		}
 	}
-	r.Header.Set("Content-Type", mediaJSON)
-	setInfoHeaders(ctx, r.Header)
-	resp, err := e.app.client.Transport.RoundTrip(r)
-	if err != nil {
-		return nil, brokenError{err}
-	}
-	defer resp.Body.Close()
-	failed := resp.StatusCode < 200 || resp.StatusCode > 299
-	if !failed && strings.HasPrefix(resp.Header.Get("Content-Type"), mediaNDJSON) {
-		return readStream(resp.Body, req.Chunk)
-	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, appproto.MaxResponse+1))
-	switch {
-	case err != nil:
-		return nil, brokenError{err}
-	case failed:
-		return nil, statusError(resp, body)
-	case len(body) > appproto.MaxResponse:
-		return nil, errTooLong("the body")
-	}
-	return appproto.ParseResponse(body)
+	return true
 }
 
-func errTooLong(part string) error {
-	return appproto.Invalidf(part, "more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
-}
-
-// readStream passes the chunks of a streamed reply to chunk, and returns the final response.
-func readStream(body io.Reader, chunk func([]byte) error) (*appproto.Response, error) {
-	lines := bufio.NewScanner(body)
-	lines.Buffer(nil, appproto.MaxResponse)
-	for lines.Scan() {
-		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
-			continue
-		}
-		line, err := appproto.ParseLine(lines.Bytes())
-		switch {
-		case err != nil && lines.Err() != nil: // the line was cut off
-			return nil, brokenError{lines.Err()}
-		case err != nil:
-			return nil, err
-		case line.Done != nil:
-			lines.Scan() // reading the EOF lets the connection be reused
-			return line.Done, nil
-		case line.Problem != nil:
-			return nil, statusError(&http.Response{StatusCode: line.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, line.Problem)
-		}
-		if err := chunk(line.Chunk); err != nil {
-			return nil, err
-		}
+func (e *entities) answers(ctx context.Context) bool {
+	if e.overConnection() {
+		processes, _ := e.pool.Check()
+		return processes > 0
 	}
-	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return nil, errTooLong("a line")
-	}
-	return nil, brokenError{io.ErrUnexpectedEOF}
+	_, err := e.app.get(ctx, appproto.ManifestPath) // a dying process may still accept connections
+	return err == nil || len(e.cfg.Kinds) > 0 && e.app.checkHealth(ctx) == nil
 }

@@ -93,7 +93,7 @@ func (e *entityTest) start(name string) *node.Node {
 	e.children.Store(name, child)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { _ = child.run(ctx, n, nil) })
+	running.Go(func() { _ = child.App.Run(ctx, n, child) })
 	e.Cleanup(func() { cancel(); running.Wait(); child.App.client.CloseIdleConnections() })
 	time.Sleep(2 * time.Second)
 	return n

@@ -5,19 +5,21 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 )
 
 const (
-	// maxBlame is the blame at which calls are rejected. A crash adds 1 for each call in flight, and
-	// 2 for the one that holds the turn.
-	maxBlame = 3
-	// turnTime is how long a suspect runs before the next one starts.
-	turnTime = 250 * time.Millisecond
+	// crashWindow is the time within which broken connections count as one crash.
+	crashWindow = 50 * time.Millisecond
+	// The first suspect after a crash runs alone for firstTurn. The nth gets laterTurn/n, so that 500 slow
+	// ones start within a second.
+	firstTurn, laterTurn = 250 * time.Millisecond, 100 * time.Millisecond
+	// maxCrashes is the number of crashes after which a call is rejected even if it never ran alone.
+	maxCrashes = 8
 	// A rejection lasts minQuarantine at first, and doubles with each further crash.
 	minQuarantine, maxQuarantine = 5 * time.Second, 10 * time.Minute
 	maxSuspects                  = 10_000
@@ -26,23 +28,32 @@ const (
 // callKey identifies the calls of one method to one entity.
 type callKey struct{ method, key string }
 
-// suspects finds the calls that crash an app. A call that was in flight when its connection broke
-// is a suspect. Suspects are retried one after another, so that the next crash points at one of
-// them. Its method and key are then rejected for a while. The zero value is ready to use.
+// suspects finds the calls that crash an app. A call that was in flight when its connection broke is a
+// suspect. Suspects start again one after another, the likeliest first: the cause is in flight at every crash,
+// and has run about equally long each time. If the app crashes while only one suspect runs, its method and key
+// are rejected for a while, and the others are cleared.
 //
-// Invariant: all has at most maxSuspects entries, and none for a call whose last run was answered.
+// Invariant: all has at most maxSuspects entries, and none for a call whose last run was answered. One goroutine
+// runs dispatch while any attempt is waiting.
 type suspects struct {
-	mu     sync.Mutex
-	all    map[callKey]suspect
-	turn   chan struct{} // holds a token while a suspect has the turn; nil until the first crash
-	holder *attempt      // of the turn
+	// awaitApp blocks while the app restarts, and reports whether it runs.
+	awaitApp func() bool
+
+	mu          sync.Mutex
+	all         map[callKey]suspect
+	waiting     []*attempt
+	running     []*attempt // the suspects in flight; after a crash, until the next one starts
+	dispatching bool
+	turns       int       // given since the last crash
+	lastCrash   time.Time // zero before the first
 }
 
 type suspect struct {
-	blame      int
 	crashes    int
+	crashed    time.Time     // the latest one
+	age        time.Duration // for how long it had run then
+	drift      time.Duration // between that and the age at the previous crash, or 0
 	quarantine time.Duration // the latest one; 0 if there was none
-	crashed    time.Time
 }
 
 func (s suspect) fault() error {
@@ -54,90 +65,149 @@ func (s suspect) fault() error {
 		"it exited or closed the connection during %d such calls in a row, so they are rejected for %v", s.crashes, left.Round(time.Second))}
 }
 
-// attempt is one request to the app. Call release when it has completed.
+// attempt is one request of a suspect to the app.
 type attempt struct {
-	suspects  *suspects
-	key       callKey
-	suspected bool
-	turnOver  *time.Timer // nil unless suspected
+	key    callKey
+	past   suspect
+	start  chan error    // receives nil, or why it must not start
+	done   chan struct{} // closed when it has completed
+	broken bool
 }
 
-// admit waits until a call may be sent. For a suspect, up must report that the app has recovered.
-// The error is an *appproto.Fault, appproto.ErrRetry or that of ctx.
-func (s *suspects) admit(ctx context.Context, key callKey, up func() bool) (*attempt, error) {
+// invoke calls send when it is the call's turn. It replaces appproto.ErrBroken by appproto.ErrRetry or an
+// *appproto.Fault.
+func (s *suspects) invoke(ctx context.Context, key callKey, send func() error) error {
+	a := s.enqueue(key)
+	if a != nil {
+		defer s.release(a)
+		select {
+		case err := <-a.start:
+			if err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return appproto.ErrRetry
+		}
+	}
+	began := time.Now()
+	err := send()
+	if err == appproto.ErrBroken {
+		return s.blame(key, a, time.Since(began))
+	}
+	if a != nil && err != appproto.ErrRetry && ctx.Err() == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.all, key)
+	}
+	return err
+}
+
+// enqueue returns nil unless the call is a suspect.
+func (s *suspects) enqueue(key callKey) *attempt {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	known, suspected := s.all[key]
-	turn := s.turn
-	s.mu.Unlock()
-	a := &attempt{suspects: s, key: key, suspected: suspected}
 	if !suspected {
-		return a, nil
+		return nil
 	}
+	a := &attempt{key: key, past: known, start: make(chan error, 1), done: make(chan struct{})}
 	if err := known.fault(); err != nil {
-		return nil, err
+		a.start <- err
+	} else if s.waiting = append(s.waiting, a); !s.dispatching {
+		s.dispatching = true
+		go s.dispatch()
 	}
-	if !pause.For(ctx, time.Until(known.crashed.Add(50*time.Millisecond))) { // until the process has exited
-		return nil, appproto.ErrRetry
-	}
-	select {
-	case turn <- struct{}{}:
-	case <-ctx.Done():
-		return nil, appproto.ErrRetry
-	}
-	if !up() {
-		<-turn
-		return nil, appproto.ErrRetry
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.holder, a.turnOver = a, time.AfterFunc(turnTime, a.release)
-	return a, nil
+	return a
 }
 
-// release gives up the turn, if the attempt holds it.
-func (a *attempt) release() {
-	if !a.suspected {
-		return
-	}
-	s := a.suspects
+func (s *suspects) release(a *attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.holder == a {
-		a.turnOver.Stop()
-		s.holder = nil
-		<-s.turn
+	close(a.done)
+	s.waiting = slices.DeleteFunc(s.waiting, func(other *attempt) bool { return other == a })
+	s.running = slices.DeleteFunc(s.running, func(other *attempt) bool { return other == a && !a.broken })
+}
+
+func (s *suspects) dispatch() {
+	for {
+		done, wait := s.startNext(s.awaitApp())
+		if wait == 0 {
+			return
+		}
+		select {
+		case <-done:
+		case <-time.After(wait):
+		}
 	}
 }
 
-func (a *attempt) answered() {
-	if a.suspected {
-		a.suspects.mu.Lock()
-		defer a.suspects.mu.Unlock()
-		delete(a.suspects.all, a.key)
-	}
-}
-
-// crashed records a broken connection. It returns appproto.ErrRetry or an *appproto.Fault.
-func (a *attempt) crashed() error {
-	s := a.suspects
+// startNext starts the likeliest suspect. It returns what to wait for before the next, or 0 if none is left.
+func (s *suspects) startNext(up bool) (done <-chan struct{}, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all, s.turn = map[callKey]suspect{}, make(chan struct{}, 1)
+	if left := crashWindow - time.Since(s.lastCrash); left > 0 { // for all calls of that crash to queue
+		return nil, left
+	}
+	s.waiting = slices.DeleteFunc(s.waiting, func(a *attempt) bool {
+		known, suspected := s.all[a.key]
+		switch fault := known.fault(); {
+		case !suspected, fault != nil:
+			a.start <- fault
+		case !up:
+			a.start <- appproto.ErrRetry
+		default:
+			return false
+		}
+		return true
+	})
+	if s.dispatching = len(s.waiting) > 0; !s.dispatching {
+		return nil, 0
+	}
+	next := slices.MinFunc(s.waiting, func(a, b *attempt) int {
+		return cmp.Or(cmp.Compare(b.past.crashes, a.past.crashes), cmp.Compare(a.past.drift, b.past.drift))
+	})
+	s.waiting = slices.DeleteFunc(s.waiting, func(a *attempt) bool { return a == next })
+	s.running = append(slices.DeleteFunc(s.running, func(a *attempt) bool { return a.broken }), next)
+	next.start <- nil
+	switch s.turns++; {
+	case s.turns > 1:
+		return next.done, max(laterTurn/time.Duration(s.turns), time.Millisecond)
+	case next.past.crashes > 1:
+		return next.done, firstTurn + next.past.age
+	}
+	return next.done, firstTurn
+}
+
+// blame records that a call's connection broke after age. a is nil unless the call was a suspect.
+func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	alone := slices.Contains(s.running, a) && !slices.ContainsFunc(s.running, func(other *attempt) bool { return other.key != key })
+	if s.lastCrash, s.turns = time.Now(), 0; a != nil {
+		a.broken = true
 	}
 	if len(s.all) >= maxSuspects { // keep those that have been rejected, unless they are too many
 		maps.DeleteFunc(s.all, func(_ callKey, o suspect) bool { return o.quarantine == 0 || len(s.all) > maxSuspects/2 })
 	}
-	known := s.all[a.key]
-	if time.Since(known.crashed) > 2*maxQuarantine {
+	known := s.all[key]
+	if since := time.Since(known.crashed); since > 2*maxQuarantine {
 		known = suspect{}
+	} else if since < crashWindow { // a concurrent query has recorded this crash
+		return cmp.Or(known.fault(), appproto.ErrRetry)
 	}
-	if known.blame, known.crashes, known.crashed = known.blame+1, known.crashes+1, time.Now(); s.holder == a {
-		known.blame++
-	}
-	if known.blame >= maxBlame {
+	known = suspect{crashes: known.crashes + 1, crashed: time.Now(), age: age, drift: (age - known.age).Abs(), quarantine: known.quarantine}
+	// A long call can see two unrelated crashes.
+	if alone && (age < firstTurn || known.crashes > 2) || known.crashes >= maxCrashes {
 		known.quarantine = min(max(2*known.quarantine, minQuarantine), maxQuarantine)
+		maps.DeleteFunc(s.all, func(_ callKey, o suspect) bool { return o.quarantine == 0 })
 	}
-	s.all[a.key] = known
+	s.all[key] = known
 	return cmp.Or(known.fault(), appproto.ErrRetry)
+}
+
+// searching reports whether calls were in flight at a recent crash.
+func (s *suspects) searching() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.lastCrash) < time.Second
 }

@@ -1,6 +1,7 @@
 package sidecar
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -28,10 +30,32 @@ const (
 	warnInterval = 30 * time.Second // between warnings about an app that stays unhealthy
 )
 
-// Watch checks the health of an app that the node did not start, and reports it to n, until ctx is
-// done. Call Withdraw before n starts.
-func (a *App) Watch(ctx context.Context, n *node.Node) {
+// Run accepts the app's connections, and reports its health to n, until ctx is done. It also runs the workers,
+// if the node starts the app, and finally stops them. An error means that their command cannot be executed. Call
+// Withdraw before n starts.
+func (a *App) Run(ctx context.Context, n *node.Node, workers ...*Child) error {
+	a.workers = workers
+	if e := a.entities; e != nil && e.cfg.Listener != nil {
+		var accepting sync.WaitGroup
+		defer accepting.Wait()
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the workers drain first
+		defer cancel()
+		accepting.Go(func() { e.pool.Serve(ctx, e.cfg.Listener) })
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var running sync.WaitGroup
+	errs := make([]error, len(workers))
+	for i, w := range workers {
+		running.Go(func() {
+			if errs[i] = w.run(ctx, n); errs[i] != nil {
+				cancel()
+			}
+		})
+	}
 	(&monitor{node: n, app: a, log: a.cfg.Logger}).run(ctx)
+	running.Wait()
+	return cmp.Or(errs...)
 }
 
 // Withdraw marks the app's services as down, so that n owns none of their keys until the app is
@@ -52,7 +76,7 @@ func (a *App) announce(n *node.Node, service string, up bool) {
 	}
 }
 
-// manifestOnly reports whether no flag describes the app, so that its manifest is the health check.
+// manifestOnly reports whether no flag describes the app, so that its manifest or connection is the health check.
 func (a *App) manifestOnly() bool {
 	return a.entities != nil && len(a.cfg.Services)+len(a.entities.cfg.Kinds) == 0 && a.cfg.Proxied == "" && a.cfg.Health == ""
 }
@@ -61,22 +85,18 @@ func (a *App) manifestOnly() bool {
 //
 // Invariant: the app's services are announced as up only while status.Healthy is set.
 type monitor struct {
-	node  *node.Node
-	app   *App
-	child *Child // nil: the node did not start the app
-	log   zerolog.Logger
+	node *node.Node
+	app  *App
+	log  zerolog.Logger
 
 	status   admin.AppStatus
 	failures int       // consecutive failed checks
+	passed   time.Time // the latest successful check
 	timedOut bool      // the latest check
 	warnAt   time.Time // earliest time of the next warning
 }
 
 func (m *monitor) run(ctx context.Context) {
-	var changed <-chan struct{}
-	if m.child != nil {
-		changed = m.child.changed
-	}
 	m.warnAt = time.Now().Add(startupGrace)
 	for {
 		status := m.check(ctx)
@@ -91,8 +111,7 @@ func (m *monitor) run(ctx context.Context) {
 		}
 		select {
 		case <-time.After(interval):
-		case <-m.app.failed:
-		case <-changed:
+		case <-m.app.changed:
 		case <-ctx.Done():
 			return
 		}
@@ -102,21 +121,25 @@ func (m *monitor) run(ctx context.Context) {
 // check returns the app's current status. A healthy app turns unhealthy after maxFailures failed
 // probes in a row, or as soon as its process exits. A crash-looping app stays unhealthy.
 func (m *monitor) check(ctx context.Context) admin.AppStatus {
-	before := m.child.snapshot()
-	err := m.app.probe(ctx)
+	worker := m.app.representative()
+	before := worker.snapshot()
+	processes, err := m.app.probe(ctx)
 	m.timedOut = errors.Is(err, errProbeTimeout)
-	process := m.child.snapshot()
+	process := worker.snapshot()
 	if m.failures++; err == nil {
-		m.failures = 0
+		m.failures, m.passed = 0, time.Now()
 	}
-	status := admin.AppStatus{Restarts: process.exits}
+	status := admin.AppStatus{Processes: processes}
+	for _, w := range m.app.workers {
+		status.Restarts += w.snapshot().exits
+	}
 	recent := process.crashed && time.Since(process.started) < stableAfter
 	switch {
 	case !process.running || !before.running || before.exits != process.exits:
 		status.Reason = process.reason // the probe may have reached another process
 	case recent && process.crashLoop:
 		status.Reason = process.reason
-	case err == nil, m.status.Healthy && m.failures < maxFailures && m.status.Restarts == process.exits:
+	case err == nil, m.status.Healthy && m.failures < maxFailures && m.status.Restarts == status.Restarts:
 		status.Healthy = true
 	case recent && !m.status.Healthy && m.status.Reason == process.reason:
 		status.Reason = process.reason // still restarting: the exit explains more than the probe
@@ -145,21 +168,65 @@ func (m *monitor) report(status admin.AppStatus) {
 	}
 }
 
-// observeEntities announces the app's kinds, and restarts an app that a handler has blocked.
+// representative returns the worker whose state stands for the app's, or nil. That is the one with the port,
+// or if no port is used, any that runs well.
+func (a *App) representative() *Child {
+	if len(a.workers) == 0 {
+		return nil
+	}
+	well := slices.IndexFunc(a.workers, func(w *Child) bool {
+		s := w.snapshot()
+		return a.manifestOnly() && a.entities.pool.Used() && s.running && (!s.crashLoop || time.Since(s.started) >= stableAfter)
+	})
+	return a.workers[max(well, 0)]
+}
+
+// observeEntities announces the app's kinds, and restarts an HTTP app that a handler has blocked.
 func (m *monitor) observeEntities(healthy bool) {
-	if m.app.entities == nil {
+	e, grace := m.app.entities, restartGrace
+	if e == nil {
 		return
 	}
-	m.app.entities.observe(m.failures == 0, healthy)
-	if m.timedOut && m.child != nil && m.app.entities.hung() {
-		m.child.Restart("it is unresponsive")
+	// All nodes of dev reload at once, so no other could take the keys.
+	if s := m.app.representative().snapshot(); s.reloading && (s.started.IsZero() || s.started.After(m.passed)) {
+		grace = reloadGrace
+	}
+	e.observe(m.failures == 0, healthy, grace)
+	if m.timedOut && !e.pool.Used() && e.hung() {
+		m.app.restartHung(1)
+	}
+}
+
+// restartHung restarts a worker, if the node has started one with that number.
+func (a *App) restartHung(worker int) {
+	if worker >= 1 && worker <= len(a.workers) {
+		a.workers[worker-1].Restart(hungReason)
 	}
 }
 
 var errProbeTimeout = fmt.Errorf("the app's health check timed out after %v", probeTimeout)
 
 // probe runs one health check. Its error is the reason that operators see.
-func (a *App) probe(ctx context.Context) (err error) {
+func (a *App) probe(ctx context.Context) (processes int, err error) {
+	if a.entities == nil {
+		return 0, a.probeHTTP(ctx)
+	}
+	if a.host != "" {
+		err = a.probeHTTP(ctx)
+	}
+	processes, unconnected := a.entities.pool.Check()
+	switch {
+	case a.entities.overConnection() && a.manifestOnly():
+		return processes, unconnected
+	case a.entities.overConnection():
+		return processes, cmp.Or(err, unconnected)
+	case err != nil && a.manifestOnly() && a.entities.cfg.Listener != nil: // it may be either kind of app
+		return 0, fmt.Errorf("%w (and %v)", err, unconnected)
+	}
+	return 0, err
+}
+
+func (a *App) probeHTTP(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if !a.manifestOnly() {

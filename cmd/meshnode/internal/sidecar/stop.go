@@ -1,0 +1,71 @@
+package sidecar
+
+import (
+	"context"
+	"syscall"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/appconn"
+)
+
+const (
+	stopTimeout = 10 * time.Second // between SIGTERM and SIGKILL
+	// restartTimeout is how long a restart waits for in-flight requests, and again for the app's exit.
+	restartTimeout = 2 * time.Second
+	// reloadGrace is how long new code may take to start, before the node stops waiting for it.
+	reloadGrace = 30 * time.Second
+)
+
+// process is a started processTree.
+type process struct {
+	processTree
+	exited chan string // receives the result of wait
+}
+
+// replace makes way for the next run of the app. An SDK app that does not hold the port keeps serving until its
+// successor connects, and then finishes its calls. Any other app exits first.
+func (c *Child) replace(ctx context.Context, old process, reload bool) {
+	conns, exits := c.App.connectionsOf(c.Worker), c.snapshot().exits
+	if len(conns) > 0 && !c.portInUse(ctx) {
+		conns.Outdate()
+		c.publish(childState{running: true, exits: exits, reason: Starting, reloading: reload})
+		c.replaced.Go(func() {
+			c.awaitSuccessor(ctx, conns, exits)
+			conns.Retire()
+			conns.AwaitCalls(ctx)
+			c.terminate(old, restartTimeout)
+		})
+		return
+	}
+	long, cancel := context.WithTimeout(ctx, reloadGrace)
+	defer cancel()
+	conns.AwaitCalls(long) // before Retire, so that other calls do not wait behind a long one
+	short, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	c.App.AwaitIdle(short)
+	conns.Retire()
+	conns.AwaitCalls(short)
+	c.terminate(old, restartTimeout)
+	c.publish(childState{exits: exits, reason: Starting, reloading: reload})
+}
+
+// awaitSuccessor waits until the next run has connected, has crashed, or has taken too long.
+func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Worker, exits uint64) {
+	ctx, cancel := context.WithTimeout(ctx, reloadGrace)
+	defer cancel()
+	for !old.Retired() && c.snapshot().exits == exits && pause.For(ctx, 10*time.Millisecond) {
+	}
+}
+
+// terminate returns when p has exited. It kills p after the timeout.
+func (c *Child) terminate(p process, timeout time.Duration) {
+	p.signal(syscall.SIGTERM)
+	select {
+	case <-p.exited:
+	case <-time.After(timeout):
+		c.Logger.Warn().Int("pid", p.pid()).Msg("the app did not exit after SIGTERM; killing it")
+		p.signal(syscall.SIGKILL)
+		<-p.exited
+	}
+}

@@ -1,0 +1,46 @@
+package app
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// run implements appproto.Run.
+type run struct {
+	*runtime.Run
+	host *Host
+}
+
+// Query calls a query as the app. ctx must derive from the run, so that the call waits for its commits.
+func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error) {
+	spec, err := dispatch.Untyped(query.Method)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
+	}
+	kind := entityrpc.CatalogOf(r.host.node).KindOf(ctx, query.Method)
+	method, _ := kind.Find(query.Method)
+	switch {
+	case kind == nil:
+		return nil, rpc.Errorf(rpc.Unavailable, "cannot query %s: no member serves its kind", query.Method)
+	case !method.Query:
+		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message", query.Method)
+	}
+	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: r.host.identity()}
+	if err := r.host.node.Invoke(ctx, call); err != nil {
+		return nil, err
+	}
+	if reply, _ := call.Reply.(*[]byte); reply != nil { // an interceptor may return none
+		return *reply, nil
+	}
+	return nil, nil
+}
+
+// identity returns the caller of the app's messages and queries, which is that of its calls over HTTP.
+func (h *Host) identity() *rpc.Identity {
+	return &rpc.Identity{Name: dispatch.AppPrefix + h.node.Name(), Role: rpc.RoleCall}
+}

@@ -1,0 +1,195 @@
+package appconn
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// A call may send a request while its unanswered ones are below both limits.
+const windowRequests, windowBytes = 64, 1 << 20
+
+// call is one run of a handler on a connection.
+//
+// Invariant: inbox holds at most a window of requests, and a result.
+type call struct {
+	conn    *conn
+	id      uint64
+	run     appproto.Run
+	fail    context.CancelCauseFunc
+	wake    chan struct{}
+	queries sync.WaitGroup
+
+	// conn.mu guards these.
+	inbox           [][]byte
+	requests, bytes int  // unanswered
+	finished        bool // the app has sent its result
+}
+
+// cacheTag names the run that has left a cache in its process. It does not keep the connection alive.
+type cacheTag struct {
+	conn <-chan struct{}
+	call uint64
+}
+
+func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	call := &call{conn: c, run: req.Run, fail: fail, wake: make(chan struct{}, 1)}
+	if !c.begin(call) {
+		fail(nil)
+		return nil, appproto.ErrRetry
+	}
+	defer c.end(call)
+	previous, _ := req.Cache.(cacheTag)
+	if previous.conn != c.ctx.Done() {
+		previous.call = 0
+	}
+	for line := (callLine{call.id, req.Line(call.id, previous.call)}); !c.out.trySend(line) && pause.For(ctx, roomInterval); {
+	}
+	for {
+		select {
+		case <-call.wake:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		for _, line := range call.take() {
+			if ctx.Err() != nil { // a line may be missing
+				return nil, context.Cause(ctx)
+			}
+			if resp, err := call.handle(ctx, line); resp != nil || err != nil {
+				return resp, err
+			}
+		}
+	}
+}
+
+// begin gives a call its id, unless the connection takes no more calls.
+func (c *conn) begin(call *call) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retired.Load() {
+		return false
+	}
+	c.pingLocked(busyPing)
+	call.id = c.lastID.Add(1)
+	c.calls[call.id] = call
+	return true
+}
+
+// end removes a call, and cancels it unless the app has finished it.
+func (c *conn) end(call *call) {
+	call.fail(nil)
+	call.queries.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.calls, call.id)
+	if !call.finished {
+		c.canceled[call.id] = time.Now()
+		c.out.dropLarge(call.id)
+		c.out.push(fmt.Appendf(nil, `{"id":%d,"cancel":true}`+"\n", call.id))
+	}
+	c.closeIfDrainedLocked()
+}
+
+func (c *call) receiveLocked(line []byte, final bool, invalid error) {
+	if c.finished = final; !final {
+		if c.requests >= windowRequests || c.bytes >= windowBytes {
+			invalid = c.conn.violation(tooManyRequests, "a request while %d with %d bytes are unanswered", c.requests, c.bytes)
+		}
+		c.requests, c.bytes = c.requests+1, c.bytes+sizeOf(line)
+	}
+	if invalid != nil {
+		c.fail(appproto.Invalidf("a line", "%v", invalid))
+		return
+	}
+	c.inbox = append(c.inbox, line)
+	pause.Wake(c.wake)
+}
+
+// sizeOf returns a line's share of the window, which excludes its newline.
+func sizeOf(line []byte) int { return len(line) - 1 }
+
+func (c *call) take() (lines [][]byte) {
+	c.conn.mu.Lock()
+	defer c.conn.mu.Unlock()
+	lines, c.inbox = c.inbox, nil
+	return lines
+}
+
+// handle serves one line. It returns neither a response nor an error if the call goes on.
+func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, error) {
+	line, err := appproto.ParseCallLine(text)
+	reply := ""
+	switch {
+	case err != nil:
+		c.conn.pool.violations[invalidLine].Add(1) // the caller logs it, with the key
+	case line.Done != nil:
+		if line.Cache {
+			line.Done.Cache = cacheTag{c.conn.ctx.Done(), c.id}
+		}
+		return line.Done, nil
+	case line.Problem != nil:
+		err = line.Problem
+	case line.Query != nil:
+		query, seq := line.Query, line.Seq
+		c.queries.Go(func() { c.answer(ctx, seq, sizeOf(text), c.query(ctx, query)) })
+		return nil, nil
+	case line.Chunk != nil:
+		err = c.run.SendChunk(line.Chunk)
+	case line.Emit != nil:
+		err = c.run.Emit(line.Emit)
+	case line.Committed:
+		var version uint64
+		version, err = c.run.Version(ctx)
+		reply = `,"reply":` + strconv.FormatUint(version, 10)
+	}
+	if err == nil {
+		c.answer(ctx, line.Seq, sizeOf(text), reply)
+	} else if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return nil, err
+}
+
+// answer frees a request's share of the window, and sends its answer. member is empty, or starts with a comma.
+func (c *call) answer(ctx context.Context, seq uint64, size int, member string) {
+	line := callLine{c.id, fmt.Appendf(nil, `{"id":%d,"seq":%d%s}`+"\n", c.id, seq, member)}
+	for ctx.Err() == nil && !c.tryAnswer(line, size) {
+		pause.For(ctx, roomInterval)
+	}
+}
+
+// tryAnswer does both at once: the app may use the share as soon as it has the answer, but no earlier.
+func (c *call) tryAnswer(line callLine, size int) bool {
+	c.conn.mu.Lock()
+	defer c.conn.mu.Unlock()
+	if !c.finished && !c.conn.out.trySend(line) {
+		return false
+	}
+	c.requests, c.bytes = c.requests-1, c.bytes-size
+	return true
+}
+
+// query calls another entity, and returns the member of the answer.
+func (c *call) query(ctx context.Context, query *appproto.Message) string {
+	reply, err := c.run.Query(ctx, query)
+	if err == nil && len(reply) == 0 {
+		return ""
+	} else if err == nil {
+		if reply, err = jsonpack.ToJSON(reply); err == nil {
+			return `,"reply":` + string(reply)
+		}
+	}
+	e := rpc.AsError(err)
+	problem, _ := json.Marshal(map[string]any{"status": httpstatus.Of(e), "code": e.Code.String(), "detail": e.Message, "data": jsonpack.Printable(e.Detail)})
+	return `,"error":` + string(problem)
+}

@@ -1,0 +1,183 @@
+// Package appconn is the node's side of the app connection, which docs/reference/app-connection.md specifies.
+//
+// A Pool accepts the processes of one app, and assigns each key to one of them. Each connection has a reader, a
+// writer and a watchdog. The reader only passes a line to its call, whose goroutine parses and serves it, so a
+// large or slow call delays no other.
+package appconn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+)
+
+// MaxProcesses limits the processes that a Pool assigns calls to.
+const MaxProcesses = 256
+
+// maxConnections also counts those in their handshake, and those that finish their last calls.
+const maxConnections = 2 * MaxProcesses
+
+// Config configures a Pool. All fields are required.
+type Config struct {
+	Node   string // the node's name
+	Secret string
+	Logger zerolog.Logger
+	// Declare makes the node serve the kinds of a process that connects. Its calls do not overlap.
+	Declare func([]appproto.Kind) error
+	// Changed is called when the result of Check may have changed. It must not block.
+	Changed func()
+	// Hung is called after an unresponsive process was disconnected. worker is the number from its hello, or 0.
+	Hung func(worker int)
+}
+
+// Pool holds the connections of an app's processes. It is safe for concurrent use.
+//
+// Invariant: all connections that take calls have announced the same kinds.
+type Pool struct {
+	cfg        Config
+	log        zerolog.Logger // rate-limited
+	violations map[reason]*atomic.Uint64
+	used       atomic.Bool
+	joining    chan struct{} // serializes join; not a mutex, because Declare waits for timers
+
+	mu        sync.RWMutex
+	conns     []*conn
+	rejection error // of the latest hello; nil if it was welcomed
+}
+
+// NewPool returns a pool without connections.
+func NewPool(cfg Config) *Pool {
+	p := &Pool{cfg: cfg, log: ratelog.Limit(cfg.Logger, 5), violations: map[reason]*atomic.Uint64{}, joining: make(chan struct{}, 1)}
+	for _, r := range violations() {
+		p.violations[r] = new(atomic.Uint64)
+	}
+	return p
+}
+
+// Serve accepts connections until ctx is done. It then closes them and l.
+func (p *Pool) Serve(ctx context.Context, l net.Listener) {
+	var conns sync.WaitGroup
+	defer conns.Wait()
+	context.AfterFunc(ctx, func() { _ = l.Close() })
+	for open := make(chan struct{}, maxConnections); ctx.Err() == nil; {
+		socket, err := l.Accept()
+		if err != nil { // out of file descriptors, or closed
+			pause.For(ctx, 100*time.Millisecond)
+			continue
+		}
+		open <- struct{}{}
+		conns.Go(func() {
+			defer func() { <-open }()
+			defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+			newConn(p, socket).run()
+		})
+	}
+}
+
+// Used reports whether any process has ever presented the secret.
+func (p *Pool) Used() bool { return p.used.Load() }
+
+// Check returns how many processes take calls. If there are none, its error tells an operator why.
+func (p *Pool) Check() (processes int, err error) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	err = cmp.Or(p.rejection, errors.New("no SDK app is connected"))
+	for _, c := range p.conns {
+		if c.available() {
+			processes++
+		} else if !c.retired.Load() {
+			err = errors.New("the app's process does not answer pings; a handler may be blocking its event loop")
+		}
+	}
+	if processes == 0 {
+		return 0, err
+	}
+	return processes, nil
+}
+
+// Invoke runs a handler in the process of its key. Its errors are those of appproto.App, except that the
+// handler's is an *appproto.Problem, and appproto.ErrBroken if the connection fails during the call.
+func (p *Pool) Invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
+	c := p.pick(req.Key)
+	if c == nil {
+		return nil, appproto.ErrRetry
+	}
+	return c.invoke(ctx, req)
+}
+
+// pick uses rendezvous hashing, so a process that comes or goes moves only its own keys.
+func (p *Pool) pick(key string) (best *conn) {
+	hash, highest := xxhash.Sum64String(key), uint64(0)
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	for _, c := range p.conns {
+		if score := rand.NewPCG(hash, c.slot).Uint64(); c.available() && score >= highest {
+			best, highest = c, score
+		}
+	}
+	return best
+}
+
+func (p *Pool) filter(keep func(*conn) bool) []*conn {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return slices.DeleteFunc(slices.Clone(p.conns), func(c *conn) bool { return !keep(c) })
+}
+
+// Worker is the set of connections that one run of the app's command had at some moment. It has several if the
+// command forks.
+type Worker []*conn
+
+// Worker returns the connections that have announced this worker number, and are not being replaced.
+func (p *Pool) Worker(number int) Worker {
+	return p.filter(func(c *conn) bool { return c.worker == number && c.current() })
+}
+
+// Outdate lets w take calls only until another process connects, which may announce other kinds.
+func (w Worker) Outdate() {
+	for _, c := range w {
+		c.outdated.Store(true)
+	}
+}
+
+// Retire assigns no more calls to w.
+func (w Worker) Retire() {
+	for _, c := range w {
+		c.retired.Store(true)
+	}
+}
+
+// Retired reports whether w takes no more calls.
+func (w Worker) Retired() bool {
+	return !slices.ContainsFunc(w, func(c *conn) bool { return !c.retired.Load() })
+}
+
+// AwaitCalls waits for the calls that w is running now, or until ctx is done.
+func (w Worker) AwaitCalls(ctx context.Context) {
+	for _, c := range w {
+		for last := c.lastID.Load(); c.runsCallUpTo(last) && pause.For(ctx, 10*time.Millisecond); {
+		}
+	}
+}
+
+// Collect writes the pool's metrics.
+func (p *Pool) Collect(s *metrics.Sink) {
+	s.Family("meshnode_app_connection_errors_total", "Rejected connections and protocol violations of SDK apps, and effects that came after their handler had returned. Alert on any increase; the log has the details.", "reason")
+	for _, r := range violations() {
+		s.Counter(p.violations[r].Load(), string(r))
+	}
+}

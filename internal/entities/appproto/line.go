@@ -1,0 +1,109 @@
+package appproto
+
+import (
+	"encoding/json"
+	"strconv"
+
+	"github.com/meshnode/meshnode/internal/codec/jsonscan"
+)
+
+// Line is a line that an app sends during a call. Exactly one field of the first group is set.
+type Line struct {
+	Done        *Response
+	Problem     *Problem
+	Chunk, Emit []byte // MessagePack
+	Query       *Message
+	Committed   bool
+
+	Seq   uint64 // of a request on a connection
+	Cache bool   // with Done: the app has kept a cache
+}
+
+// Problem is the error with which a handler has failed.
+type Problem struct {
+	Status int // 400 to 599
+	Body   json.RawMessage
+}
+
+// Error implements error.
+func (p *Problem) Error() string { return string(p.Body) }
+
+// ParseLine parses a line of a streamed HTTP response. Its error is a *Fault.
+func ParseLine(text []byte) (line Line, err error) {
+	var p parser
+	o := p.object("", text)
+	if len(o.members) != 1 {
+		p.failAt("a line", `want exactly one of the members "chunk", "done" and "error"`)
+	}
+	if line = parseResult(o); line.Done != nil {
+		line.Done.defaultReply()
+	}
+	o.finish()
+	return line, p.err
+}
+
+func parseResult(o *object) (line Line) {
+	if raw := o.take("chunk"); raw != nil {
+		line.Chunk = o.pack("chunk", raw)
+	} else if raw := o.take("done"); raw != nil {
+		line.Done = parseEffects(o.object("done", raw))
+	} else if raw := o.take("error"); raw != nil {
+		status, _ := strconv.Atoi(string(o.object("error", raw).take("status")))
+		if line.Problem = (&Problem{status, raw}); status < 400 || status > 599 {
+			o.failAt("error.status", "want an integer from 400 to 599")
+		}
+	}
+	return line
+}
+
+// ParseCallLine parses a connection's line that has the id of a call. Its error is a *Fault.
+func ParseCallLine(text []byte) (line Line, err error) {
+	var p parser
+	o := p.object("", text)
+	o.take("id")
+	seq, cache := o.take("seq"), o.flag("cache")
+	switch {
+	case len(o.members) != 1:
+		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query" and "committed"`)
+	case o.has("emit"):
+		line.Emit = o.value("emit")
+	case o.has("query"):
+		query := p.object("query", o.take("query"))
+		line.Query = new(parseMessage(query))
+		query.finish()
+	case o.has("committed"):
+		line.Committed = o.take("committed") != nil
+	default:
+		line = parseResult(o)
+	}
+	if o.finish(); line.Done == nil && line.Problem == nil {
+		if line.Seq, err = strconv.ParseUint(string(seq), 10, 64); err != nil {
+			p.failAt("seq", "want the number of the request")
+		}
+	}
+	line.Cache = cache
+	return line, p.err
+}
+
+// PeekLine returns the id of a connection's line, or 0, and whether the line finishes that call. It reads no
+// further than it must, so the rest of the line may be invalid or missing.
+func PeekLine(text []byte) (id uint64, final bool) {
+	d := jsonscan.Open(text)
+	defer d.Close()
+	if start, _ := d.ReadToken(); start.Kind() != '{' {
+		return 0, false
+	}
+	for {
+		name, err := d.ReadValue()
+		final = final || string(name) == `"done"` || string(name) == `"error"`
+		if err != nil || id != 0 && (final || string(name) == `"seq"`) {
+			return id, final
+		}
+		value, err := d.ReadValue()
+		if err != nil {
+			return id, final
+		} else if string(name) == `"id"` {
+			id, _ = strconv.ParseUint(string(value), 10, 64)
+		}
+	}
+}
