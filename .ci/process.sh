@@ -142,18 +142,30 @@ run_sidecar() {
   proctest sidecar 5m '^Test(Sidecar|Proxy)'
 }
 
+# require_pydantic PREFIX: installs the oldest supported Python with pydantic 2, which Debian 12 lacks.
+require_pydantic() {
+  local packages=(python=3.10 'pydantic>=2.8,<3')
+  for _ in 1 2 3; do
+    "$1/bin/python" -c 'from pydantic import TypeAdapter' 2>/dev/null && return 0
+    rm -rf "$1" # an interrupted installation
+    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${packages[@]}" && return 0
+  done
+  unavailable "micromamba and the conda-forge packages ${packages[*]}"
+}
+
 # The apps run from the packed tarball and the wheel, as they would for a user.
 run_sdk() {
-  local dir=$work/sdk python=/usr/bin/python3
+  local dir=$work/sdk python=/usr/bin/python3 oldest=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci/python
   require_postgres
   require 'mypy flit python3-pip' "$python" -c 'import mypy, flit_core, pip'
+  require_pydantic "$oldest"
   export PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
   npm_config_ignore_scripts=true npm_install sdk/typescript "$work/typescript"
   (cd "$work/typescript" && npm pack --pack-destination "$dir" --loglevel warn) # also builds it
   npm --prefix "$work/typescript" test
   npm install --prefix "$dir" --offline --no-audit --no-fund "$dir"/meshnode-*.tgz
-  (cd sdk/python && "$python" -m mypy --cache-dir "$bin/mypy-cache" && "$python" -m unittest discover -s tests)
+  (cd sdk/python && "$python" -m mypy --cache-dir "$bin/mypy-cache" && "$oldest/bin/python" -m unittest discover -s tests)
   "$python" -m pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$dir" ./sdk/python
   "$python" -m pip install --quiet --no-index --root-user-action ignore --target "$dir/site" "$dir"/meshnode-*.whl
   test -f "$dir/site/meshnode/py.typed"

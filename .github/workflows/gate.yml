@@ -21,5 +21,6 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
       # The steps install packages and create network namespaces, so they need root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

@@ -1,13 +1,13 @@
 """Durable entities on meshnode: state, timers and subscriptions by key."""
 
-from ._app import App
 from ._client import AsyncClient, AsyncStream, Notice
-from ._entity import Context, Duration, Entity
+from ._context import Caller, Context
+from ._entity import Duration, Entity
 from ._errors import CallError, EntityError, JsonError, Outcome
-from ._server import serve
+from ._serve import serve, serving
 from ._sync import Client, Stream
 
 __all__ = [
-    "App", "AsyncClient", "AsyncStream", "CallError", "Client", "Context", "Duration", "Entity", "EntityError",
-    "JsonError", "Notice", "Outcome", "Stream", "serve",
+    "AsyncClient", "AsyncStream", "CallError", "Caller", "Client", "Context", "Duration", "Entity", "EntityError",
+    "JsonError", "Notice", "Outcome", "Stream", "serve", "serving",
 ]

@@ -13,9 +13,12 @@ from dataclasses import dataclass
 from typing import Any, Literal
 from urllib.parse import quote
 
+from ._codec import convert
 from ._entity import Duration, duration
 from ._errors import CallError
-from ._json import dumps
+from ._hints import cached_codec_of, export
+from ._json import ABSENT, dumps
+from ._run import await_committed
 from ._transport import Endpoint, problem_error
 
 _MAX_DEADLINE_LAG = 1.0  # lets the node report a timeout first, because it may know the outcome
@@ -32,6 +35,7 @@ class Notice:
     """A message of a subscription. Read the state after "open" and after "gap".
 
     "open" starts each connection. An "event" has data. A "gap" has missed, if the number is known.
+    transient marks the events of ctx.emit, and their gaps.
     """
 
     type: Literal["open", "event", "gap"]
@@ -39,6 +43,7 @@ class Notice:
     seq: int
     data: Any = None
     missed: int | None = None
+    transient: bool = False
 
 
 class AsyncStream:
@@ -94,21 +99,25 @@ class AsyncClient:
         for endpoint in self._endpoints:
             endpoint.close()
 
-    async def call(self, method: str, key: str, request: Any = None, *, timeout: float | None = None, idempotency_key: str | None = None) -> Any:
+    async def call(
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any
+    ) -> Any:
         """Call a method, such as "counter.Add", and return its reply. Raise CallError if the call fails.
 
         timeout is in seconds, and includes retries. Without it, the method's own timeout applies to
         each attempt. A durable entity applies only the first call with an idempotency_key in 24 h.
+        returns is a type hint, to which the reply is converted.
         """
+        codec = cached_codec_of(returns, "reply")
         messages = self._post(method, key, request, timeout, {"accept": "application/json"}, idempotency_key)
-        return [message async for message in messages][-1]["reply"]
+        return convert(codec.load, [message async for message in messages][-1]["reply"], "reply")
 
-    def stream(self, method: str, key: str, request: Any = None, *, timeout: float | None = None, idempotency_key: str | None = None) -> AsyncStream:
+    def stream(self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None) -> AsyncStream:
         """Like call, but yield the chunks. It never retries after the first chunk."""
         return AsyncStream(self._post(method, key, request, timeout, {"accept": _NDJSON}, idempotency_key))
 
     async def send(
-        self, method: str, key: str, request: Any = None, *, delay: Duration | None = None, id: str | None = None, timeout: float | None = None
+        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None
     ) -> str:
         """Send a message, which the cluster delivers despite crashes, and return its id.
 
@@ -116,8 +125,8 @@ class AsyncClient:
         """
         id = id or secrets.token_hex(16)
         headers = {"mesh-durable": _escape(id, "id"), "prefer": "respond-async"}
-        if delay:
-            headers["mesh-delay"] = _escape(duration(delay), "delay")
+        if after:
+            headers["mesh-delay"] = _escape(duration(after), "after")
         async for _ in self._post(method, key, request, timeout, headers, None):
             pass
         return id
@@ -149,7 +158,9 @@ class AsyncClient:
 
     async def _post(self, method: str, key: str, request: Any, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
         """Make the attempts of one call."""
-        path, body = f"/v1/call/{_escape(method, 'method')}?key={_escape(key, 'key')}", dumps(request, "request").encode()
+        path = f"/v1/call/{_escape(method, 'method')}?key={_escape(key, 'key')}"
+        body = b"" if request is ABSENT else export(request, "request")
+        await await_committed()
         headers = {**self._authorization, "content-type": "application/json", **headers}
         timeout = self._timeout if timeout is None else timeout
         start, retry_for = time.monotonic(), self._retry_for if timeout is None else min(self._retry_for, timeout)
@@ -173,7 +184,7 @@ class AsyncClient:
             except CallError as failure:
                 error = failure
             unknown = error if error.outcome == "unknown" else unknown
-            if error.status == _ID_EXPIRES_EARLY and not unknown and not extended:
+            if error.status == _ID_EXPIRES_EARLY and error.outcome != "answered" and not unknown and not extended:
                 headers["mesh-call-id"], extended = _call_id(lifetime + _MAX_METHOD_TIMEOUT), True
                 continue
             if unknown and "mesh-call-id" in headers:
@@ -229,9 +240,9 @@ async def _notices(lines: AsyncIterator[bytes]) -> AsyncIterator[Notice]:
             if event == b"error":
                 raise problem_error(data, "unknown")
             if event in (b"open", b"gap"):
-                yield Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"))
-            elif event is None:
-                yield Notice("event", id, int(id.rpartition("-")[2]), data)
+                yield Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"), transient=data.get("transient", False))
+            elif event in (None, b"transient"):
+                yield Notice("event", id, int(id.rpartition("-")[2]), data, transient=event is not None)
 
 
 def _call_id(lifetime: float) -> str:

@@ -1,4 +1,7 @@
+import logging
 from typing import Any, Literal
+
+log = logging.getLogger("meshnode")
 
 Outcome = Literal["not-executed", "answered", "unknown"]
 """Whether a failed call ran: never, up to an error, or possibly to its commit."""
@@ -15,11 +18,15 @@ class EntityError(Exception):
 
 
 class JsonError(TypeError):
-    """A value would not survive JSON. The message starts with its path, such as state.items[2]."""
+    """A value would not survive JSON, or does not match its type hint. The message starts with its path, such as state.items[2]."""
+
+
+class Discarded(RuntimeError):
+    """A handler has tried an effect that would be discarded."""
 
 
 class CallError(Exception):
-    """A client's call failed. The outcome is "unknown" if that of any attempt was.
+    """A client's call or ctx.query failed. The outcome is "unknown" if that of any attempt was.
 
     status is the HTTP status, or 0 if the connection failed. code is the mesh's error code, such
     as "NotFound", and data is the data of the handler's error.

@@ -1,11 +1,10 @@
-"""HTTP/1.1 framing for the server and the client. Malformed input raises ValueError."""
+"""HTTP/1.1 framing for the client. Malformed input raises ValueError."""
 
 import asyncio
 import re
 from collections.abc import AsyncGenerator
 
-from ._app import MAX_BODY
-
+MAX_BODY = 64 << 20  # exceeds the node's limit on a reply, even with JSON escapes
 MAX_HEAD = 256 << 10  # percent-encoding inflates the node's largest keys and metadata
 BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 

@@ -1,20 +1,59 @@
+"""Plain JSON, which refuses every value that would not come back as it is."""
+
 import json
 import math
 import re
+from itertools import chain
 from typing import Any
 
 from ._errors import JsonError
 
+ABSENT: Any = object()
+"""No request, or no reply. None is null."""
+
 _MAX_DEPTH = 64  # the node's limit; it also stops cycles
+_SHORT = 256  # bytes; below this, _check is faster than _is_plain
+_PLAIN = {str, int, float, bool, type(None), list, dict}
 _SURROGATE = re.compile("[\ud800-\udfff]")
-_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False).encode
+_ZERO_DIGITS = bytes.maketrans(b"123456789", b"000000000")
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False, allow_nan=False).encode
 
 
-def dumps(value: Any, root: str = "value") -> str:
+def dumps(value: Any, root: str = "value") -> bytes:
     """Encode a value, or raise JsonError if JSON would change it. root starts the path in the error."""
-    if refusal := _check(value, 0):
+    try:
+        text = _encode(value).encode()
+    except (TypeError, ValueError, RecursionError) as error:
+        raise JsonError(root + (_check(value, 0) or f": {error}")) from None
+    if (len(text) < _SHORT or not _is_plain(value, text)) and (refusal := _check(value, 0)):
         raise JsonError(root + refusal)
-    return _encode(value)
+    return text
+
+
+def step(key: object) -> str:
+    """Return one step of a path, such as .items or [2]."""
+    return f".{key}" if str(key).isidentifier() else f"[{json.dumps(key, default=repr)}]"
+
+
+def _is_plain(value: Any, text: bytes) -> bool:
+    """Check what the encoder lets pass. Taking a whole level at a time keeps most loops in C."""
+    level, has_long_digits = [value], b"0" * 19 in text.translate(_ZERO_DIGITS)
+    for _ in range(_MAX_DEPTH):
+        kinds = set(map(type, level))
+        if not kinds <= _PLAIN or has_long_digits and not all(-(2**63) <= n < 2**64 for n in _select(int, level, kinds)):
+            return False
+        dicts, lists = _select(dict, level, kinds), _select(list, level, kinds)
+        if not set(map(type, chain.from_iterable(dicts))) <= {str}:
+            return False
+        if not (level := list(chain.from_iterable(chain(map(dict.values, dicts), lists)))):
+            return True
+    return False
+
+
+def _select(kind: type, level: list[Any], kinds: set[Any]) -> list[Any]:
+    if kind not in kinds:
+        return []
+    return level if len(kinds) == 1 else [value for value in level if type(value) is kind]
 
 
 def _check(value: Any, depth: int) -> str | None:
@@ -29,7 +68,7 @@ def _check(value: Any, depth: int) -> str | None:
     if kind is bool or value is None:
         return None
     if kind is not list and kind is not dict:
-        hint = "encode it as base64" if kind in (bytes, bytearray, memoryview) else "convert it to plain data"
+        hint = "encode it as base64" if kind in (bytes, bytearray, memoryview) else "convert it to plain data, or declare its type"
         return f": JSON cannot hold a value of type {kind.__name__}; {hint}"
     if depth == _MAX_DEPTH:
         return f": the value is cyclic, or nests deeper than {_MAX_DEPTH} levels"
@@ -37,5 +76,5 @@ def _check(value: Any, depth: int) -> str | None:
         if kind is dict and type(key) is not str:
             return f": the key {key!a} is not a string"
         if refusal := _check(key, depth) or _check(member, depth + 1):
-            return (f".{key}" if str(key).isidentifier() else f"[{json.dumps(key)}]") + refusal
+            return step(key) + refusal
     return None

@@ -4,11 +4,13 @@ import os
 import ssl
 import sys
 import threading
-from collections.abc import AsyncGenerator, Awaitable, Generator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
 from typing import Any, TypeVar
 
 from ._client import AsyncClient, AsyncStream, Notice
 from ._entity import Duration
+from ._json import ABSENT
+from ._run import running_loop, scope
 
 T = TypeVar("T")
 
@@ -27,6 +29,10 @@ def _wait(awaitable: Awaitable[T]) -> T:
     async def run() -> T:
         return await awaitable
 
+    if (current := scope.get()) and current.run.loop is running_loop():
+        if isinstance(awaitable, Coroutine):
+            awaitable.close()
+        raise RuntimeError("Client would block the event loop that serves the entities; in an async handler, use AsyncClient")
     with _starting:
         loop = _loop(os.getpid())
     future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -85,17 +91,19 @@ class Client:
         """Close the idle connections."""
         _wait(self._client.aclose())
 
-    def call(self, method: str, key: str, request: Any = None, *, timeout: float | None = None, idempotency_key: str | None = None) -> Any:
+    def call(
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any
+    ) -> Any:
         """Call a method and return its reply. See AsyncClient.call."""
-        return _wait(self._client.call(method, key, request, timeout=timeout, idempotency_key=idempotency_key))
+        return _wait(self._client.call(method, key, request, timeout=timeout, idempotency_key=idempotency_key, returns=returns))
 
-    def stream(self, method: str, key: str, request: Any = None, *, timeout: float | None = None, idempotency_key: str | None = None) -> Stream:
+    def stream(self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None) -> Stream:
         """Call a method and yield its chunks. See AsyncClient.stream."""
         return Stream(self._client.stream(method, key, request, timeout=timeout, idempotency_key=idempotency_key))
 
-    def send(self, method: str, key: str, request: Any = None, *, delay: Duration | None = None, id: str | None = None, timeout: float | None = None) -> str:
+    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None) -> str:
         """Send a message and return its id. See AsyncClient.send."""
-        return _wait(self._client.send(method, key, request, delay=delay, id=id, timeout=timeout))
+        return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout))
 
     def subscribe(self, kind: str, key: str, *, after: str | None = None) -> Generator[Notice, None, None]:
         """Yield an entity's events. See AsyncClient.subscribe."""

@@ -10,9 +10,8 @@ from contextlib import aclosing, suppress
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from ._app import MAX_BODY
 from ._errors import CallError, Outcome
-from ._http import BROKEN, MAX_HEAD, read_body, read_head, read_parts
+from ._http import BROKEN, MAX_BODY, MAX_HEAD, read_body, read_head, read_parts
 
 T = TypeVar("T")
 

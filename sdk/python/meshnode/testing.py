@@ -3,10 +3,16 @@
 import asyncio
 import json
 import secrets
+from collections.abc import Sequence
+from dataclasses import asdict
 from typing import Any, Generic, TypeVar, cast
 
+from ._codec import convert, dump_or_plain
+from ._context import Caller
 from ._entity import Entity
-from ._json import dumps
+from ._errors import CallError, EntityError
+from ._json import ABSENT, dumps
+from ._run import Run
 
 __all__ = ["Harness"]
 
@@ -17,10 +23,15 @@ class Harness(Generic[S]):
     """One entity without a node. Values make the same JSON round trip as in production.
 
     It starts as a new entity, or with state. Give an older schema to test a migration. A call
-    that raises changes nothing except chunks.
+    that raises changes nothing except chunks and emitted. others are the entities that ctx.query
+    can reach, and whose signatures ctx.send checks.
     """
 
-    def __init__(self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None) -> None:
+    def __init__(
+        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None, others: Sequence["Harness[Any]"] = (),
+        caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
+    ) -> None:
+        self.caller, self.metadata = caller, metadata or {}
         self.timers: dict[str, dict[str, Any]] = {}
         """The pending timers by name, as the node receives them."""
         self.sent: list[dict[str, Any]] = []
@@ -29,8 +40,16 @@ class Harness(Generic[S]):
         """The events of all calls."""
         self.chunks: list[Any] = []
         """The chunks of the last call."""
-        self._entity, self._key, self._version = entity, key, 0
-        self._state, self._schema = dumps(state, "state"), 0 if state is None else schema or entity.schema
+        self.emitted: list[Any] = []
+        """The transient events of all calls."""
+        self.late: list[str] = []
+        """The effects that were tried after their handler had returned."""
+        self._entity, self._key, self._all = entity, key, [self, *others]
+        self._entities = {harness._entity.kind: harness._entity for harness in self._all}
+        self._schema = 0 if state is None else schema or entity.schema
+        self._state = dumps(dump_or_plain(entity._codec, state, "state") if self._schema == entity.schema else state, "state")
+        self._version = int(self.exists)
+        self._cache: Any = None
 
     @property
     def exists(self) -> bool:
@@ -42,7 +61,7 @@ class Harness(Generic[S]):
         """A copy of the state that the next call sees."""
         return cast(S, self._entity._load(json.loads(self._state), self._schema))
 
-    def call(self, method: str, request: Any = None) -> Any:
+    def call(self, method: str, request: Any = ABSENT) -> Any:
         """Run a handler and return its reply, or raise its error. In an async test, use acall."""
         return asyncio.run(self.acall(method, request))
 
@@ -50,19 +69,30 @@ class Harness(Generic[S]):
         """Fire a pending timer now. It stays pending if it is periodic, or if its handler raises."""
         return asyncio.run(self.afire(name))
 
-    async def acall(self, method: str, request: Any = None) -> Any:
+    async def acall(self, method: str, request: Any = ABSENT) -> Any:
         """Like call, on the running event loop."""
-        async def write(line: str) -> None:
-            self.chunks.append(json.loads(line)["chunk"])
+        if (target := self._entity._methods.get(method)) is None:
+            raise EntityError(501, f"{self._entity.kind} has no method {method}")
+        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)))
+        return convert(target.reply.load, reply, "reply")
 
-        self.chunks = []
-        envelope = {
-            "key": self._key, "call_id": secrets.token_hex(16), "version": self._version, "schema": self._schema,
-            "state": json.loads(self._state), "request": json.loads(dumps(request, "request")),
+    async def _execute(self, method: str, request: Any) -> Any:
+        call = {
+            "method": f"{self._entity.kind}.{method}", "key": self._key, "call_id": secrets.token_hex(16), "caller": asdict(self.caller),
+            "metadata": self.metadata, "schema": self._schema, "state": json.loads(self._state),
         }
-        done = json.loads(await self._entity._invoke(method, envelope, write))
+        run = Run(self._entities, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, _Node(self))
+        if run.method.is_query:
+            return json.loads(await run.execute()).get("reply")
+        self.chunks, run.cache, self._cache = [], self._cache, None
+        try:
+            done = json.loads(await run.execute())
+        except asyncio.CancelledError:
+            run.cancelled = True
+            raise
+        self._cache = run.cache
         if done.get("delete"):
-            self._state, self._schema, self._version = "null", 0, 0
+            self._state, self._schema, self._version = b"null", 0, 0
             self.timers.clear()
         elif "state" in done:
             self._state, self._schema, self._version = dumps(done["state"]), done["schema"], self._version + 1
@@ -71,14 +101,47 @@ class Harness(Generic[S]):
         self.timers.update((timer["name"], timer) for timer in done.get("timers", ()))
         self.sent += done.get("send", ())
         self.events += done.get("publish", ())
-        return done["reply"]
+        return done.get("reply")
 
     async def afire(self, name: str) -> Any:
         """Like fire, on the running event loop."""
         timer = self.timers.get(name)
         if timer is None:
             raise LookupError(f"no timer {name} is pending")
-        reply = await self.acall(timer["method"], timer.get("request"))
+        reply = await self.acall(timer["method"], timer.get("request", ABSENT))
         if "every" not in timer and "cron" not in timer and self.timers.get(name) is timer:
             del self.timers[name]
         return reply
+
+
+class _Node:
+    """Answers the requests of a harness's handlers."""
+
+    def __init__(self, harness: Harness[Any]) -> None:
+        self._harness = harness
+
+    def request(self, member: str, text: bytes) -> "asyncio.Future[Any]":
+        harness, value = self._harness, json.loads(text)
+        if member == "query":
+            return asyncio.ensure_future(self._query(**value))
+        future = asyncio.get_running_loop().create_future()
+        if member == "committed":
+            future.set_result(harness._version if harness._entity.storage == "durable" else 0)
+        else:
+            (harness.chunks if member == "chunk" else harness.emitted).append(value)
+            future.set_result(None)
+        return future
+
+    async def _query(self, method: str, key: str, request: Any = ABSENT) -> Any:
+        (kind, _, name), known = method.rpartition("."), self._harness._all
+        entity = self._harness._entities.get(kind)
+        if entity is None or name not in entity._methods or not entity._methods[name].is_query:
+            raise CallError(f"{method} is not a query of this harness or its others", "not-executed", 501)
+        target = next((h for h in known if h._entity is entity and h._key == key), None) or Harness(entity, key, others=known)
+        try:
+            return await target._execute(name, request)
+        except EntityError as error:
+            raise CallError(str(error), "answered", error.status, data=error.data) from error
+
+    def report_late(self, report: dict[str, str]) -> None:
+        self._harness.late.append(report["detail"])

@@ -3,14 +3,14 @@
 import asyncio
 import collections
 import http
+import json
 import threading
 import unittest
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from datetime import timedelta
-from typing import TypedDict
+from typing import Any, TypedDict
 
-from meshnode import App, Context, Entity, EntityError, JsonError
-from meshnode._server import _Connection
+from meshnode import CallError, Context, Entity, EntityError, JsonError
 from meshnode.testing import Harness
 
 
@@ -44,6 +44,11 @@ async def list_items(ctx: Context[Cart]) -> AsyncIterator[str]:
         yield item
 
 
+@cart.query("Size")
+def size(ctx: Context[Cart]) -> int:
+    return len(ctx.state["items"])
+
+
 @cart.method("Block")
 def block(ctx: Context[Cart]) -> None:
     barrier.wait(20)
@@ -69,27 +74,58 @@ class HarnessTest(unittest.TestCase):
         self.assertEqual(Harness(cart, state=["old"], schema=1).call("Add", "tea"), 2)
 
     def test_refuses_what_json_would_change(self) -> None:
-        for bad in ((1,), collections.Counter("a"), http.HTTPStatus.OK, {True: 1}, {"\udc00": 1}):
-            with self.assertRaisesRegex(JsonError, r'^request\["a b"\]\[0\]'):
-                Harness(cart).call("Add", {"a b": [bad]})
+        deep = json.loads("[" * 63 + "]" * 63)
+        for bad in ((1,), collections.Counter("a"), http.HTTPStatus.OK, {True: 1}, {"\udc00": 1}, 2**64, -(2**63) - 1, float("nan"), deep):
+            for padding in ("", "x" * 1000):  # long values have their own check
+                with self.assertRaisesRegex(JsonError, r'^state\["a b"\]\[0\]'):
+                    Harness(Entity("x", state=0), state={"a b": [bad], "padding": [padding, {}, 2**64 - 1]})
+
+    def test_refuses_effects_that_would_be_discarded(self) -> None:
+        stored: list[Callable[[Any], object]] = [
+            lambda ctx: ctx.state.append(1), lambda ctx: setattr(ctx, "state", [1]), lambda ctx: ctx.set_timer("t", "Run", after=1),
+        ]
+        others: list[Callable[[Any], object]] = [
+            lambda ctx: ctx.send("a.B", "k"), lambda ctx: ctx.publish(1), lambda ctx: ctx.emit(1), lambda ctx: ctx.chunk(1),
+            lambda ctx: ctx.delete(), lambda ctx: ctx.cancel_timer("t"), lambda ctx: setattr(ctx, "cache", 1),
+        ]
+        for effect in stored + others:
+            kind = Entity[Any]("x", state=[])
+            kept: list[Any] = []
+            kind.query("Read")(effect)
+            kind.method("Run")(lambda ctx: kept.append(ctx))
+            kind.method("Delete")(lambda ctx: ctx.delete() or effect(ctx))
+            h = Harness(kind, state=[0])
+            self.assertRaisesRegex(RuntimeError, "in a query", h.call, "Read")
+            h.call("Run")
+            with self.assertLogs("meshnode"):
+                self.assertRaisesRegex(RuntimeError, "after the handler returned", effect, kept[0])
+            if effect in stored:
+                self.assertRaisesRegex(RuntimeError, "after ctx.delete", h.call, "Delete")
 
     def test_durations_are_checked_as_on_a_node(self) -> None:
         timed = Entity("timed", state=0)
-        timed.method("Set")(lambda ctx, after: ctx.set_timer("t", "Set", after=after))
+        timed.method("Set")(lambda ctx, after: ctx.set_timer("t", "Set", after, after=after))
         Harness(timed).call("Set", "7d")
         with self.assertRaisesRegex(ValueError, "want seconds"):
             Harness(timed).call("Set", "1w")
 
 
-class ServerTest(unittest.IsolatedAsyncioTestCase):
+class AsyncHarnessTest(unittest.IsolatedAsyncioTestCase):
     async def test_plain_handlers_do_not_block_each_other(self) -> None:
         await asyncio.gather(*(Harness(cart).acall("Block") for _ in range(barrier.parties)))
 
-    async def test_rejects_malformed_requests(self) -> None:
-        server = await asyncio.get_running_loop().create_server(lambda: _Connection(App(cart), set()), "127.0.0.1", 0)
-        self.addCleanup(server.close)
-        for header in (b"no colon", b"content-length: -1", b"content-length: 99999999999", b"content-length: 1\r\ntransfer-encoding: chunked"):
-            reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
-            writer.write(b"POST /cart.Add HTTP/1.1\r\n" + header + b"\r\n\r\n")
-            self.assertRegex(await asyncio.wait_for(reader.read(), 20), b"^HTTP/1.1 400 ")
-            writer.close()
+    async def test_answers_queries_and_keeps_the_cache(self) -> None:
+        shop = Entity("shop", state=0)
+
+        @shop.method("Count")
+        def count(ctx: Context[int], key: str) -> object:
+            ctx.cache = (ctx.cache or 0) + 1
+            ctx.emit(ctx.caller.name)
+            ctx.state += ctx.query("cart.Size", key)
+            return [ctx.state, ctx.cache, ctx.committed()]
+
+        h = Harness(shop, others=[Harness(cart, "alice", state={"items": ["tea"]})])
+        self.assertEqual([await h.acall("Count", "alice"), await h.acall("Count", "bob")], [[1, 1, 0], [1, 2, 1]])
+        self.assertEqual(h.emitted, ["test", "test"])
+        with self.assertRaisesRegex(CallError, "cart.Size is not a query"):
+            await Harness(shop).acall("Count", "alice")

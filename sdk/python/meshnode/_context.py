@@ -1,0 +1,181 @@
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from ._codec import convert
+from ._entity import Duration, duration, present
+from ._errors import EntityError, JsonError
+from ._hints import cached_codec_of, export
+from ._json import ABSENT, dumps
+from ._method import Method
+
+if TYPE_CHECKING:
+    from ._run import Run
+
+S = TypeVar("S")
+
+
+@dataclass(frozen=True)
+class Caller:
+    """Who made a call. Trust the name only if it is verified."""
+
+    name: str = ""
+    role: str = ""
+    verified: bool = False
+
+
+class Context(Generic[S]):
+    """One call to an entity. Its effects are committed together when the handler returns, or not at all.
+
+    Each effect is encoded when it is added, so later changes to its value do not apply. An effect that
+    would be discarded raises RuntimeError. In a coroutine, await chunk, query and committed. In a plain
+    function, they block.
+    """
+
+    __slots__ = ("key", "call_id", "_run")
+
+    def __init__(self, run: "Run") -> None:
+        self.key: str = run.call["key"]
+        self.call_id: str = run.call.get("call_id", "")
+        """Unique per kind, key, call and tick. In a durable kind, it is the same each time that the handler runs for this call."""
+        self._run = run
+
+    @property
+    def state(self) -> S:
+        """Change it in place, or assign to it."""
+        self._run.check_active("ctx.state")
+        return cast(S, self._run.state)
+
+    @state.setter
+    def state(self, value: S) -> None:
+        self._run.check_effect("ctx.state", stored=True)
+        self._run.state = value
+
+    @property
+    def cache(self) -> Any:
+        """A value that you derive from the state and keep in step with it. It is never stored, and any run may find None."""
+        self._run.check_active("ctx.cache")
+        self._run.used_cache = True
+        return self._run.cache
+
+    @cache.setter
+    def cache(self, value: Any) -> None:
+        self._run.check_effect("ctx.cache")
+        self._run.cache, self._run.used_cache = value, True
+
+    @property
+    def caller(self) -> Caller:
+        """Who made the call."""
+        caller = self._run.call.get("caller") or {}
+        return Caller(caller.get("name", ""), caller.get("role", ""), caller.get("verified", False))
+
+    @property
+    def metadata(self) -> Mapping[str, str]:
+        """The call's metadata, including the trace context."""
+        return self._run.call.get("metadata") or {}
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the node has cancelled the call. Poll it in a thread; a coroutine gets CancelledError."""
+        return self._run.cancelled
+
+    def set_timer(
+        self, name: str, method: str, request: Any = ABSENT, *, after: Duration | None = None, every: Duration | None = None,
+        at: datetime | str | None = None, cron: str | None = None, zone: str | None = None,
+    ) -> None:
+        """Schedule a call to a method of this entity, such as "Clear". It replaces the timer of that name.
+
+        Give one of after, every, at and cron. cron has five fields, and zone is an IANA name.
+        """
+        self._run.check_effect("ctx.set_timer", stored=True)
+        if method not in self._run.entity._methods:
+            raise ValueError(f"timer {name}: {self._run.entity.kind} has no method {method}")
+        if isinstance(at, datetime):
+            if at.utcoffset() is None:
+                raise ValueError(f"timer {name}: at needs a time zone")
+            at = at.isoformat()
+        when = present(after=duration(after), every=duration(every), at=at, cron=cron)
+        if len(when) != 1:
+            raise ValueError(f"timer {name}: want exactly one of after, every, at and cron")
+        text = self._deliverable(f"{self._run.entity.kind}.{method}", request)
+        self._run.timers[name] = _with_request(dumps(present(name=name, method=method, zone=zone, **when), "timer"), text)
+
+    def cancel_timer(self, name: str) -> None:
+        """Cancel the timer of that name, if there is one."""
+        self._run.check_effect("ctx.cancel_timer")
+        self._run.timers[name] = None
+
+    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None) -> None:
+        """Send a message to a method such as "stock.Reserve" after the commit. after needs a durable kind."""
+        self._run.check_effect("ctx.send")
+        text = self._deliverable(method, request)
+        self._run.messages.append(_with_request(dumps(present(method=method, key=key, after=duration(after)), "message"), text))
+
+    def publish(self, event: Any) -> None:
+        """Send an event to the entity's subscribers after the commit."""
+        self._run.check_effect("ctx.publish")
+        self._run.events.append(export(event, "event"))
+
+    def emit(self, event: Any) -> Any:
+        """Send a transient event at once, although the call may still fail or run again. Await it to keep pace with the node."""
+        self._run.check_effect("ctx.emit")
+        return self._run.request("emit", export(event, "event"))
+
+    def chunk(self, value: Any) -> Any:
+        """Send a provisional part of the reply at once."""
+        self._run.check_effect("ctx.chunk")
+        return self._run.request("chunk", self._run.method.encode_chunk(value))
+
+    def delete(self) -> None:
+        """Delete the state and all timers. Afterwards, this call can change neither."""
+        self._run.check_effect("ctx.delete")
+        self._run.deleted = self._run.deleted or self._run.entity._encode(self._run.state)
+
+    def query(self, method: str, key: str, request: Any = ABSENT, *, returns: Any = None) -> Any:
+        """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
+
+        The reply has the type returns, or else the declared one if this app serves the kind.
+        """
+        target = self._target(method)
+        codec = target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
+        text = _with_request(dumps({"method": method, "key": key}, "query"), _encode(target, request))
+        return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
+
+    def committed(self) -> Any:
+        """Wait until the state that this run started from is committed, as you must before you act on the outside world.
+
+        Return its version: 0 for a new or in-memory entity.
+        """
+        return self._run.committed()
+
+    def _target(self, method: str) -> Method | None:
+        kind, _, name = method.rpartition(".")
+        entity = self._run.entities.get(kind)
+        return entity._methods.get(name) if entity else None
+
+    def _deliverable(self, method: str, request: Any) -> bytes | None:
+        """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
+        target, (kind, _, name) = self._target(method), method.rpartition(".")
+        if not kind:
+            raise ValueError(f'method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
+        if kind in self._run.entities and (target is None or target.is_query):
+            raise ValueError(f"{method} is a query, so calling it later has no effect" if target else f"{kind} has no method {name}")
+        text = _encode(target, request)
+        try:
+            if target:
+                target.arguments(json.loads(text) if text else ABSENT)
+        except EntityError as error:  # this handler's fault, and not its caller's
+            raise JsonError(f"{error} (for {method})") from None
+        return text
+
+
+def _encode(target: Method | None, request: Any) -> bytes | None:
+    if request is ABSENT:
+        return None
+    return target.encode_request(request) if target else export(request, "request")
+
+
+def _with_request(members: bytes, request: bytes | None) -> bytes:
+    return b'%b,"request":%b}' % (members[:-1], request) if request else members

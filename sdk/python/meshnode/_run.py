@@ -1,0 +1,208 @@
+"""One run of a handler, from the node's call to its result."""
+
+import asyncio
+import concurrent.futures
+import contextvars
+import inspect
+import json
+import weakref
+from collections.abc import Callable, Generator, Mapping
+from contextlib import aclosing, closing, suppress
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from ._context import Context
+from ._entity import Entity
+from ._errors import Discarded, EntityError, log
+from ._json import ABSENT, dumps
+
+LARGE = 64 << 10  # bytes of a line
+_WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
+
+# Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest.
+_threads = concurrent.futures.ThreadPoolExecutor(1024, "meshnode")
+
+
+class Node(Protocol):
+    """What a run needs from its node. Use it only on the event loop."""
+
+    def request(self, member: str, text: bytes) -> "asyncio.Future[Any]": ...
+
+    def report_late(self, report: dict[str, str]) -> None: ...
+
+
+@dataclass
+class Scope:
+    """Invariant: only context variables refer to it, so it outlives its handler only if a task or a callback does."""
+
+    run: "Run"
+
+
+scope: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("meshnode", default=None)
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+class Run:
+    """Invariant: it accepts no effect once it has returned or is cancelled."""
+
+    def __init__(self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node) -> None:
+        kind, _, name = call["method"].rpartition(".")
+        if kind not in entities or name not in entities[kind]._methods:
+            raise EntityError(501, f"this app has no method {call['method']}")
+        self.entities, self.entity, self.method = entities, entities[kind], entities[kind]._methods[name]
+        self.call, self.loop, self._line, self._node = call, asyncio.get_running_loop(), line, node
+        self.state: Any = None
+        self.cache: Any = None  # after execute, the value for the next run
+        self.timers: dict[str, bytes | None] = {}  # None cancels the timer
+        self.messages: list[bytes] = []
+        self.events: list[bytes] = []
+        self.deleted = b""  # the state when it was deleted
+        self.cancelled = self.returned = self.used_cache = self.is_committed = False
+        self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
+
+    async def execute(self) -> bytes:
+        """Run the handler, and return the JSON of its result. Raise the handler's errors."""
+        ctx: Context[Any] = Context(self)
+        arguments, schema = self.method.arguments(self.call.pop("request", ABSENT)), self.call["schema"]
+        self.state = self.entity._load(self.call.pop("state", None), schema)
+        migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
+        token = scope.set(Scope(self))
+        self._scope = weakref.ref(scope.get())
+        try:
+            reply = await self._invoke(ctx, arguments)
+        finally:
+            self.returned = True
+            scope.reset(token)
+        state = self.entity._encode(self.state)
+        before = self.deleted or migrated or (self.entity._initial if schema == 0 else None)
+        result = self._result(reply, state, state != before if before else self._differs_from_stored(state))
+        if self._scope():
+            self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
+        return result
+
+    async def _invoke(self, ctx: Context[Any], arguments: tuple[Any, ...]) -> Any:
+        if self.method.is_async:
+            result = self.method.handler(ctx, *arguments)
+        else:
+            variables = contextvars.copy_context()
+            # The executor's callbacks would otherwise keep the scope alive.
+            result = await contextvars.Context().run(lambda: self.loop.run_in_executor(_threads, variables.run, self._in_thread, ctx, arguments))
+        if inspect.isasyncgen(result):
+            async with aclosing(result):
+                async for chunk in result:
+                    await ctx.chunk(chunk)
+            return None
+        return await result if inspect.isawaitable(result) else result
+
+    def _in_thread(self, ctx: Context[Any], arguments: tuple[Any, ...]) -> Any:
+        try:
+            result = self.method.handler(ctx, *arguments)
+            if not isinstance(result, Generator):
+                return result
+            with closing(result):
+                while True:
+                    try:
+                        ctx.chunk(next(result))
+                    except StopIteration as stop:
+                        return stop.value
+        except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:  # a future cannot carry these
+            raise RuntimeError(f"the handler raised {type(error).__name__}") from error
+        finally:
+            scope.set(None)
+
+    def _differs_from_stored(self, state: bytes) -> bool:
+        if self._line.endswith(b',"state":%b}}' % state):
+            return False
+        if len(state) > LARGE and not self.method.is_query:
+            return True  # if only its spelling differs, the node finds it unchanged
+        return state != self.entity._encode(self.entity._load(json.loads(self._line.decode())["call"].get("state"), self.call["schema"]))
+
+    def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
+        if changed and (self.method.is_query or self.deleted):
+            raise Discarded("the state was changed " + ("after ctx.delete()" if self.deleted else "in a query, which cannot have effects"))
+        if self.deleted or changed and not self.used_cache:
+            self.cache = None
+        text = self.method.encode_reply(reply)
+        members = [b'"reply":' + text] if text else []
+        lists = {b"send": self.messages, b"publish": self.events}
+        if changed:
+            members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
+        if self.deleted:
+            members.append(b'"delete":true')
+        elif self.timers:
+            lists[b"timers"] = [timer for timer in self.timers.values() if timer]
+            lists[b"cancel_timers"] = [dumps(name, "cancel_timers") for name, timer in self.timers.items() if not timer]
+        members += [b'"%b":[%b]' % (name, b",".join(items)) for name, items in lists.items() if items]
+        return b"{%b}" % b",".join(members)
+
+    def _watch(self, state_hash: int, checks: int) -> None:
+        """Report a change through a reference that a task has kept. Plain lists and dicts cannot refuse it."""
+        with suppress(Exception):  # a state that has become invalid has changed too
+            if hash(self.entity._encode(self.state)) == state_hash:
+                if self._scope() and checks < len(_WATCH_DELAYS):
+                    self.loop.call_later(_WATCH_DELAYS[checks], self._watch, state_hash, checks + 1)
+                return
+        self.late("the state was changed", stack=False)
+
+    def late(self, what: str, stack: bool = True) -> Exception:
+        """Log and report an effect after the handler has returned, and return its error."""
+        detail = f"{what} after the handler returned, which has no effect; await every task that the handler starts"
+        log.error("%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack)
+        if not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(self._node.report_late, {"method": self.call["method"], "key": self.call["key"], "detail": detail})
+        return Discarded(detail)
+
+    def check_active(self, name: str) -> None:
+        if self.cancelled:
+            raise Discarded(f"{name} was used after the call was cancelled")
+        if self.returned:
+            raise self.late(f"{name} was used")
+
+    def check_effect(self, name: str, stored: bool = False) -> None:
+        """Raise if an effect would be discarded. A deletion discards the stored ones."""
+        self.check_active(name)
+        if self.method.is_query:
+            raise Discarded(f"{name} was used in a query, which cannot have effects")
+        if stored and self.deleted:
+            raise Discarded(f"{name} was used after ctx.delete(), which discards it")
+
+    def request(self, member: str, text: bytes) -> Any:
+        """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""
+        self.check_active(f"ctx.{member}")
+        loop = running_loop()
+        if loop is self.loop:
+            return self._node.request(member, text)
+
+        async def on_loop() -> Any:
+            return await self.request(member, text)
+
+        future = contextvars.Context().run(lambda: asyncio.run_coroutine_threadsafe(on_loop(), self.loop))
+        return asyncio.wrap_future(future) if loop else future.result()
+
+    def ask(self, member: str, text: bytes, then: Callable[[Any], Any]) -> Any:
+        """Like request, but convert the reply, and return a coroutine instead of a future."""
+        async def wait() -> Any:
+            return then(await self.request(member, text))
+
+        self.check_active(f"ctx.{member}")
+        return wait() if running_loop() else then(self.request(member, text))
+
+    def committed(self) -> Any:
+        def remember(version: int | None) -> int:
+            self.is_committed = True
+            return version or 0
+
+        return self.ask("committed", b"true", remember)
+
+
+async def await_committed() -> None:
+    """Inside a handler, wait until its state is committed. Nothing may leave through a node before."""
+    if (current := scope.get()) and (current.run.cancelled or not current.run.is_committed):
+        current.run.check_active("a client")
+        await current.run.committed()

@@ -1,0 +1,57 @@
+"""Needs pydantic 2, and fails without it."""
+
+import math
+import unittest
+from datetime import date
+from typing import Annotated, Any
+
+from pydantic import BaseModel, Field, SecretStr
+
+from meshnode import Entity, EntityError, JsonError
+from meshnode.testing import Harness
+from test_hints import holder
+
+
+class Line(BaseModel, strict=True):
+    qty: int = Field(gt=0)
+    due_on: date = Field(date(2026, 1, 2), alias="dueOn")
+
+
+class Gift(Line):
+    note: str = ""
+
+
+class Order(BaseModel):
+    items: list[Line] = []
+    total: float = 0
+    secret: SecretStr | None = None
+    extra: Any = None
+
+
+class PydanticTest(unittest.TestCase):
+    def test_models_come_back(self):
+        h, orders = Harness(holder(list[Order], [Order()])), [Order(items=[Line(qty=2)])]
+        self.assertEqual((h.call("Put", orders), h.state), (orders, orders))
+
+    def test_a_bad_request_names_its_fields(self):
+        with self.assertRaisesRegex(EntityError, r"^request\[0\].items\[0\].qty: .*greater than 0") as caught:
+            Harness(holder(list[Order], [])).call("Put", [{"items": [{"qty": 0}], "total": "x"}])
+        self.assertEqual([issue["path"] for issue in caught.exception.data["issues"]], [[0, "items", 0, "qty"], [0, "total"]])
+        self.assertRaisesRegex(EntityError, "less than 5", Harness(holder(Annotated[int, Field(lt=5)], 0)).call, "Put", 5)
+
+    def test_refuses_a_state_that_would_not_come_back(self):
+        for name, value in (
+            ("items", [Gift(qty=1)]), ("items", [Line.model_construct(qty=0)]), ("total", "1"), ("total", math.nan), ("secret", SecretStr("x")), ("extra", (1,)),
+        ):
+            kind = Entity("x", state=Order())
+            kind.method("Set")(lambda ctx: setattr(ctx.state, name, value))
+            self.assertRaisesRegex(JsonError, "^state", Harness(kind).call, "Set")
+
+    def test_does_not_drop_unknown_stored_fields(self):
+        with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, r"state.items\[0\].note: unknown field"):
+            Harness(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call("Put", {})
+
+    def test_definitions_move_to_the_root_of_the_schema(self):
+        schema = holder(list[Order], [])._manifest()["methods"][0]["request_schema"]
+        self.assertEqual(schema["items"]["properties"]["items"]["items"], {"$ref": "#/$defs/Line"})
+        self.assertEqual(schema["$defs"]["Line"]["properties"]["qty"]["exclusiveMinimum"], 0)

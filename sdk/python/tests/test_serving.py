@@ -1,0 +1,122 @@
+"""Tasks and threads on a connection to a scripted node."""
+
+import asyncio
+import json
+import sys
+import unittest
+from typing import Any
+from unittest import mock
+
+from meshnode import Client, Context, Entity, serving
+from meshnode._connection import _Cache
+
+kind = Entity[Any]("x", state=[])
+kind.method("Exit")(lambda ctx: [sys.exit(1)])
+kind.method("Stop")(lambda ctx: next(iter(ctx.state)))
+kind.method("Nested")(lambda ctx: Client("http://127.0.0.1:1", retry_for=0).call("a.B", "k"))
+kind.method("Thread")(lambda ctx: [ctx.emit(1), ctx.chunk(2), ctx.query("a.B", "k"), ctx.committed()])
+
+
+@kind.query("Size")
+async def size(ctx: Context[Any]) -> int:
+    return len(ctx.state)
+
+
+@kind.method("Child")
+async def child(ctx: Context[Any]) -> None:
+    task = asyncio.create_task(asyncio.sleep(60))
+    task.cancel()
+    await task
+
+
+@kind.method("Blocking")
+async def blocking(ctx: Context[Any]) -> None:
+    Client().call("a.B", "k")
+
+
+@kind.method("Leak")
+async def leak(ctx: Context[Any]) -> None:
+    async def change(items: list[int]) -> None:
+        items.append(1)
+
+    asyncio.create_task(change(ctx.state))
+
+
+class ServingTest(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        self.greeting: object = {"welcome": {}}
+
+        async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            self.reader, self.writer = reader, writer
+            self.addCleanup(writer.close)
+            await reader.readline()
+            self.write(self.greeting)
+
+        server = await asyncio.start_server(accept, "127.0.0.1", 0)
+        self.addCleanup(server.close)
+        self.socket = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        self.block = serving(kind, socket=self.socket)
+        await self.block.__aenter__()
+        self.addAsyncCleanup(self.block.__aexit__, None, None, None)
+        self.addCleanup(self.writer.write, b'{"close":{"reason":"drained"}}\n')
+
+    def write(self, line: object) -> None:
+        self.writer.write(json.dumps(line, separators=(",", ":")).encode() + b"\n")
+
+    async def read(self) -> Any:
+        return json.loads(await asyncio.wait_for(self.reader.readline(), 20))
+
+    async def call(self, method: str, state: object = ()) -> Any:
+        self.write({"id": 1, "call": {"method": f"x.{method}", "key": "k", "schema": 1, "state": state}})
+        return await self.read()
+
+    async def test_any_exception_is_a_500_with_a_traceback(self) -> None:
+        for method, text in (("Child", "CancelledError"), ("Exit", "SystemExit"), ("Stop", "StopIteration"), ("Blocking", "use AsyncClient")):
+            with self.assertLogs("meshnode") as logs:
+                self.assertEqual((await self.call(method))["error"]["status"], 500)
+            self.assertRegex(logs.output[0], f"(?s)Traceback.*test_serving.py.*{text}")
+
+    async def test_leaving_the_block_completes_a_plain_handler(self) -> None:
+        lines = [await self.call("Thread"), await self.read(), await self.read()]
+        self.assertEqual([line.popitem() for line in lines], [("emit", 1), ("chunk", 2), ("query", {"method": "a.B", "key": "k"})])
+        leaving = asyncio.create_task(self.block.__aexit__(None, None, None))
+        self.assertEqual(await self.read(), {"drain": True})
+        self.write({"id": 1, "seq": 3, "reply": "level"})
+        self.assertEqual(await self.read(), {"id": 1, "seq": 4, "committed": True})
+        self.write({"id": 1, "seq": 4, "reply": 7})
+        self.assertEqual((await self.read(), leaving.done()), ({"id": 1, "done": {"reply": [None, None, "level", 7]}}, False))
+        self.write({"close": {"reason": "drained"}})
+        await leaving
+
+    async def test_a_blocking_client_waits_for_the_commit(self) -> None:
+        self.assertEqual(await self.call("Nested"), {"id": 1, "seq": 1, "committed": True})
+        self.write({"id": 1, "seq": 1, "reply": 0})
+        self.assertEqual((await self.read())["error"]["status"], 503)
+
+    async def test_reports_a_late_change_through_a_reference(self) -> None:
+        with self.assertLogs("meshnode"):
+            self.assertEqual(await self.call("Leak"), {"id": 1, "done": {}})
+            self.assertIn("the state was changed after", (await self.read())["late"]["detail"])
+
+    async def test_another_spelling_of_the_state_is_no_change(self) -> None:
+        for length in (1, 20000):  # json.dumps escapes each é
+            self.assertEqual(await self.call("Size", ["é"] * length), {"id": 1, "done": {"reply": length}})
+
+    async def test_a_wrong_secret_fails_the_startup(self) -> None:
+        self.greeting = {"close": {"reason": "wrong-secret"}}
+        with self.assertLogs("meshnode"), self.assertRaisesRegex(ConnectionError, "wrong-secret"):
+            await serving(kind, socket=self.socket).__aenter__()
+
+    async def test_an_absent_node_holds_up_neither_startup_nor_shutdown(self) -> None:
+        with self.assertLogs("meshnode") as logs:
+            async with serving(kind, socket="127.0.0.1:1"):
+                self.assertIn("retrying", logs.output[0])
+
+    async def test_the_cache_evicts_old_and_idle_values(self) -> None:
+        cache = _Cache()
+        for id in range(1001):
+            cache.put(("x", str(id)), id, "value")
+        self.assertEqual([cache.take(("x", str(id)), id) for id in (0, 1)], [None, "value"])
+        with mock.patch("time.monotonic", return_value=1e12):
+            cache._evict_idle()
+        self.assertIsNone(cache.take(("x", "2"), 2))
