@@ -7,7 +7,7 @@ def add(ctx, request):
     ctx.state["count"] += request["n"]
     return ctx.state["count"]
 
-@counter.method("Get")
+@counter.query("Get")
 def get(ctx):
     return ctx.state["count"]
 

@@ -25,7 +25,7 @@ async def say(ctx, request):
     ctx.set_timer("idle", "Expire", after=IDLE)  # replaces the previous turn's timer
     return len(ctx.state["turns"])
 
-@chat.method("History")
+@chat.query("History")
 async def history(ctx):
     return ctx.state["turns"]
 
