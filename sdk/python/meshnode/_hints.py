@@ -79,6 +79,8 @@ class _Builder:
             return variables.get(hint, ANY)
         if _pydantic.is_model(kind) or kind is typing.Annotated and any(map(_pydantic.is_constraint, args[1:])):
             return _pydantic.codec_of(hint, self._use, self.definitions)
+        if self._use == "state" and args and (kind, *args[:-1]) in ((list,), (dict, str)) and _pydantic.is_model(args[-1]):  # faster than one model at a time
+            return _pydantic.codec_of(hint, self._use, self.definitions)
         if kind is typing.Annotated or _qualifier(hint):
             return self.build(args[0], variables)
         if hasattr(hint, "__supertype__"):  # NewType

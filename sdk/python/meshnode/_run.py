@@ -80,7 +80,7 @@ class Run:
             self.returned = True
             scope.reset(token)
         state = self.entity._encode(self.state)
-        before = self.deleted or migrated or (self.entity._initial if schema == 0 else None)
+        before = self.deleted or migrated
         result = self._result(reply, state, state != before if before else self._differs_from_stored(state))
         if self._scope():
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
@@ -117,11 +117,14 @@ class Run:
             scope.set(None)
 
     def _differs_from_stored(self, state: bytes) -> bool:
-        if self._line.endswith(b',"state":%b}}' % state):
+        def reload() -> bytes:
+            return self.entity._encode(self.entity._load(json.loads(self._line.decode())["call"].get("state"), self.call["schema"]))
+
+        if self._line.endswith(b',"state":%b}}' % state) if self.call["schema"] else state == self.entity._initial:
             return False
-        if len(state) > LARGE and not self.method.is_query:
-            return True  # if only its spelling differs, the node finds it unchanged
-        return state != self.entity._encode(self.entity._load(json.loads(self._line.decode())["call"].get("state"), self.call["schema"]))
+        if self.method.is_query:
+            return state != reload() == reload()  # a missing field's default, such as the time, may differ with each load
+        return len(state) > LARGE or state != reload()  # if only the spelling of a large state differs, the node finds it unchanged
 
     def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
         if changed and (self.method.is_query or self.deleted):

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from typing import Any, Generic, TypeVar, cast
 
@@ -11,6 +11,7 @@ from ._codec import convert, dump_or_plain
 from ._context import Caller
 from ._entity import Entity
 from ._errors import CallError, EntityError
+from ._hints import export
 from ._json import ABSENT, dumps
 from ._run import Run
 
@@ -23,13 +24,13 @@ class Harness(Generic[S]):
     """One entity without a node. Values make the same JSON round trip as in production.
 
     It starts as a new entity, or with state. Give an older schema to test a migration. A call
-    that raises changes nothing except chunks and emitted. others are the entities that ctx.query
-    can reach, and whose signatures ctx.send checks.
+    that raises changes nothing except chunks and emitted. queries answers ctx.query for other
+    entities: each function, under a name such as "stock.Level", takes the key and any request.
     """
 
     def __init__(
-        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None, others: Sequence["Harness[Any]"] = (),
-        caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
+        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None,
+        queries: Mapping[str, Callable[..., Any]] | None = None, caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
     ) -> None:
         self.caller, self.metadata = caller, metadata or {}
         self.timers: dict[str, dict[str, Any]] = {}
@@ -44,12 +45,11 @@ class Harness(Generic[S]):
         """The transient events of all calls."""
         self.late: list[str] = []
         """The effects that were tried after their handler had returned."""
-        self._entity, self._key, self._all = entity, key, [self, *others]
-        self._entities = {harness._entity.kind: harness._entity for harness in self._all}
+        self._entity, self._key, self._queries = entity, key, queries or {}
         self._schema = 0 if state is None else schema or entity.schema
         self._state = dumps(dump_or_plain(entity._codec, state, "state") if self._schema == entity.schema else state, "state")
         self._version = int(self.exists)
-        self._cache: Any = None
+        self.cache: Any = None
 
     @property
     def exists(self) -> bool:
@@ -81,16 +81,16 @@ class Harness(Generic[S]):
             "method": f"{self._entity.kind}.{method}", "key": self._key, "call_id": secrets.token_hex(16), "caller": asdict(self.caller),
             "metadata": self.metadata, "schema": self._schema, "state": json.loads(self._state),
         }
-        run = Run(self._entities, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, _Node(self))
+        run = Run({self._entity.kind: self._entity}, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, _Node(self))
         if run.method.is_query:
             return json.loads(await run.execute()).get("reply")
-        self.chunks, run.cache, self._cache = [], self._cache, None
+        self.chunks, run.cache, self.cache = [], self.cache, None
         try:
             done = json.loads(await run.execute())
         except asyncio.CancelledError:
             run.cancelled = True
             raise
-        self._cache = run.cache
+        self.cache = run.cache
         if done.get("delete"):
             self._state, self._schema, self._version = b"null", 0, 0
             self.timers.clear()
@@ -133,13 +133,14 @@ class _Node:
         return future
 
     async def _query(self, method: str, key: str, request: Any = ABSENT) -> Any:
-        (kind, _, name), known = method.rpartition("."), self._harness._all
-        entity = self._harness._entities.get(kind)
-        if entity is None or name not in entity._methods or not entity._methods[name].is_query:
-            raise CallError(f"{method} is not a query of this harness or its others", "not-executed", 501)
-        target = next((h for h in known if h._entity is entity and h._key == key), None) or Harness(entity, key, others=known)
+        harness, (kind, _, name) = self._harness, method.rpartition(".")
+        own = harness._entity._methods.get(name) if (kind, key) == (harness._entity.kind, harness._key) else None
         try:
-            return await target._execute(name, request)
+            if own and own.is_query:
+                return await harness._execute(name, request)
+            if answer := harness._queries.get(method):
+                return json.loads(export(answer(key) if request is ABSENT else answer(key, request), "reply"))
+            raise EntityError(501, f"{method} is not in the harness's queries")
         except EntityError as error:
             raise CallError(str(error), "answered", error.status, data=error.data) from error
 

@@ -7,6 +7,7 @@ import unittest
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any, Generic, Literal, TypedDict, TypeVar
+from uuid import UUID, uuid4
 
 from meshnode import Context, Entity, EntityError, JsonError
 from meshnode.testing import Harness
@@ -102,6 +103,20 @@ class HintsTest(unittest.TestCase):
         self.assertEqual(Harness(kind, state={"n": 3}, schema=1).call("Get"), {"qty": 3, "size": "s"})
         with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, "state.n: unknown field"):
             Harness(kind, state={"qty": 1, "n": 3}).call("Get")
+
+    def test_a_random_default_of_a_new_field_does_not_fail_queries(self) -> None:
+        @dataclass
+        class State:
+            id: UUID = field(default_factory=uuid4)
+
+        kind = Entity("x", state=State())
+
+        @kind.query("Id")
+        def get(ctx: Context[Any]) -> UUID:
+            return UUID(int=ctx.state.id.int)
+
+        kind.method("Ask")(lambda ctx: ctx.query("x.Id", ctx.key).version)
+        self.assertEqual(Harness(kind, state={}).call("Ask"), 4)
 
     def test_an_absent_request_selects_the_default(self) -> None:
         kind = holder(int, 0)

@@ -47,11 +47,22 @@ class PydanticTest(unittest.TestCase):
             kind.method("Set")(lambda ctx: setattr(ctx.state, name, value))
             self.assertRaisesRegex(JsonError, "^state", Harness(kind).call, "Set")
 
+    def test_refuses_a_reply_of_another_type(self):
+        for reply in ([{"total": 1}], [Line(qty=1)], [Order(total=math.nan)], None, [None]):
+            kind = Entity("x", state=0)
+
+            @kind.query("Get")
+            def get(ctx) -> list[Order]:
+                return reply
+
+            with self.subTest(reply):
+                self.assertRaisesRegex(JsonError, "^reply", kind._methods["Get"].encode_reply, reply)
+
     def test_does_not_drop_unknown_stored_fields(self):
         with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, r"state.items\[0\].note: unknown field"):
             Harness(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call("Put", {})
 
     def test_definitions_move_to_the_root_of_the_schema(self):
-        schema = holder(list[Order], [])._manifest()["methods"][0]["request_schema"]
+        schema = holder(tuple[Order, ...], ())._manifest()["methods"][0]["request_schema"]
         self.assertEqual(schema["items"]["properties"]["items"]["items"], {"$ref": "#/$defs/Line"})
         self.assertEqual(schema["$defs"]["Line"]["properties"]["qty"]["exclusiveMinimum"], 0)

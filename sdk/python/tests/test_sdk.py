@@ -44,11 +44,6 @@ async def list_items(ctx: Context[Cart]) -> AsyncIterator[str]:
         yield item
 
 
-@cart.query("Size")
-def size(ctx: Context[Cart]) -> int:
-    return len(ctx.state["items"])
-
-
 @cart.method("Block")
 def block(ctx: Context[Cart]) -> None:
     barrier.wait(20)
@@ -124,8 +119,8 @@ class AsyncHarnessTest(unittest.IsolatedAsyncioTestCase):
             ctx.state += ctx.query("cart.Size", key)
             return [ctx.state, ctx.cache, ctx.committed()]
 
-        h = Harness(shop, others=[Harness(cart, "alice", state={"items": ["tea"]})])
+        h = Harness(shop, queries={"cart.Size": {"alice": 1, "bob": 0}.get})
         self.assertEqual([await h.acall("Count", "alice"), await h.acall("Count", "bob")], [[1, 1, 0], [1, 2, 1]])
         self.assertEqual(h.emitted, ["test", "test"])
-        with self.assertRaisesRegex(CallError, "cart.Size is not a query"):
+        with self.assertRaisesRegex(CallError, "cart.Size is not in the harness"):
             await Harness(shop).acall("Count", "alice")
