@@ -188,9 +188,12 @@ func (a *access) isSafeHost(host string) bool {
 		name = h
 	}
 	name = strings.ToLower(strings.Trim(name, "[]."))
+	if _, err := netip.ParseAddr(name); err == nil {
+		return true
+	}
 	suffix, icann := publicsuffix.PublicSuffix(name)
 	public := (icann || strings.Contains(suffix, ".")) && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
-	if _, err := netip.ParseAddr(name); err == nil || !public {
+	if !public {
 		return true
 	}
 	return slices.ContainsFunc(a.Origins, func(origin string) bool { return sameOrigin(origin, host) })

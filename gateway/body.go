@@ -30,9 +30,8 @@ func (g *Gateway) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 // it.
 func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	limit := g.cfg.Limits.MaxBody
-	tooLong := &httpError{status: http.StatusRequestEntityTooLarge, text: fmt.Sprintf("the body is longer than %d bytes", limit)}
 	if r.ContentLength > int64(limit) {
-		return nil, tooLong
+		return nil, errTooLong(limit)
 	}
 	b := &body{quota: &g.bodies, owner: principalOf(r).owner}
 	if r.ContentLength == 0 {
@@ -49,7 +48,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 		b.data = b.data[:len(b.data)+n]
 		switch {
 		case len(b.data) > limit:
-			err = tooLong
+			err = errTooLong(limit)
 		case err == nil:
 			continue
 		case errors.Is(err, io.EOF):
@@ -65,6 +64,10 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 		w.Header().Set("Connection", "close") // respond without draining the body
 		return nil, err
 	}
+}
+
+func errTooLong(limit int) error {
+	return &httpError{status: http.StatusRequestEntityTooLarge, text: fmt.Sprintf("the body is longer than %d bytes", limit)}
 }
 
 // Bounds of a body's initial buffer. The buffer then grows only as bytes arrive, so a large

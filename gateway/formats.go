@@ -42,7 +42,7 @@ func formatOf(media string) (f format, ok bool) {
 // it is the default Content-Type of curl -d.
 func requestFormat(h http.Header) (format, error) {
 	text := h.Get("Content-Type")
-	if text == "" {
+	if text == "" || text == "application/json" {
 		return formatJSON, nil
 	}
 	media, params, err := mime.ParseMediaType(text)

@@ -2,6 +2,7 @@ package jsonpack
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 )
 
@@ -20,19 +22,20 @@ func FromJSON(text []byte) ([]byte, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("the text is not UTF-8")
 	}
-	if err := wellFormed(text); err != nil {
-		return nil, err
+	in := jsonscan.Open(text)
+	defer in.Close()
+	packed, err := appendValue(nil, in, 0)
+	if err = cmp.Or(err, in.End()); err != nil {
+		return nil, cmp.Or(syntaxError(text), err)
 	}
 	if hasUnpairedSurrogate(text) {
 		return nil, errors.New("a string has an unpaired surrogate, which UTF-8 cannot represent")
 	}
-	in := json.NewDecoder(bytes.NewReader(text))
-	in.UseNumber()
-	return appendValue(nil, in, 0)
+	return packed, nil
 }
 
-// wellFormed checks the syntax of the whole text, which reading a Decoder's tokens does not.
-func wellFormed(text []byte) error {
+// syntaxError returns the first syntax error in text, which explains more than a limit that precedes it.
+func syntaxError(text []byte) error {
 	var raw json.RawMessage
 	err := json.Unmarshal(text, &raw)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
@@ -41,7 +44,7 @@ func wellFormed(text []byte) error {
 	return err
 }
 
-// hasUnpairedSurrogate reports whether valid JSON has an escape that encoding/json would silently
+// hasUnpairedSurrogate reports whether valid JSON has an escape that the decoder would silently
 // replace with U+FFFD.
 func hasUnpairedSurrogate(text []byte) bool {
 	codeAt := func(b []byte) rune {
@@ -64,25 +67,25 @@ func hasUnpairedSurrogate(text []byte) bool {
 }
 
 // appendValue appends the next value of in, which is nested in depth containers.
-func appendValue(dst []byte, in *json.Decoder, depth int) ([]byte, error) {
-	token, err := in.Token()
+func appendValue(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
+	token, err := in.ReadToken()
 	if err != nil {
 		return nil, err
 	}
-	switch t := token.(type) {
-	case nil:
+	switch token.Kind() {
+	case 'n':
 		return wire.AppendNil(dst), nil
-	case bool:
-		return wire.AppendBool(dst, t), nil
-	case string:
-		return wire.AppendStr(dst, t), nil
-	case json.Number:
-		return appendNumber(dst, t.String())
+	case 't', 'f':
+		return wire.AppendBool(dst, token.Bool()), nil
+	case '"':
+		return wire.AppendStr(dst, token.String()), nil
+	case '0':
+		return appendNumber(dst, token.String())
 	}
 	if depth == rpcstate.MaxDepth {
 		return nil, fmt.Errorf("it nests deeper than %d levels", rpcstate.MaxDepth)
 	}
-	if token == json.Delim('[') {
+	if token.Kind() == '[' {
 		return appendArray(dst, in, depth+1)
 	}
 	return appendObject(dst, in, depth+1)
@@ -109,26 +112,26 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 
 // appendArray appends the elements after an opening bracket. It collects them first, as msgpack puts
 // their number in front.
-func appendArray(dst []byte, in *json.Decoder, depth int) (_ []byte, err error) {
+func appendArray(dst []byte, in *jsonscan.Decoder, depth int) (_ []byte, err error) {
 	elems, count := make([]byte, 0, 64), 0
-	for ; in.More(); count++ {
+	for ; in.PeekKind() != ']'; count++ {
 		if elems, err = appendValue(elems, in, depth); err != nil {
 			return nil, err
 		}
 	}
-	_, err = in.Token() // the closing bracket
+	_, err = in.ReadToken() // the closing bracket
 	return append(wire.AppendArrayHeader(dst, count), elems...), err
 }
 
-func appendObject(dst []byte, in *json.Decoder, depth int) ([]byte, error) {
+func appendObject(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
 	pairs := make([]byte, 0, 64)
 	seen := make(map[string]struct{})
-	for in.More() {
-		token, err := in.Token()
+	for in.PeekKind() != '}' {
+		token, err := in.ReadToken()
 		if err != nil {
 			return nil, err
 		}
-		name, _ := token.(string) // the syntax check allows only strings here
+		name := token.String()
 		if _, twice := seen[name]; twice {
 			return nil, fmt.Errorf("the name %q comes twice in one object", name)
 		}
@@ -137,6 +140,6 @@ func appendObject(dst []byte, in *json.Decoder, depth int) ([]byte, error) {
 			return nil, err
 		}
 	}
-	_, err := in.Token() // the closing brace
+	_, err := in.ReadToken() // the closing brace
 	return append(wire.AppendMapHeader(dst, len(seen)), pairs...), err
 }

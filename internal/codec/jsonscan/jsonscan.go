@@ -45,14 +45,14 @@ func Members(text []byte, visit func(name string, value []byte) error) error {
 	for {
 		token, err := d.ReadToken()
 		if err != nil {
-			return Explain(err)
+			return explain(err)
 		} else if token.Kind() == '}' {
 			return d.End()
 		}
 		name := token.String()
 		value, err := d.ReadValue()
 		if err != nil {
-			return Explain(err)
+			return explain(err)
 		}
 		if err := visit(name, value); err != nil {
 			return err
@@ -68,8 +68,8 @@ func (d *Decoder) End() error {
 	return nil
 }
 
-// Explain rewrites a Decoder's error for the author of the text.
-func Explain(err error) error {
+// explain rewrites a Decoder's error for the author of the text.
+func explain(err error) error {
 	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		return fmt.Errorf("%w (after byte %d)", syntax.Err, syntax.ByteOffset)
 	} else if err == io.EOF {
