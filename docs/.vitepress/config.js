@@ -13,7 +13,7 @@ const sections = [
   ['How to build', 'how-to', 'set-timers send-messages subscribe stream migrate-state write-go-service tune-calls state-handoff'],
   ['How to operate', 'how-to', 'three-machines deploy run-builtin-store use-postgres back-up secure restrict-access rotate-keys upgrade drain fix-mistakes'],
   ['How to troubleshoot', 'how-to', 'monitor use-console trace respond-to-alerts fix-join debug-call'],
-  ['Reference', 'reference', 'configuration commands http sdks app-protocol proxy errors types scenarios metrics logs protocol msgpack-rpc glossary'],
+  ['Reference', 'reference', 'configuration commands http sdks app-protocol app-connection proxy errors types scenarios metrics logs protocol msgpack-rpc glossary'],
 ]
 
 const sidebar = sections.map(([text, dir, names]) => ({

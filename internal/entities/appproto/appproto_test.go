@@ -82,7 +82,7 @@ func TestParseLine(t *testing.T) {
 		`{"token": 1}`:               "token: unknown member; there are chunk, done, error",
 	} {
 		line, err := ParseLine([]byte(text))
-		if want == "" && (err != nil || line.Chunk == nil && line.Done == nil && line.Status != 409) || want != "" && (err == nil || !strings.HasPrefix(err.Error(), want)) {
+		if want == "" && (err != nil || line.Chunk == nil && line.Done == nil && line.Problem.Status != 409) || want != "" && (err == nil || !strings.HasPrefix(err.Error(), want)) {
 			t.Errorf("%s: %+v, %v; want %q", text, line, err, want)
 		}
 	}
@@ -118,12 +118,19 @@ func TestParseManifest(t *testing.T) {
 // Whatever state a response has, the next request is valid JSON.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(fullResponse))
+	f.Add([]byte("{\"state\": [\n1]}"))
+	f.Add([]byte(`{"id": 1, "seq": 2, "query": {"method": "a.B", "key": "k"}}`))
 	f.Add([]byte(`{"done": {"state": [1]}}`))
 	f.Add([]byte(`{"kinds": [{"name": "a", "methods": [{"name": "B"}]}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		_, _ = ParseLine(text)
+		_, _ = ParseCallLine(text)
+		PeekLine(text)
 		_, _ = ParseManifest(text)
 		if r, err := ParseResponse(text); err == nil && r.State != nil {
+			if line := (&Request{State: r.State, Metadata: map[string]string{"\n": "\xff"}}).Line(1, 2); !json.Valid(line) || strings.Count(string(line), "\n") != 1 {
+				t.Errorf("%s", line)
+			}
 			if body := (&Request{Key: "é\"", State: r.State, Request: []byte("1")}).Body(1); !json.Valid(body) {
 				t.Errorf("%s", body)
 			}

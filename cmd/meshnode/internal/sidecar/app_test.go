@@ -202,7 +202,7 @@ func TestWatch(t *testing.T) {
 
 func TestBadURL(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{"", "127.0.0.1:3000", "ftp://x", "http://x/path", "http://x?q", "https://x", "http://"} {
+	for _, text := range []string{" ", "127.0.0.1:3000", "ftp://x", "http://x/path", "http://x?q", "https://x", "http://"} {
 		if _, err := New(Config{URL: text}); err == nil {
 			t.Errorf("%q was accepted", text)
 		}

@@ -412,3 +412,23 @@
     - file: internal/transport/mesh/incoming.go
       old: in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
       new: ''
+
+- name: blocked-worker-keeps-calls
+  why: The process has received the calls, so it will get to them.
+  package: cmd/meshnode/internal/sidecar
+  test: TestBlockedWorkerLeavesOtherKeysRunning
+  reports: timed out in counter.Add
+  edits:
+    - file: internal/entities/appconn/conn.go
+      old: if verdict >= blocked {
+      new: if verdict >= hung {
+
+- name: old-worker-stops-first
+  why: Calls can wait for the new process.
+  package: cmd/meshnode/internal/sidecar
+  test: TestRestartKeepsOldCodeUntilNewConnects
+  reports: is not running
+  edits:
+    - file: cmd/meshnode/internal/sidecar/stop.go
+      old: conns.Outdate()
+      new: conns.Retire()
