@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -151,6 +152,12 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 }
 
 func writeReply(w http.ResponseWriter, out format, reply []byte) {
+	if len(reply) == 0 {
+		w.Header().Set("Mesh-Reply", "absent")
+		if out != formatRaw {
+			reply = wire.AppendNil(nil)
+		}
+	}
 	body, raw := out.decode(reply)
 	if raw {
 		w.Header().Set("Mesh-Encoding", "base64")

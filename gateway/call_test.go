@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
@@ -93,7 +94,7 @@ func TestProblems(t *testing.T) {
 			if code == rpc.Canceled || code == rpc.DeadlineExceeded {
 				outcome = outcomeUnknown
 			}
-			if a.StatusCode != statusOf(code) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
+			if a.StatusCode != httpstatus.Of(&rpc.Error{Code: code}) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
 				string(p.Data) != `{"sku":[7,"x"]}` || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
 				a.Header.Get("Mesh-Node") != "b" || a.Header.Get("Retry-After") != "2" || a.Header.Get("Content-Type") != "application/problem+json" {
 				t.Errorf("%v: %d %s %v", code, a.StatusCode, a.body, a.Header)

@@ -41,7 +41,7 @@ func TestIdempotencyKey(t *testing.T) {
 		}{
 			{"cart.ID", nil, http.StatusOK, `"g`},
 			{"cart.ID", []string{idempotencyHeader, "order-17"}, http.StatusOK, `"korder-17"`},
-			{"cart.Add", []string{idempotencyHeader, "order-17"}, statusOf(rpc.FailedPrecondition), "does not deduplicate"},
+			{"cart.Add", []string{idempotencyHeader, "order-17"}, 412, "does not deduplicate"},
 			{"cart.ID", []string{idempotencyHeader, strings.Repeat("x", 129)}, http.StatusBadRequest, idempotencyHeader},
 			{"cart.ID", []string{idempotencyHeader, "1", idempotencyHeader, "2"}, http.StatusBadRequest, idempotencyHeader},
 			{"cart.ID", []string{"Mesh-Meta-Mesh-Message", "receipt"}, http.StatusBadRequest, "mesh-"},

@@ -51,9 +51,13 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 	}}.Invoke(r.Context(), call)
 	g.setRouteHeaders(w.Header(), call)
 	switch {
-	case err == nil:
+	case err == nil && len(replyOf(call)) > 0:
 		text, _ := formatJSON.decode(replyOf(call))
 		_ = send("reply", text) // it fails only if the client has disconnected
+	case err == nil && media == mediaEvents:
+		_ = send("reply", []byte("null"))
+	case err == nil:
+		_ = send("reply", []byte(`null,"absent":true`))
 	case out == nil:
 		return &callError{rpc.AsError(err)}
 	default:

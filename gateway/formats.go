@@ -102,14 +102,14 @@ func qualityOf(params string) float64 {
 	return 1
 }
 
-// encode converts a request body to a call's payload. It validates all but raw bodies, and treats
-// empty JSON as {}.
+// encode converts a request body to a call's payload. It validates all but raw bodies. An empty body
+// is an absent request, and stays empty.
 func (f format) encode(body []byte) ([]byte, error) {
+	if len(body) == 0 {
+		return nil, nil
+	}
 	switch f {
 	case formatJSON:
-		if len(body) == 0 {
-			body = []byte("{}")
-		}
 		packed, err := jsonpack.FromJSON(body)
 		if err != nil {
 			return nil, badRequest("the body is not JSON that can be sent: " + err.Error())

@@ -92,7 +92,7 @@ func problemOf(h http.Header, err error) problem {
 	if retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(int((retryAfter+time.Second-1)/time.Second)))
 	}
-	if p.Title = http.StatusText(p.Status); p.Status == httpstatus.ClientClosed {
+	if p.Title = cmp.Or(http.StatusText(p.Status), "Error"); p.Status == httpstatus.ClientClosed {
 		p.Title = "Client Closed Request"
 	}
 	p.Detail = cmp.Or(p.Detail, strings.ToLower(p.Title))

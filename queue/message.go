@@ -37,8 +37,10 @@ type Message struct {
 	// Code and Error describe the latest failure. Code is rpc.OK if there is none.
 	Code  rpc.Code `json:"code,omitempty"`
 	Error string   `json:"error,omitempty"`
-	// Request and Reply are encoded, and only Show sets them. The Reply of a dead letter is the
-	// Detail of its error.
+	// HTTPStatus is the status with which an app has failed a dead letter, or 0 if it follows from Code.
+	HTTPStatus int `json:"http_status,omitempty"`
+	// Request and Reply are encoded, or empty if absent. Only Show sets them. The Reply of a dead letter
+	// is the Detail of its error.
 	Request []byte `json:"request,omitempty"`
 	Reply   []byte `json:"reply,omitempty"`
 }

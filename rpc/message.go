@@ -20,13 +20,14 @@ var (
 
 // progress has the fields of queue.Message that Await needs.
 type progress struct {
-	State    string    `json:"state"`
-	Due      time.Time `json:"due"`
-	Blocked  bool      `json:"blocked"`
-	Attempts int       `json:"attempts"`
-	Code     Code      `json:"code"`
-	Error    string    `json:"error"`
-	Reply    []byte    `json:"reply"`
+	State      string    `json:"state"`
+	Due        time.Time `json:"due"`
+	Blocked    bool      `json:"blocked"`
+	Attempts   int       `json:"attempts"`
+	Code       Code      `json:"code"`
+	Error      string    `json:"error"`
+	HTTPStatus uint16    `json:"http_status"`
+	Reply      []byte    `json:"reply"`
 }
 
 // transaction is the running call of an entity, which its handler's context carries.
@@ -132,7 +133,7 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 			return p.Reply, nil
 		case e == nil && p.State == "dead":
 			e = &Error{Code: p.Code, Message: p.Error, Detail: p.Reply}
-			rpcstate.OfError(e).DeadLetter = true
+			rpcstate.OfError(e).DeadLetter, rpcstate.OfError(e).HTTPStatus = true, p.HTTPStatus
 			return nil, e.normalized()
 		case e == nil && p.Code != OK:
 			reason, reached = (&Error{Code: p.Code, Message: p.Error}).Error(), true

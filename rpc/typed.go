@@ -46,6 +46,9 @@ func typedCodec[T any]() rpcstate.Codec {
 			return out, nil
 		},
 		Decode: func(b []byte) (any, error) {
+			if len(b) == 0 { // absent
+				return new(T), nil
+			}
 			c, err := t.codec()
 			if err != nil {
 				return nil, fmt.Errorf("%v: %w", reflect.TypeFor[T](), err)

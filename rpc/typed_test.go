@@ -32,7 +32,10 @@ type plain struct {
 func both[T any](t *testing.T, b []byte) {
 	t.Helper()
 	want := new(T)
-	wantErr := Decode(b, want)
+	var wantErr error
+	if len(b) > 0 { // an absent body is the zero value
+		wantErr = Decode(b, want)
+	}
 	got, err := codecFor[T]().Decode(bytes.Clone(b))
 	switch {
 	case (err == nil) != (wantErr == nil), err != nil && err.Error() != wantErr.Error():

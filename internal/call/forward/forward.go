@@ -89,6 +89,7 @@ type Answer struct {
 	Code        rpc.Code `json:"code"`
 	Message     string   `json:"message,omitempty"`
 	Detail      []byte   `json:"detail,omitempty"`
+	HTTPStatus  uint16   `json:"http_status,omitempty"`  // see package httpstatus
 	Pushback    uint32   `json:"pushback,omitempty"`     // rpc.Error.Pushback
 	NotExecuted bool     `json:"not_executed,omitempty"` // see rpc.NotExecuted
 	ElapsedUS   int64    `json:"elapsed_us"`             // as measured by the forwarding node
@@ -104,6 +105,7 @@ func (a *Answer) Err() error {
 	}
 	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
 	rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted = a.StoreTime, a.Interrupted
+	rpcstate.OfError(e).HTTPStatus = a.HTTPStatus
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
@@ -245,7 +247,7 @@ func forwardOne(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	a := Answer{Node: call.Peer, ElapsedUS: time.Since(start).Microseconds()}
 	if err != nil {
 		e := rpc.AsError(err)
-		a.Code, a.Message, a.Detail = e.Code, e.Message, e.Detail
+		a.Code, a.Message, a.Detail, a.HTTPStatus = e.Code, e.Message, e.Detail, rpcstate.OfError(e).HTTPStatus
 		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
 		// A sender that has canceled ctx does not read the answer, so the cause is this node.
 		a.StoreTime, a.Interrupted = rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted || ctx.Err() == context.Canceled

@@ -55,7 +55,7 @@ type Codec struct {
 	Append func(dst []byte, v any, b pack.Bounds) ([]byte, error)
 	// Annotate adds the method's name to an error of Append, and adjusts it for the caller.
 	Annotate func(error) error
-	// Decode returns a pointer to a new value. It is safe for untrusted input.
+	// Decode returns a pointer to a new value, which is zero if b is empty. It is safe for untrusted input.
 	Decode func(b []byte) (any, error)
 	// Custom reports whether encoding or decoding may run application code, such as a marshaller.
 	Custom func() bool

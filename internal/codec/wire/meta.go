@@ -31,6 +31,7 @@ const (
 	keyBrokenBoot  = 21 // on relayed replies: boot ID of the owner whose connection broke during the call
 	keyStoreTime   = 22 // on replies that refuse a call for its id: the store's time in Unix milliseconds, or NoStore
 	keyAborted     = 23 // on failed replies: 1 if the sender stopped while a handler that deduplicates ran
+	keyHTTPStatus  = 24 // on failed replies: the status for an HTTP caller, unless it follows from the code
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -101,6 +102,7 @@ type Meta struct {
 	Refused     bool   // the sender itself rejected the call, so no handler ran
 	Aborted     bool   // the sender stopped while a handler that deduplicates ran, so the outcome is unknown
 	Consumed    bool   // the handler has completed the stored message that the call delivers
+	HTTPStatus  uint16 // 0 if it follows from the code
 	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
 	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
 	User        []Pair
@@ -167,6 +169,7 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	if m.Aborted {
 		number(keyAborted, 1)
 	}
+	number(keyHTTPStatus, uint64(m.HTTPStatus))
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -253,6 +256,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.StoreTime = c.uint()
 	case keyAborted:
 		m.Aborted = c.uint() != 0
+	case keyHTTPStatus:
+		m.HTTPStatus = uint16(min(c.uint(), math.MaxUint16))
 	default:
 		c.skip()
 	}

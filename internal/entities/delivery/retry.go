@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -76,7 +78,25 @@ func (f *failure) update() store.Update {
 		return u
 	}
 	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, panics.Truncate(u.Error), f.err.Detail
+	if status := rpcstate.OfError(f.err).HTTPStatus; status != 0 {
+		u.Error += statusSuffix + strconv.Itoa(int(status))
+	}
 	return u
+}
+
+// statusSuffix and three digits end the stored error of a dead letter that has an exact HTTP status.
+// Unlike a field, that needs no new format of the stores and backups.
+const statusSuffix = "; mesh-http-status="
+
+// cutStatus splits a stored error into its message and its exact HTTP status, which may be 0.
+func cutStatus(stored string) (message string, status int) {
+	digits := max(len(stored)-3, 0)
+	if message, ok := strings.CutSuffix(stored[:digits], statusSuffix); ok {
+		if status, err := strconv.Atoi(stored[digits:]); err == nil && status > 0 {
+			return message, status
+		}
+	}
+	return stored, 0
 }
 
 // isHandlersFault reports whether the failure counts against the method's attempts. It does not if

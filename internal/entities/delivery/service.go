@@ -131,8 +131,9 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 func (s *service) describe(m *store.Message) *queue.Message {
 	call := &queue.Message{
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
-		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code), Error: m.Error,
+		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code),
 	}
+	call.Error, call.HTTPStatus = cutStatus(m.Error)
 	if m.Status == store.Pending {
 		if call.Blocked = m.Blocked; !m.Blocked {
 			call.NextAttempt = s.store.ToWall(m.NextAttempt)

@@ -196,7 +196,7 @@ func TestRawMethods(t *testing.T) {
 		{"bin elsewhere", "far.M", []any{[]byte("hi")}, "hi", "\x07", []byte("\x07")},
 		{"no msgpack elsewhere", "far.M", nil, "\xc0", "\xc1\xc1", []byte("\xc1\xc1")},
 		{"two values elsewhere", "far.M", nil, "\xc0", "\x01\x02", []byte("\x01\x02")},
-		{"nothing elsewhere", "far.M", nil, "\xc0", "", []byte{}},
+		{"nothing elsewhere", "far.M", nil, "\xc0", "", nil},
 		{"said raw", "far.M", []any{"hi", m{"raw": true}}, "hi", "\x07", []byte("\x07")},
 		{"said not raw", "far.M", []any{[]byte("hi"), m{"raw": false}}, "\xc4\x02hi", "\xa2yo", "yo"},
 		{"said raw of a typed one", "lab.Typed", []any{[]byte(encoded), m{"raw": true}}, encoded, encoded, []byte(encoded)},

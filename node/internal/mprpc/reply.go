@@ -20,8 +20,11 @@ type reply struct {
 }
 
 // replyOf wraps a body as the result of a request. If raw is set or the body is malformed,
-// it is sent as binary, which keeps the stream intact.
+// it is sent as binary, which keeps the stream intact. Otherwise an absent reply is nil.
 func replyOf(body []byte, raw bool) reply {
+	if len(body) == 0 && !raw {
+		body = wire.AppendNil(nil)
+	}
 	return reply{body: body, bin: raw || wire.Scan(body, wire.MaxDepth) != nil}
 }
 

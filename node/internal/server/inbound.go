@@ -81,6 +81,7 @@ func messageMeta(format string, args ...any) *wire.Meta {
 func errorMeta(key Key, e *rpc.Error) *wire.Meta {
 	return &wire.Meta{
 		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: dispatch.Pushback(e),
+		HTTPStatus: rpcstate.OfError(e).HTTPStatus,
 	}
 }
 

@@ -144,6 +144,7 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 		return replyTooLong(len(e.Detail), limit)
 	}
 	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
+	rpcstate.OfError(clone).HTTPStatus = rpcstate.OfError(e).HTTPStatus
 	if len(e.Detail) > 0 {
 		clone.Detail = bytes.Clone(e.Detail)
 	}

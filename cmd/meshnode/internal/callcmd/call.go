@@ -44,13 +44,14 @@ once. With --id, running the command again returns the result of the first call.
 If an entity's method declares a timeout, that is the default of --timeout.
 
 The request is JSON, given as an argument, as @file, or as - for standard input. It
-defaults to {} and is sent as msgpack. Numbers without a decimal point or exponent
+is optional, and is sent as msgpack. Numbers without a decimal point or exponent
 become integers, exact up to 64 bits; others become floats. Strings are never decoded
 as base64, even if the method expects bytes.
 
 The reply is printed as JSON: binary data as base64, timestamps as RFC 3339, other
 extensions as {"ext":type,"data":base64}, and map keys as strings. A reply that is
-not msgpack is printed as base64, with "raw":true.
+not msgpack is printed as base64, with "raw":true. An absent reply is null, with
+"absent":true.
 
 With --send, a message is persisted in the cluster's store before it is acknowledged,
 and delivered despite crashes: exactly once to a durable entity, and at least once to
@@ -184,7 +185,10 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 		key, val, _ := strings.Cut(pair, "=")
 		req.Metadata[key] = val
 	}
-	text := []byte("{}")
+	if len(args) == 1 && mayCallEntity(req) {
+		return req, nil
+	}
+	text := []byte("{}") // older nodes reject an absent request
 	if len(args) > 1 {
 		var err error
 		if text, err = a.ReadArg(args[1]); err != nil {
@@ -197,6 +201,10 @@ func buildRequest(a *cli.App, cmd *cobra.Command, f *callFlags, args []string) (
 	}
 	req.Body = body
 	return req, nil
+}
+
+func mayCallEntity(req *forward.Request) bool {
+	return req.Keyed && entityrpc.CheckKind(wire.ServiceOf(req.Method)) == nil
 }
 
 // destination stores the call's destination in req. It fails unless exactly one was given.
@@ -238,7 +246,7 @@ func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) e
 // there is none, or if the key's owner does not answer in time.
 func declaredTimeout(ctx context.Context, c rpc.Caller, req *forward.Request) time.Duration {
 	service := wire.ServiceOf(req.Method)
-	if !req.Keyed || entityrpc.CheckKind(service) != nil {
+	if !mayCallEntity(req) {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
@@ -298,6 +306,7 @@ type answerJSON struct {
 	Node      string          `json:"node"`
 	Reply     json.RawMessage `json:"reply,omitempty"`
 	Raw       bool            `json:"raw,omitempty"` // the reply is not msgpack, so it is base64
+	Absent    bool            `json:"absent,omitempty"`
 	Error     *cli.ErrorJSON  `json:"error,omitempty"`
 	ElapsedUS int64           `json:"elapsed_us"`
 }
@@ -306,6 +315,10 @@ func toJSON(a *forward.Answer) answerJSON {
 	out := answerJSON{Node: a.Node, ElapsedUS: a.ElapsedUS}
 	if a.Code != rpc.OK {
 		out.Error = &cli.ErrorJSON{Code: a.Code.String(), Message: a.Message, NotExecuted: new(a.NotExecuted)}
+		return out
+	}
+	if len(a.Body) == 0 {
+		out.Reply, out.Absent = json.RawMessage("null"), true
 		return out
 	}
 	reply, err := jsonpack.ToJSON(a.Body)

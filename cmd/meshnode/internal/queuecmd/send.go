@@ -48,5 +48,9 @@ func Send(ctx context.Context, a *cli.App, m rpcstate.Message, wait bool, timeou
 	if err != nil {
 		return err
 	}
-	return a.Print(map[string]any{"id": id, "reply": reply}, string(text))
+	result := map[string]any{"id": id, "reply": reply}
+	if reply == nil {
+		result["absent"] = true
+	}
+	return a.Print(result, string(text))
 }

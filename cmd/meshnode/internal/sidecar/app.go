@@ -128,6 +128,9 @@ const (
 // call forwards one call to the app. The app may respond with JSON or msgpack.
 func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, error) {
 	defer a.Track()()
+	if len(body) == 0 { // JSON parsers reject an empty body
+		body = wire.AppendMapHeader(nil, 0)
+	}
 	var text []byte
 	err := wire.Scan(body, wire.MaxDepth)
 	if err == nil {

@@ -138,6 +138,9 @@ func TestMalformedRequestIsRejected(t *testing.T) {
 	if got, err := a.call(t.Context(), "shop.Add", []byte(value)); err != nil || string(got) != value {
 		t.Errorf("%q, %v", got, err)
 	}
+	if got, err := a.call(t.Context(), "shop.Add", nil); err != nil || string(got) != "\x80" {
+		t.Errorf("an absent request arrives as %q, %v; want {}", got, err)
+	}
 	if _, err := a.call(t.Context(), "shop.Add", []byte("\xc1")); rpc.CodeOf(err) != rpc.InvalidArgument {
 		t.Errorf("no msgpack: %v", err)
 	}

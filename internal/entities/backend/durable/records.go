@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -106,9 +107,10 @@ const (
 )
 
 type storedError struct {
-	Code    rpc.Code `msgpack:"c"`
-	Message string   `msgpack:"m"`
-	Detail  []byte   `msgpack:"d,omitempty"`
+	Code       rpc.Code `msgpack:"c"`
+	Message    string   `msgpack:"m"`
+	Detail     []byte   `msgpack:"d,omitempty"`
+	HTTPStatus uint16   `msgpack:"h,omitempty"`
 }
 
 // fingerprint hashes the call's method and request.
@@ -131,7 +133,7 @@ func encodeResult(c *backend.Call, out backend.Outcome) []byte {
 	if out.Err == nil {
 		return append(append(b, resultReply), out.Reply...)
 	}
-	b, _ = rpc.Encode(append(b, resultError), &storedError{out.Err.Code, out.Err.Message, out.Err.Detail}) // it can be encoded
+	b, _ = rpc.Encode(append(b, resultError), &storedError{out.Err.Code, out.Err.Message, out.Err.Detail, rpcstate.OfError(out.Err).HTTPStatus}) // it can be encoded
 	return b
 }
 
@@ -151,7 +153,9 @@ func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
 	case c.ID.Explicit() && binary.BigEndian.Uint64(result) != fingerprint(c):
 		return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition, "the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 	case result[8] == resultError:
-		return backend.Outcome{Err: &rpc.Error{Code: e.Code, Message: e.Message, Detail: e.Detail}}
+		err := &rpc.Error{Code: e.Code, Message: e.Message, Detail: e.Detail}
+		rpcstate.OfError(err).HTTPStatus = e.HTTPStatus
+		return backend.Outcome{Err: err}
 	}
 	return backend.Outcome{Reply: result[9:]}
 }
