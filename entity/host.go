@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
@@ -14,6 +15,7 @@ import (
 type Host struct {
 	cfg     runtime.HostConfig
 	runtime *runtime.Host
+	catalog *entityrpc.Catalog
 
 	mu    sync.Mutex
 	kinds map[*kind]*runtime.Kind
@@ -46,7 +48,7 @@ func Retention(d time.Duration) HostOption {
 // NewHost creates a host for n. Register all methods with it before the node starts. At most one host of
 // a node may have a store. NewHost panics if it gets other options without one.
 func NewHost(n *node.Node, opts ...HostOption) *Host {
-	h := &Host{kinds: map[*kind]*runtime.Kind{}}
+	h := &Host{catalog: entityrpc.CatalogOf(n), kinds: map[*kind]*runtime.Kind{}}
 	for _, o := range opts {
 		o(h)
 	}
@@ -70,4 +72,5 @@ func (h *Host) handle(k *kind, m *runtime.Method) {
 		err = h.kinds[k].Handle(m)
 	}
 	k.require(err == nil, "%v", err)
+	h.catalog.AddSchemas(m.Spec)
 }

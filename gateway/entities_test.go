@@ -64,7 +64,7 @@ func TestListInspectAndDeleteEntities(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
 				l := newHarness(t, 3, Config{})
 				hostNotes(l, durable, keys...)
-				kinds := decoded[[]entityrpc.Kind](t, l.expect("GET /v1/entities", 200, `"methods":[{"name":"Write"}]`))
+				kinds := decoded[[]entityrpc.Kind](t, l.expect("GET /v1/entities", 200, `"methods":[{"name":"Write","request_schema":{"minimum":0,"type":"integer"},"reply_schema":{"properties":{},"type":"object"}}]`))
 				if len(kinds) != 1 || kinds[0].Durable != durable || kinds[0].Active != int64(len(keys)) {
 					t.Errorf("the kinds are %+v", kinds)
 				}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
 // schemas holds the JSON Schemas of the response types, by name. TestSchemas derives the file from
@@ -27,26 +28,34 @@ func stringSchema() object { return object{"type": "string"} }
 
 func content(media string, schema object) object { return object{media: object{"schema": schema}} }
 
-// openapi serves the OpenAPI 3.1 document. It is generated from the route table, so it cannot drift
-// from the implementation.
-func (g *Gateway) openapi(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
-	paths := object{}
+// openapi serves the OpenAPI 3.1 document. It is generated from the route table and the kinds that
+// the caller may list, so it cannot drift from the implementation.
+func (g *Gateway) openapi(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+	paths, components := object{}, object{}
+	if err := json.Unmarshal([]byte(schemas), &components); err != nil {
+		return err
+	}
+	description := "A mesh in which each key is owned by one node. Calls reach the owner of their key from any node."
+	kinds, err := entityrpc.ListKinds(r.Context(), g.callerFor(r))
+	if err != nil {
+		description += " The methods of entities are missing: " + err.Error()
+	}
 	for _, rt := range g.routes() {
 		item := object{}
 		for _, method := range rt.methods {
 			item[strings.ToLower(method)] = rt.operation(method)
 		}
 		paths[rt.path] = item
+		if rt.id == "call" {
+			rt.addMethods(kinds, paths, components)
+		}
 	}
 	return writeJSON(w, object{
 		"openapi": "3.1.0",
-		"info": object{
-			"title": "meshnode", "version": "1",
-			"description": "A mesh in which each key is owned by one node. Calls reach the owner of their key from any node.",
-		},
-		"paths": paths,
+		"info":    object{"title": "meshnode", "version": "1", "description": description},
+		"paths":   paths,
 		"components": object{
-			"schemas":         json.RawMessage(schemas),
+			"schemas":         components,
 			"securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}},
 		},
 		"security": []object{{}, {"token": []string{}}},
@@ -96,7 +105,7 @@ func (rt *route) operation(method string) object {
 	responses["default"] = object{"description": "An error.", "content": content("application/problem+json", schemaRef("Problem"))}
 	op := object{"operationId": rt.id, "summary": rt.summary, "parameters": params, "responses": responses}
 	if method == http.MethodPost && rt.callsMethod() {
-		op["requestBody"] = object{"description": "The request of the method. JSON is converted to msgpack.", "content": methodBody()}
+		op["requestBody"] = object{"description": "The request of the method, which is absent if the body is empty. JSON is converted to msgpack.", "content": methodBody()}
 	}
 	switch {
 	case method == rt.methods[0]:
@@ -142,6 +151,7 @@ func (rt *route) responses(method string) object {
 		body[mediaNDJSON] = object{"schema": object{"type": "string", "description": `A streamed reply: any number of lines {"chunk": …}, and then {"reply": …} or {"error": Problem}.`}}
 		body[mediaEvents] = object{"schema": object{"type": "string", "description": "A streamed reply: any number of events chunk, and then reply or error."}}
 		all := ok(body)
+		all["200"].(object)["headers"] = object{"Mesh-Reply": object{"description": `"absent" if the method returned no value. The body is then null.`, "schema": stringSchema()}}
 		all["202"] = object{"description": "The message is stored and still pending.", "content": content("application/json", schemaRef("Accepted"))}
 		return all
 	case method == http.MethodPost:

@@ -226,6 +226,10 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			}
 			doc.validate(t, "/v1/call/{method}", "POST", a)
 		}
+		if a := l.send("POST", at+"/v1/call/note.Write?key=k", "1", bearerOf(call)...); a.StatusCode == 200 {
+			doc.validate(t, "/v1/call/note.Write", "POST", a)
+			delete(untested, "note.Write")
+		}
 		if len(untested) > 0 {
 			t.Errorf("operations without a validated success: %v", untested)
 		}

@@ -33,6 +33,7 @@ func typedCodec[T any]() rpcstate.Codec {
 	t := new(lazyCodec[T])
 	return rpcstate.Codec{
 		Custom: func() bool { c, err := t.codec(); return err != nil || !c.Plain() },
+		Schema: func() (map[string]any, error) { return types().Schema(reflect.TypeFor[T]()) },
 		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			c, err := t.codec()
 			p, _ := v.(*T) // an interceptor may have stored a value of another type

@@ -59,6 +59,8 @@ type Codec struct {
 	Decode func(b []byte) (any, error)
 	// Custom reports whether encoding or decoding may run application code, such as a marshaller.
 	Custom func() bool
+	// Schema returns the JSON Schema of the type. It is nil if Raw is set.
+	Schema func() (map[string]any, error)
 	// Raw is set if the type is []byte, which is sent unchanged instead of as msgpack.
 	Raw bool
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
@@ -76,10 +77,11 @@ const (
 // Invariant: remote has entries only for services that a host has announced, so callers cannot make
 // it grow.
 type Catalog struct {
-	node   Node
-	serve  sync.Once
-	local  sync.Map // kind name → func() Kind
-	remote sync.Map // service → *lookup
+	node    Node
+	serve   sync.Once
+	local   sync.Map // kind name → func() Kind
+	schemas sync.Map // full name of a Go method → func() (request, reply json.RawMessage)
+	remote  sync.Map // service → *lookup
 }
 
 // lookup is a request for another node's kind. kind is valid once done is closed.
@@ -101,10 +103,34 @@ func (c *Catalog) Add(name string, describe func() Kind) (err error) {
 	return err
 }
 
+// AddSchemas makes Kinds report the schemas of a Go method. They are derived on first use.
+func (c *Catalog) AddSchemas(spec *rpc.Spec) {
+	c.schemas.Store(spec.Name(), sync.OnceValues(func() (request, reply json.RawMessage) {
+		return schemaOf(rpcstate.OfSpec(spec).Request), schemaOf(rpcstate.OfSpec(spec).Reply)
+	}))
+}
+
+func schemaOf(codec rpcstate.Codec) (text json.RawMessage) {
+	if codec.Schema != nil {
+		if schema, err := codec.Schema(); err == nil {
+			text, _ = json.Marshal(schema) // it can be encoded
+		}
+	}
+	return text
+}
+
 func (c *Catalog) list(context.Context, any) (any, error) {
 	all := []Kind{}
 	for _, describe := range c.local.Range {
-		all = append(all, describe.(func() Kind)())
+		k := describe.(func() Kind)()
+		k.Methods = slices.Clone(k.Methods)
+		for i := range k.Methods {
+			m := &k.Methods[i]
+			if derive, ok := c.schemas.Load(k.Name + "." + m.Name); ok {
+				m.RequestSchema, m.ReplySchema = derive.(func() (_, _ json.RawMessage))()
+			}
+		}
+		all = append(all, k)
 	}
 	slices.SortFunc(all, func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) })
 	return &all, nil

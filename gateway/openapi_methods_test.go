@@ -1,0 +1,77 @@
+package gateway
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/jsonschema-go/jsonschema"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+)
+
+func TestSchemaReferencesStayWithinTheirComponent(t *testing.T) {
+	t.Parallel()
+	for _, c := range [][2]string{
+		{`{"$id":"http://x","$schema":"y","items":{"$ref":"#"},"maximum":9007199254740993}`, `{"items":{"$ref":"@"},"maximum":9007199254740993}`},
+		{`{"$defs":{"a/ b":{"anyOf":[true]}},"$ref":"#/$defs/a~1%20b/anyOf/0"}`, `{"$defs":{"a/ b":{"anyOf":[true]}},"$ref":"@/$defs/a~1%20b/anyOf/0"}`},
+		{`{"properties":{"$id":{},"$ref":{}}}`, `{"properties":{"$id":{},"$ref":{}}}`},
+		{`{"discriminator":{"mapping":{"a":"#"},"propertyName":"t"}}`, `{"discriminator":{"mapping":{"a":"@"},"propertyName":"t"}}`},
+		{`{"discriminator":{"mapping":{"a":"http://x"},"propertyName":"t"}}`, "null"},
+		{`{"examples":[{"$ref":"file:///etc/passwd"}]}`, "null"},
+		{`{"$ref":"#/$defs/missing"}`, "null"},
+		{`{"$ref":"#/title","title":"x"}`, "null"},
+		{`{"$ref":"#"}`, "null"},
+		{strings.Repeat(`{"not":`, 100) + "true" + strings.Repeat("}", 100), "null"},
+		{`[]`, "null"},
+		{`{`, "null"},
+	} {
+		if got := marshal(relocateSchema(json.RawMessage(c[0]), "C")); string(got) != strings.ReplaceAll(c[1], "@", "#/components/schemas/C")+"\n" {
+			t.Errorf("%s became %s; want %s", c[0], got, c[1])
+		}
+	}
+}
+
+type tree struct {
+	item
+	Size     uint8            `json:"ignored" msgpack:"size"`
+	Children []tree           `json:"children"`
+	ByName   map[string]*tree `json:"by_name"`
+	Tags     []string
+	At       time.Time
+	Data     []byte
+	Any      any
+}
+
+func TestOpenAPIDescribesEntityMethods(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		kind, host := entity.New[noteState]("note", entity.InMemory()), entity.NewHost(l.nodes[1])
+		echo := func(_ *entity.Context, _ *noteState, req *tree) (*tree, error) { return req, nil }
+		entity.NewMethod[tree, tree](kind, "{Set}").Handle(host, echo)
+		entity.NewQuery[tree, tree](kind, "Get").Handle(host, echo)
+		time.Sleep(2 * time.Second)
+		text := l.expect("GET /v1/openapi.json", 200, `the query note.Get, which changes nothing.","tags":["note"],"x-mesh-query":true`)
+		for _, once := range []string{"x-mesh-query", `schemas/note.Get.request"`, `schemas/note.-7bSet-7d.reply"`} {
+			if n := strings.Count(text.body, once); n != 1 {
+				t.Errorf("%s occurs %d times", once, n)
+			}
+		}
+		text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
+		doc := decoded[openAPIDocument](t, text)
+		const path, good = "/v1/call/note.%7BSet%7D", `{"n":1,"children":[{"size":2}],"by_name":{"a":null,"b":{}}}`
+		request, err := (&jsonschema.Schema{Ref: "#/$defs/note.Get.request", Defs: doc.Components.Schemas}).Resolve(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, body := range []string{good, `{"n":"1"}`, `{"children":[{"size":-1}]}`, `{"by_name":{"a":{"Tags":[1]}}}`} {
+			a := l.send("POST", l.urls[0]+path+"?key=k", body)
+			doc.validate(t, path, "POST", a)
+			if err := request.Validate(decoded[any](t, response{a.Response, body})); (err == nil) != (body == good) || (a.StatusCode == 200) != (body == good) {
+				t.Errorf("%s: status %d, and by its schema: %v", body, a.StatusCode, err)
+			}
+		}
+	})
+}
