@@ -47,6 +47,7 @@ func comparisons() []comparison {
 		{"builtin", "durable entities on the built-in store, versus puts to etcd", 3, 10 * s, s, runStore},
 		{"postgres", "durable entities on PostgreSQL, versus bare updates", 3, 10 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
+		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 3, 5 * s, s, runStore},
 		{"capacity", "memory, idle CPU, restart and catch-up of a full built-in store", 1, 20 * s, 2 * s, runStore},
 		{"timers", "lateness of durable timers and table sizes on PostgreSQL", 1, 120 * s, 3 * s, runStore},
 	}
@@ -54,16 +55,18 @@ func comparisons() []comparison {
 
 // options holds the command line.
 type options struct {
-	comparison      comparison
-	callers         []int
-	peers           []string
-	rounds          int
-	window          time.Duration
-	output          string
-	quick           bool
-	stored, pending int
-	profile         string
-	worker          []string
+	comparison       comparison
+	callers          []int
+	peers            []string
+	rounds           int
+	window           time.Duration
+	output           string
+	quick            bool
+	stored, pending  int
+	profile          string
+	cases            []string
+	baseline, binary string
+	worker           []string
 }
 
 func parse(args []string, usage io.Writer) (options, error) {
@@ -84,6 +87,9 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.StringSliceVar(&o.peers, "peers", nil, "calls, raw, large, builtin: the peers to measure (default all)")
 	f.IntSliceVar(&o.callers, "callers", []int{1, 64, 512}, "calls, raw, large: numbers of concurrent callers")
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
+	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor (default all)")
+	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps: a commit, a source directory in which you have built ./meshnode, or none")
+	f.StringVar(&o.binary, "binary", "", "apps, restate: use this `file` instead of building meshnode from this tree")
 	f.IntVar(&o.stored, "stored", 0, "capacity: entities to store (default 10,000,000)")
 	f.IntVar(&o.pending, "pending", 0, "timers: pending timers (default 1,000,000)")
 	f.StringArrayVar(&o.worker, "worker", nil, "run as a node with a store: its name, address, seed, and database or directory")

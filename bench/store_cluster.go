@@ -87,18 +87,22 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 			panic(p)
 		}
 	}()
-	if o.comparison.name == "builtin" {
+	switch o.comparison.name {
+	case "builtin":
 		c.runBuiltin(ctx, o, stdout)
-		return nil
-	}
-	if o.comparison.name == "restate" {
+	case "restate":
 		c.runRestate(ctx, o, stdout)
-		return nil
-	}
-	if o.comparison.name == "capacity" {
+	case "apps":
+		c.runApps(ctx, o, stdout)
+	case "capacity":
 		c.runCapacity(ctx, o, stdout)
-		return nil
+	default:
+		c.runOnPostgres(ctx, o, stdout)
 	}
+	return nil
+}
+
+func (c *storeCluster) runOnPostgres(ctx context.Context, o options, stdout io.Writer) {
 	c.db = pgtest.Start(c)
 	c.start(ctx)
 	fmt.Fprintf(stdout, "PostgreSQL %s, fsync %s; %d node processes, %d entities with states of %d bytes\n",
@@ -108,7 +112,6 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 	} else {
 		c.runTimers(ctx, o, stdout)
 	}
-	return nil
 }
 
 // start starts three workers and the observer, and creates the entities.

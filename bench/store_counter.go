@@ -25,8 +25,12 @@ const (
 
 // counterService is a running cluster that serves a counter over HTTP.
 type counterService struct {
-	urls []string
-	path string // of the method Add, with a verb for the key's number
+	urls  []string
+	path  string // of the method Add, with a verb for the key's number
+	nodes []int  // the process ids of meshnode
+	// idle holds the unused connections. Callers take them in turn, so that a single caller does not
+	// depend on which node leads.
+	idle chan *counterConn
 	// acknowledged is the expected count of each key.
 	acknowledged [counterKeys]atomic.Int64
 }
@@ -75,49 +79,66 @@ func (c *storeCluster) awaitPost(ctx context.Context, url, path, body string) {
 	}
 }
 
-// measureCounter warms a service up, and measures all connections and then one caller. That caller
-// uses the connections in turn, so it does not depend on which node leads. during runs beside the
-// first measurement. In the end, each counter must equal its acknowledged calls.
-func (c *storeCluster) measureCounter(ctx context.Context, s *counterService, window time.Duration, during func() error) (many, single updateRun) {
+// connect waits until a service answers, and opens its connections.
+func (c *storeCluster) connect(ctx context.Context, s *counterService) {
 	for key := range 100 { // reaches all partitions
 		c.awaitPost(ctx, s.urls[key%len(s.urls)], fmt.Sprintf(s.path, key), `{"n":0}`)
 	}
-	idle := make(chan *counterConn, counterConnections)
+	s.idle = make(chan *counterConn, counterConnections)
 	for i := range counterConnections {
 		conn, err := dialCounter(ctx, s.urls[i%len(s.urls)])
 		c.check(err)
-		defer conn.Close()
-		idle <- conn
+		c.Cleanup(func() { _ = conn.Close() })
+		s.idle <- conn
 	}
-	add := func(key int, body string) (string, error) {
-		conn := <-idle
-		defer func() { idle <- conn }()
-		return conn.post(fmt.Sprintf(s.path, key), body)
-	}
-	load := func(callers int) updateRun {
-		began := time.Now()
-		h := c.closedLoop(ctx, callers, window, func(ctx context.Context) error {
-			key := randomIndex(counterKeys)
-			_, err := add(key, `{"n":1}`)
-			s.acknowledged[key].Add(1)
-			return errors.Join(err, ctx.Err())
-		})
-		return updateRun{rate: float64(h.total) / time.Since(began).Seconds(), p50: h.quantile(0.5), p99: h.quantile(0.99)}
-	}
-	load(counterConnections) // Node.js compiles its hot code
+}
+
+func (s *counterService) post(path string, key int, body string) (string, error) {
+	conn := <-s.idle
+	defer func() { s.idle <- conn }()
+	return conn.post(fmt.Sprintf(path, key), body)
+}
+
+func (s *counterService) increment(key int) error {
+	_, err := s.post(s.path, key, `{"n":1}`)
+	s.acknowledged[key].Add(1)
+	return err
+}
+
+// loadCounters increments random counters, numbered below keys, in a closed loop.
+func (c *storeCluster) loadCounters(ctx context.Context, s *counterService, callers, keys int, window time.Duration) updateRun {
+	began := time.Now()
+	h := c.closedLoop(ctx, callers, window, func(ctx context.Context) error {
+		return errors.Join(s.increment(randomIndex(keys)), ctx.Err())
+	})
+	return updateRun{rate: float64(h.total) / time.Since(began).Seconds(), p50: h.quantile(0.5), p99: h.quantile(0.99), updates: int64(h.total)}
+}
+
+// verify checks that each counter equals its acknowledged calls.
+func (s *counterService) verify() error {
 	var g errgroup.Group
 	g.SetLimit(counterConnections)
-	g.Go(during)
-	many, single = load(counterConnections), load(1)
 	for key := range counterKeys {
 		g.Go(func() error {
-			count, err := add(key, `{"n":0}`)
+			count, err := s.post(s.path, key, `{"n":0}`)
 			if want := s.acknowledged[key].Load(); err == nil && count != strconv.FormatInt(want, 10) {
 				err = fmt.Errorf("%s: %d calls were acknowledged, but the count is %s", fmt.Sprintf(s.path, key), want, count)
 			}
 			return err
 		})
 	}
-	c.check(g.Wait())
+	return g.Wait()
+}
+
+// measureCounter warms a service up, and measures all connections and then one caller. during runs
+// beside the first measurement.
+func (c *storeCluster) measureCounter(ctx context.Context, s *counterService, window time.Duration, during func() error) (many, single updateRun) {
+	c.connect(ctx, s)
+	load := func(callers int) updateRun { return c.loadCounters(ctx, s, callers, counterKeys, window) }
+	load(counterConnections) // Node.js compiles its hot code
+	var g errgroup.Group
+	g.Go(during)
+	many, single = load(counterConnections), load(1)
+	c.check(errors.Join(g.Wait(), s.verify()))
 	return many, single
 }

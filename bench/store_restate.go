@@ -6,16 +6,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 const restateVersion, restateSDKVersion = "1.8.1", "1.17.2"
@@ -24,14 +20,14 @@ const restateVersion, restateSDKVersion = "1.8.1", "1.17.2"
 // the two clusters exists at a time, so that neither pays for the other's background work.
 type restateComparison struct {
 	*storeCluster
-	packages string // the directory with node_modules and both apps
-	daemon   string
+	packages string // the directory with Restate and its app
+	meshnode build
 }
 
 // runRestate compares the two. The working directory must be this package's.
 func (c *storeCluster) runRestate(ctx context.Context, o options, out io.Writer) {
 	c.makeDir()
-	r := &restateComparison{storeCluster: c, daemon: filepath.Join(c.dir, "meshnode")}
+	r := &restateComparison{storeCluster: c, meshnode: c.buildTree(ctx, "current", "..", o.binary)}
 	r.install(ctx)
 	fmt.Fprintf(out, "Restate %s with its SDK %s, Node.js %s; three nodes and three copies in %s, %d counters\n",
 		restateVersion, restateSDKVersion, strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version"))), os.TempDir(), counterKeys)
@@ -53,119 +49,23 @@ func (c *storeCluster) runRestate(ctx context.Context, o options, out io.Writer)
 	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most 0.33)\n", rounds.median(func(r []updateRun) float64 { return float64(r[1].p50) / float64(r[3].p50) }))
 }
 
-// install builds the daemon and the SDK, and installs Restate in the user's cache directory.
+// install installs Restate in the user's cache directory.
 func (r *restateComparison) install(ctx context.Context) {
 	cache, err := os.UserCacheDir()
 	r.check(err)
 	r.packages = filepath.Join(cache, "meshnode-bench", "restate-"+restateVersion+"-"+restateSDKVersion)
 	r.check(os.MkdirAll(r.packages, 0o755))
-	fmt.Fprintln(r.stderr, "building meshnode and its SDK, and installing Restate in", r.packages)
-	r.output(exec.CommandContext(ctx, "go", "build", "-C", "..", "-o", r.daemon, "./cmd/meshnode"))
-	npm := func(args ...string) { // Restate's install script reports to an analytics service
-		r.output(exec.CommandContext(ctx, "npm", append(args, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")...))
-	}
-	npm("install", "--prefix", r.packages, "@restatedev/restate-server@"+restateVersion, "@restatedev/restate-sdk@"+restateSDKVersion)
-	sdk := filepath.Join(r.packages, "node_modules", "meshnode")
-	r.check(os.RemoveAll(sdk))
-	r.check(os.CopyFS(filepath.Join(sdk, "src"), os.DirFS("../sdk/typescript/src")))
-	for _, name := range []string{"package.json", "package-lock.json", "tsconfig.json"} {
-		r.copyFile("../sdk/typescript/"+name, filepath.Join(sdk, name))
-	}
-	npm("ci", "--prefix", sdk)
-	npm("run", "build", "--prefix", sdk)
-	r.copyFile("../examples/counter/counter.mjs", filepath.Join(r.packages, "meshnode.mjs"))
+	fmt.Fprintln(r.stderr, "installing Restate in", r.packages)
+	r.npm(ctx, "install", "--prefix", r.packages, "@restatedev/restate-server@"+restateVersion, "@restatedev/restate-sdk@"+restateSDKVersion)
 	r.copyFile("restate/counter.mjs", filepath.Join(r.packages, "restate.mjs"))
 }
 
-func (r *restateComparison) copyFile(from, to string) {
-	content, err := os.ReadFile(from)
-	r.check(err)
-	r.check(os.WriteFile(to, content, 0o600))
-}
-
-// newCluster returns an empty directory. stop deletes it, and kills the processes started since.
-func (r *restateComparison) newCluster() (dir string, stop func()) {
-	dir, err := os.MkdirTemp(r.dir, "")
-	r.check(err)
-	before := len(r.cleanups)
-	return dir, func() {
-		for _, f := range slices.Backward(r.cleanups[before:]) {
-			f()
-		}
-		r.cleanups = r.cleanups[:before]
-		_ = os.RemoveAll(dir) // otherwise it goes with r.dir
-	}
-}
-
-// startServer starts a process with additional environment variables, and logs its output.
-func (r *restateComparison) startServer(env []string, program string, args ...string) {
-	cmd := exec.Command(program, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), r.stderr, r.stderr
-	r.check(cmd.Start())
-	r.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-}
-
-func hostOf(url string) string { return strings.TrimPrefix(url, "http://") }
-
-// measureMeshnode runs nodes with default settings, each with its own app.
 func (r *restateComparison) measureMeshnode(ctx context.Context, window time.Duration) []updateRun {
 	dir, stop := r.newCluster()
 	defer stop()
-	urls := r.freeURLs(6)
-	s := &counterService{urls: urls[3:], path: "/v1/call/counter.Add?key=key-%d"}
-	for i, url := range s.urls {
-		name := fmt.Sprint("node-", i+1)
-		r.startServer(nil, r.daemon, "run", "--name", name, "--bind", hostOf(urls[i]), "--join", hostOf(urls[0]), "--bootstrap-expect", "3",
-			"--http", hostOf(url), "--store", "builtin", "--data-dir", filepath.Join(dir, name), "--log-level", "error", "--pprof",
-			"--", "node", filepath.Join(r.packages, "meshnode.mjs"))
-	}
-	ready, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	for _, url := range s.urls {
-		for download(ready, url+"/readyz", io.Discard) != nil {
-			r.sleep(ready, 100*time.Millisecond)
-		}
-	}
-	r.output(exec.CommandContext(ready, r.daemon, "store", "init", "--addr", hostOf(urls[0])))
-	many, single := r.measureCounter(ctx, s, window, func() error { return r.profileNodes(ctx, s.urls, window) })
+	s := r.startDaemons(ctx, r.meshnode, counterApp{}, dir)
+	many, single := r.measureCounter(ctx, s, window, func() error { return r.profileNodes(ctx, "many", s.urls, window) })
 	return []updateRun{many, single}
-}
-
-// profileNodes writes a CPU profile of each node, if --profile is set.
-func (r *restateComparison) profileNodes(ctx context.Context, urls []string, window time.Duration) error {
-	if r.profiles == "" {
-		return nil
-	}
-	var g errgroup.Group
-	for i, url := range urls {
-		g.Go(func() error {
-			_ = os.MkdirAll(r.profiles, 0o755) // if it fails, so does Create
-			f, err := os.Create(filepath.Join(r.profiles, fmt.Sprintf("many-node-%d.pprof", i+1)))
-			if err != nil {
-				return err
-			}
-			defer f.Close()
-			return download(ctx, fmt.Sprint(url, "/debug/pprof/profile?seconds=", max(int(window.Seconds()), 1)), f)
-		})
-	}
-	return g.Wait()
-}
-
-func download(ctx context.Context, url string, to io.Writer) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s: %s", url, resp.Status)
-	}
-	_, err = io.Copy(to, resp.Body)
-	return err
 }
 
 // measureRestate runs nodes with restate/restate.toml, and one app for all of them.

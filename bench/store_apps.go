@@ -1,0 +1,199 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// largeStateItems is the number of objects, of 52 bytes each, in a state of 1 MB.
+const largeStateItems = 19_300
+
+// appCase is one load of the comparison "apps".
+type appCase struct {
+	name, title   string
+	app           counterApp
+	callers, keys int
+	large         bool // key 0 has a large state
+	neighbors     int  // busy entities with large states, in the process of key 0
+}
+
+func appCases() []appCase {
+	const many = counterConnections
+	return []appCase{
+		{name: "durable", title: "1,000 keys, 64 connections", callers: many, keys: counterKeys},
+		{name: "hot", title: "one durable key, 64 connections", callers: many, keys: 1},
+		{name: "memory", title: "1,000 keys, 64 connections", app: counterApp{inMemory: true}, callers: many, keys: counterKeys},
+		{name: "large-node", title: "one caller writes to 1 MB of durable state", callers: 1, keys: 1, large: true},
+		{name: "large-python", title: "one caller writes to 1 MB of durable state", app: counterApp{python: true}, callers: 1, keys: 1, large: true},
+		{name: "neighbor", title: "a tiny entity in a process with four busy ones of 1 MB", callers: 1, keys: 1, neighbors: 4},
+	}
+}
+
+// appRun holds the columns of writeAppTable for one measurement.
+type appRun [6]float64
+
+// runApps compares this tree with the baseline. Each measurement has a new cluster to itself.
+func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
+	cases, err := pick(appCases(), o.cases, func(a appCase) string { return a.name })
+	c.check(err)
+	c.makeDir()
+	builds := []build{c.buildTree(ctx, "current", "..", o.binary)}
+	if o.baseline != "none" {
+		builds = append(builds, c.buildBaseline(ctx, o.baseline))
+	}
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // spinning threads would take CPU from the nodes
+	fmt.Fprintf(out, "three nodes in %s; baseline %s; medians (and ranges) of %s of %v; CPU is per call\n", os.TempDir(), o.baseline, roundsText(o.rounds), o.window)
+	for _, a := range cases {
+		runs := make([][]appRun, len(builds))
+		for round := range o.rounds {
+			for turn := range builds {
+				i := (turn + round) % len(builds)
+				runs[i] = append(runs[i], c.measureApp(ctx, builds[i], a, o.window))
+			}
+		}
+		fmt.Fprintf(out, "\n%s: %s\n", a.name, a.title)
+		c.check(writeAppTable(out, runs))
+	}
+}
+
+// buildBaseline takes a commit, or a source directory that contains its daemon.
+func (c *storeCluster) buildBaseline(ctx context.Context, baseline string) build {
+	daemon := filepath.Join(baseline, "meshnode")
+	if _, err := os.Stat(daemon); err == nil {
+		return c.buildTree(ctx, "baseline", baseline, daemon)
+	}
+	archive := filepath.Join(c.dir, "source.tar")
+	c.output(exec.CommandContext(ctx, "git", "-C", "..", "archive", "--prefix", "source/", "-o", archive, baseline))
+	c.output(exec.CommandContext(ctx, "tar", "-C", c.dir, "-xf", archive))
+	return c.buildTree(ctx, "baseline", filepath.Join(c.dir, "source"), "")
+}
+
+func (c *storeCluster) measureApp(ctx context.Context, b build, a appCase, window time.Duration) appRun {
+	dir, stop := c.newCluster()
+	defer stop()
+	s := c.startDaemons(ctx, b, a.app, dir)
+	if a.neighbors > 0 {
+		s.path += "&timeout=1m" // a slow build should show as latency, and not fail
+	}
+	c.connect(ctx, s)
+	if a.large {
+		c.callCounter(s, "Fill", 0, largeStateItems)
+	}
+	var g errgroup.Group
+	measuring, finish := context.WithCancel(ctx)
+	defer finish()
+	for _, key := range c.createNeighbors(s, a.neighbors) {
+		g.Go(func() (err error) {
+			for err == nil && measuring.Err() == nil {
+				err = s.increment(key)
+			}
+			return err
+		})
+	}
+	c.loadCounters(ctx, s, a.callers, a.keys, window) // Node.js compiles its hot code
+	g.Go(func() error { return c.profileNodes(ctx, a.name+"-"+b.name, s.urls, window) })
+	before := cpuTimes(s.nodes)
+	r := c.loadCounters(ctx, s, a.callers, a.keys, window)
+	run := appRun{r.rate, micros(r.p50) / 1000, micros(r.p99) / 1000}
+	if a.neighbors == 0 { // otherwise the CPU time is mostly theirs
+		for i, after := range cpuTimes(s.nodes) {
+			run[3+i] = micros(after-before[i]) / float64(r.updates)
+		}
+	}
+	finish()
+	c.check(g.Wait())
+	c.check(s.verify())
+	return run
+}
+
+func (c *storeCluster) callCounter(s *counterService, method string, key, request int) string {
+	reply, err := s.post(strings.Replace(s.path, "Add", method, 1), key, strconv.Itoa(request))
+	c.check(err)
+	return reply
+}
+
+// createNeighbors gives a large state to n keys that share the process of key 0.
+func (c *storeCluster) createNeighbors(s *counterService, n int) (keys []int) {
+	for key := 1; len(keys) < n; key++ {
+		if c.callCounter(s, "Pid", key, 0) == c.callCounter(s, "Pid", 0, 0) {
+			c.callCounter(s, "Fill", key, largeStateItems)
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// cpuTimes returns the CPU time of the nodes, of their descendants and of this process. The first two
+// are known only on Linux.
+func cpuTimes(nodes []int) (times [3]time.Duration) {
+	const parent, user, system, tick = 1, 11, 12, 10 * time.Millisecond // fields after the command's name
+	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+	number := func(text string) int { n, _ := strconv.Atoi(text); return n }
+	parents, used := map[int]int{}, map[int]time.Duration{}
+	for _, path := range paths {
+		stat, _ := os.ReadFile(path)
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) <= system {
+			continue // it has exited
+		}
+		pid := number(filepath.Base(filepath.Dir(path)))
+		parents[pid], used[pid] = number(fields[parent]), time.Duration(number(fields[user])+number(fields[system]))*tick
+	}
+	for pid, cpu := range used {
+		for ancestor, group := pid, 0; ancestor != 0; ancestor, group = parents[ancestor], 1 {
+			if slices.Contains(nodes, ancestor) {
+				times[group] += cpu
+			}
+		}
+	}
+	times[2], _ = cpuTime()
+	return times
+}
+
+// writeAppTable prints the rounds of this tree and, if it has run, those of the baseline and their ratios.
+func writeAppTable(out io.Writer, runs [][]appRun) error {
+	lines := [][]string{{"", "calls/s", "p50, ms", "p99, ms", "nodes, µs", "apps, µs", "load, µs"}}
+	add := func(name string, value func(round, column int) float64) {
+		line := []string{name}
+		for column := range len(appRun{}) {
+			var values []float64
+			for round := range runs[0] {
+				values = append(values, value(round, column))
+			}
+			text := short(median(values))
+			if column < 2 && len(values) > 1 {
+				text += fmt.Sprintf(" (%s to %s)", short(slices.Min(values)), short(slices.Max(values)))
+			}
+			line = append(line, text)
+		}
+		lines = append(lines, line)
+	}
+	add("current", func(round, column int) float64 { return runs[0][round][column] })
+	if len(runs) > 1 {
+		add("baseline", func(round, column int) float64 { return runs[1][round][column] })
+		add("ratio", func(round, column int) float64 {
+			if baseline := runs[1][round][column]; baseline > 0 {
+				return runs[0][round][column] / baseline
+			}
+			return 0
+		})
+	}
+	var b bytes.Buffer
+	align(&b, lines)
+	_, err := b.WriteTo(out)
+	return err
+}

@@ -1,0 +1,153 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// build is one version of meshnode and its SDKs.
+type build struct {
+	name, daemon string
+	apps         string // a copy of the directory apps, with both SDKs installed in it
+}
+
+// buildTree builds the SDKs of a source tree, and its daemon unless one is given. The working
+// directory must be this package's.
+func (c *storeCluster) buildTree(ctx context.Context, name, tree, daemon string) build {
+	fmt.Fprintln(c.stderr, "building", name)
+	b := build{name, daemon, filepath.Join(c.dir, name)}
+	c.check(os.CopyFS(b.apps, os.DirFS("apps")))
+	if daemon == "" {
+		b.daemon = filepath.Join(b.apps, "daemon")
+		c.output(exec.CommandContext(ctx, "go", "build", "-C", tree, "-o", b.daemon, "./cmd/meshnode"))
+	}
+	c.check(os.CopyFS(filepath.Join(b.apps, "meshnode"), os.DirFS(filepath.Join(tree, "sdk/python/meshnode"))))
+	source, sdk := filepath.Join(tree, "sdk/typescript"), filepath.Join(b.apps, "node_modules/meshnode")
+	c.check(os.CopyFS(filepath.Join(sdk, "src"), os.DirFS(filepath.Join(source, "src"))))
+	for _, name := range []string{"package.json", "package-lock.json", "tsconfig.json"} {
+		c.copyFile(filepath.Join(source, name), filepath.Join(sdk, name))
+	}
+	c.npm(ctx, "ci", "--prefix", sdk)
+	c.npm(ctx, "run", "build", "--prefix", sdk)
+	return b
+}
+
+// npm runs no install scripts, because Restate's reports to an analytics service.
+func (c *storeCluster) npm(ctx context.Context, args ...string) {
+	c.output(exec.CommandContext(ctx, "npm", append(args, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")...))
+}
+
+// counterApp selects the counter's language and storage. The zero value is durable, in Node.js.
+type counterApp struct{ python, inMemory bool }
+
+// startDaemons starts three nodes with default settings, each with its own app.
+func (c *storeCluster) startDaemons(ctx context.Context, b build, app counterApp, dir string) *counterService {
+	urls := c.freeURLs(6)
+	s := &counterService{urls: urls[3:], path: "/v1/call/counter.Add?key=key-%d"}
+	command := []string{"--", "node", filepath.Join(b.apps, "counter.mjs")}
+	if app.python {
+		command = []string{"--", "python3", filepath.Join(b.apps, "counter.py")}
+	}
+	for i, url := range s.urls {
+		name, storage := fmt.Sprint("node-", i+1), "memory"
+		args := []string{
+			"run", "--name", name, "--bind", hostOf(urls[i]), "--join", hostOf(urls[0]), "--bootstrap-expect", "3",
+			"--http", hostOf(url), "--log-level", "error", "--pprof",
+		}
+		if !app.inMemory {
+			args, storage = append(args, "--store", "builtin", "--data-dir", filepath.Join(dir, name)), "durable"
+		}
+		s.nodes = append(s.nodes, c.startServer([]string{"STORAGE=" + storage}, b.daemon, append(args, command...)...))
+	}
+	ready, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for _, url := range s.urls {
+		for download(ready, url+"/readyz", io.Discard) != nil {
+			c.sleep(ready, 100*time.Millisecond)
+		}
+	}
+	if !app.inMemory {
+		c.output(exec.CommandContext(ready, b.daemon, "store", "init", "--addr", hostOf(urls[0])))
+	}
+	return s
+}
+
+func (c *storeCluster) copyFile(from, to string) {
+	content, err := os.ReadFile(from)
+	c.check(err)
+	c.check(os.WriteFile(to, content, 0o600))
+}
+
+// newCluster returns an empty directory. stop deletes it, and kills the processes started since.
+func (c *storeCluster) newCluster() (dir string, stop func()) {
+	dir, err := os.MkdirTemp(c.dir, "")
+	c.check(err)
+	before := len(c.cleanups)
+	return dir, func() {
+		for _, f := range slices.Backward(c.cleanups[before:]) {
+			f()
+		}
+		c.cleanups = c.cleanups[:before]
+		_ = os.RemoveAll(dir) // otherwise it goes with c.dir
+	}
+}
+
+// startServer starts a process with additional environment variables, and logs its output.
+func (c *storeCluster) startServer(env []string, program string, args ...string) (pid int) {
+	cmd := exec.Command(program, args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), c.stderr, c.stderr
+	c.check(cmd.Start())
+	c.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	return cmd.Process.Pid
+}
+
+func hostOf(url string) string { return strings.TrimPrefix(url, "http://") }
+
+// profileNodes writes a CPU profile of each node, if --profile is set.
+func (c *storeCluster) profileNodes(ctx context.Context, phase string, urls []string, window time.Duration) error {
+	if c.profiles == "" {
+		return nil
+	}
+	var g errgroup.Group
+	for i, url := range urls {
+		g.Go(func() error {
+			_ = os.MkdirAll(c.profiles, 0o755) // if it fails, so does Create
+			f, err := os.Create(filepath.Join(c.profiles, fmt.Sprintf("%s-node-%d.pprof", phase, i+1)))
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			return download(ctx, fmt.Sprint(url, "/debug/pprof/profile?seconds=", max(int(window.Seconds()), 1)), f)
+		})
+	}
+	return g.Wait()
+}
+
+func download(ctx context.Context, url string, to io.Writer) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET %s: %s", url, resp.Status)
+	}
+	_, err = io.Copy(to, resp.Body)
+	return err
+}
