@@ -91,6 +91,7 @@ create_network() {
 create_credentials() {
   "$artifact" cert ca --dir "$dir/secret"
   "$artifact" keygen --out "$dir/secret/gossip.key"
+  "$artifact" keygen --out "$dir/secret/app.key"
   "$artifact" keygen | tee "$dir/secret/tokens" "$dir/secret/password"
 } >/dev/null
 

@@ -19,3 +19,5 @@ data-dir: /var/lib/meshnode
 # Durable kinds need a store. Once all nodes run, create it with "meshnode store init --nodes N".
 #store: builtin
 #command: [python3, /opt/shop/app.py]
+# An SDK app can run as several processes, to use more cores.
+#app-workers: 4

@@ -4,14 +4,16 @@ imagePullSecrets: []
 replicas: 3
 
 # Required: a Secret with gossip.key, tokens (for --http-token) and, unless you set tls.csi, ca.crt and ca.key.
+# An SDK app in app.image also needs app.key, of at least 16 characters.
 secret: ""
 
 app:
-  # The app's image, which runs as a second container and must listen on $PORT.
+  # The app's image, which runs as a second container.
   image: ""
   # The app's command. Without app.image, the node runs it in its own container.
   command: []
-  port: 3000
+  # Only for an app.image without an SDK: the HTTP port that it listens on, and receives as $PORT.
+  port: 0
   env: []
   resources: {}
 

@@ -1,6 +1,7 @@
 image: localhost/meshnode:local
 secret: mesh
 replicas: 5
+app: {image: localhost/web:local, port: 3000}
 store:
   builtin: {replicas: 5, storageClass: ssd}
 tls:

@@ -41,6 +41,12 @@ env:
   - {name: MESHNODE_TLS_KEY, value: /tls/{{ if $csi }}tls{{ else }}$(POD_NAME){{ end }}.key}
 {{- end }}
 
+{{/* The variables with which an SDK app in its own container connects to the node. Both need them. */}}
+{{- define "meshnode.appConnection" -}}
+- {name: MESHNODE_APP_SOCKET, value: "127.0.0.1:7190"}
+- {name: MESHNODE_APP_SECRET, valueFrom: {secretKeyRef: {name: {{ quote .Values.secret }}, key: app.key}}}
+{{- end }}
+
 {{/* A container that issues the pod's certificates. No other mounts the CA's key. The caller appends to args. */}}
 {{- define "meshnode.issuer" -}}
 {{ include "meshnode.container" . }}

@@ -86,7 +86,16 @@ spec:
           restartPolicy: Always
           image: {{ quote $app.image }}
           command: {{ toJson $app.command }}
-          env: {{ prepend $app.env (dict "name" "PORT" "value" (toString $app.port)) | toJson }}
+          env:
+            - {name: MESHNODE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- if $app.port }}
+            - {name: PORT, value: {{ quote $app.port }}}
+            {{- else }}
+            {{- include "meshnode.appConnection" . | nindent 12 }}
+            {{- end }}
+            {{- range $app.env }}
+            - {{ toJson . }}
+            {{- end }}
           resources: {{ toJson $app.resources }}
           {{- include "meshnode.restricted" . | nindent 10 }}
           volumeMounts:
@@ -102,6 +111,8 @@ spec:
             {{- range $app.env }}
             - {{ toJson . }}
             {{- end }}
+            {{- else if not $app.port }}
+            {{- include "meshnode.appConnection" . | nindent 12 }}
             {{- end }}
           args:
             - run
@@ -133,9 +144,9 @@ spec:
             - --store-password-file=/postgres/password
             {{- end }}
             {{- end }}
-            {{- if $app.image }}
+            {{- if and $app.image $app.port }}
             - --app=http://127.0.0.1:{{ $app.port }}
-            {{- else if $app.command }}
+            {{- else if and $app.command (not $app.image) }}
             {{- prepend $app.command "--" | toYaml | nindent 12 }}
             {{- end }}
           ports:
