@@ -169,7 +169,8 @@ run_sdk() {
   "$python" -m pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$dir" ./sdk/python
   "$python" -m pip install --quiet --no-index --root-user-action ignore --target "$dir/site" "$dir"/meshnode-*.whl
   test -f "$dir/site/meshnode/py.typed"
-  cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/assistant "$dir"
+  ln -s "$work/typescript/node_modules/zod" "$dir/node_modules"
+  cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,jobs} "$dir"
   PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk 5m '^TestSDK' -test.parallel 4
 }
 

@@ -1,15 +1,31 @@
 // The conformance app in JavaScript. See README.md.
 import { setTimeout as sleep } from "node:timers/promises";
-import { entity, EntityError } from "meshnode";
+import { Client, entity, EntityError } from "meshnode";
 import { serve } from "meshnode/node";
+import { z } from "zod";
 
-const canceled = new Set();
+const interrupted = new Set();
 const cyclic = [];
 cyclic.push(cyclic);
 const invalid = {
   binary: new Uint8Array(1), nan: NaN, infinity: Infinity, set: new Set(), date: new Date(), instance: new (class Point {})(),
   key: new Map([[1, 2]]), surrogate: "\ud800", integer: 2n ** 64n, cycle: cyclic, function: () => {},
 };
+const effects = {
+  state: (ctx) => void (ctx.state.value = 1),
+  send: (ctx) => ctx.send("probe.Get", "k"),
+  publish: (ctx) => ctx.publish(1),
+  timer: (ctx) => ctx.setTimer("t", "Get", { after: "1s" }),
+  delete: (ctx) => ctx.delete(),
+  emit: (ctx) => ctx.emit(1),
+  chunk: (ctx) => ctx.chunk(1),
+  cache: (ctx) => void (ctx.cache = 1),
+};
+
+function noteInterruption(ctx, message) {
+  interrupted.add(ctx.key);
+  console.error(message);
+}
 
 const probe = entity("probe", {
   state: { value: null },
@@ -19,11 +35,19 @@ const probe = entity("probe", {
   migrate: (state, schema) => ({ value: [schema, state] }),
   retries: { Hang: { attempts: 2, backoff: "1d" } },
   timeouts: { Hang: "300ms", Wait: "1m" },
+  requests: { Order: z.object({ items: z.array(z.object({ qty: z.int() })) }) },
+  queries: {
+    Peek: (ctx) => ctx.state.value,
+    InQuery: (ctx, effect) => effects[effect](ctx),
+    Refuse(ctx, status) {
+      throw new EntityError(status, "refused", [status]);
+    },
+  },
   methods: {
     Get: (ctx) => ctx.state.value,
     Set: (ctx, value) => (ctx.state.value = value),
     Add: (ctx, n) => (ctx.state.value = (ctx.state.value ?? 0) + n),
-    Info: (ctx) => [ctx.key, ctx.callId, ctx.version],
+    Info: (ctx) => [ctx.key, ctx.callId, ctx.caller, ctx.metadata],
     Key: (ctx) => ctx.key,
     Delete: (ctx) => ctx.delete(),
     Publish: (ctx, events) => events.forEach((event) => ctx.publish(event)),
@@ -45,12 +69,37 @@ const probe = entity("probe", {
       return chunks.length;
     },
     Hang: (ctx) => sleep(60_000, null, { signal: ctx.signal }),
-    async Wait(ctx) {
+    async Wait(ctx, label = "") {
       ctx.state.value = "uncommitted";
+      ctx.signal.addEventListener("abort", () => noteInterruption(ctx, `canceled ${label}`));
       await ctx.chunk("waiting");
-      await sleep(60_000, null, { signal: ctx.signal }).finally(() => canceled.add(ctx.key));
+      await sleep(60_000, null, { signal: ctx.signal });
     },
-    Canceled: (ctx) => canceled.has(ctx.key),
+    Interrupted: (ctx) => interrupted.has(ctx.key),
+    AwaitCanceled: () => sleep(60_000, null, { signal: AbortSignal.abort() }),
+    Default: (ctx, value = "absent") => (ctx.state.value = value),
+    Order: (ctx, { items }) => items.reduce((sum, item) => sum + item.qty, 0),
+    Version: (ctx) => ctx.committed(),
+    Ask: (ctx, { method, key, request }) => ctx.query(method, key, request),
+    Call: (ctx, { address, method, key, request }) => new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request),
+    Emit(ctx, { event, times }) {
+      for (let i = 0; i < times; i++) ctx.emit(event);
+    },
+    Cache(ctx, value) {
+      const previous = ctx.cache ?? null;
+      ctx.cache = value;
+      return [previous];
+    },
+    AfterDelete(ctx, effect) {
+      ctx.delete();
+      effects[effect](ctx);
+    },
+    Late(ctx, effect) {
+      sleep(1).then(() => effects[effect](ctx)).catch((error) => {
+        noteInterruption(ctx, `refused ${effect}`);
+        throw error;
+      });
+    },
   },
 });
 

@@ -3,17 +3,35 @@ import asyncio
 import datetime
 import math
 import os
+import sys
 import time
+from dataclasses import asdict, dataclass
 
-from meshnode import App, Entity, EntityError, serve
+from meshnode import Client, Entity, EntityError, serve
 
-canceled = set()
+interrupted = set()
 cyclic = []
 cyclic.append(cyclic)
 invalid = {
     "binary": b"x", "nan": math.nan, "infinity": math.inf, "set": set(), "date": datetime.date.min, "instance": object(),
     "key": {1: 2}, "surrogate": "\ud800", "integer": 2**64, "cycle": cyclic, "function": len,
 }
+effects = {
+    "state": lambda ctx: ctx.state.update(value=1),
+    "send": lambda ctx: ctx.send("probe.Get", "k"),
+    "publish": lambda ctx: ctx.publish(1),
+    "timer": lambda ctx: ctx.set_timer("t", "Get", after="1s"),
+    "delete": lambda ctx: ctx.delete(),
+    "emit": lambda ctx: ctx.emit(1),
+    "chunk": lambda ctx: ctx.chunk(1),
+    "cache": lambda ctx: setattr(ctx, "cache", 1),
+}
+
+
+def note_interruption(ctx, message):
+    interrupted.add(ctx.key)
+    print(message, file=sys.stderr)
+
 
 storage = {"storage": os.environ["STORAGE"]} if "STORAGE" in os.environ else {}
 probe = Entity("probe", state={"value": None}, expire="1h", schema=2, migrate=lambda state, schema: {"value": [schema, state]}, **storage)
@@ -32,24 +50,28 @@ def add(ctx, n):
     return ctx.state["value"]
 
 
-probe.method("Info")(lambda ctx: [ctx.key, ctx.call_id, ctx.version])
+probe.method("Info")(lambda ctx: [ctx.key, ctx.call_id, asdict(ctx.caller), ctx.metadata])
 probe.method("Key")(lambda ctx: ctx.key)
-probe.method("Delete")(lambda ctx: ctx.delete())
+
+
+@probe.method("Delete")
+def delete(ctx) -> None:
+    ctx.delete()
 
 
 @probe.method("Publish")
-def publish(ctx, events):
+def publish(ctx, events) -> None:
     for event in events:
         ctx.publish(event)
 
 
 @probe.method("Send")
-def send(ctx, message):
+def send(ctx, message) -> None:
     ctx.send(**{"key": ctx.key, **message})
 
 
 @probe.method("Timers")
-def timers(ctx, changes):
+def timers(ctx, changes) -> None:
     for change in changes:
         if "cancel" in change:
             ctx.cancel_timer(change["cancel"])
@@ -82,17 +104,97 @@ def hang(ctx):
 
 
 @probe.method("Wait", timeout="1m")
-async def wait(ctx):
+async def wait(ctx, label=""):
     ctx.state["value"] = "uncommitted"
-    await ctx.chunk("waiting")
     try:
+        await ctx.chunk("waiting")
         await asyncio.sleep(60)
     finally:
-        canceled.add(ctx.key)
+        note_interruption(ctx, f"canceled {label}")
 
 
-probe.method("Canceled")(lambda ctx: ctx.key in canceled)
+probe.method("Interrupted")(lambda ctx: ctx.key in interrupted)
 
-app = App(probe)
-if __name__ == "__main__":
-    serve(probe)
+
+@probe.method("AwaitCanceled")
+async def await_canceled(ctx):
+    child = asyncio.create_task(asyncio.sleep(60))
+    child.cancel()
+    await child
+
+
+@probe.method("Default")
+async def default(ctx, value="absent"):
+    return await set_value(ctx, value)
+
+
+@dataclass
+class Item:
+    qty: int
+
+
+@dataclass
+class Order:
+    items: list[Item]
+
+
+@probe.method("Order")
+def order(ctx, request: Order) -> int:
+    return sum(item.qty for item in request.items)
+
+
+@probe.method("Version")
+async def version(ctx):
+    return await ctx.committed()
+
+
+probe.method("Ask")(lambda ctx, query: ctx.query(**query))
+
+
+@probe.method("Call")
+def call(ctx, request):
+    addresses = [request.pop("address")] if "address" in request else None
+    return Client(addresses, retry_for=0).call(**request)
+
+
+@probe.method("Emit")
+async def emit(ctx, request) -> None:
+    for _ in range(request["times"]):
+        ctx.emit(request["event"])
+
+
+@probe.method("Cache")
+def cache(ctx, value):
+    previous, ctx.cache = ctx.cache, value
+    return [previous]
+
+
+@probe.method("AfterDelete")
+def after_delete(ctx, effect):
+    ctx.delete()
+    effects[effect](ctx)
+
+
+@probe.method("Late")
+async def late(ctx, effect) -> None:
+    async def task():
+        await asyncio.sleep(0.001)
+        try:
+            effects[effect](ctx)
+        except RuntimeError:
+            note_interruption(ctx, f"refused {effect}")
+            raise
+
+    asyncio.create_task(task())
+
+
+probe.query("Peek")(lambda ctx: ctx.state["value"])
+probe.query("InQuery")(lambda ctx, effect: effects[effect](ctx))
+
+
+@probe.query("Refuse")
+def refuse(ctx, status):
+    raise EntityError(status, "refused", [status])
+
+
+serve(probe)

@@ -2,13 +2,15 @@
 import { createInterface } from "node:readline";
 import { CallError, Client, parse, stringify } from "meshnode";
 
-let client, subscription;
+let client, subscription, held;
 
 async function run(step, result) {
   const { op, method, key, request, take } = step;
-  const options = { timeout: step.timeout_ms, idempotencyKey: step.idempotency_key, delay: step.delay, id: step.id };
+  const given = { timeout: step.timeout_ms, idempotencyKey: step.idempotency_key, after: step.after, delay: step.delay, id: step.id };
+  const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   if (op === "connect") {
     await subscription?.return();
+    await held?.return();
     client = new Client({ addresses: step.addresses, token: step.token, retryFor: step.retry_ms });
   } else if (op === "call") {
     result.reply = await client.call(method, key, request, options);
@@ -19,11 +21,14 @@ async function run(step, result) {
     result.chunks = [];
     for await (const chunk of stream) if (result.chunks.push(chunk) === take) return;
     result.reply = stream.reply;
+  } else if (op === "hold") {
+    held = client.stream(method, key, request, options)[Symbol.asyncIterator]();
+    result.chunks = [(await held.next()).value];
   } else {
     if (op === "subscribe") subscription = client.subscribe(step.kind, key);
     for (result.notices = []; result.notices.length < take; ) {
-      const { type, seq, data, missed } = (await subscription.next()).value;
-      result.notices.push([type, seq, data ?? missed ?? null]);
+      const { type, seq, data, missed, transient } = (await subscription.next()).value;
+      result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
     }
   }
 }
@@ -34,6 +39,7 @@ for await (const line of createInterface({ input: process.stdin })) {
     const { message, status, outcome, code, data } = error;
     result.error = error instanceof CallError ? { message, status, outcome, code: code ?? null, data: data ?? null } : { message, outcome: "local" };
   });
+  if ("reply" in result) result.absent = result.reply === undefined;
   console.log(stringify(result));
 }
 process.exit();

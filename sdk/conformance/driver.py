@@ -4,17 +4,17 @@ import sys
 
 from meshnode import CallError, Client
 
-client = subscription = None
+client = subscription = held = None
 
 
 def run(step, result):
-    global client, subscription
-    op, target = step["op"], (step.get("method"), step.get("key"), step.get("request"))
-    options = {name: step[name] for name in ("idempotency_key", "delay", "id") if name in step}
+    global client, subscription, held
+    op, target = step["op"], [step[name] for name in ("method", "key", "request") if name in step]
+    options = {name: step[name] for name in ("idempotency_key", "after", "delay", "id") if name in step}
     if "timeout_ms" in step:
         options["timeout"] = step["timeout_ms"] / 1000
     if op == "connect":
-        client, subscription = Client(step["addresses"], token=step.get("token"), retry_for=step["retry_ms"] / 1000), None
+        client, subscription, held = Client(step["addresses"], token=step.get("token"), retry_for=step["retry_ms"] / 1000), None, None
     elif op == "call":
         result["reply"] = client.call(*target, **options)
     elif op == "send":
@@ -26,11 +26,14 @@ def run(step, result):
             if len(result["chunks"]) == step.get("take"):
                 return
         result["reply"] = stream.reply
+    elif op == "hold":
+        held = iter(client.stream(*target, **options))
+        result["chunks"] = [next(held)]
     else:
         if op == "subscribe":
             subscription = client.subscribe(step["kind"], step["key"])
         notices = [next(subscription) for _ in range(step["take"])]
-        result["notices"] = [[n.type, n.seq, n.data if n.type == "event" else n.missed] for n in notices]
+        result["notices"] = [["transient " * n.transient + n.type, n.seq, n.data if n.type == "event" else n.missed] for n in notices]
 
 
 for line in sys.stdin.buffer:
@@ -41,4 +44,6 @@ for line in sys.stdin.buffer:
         result["error"] = {"message": str(e), "status": e.status, "outcome": e.outcome, "code": e.code, "data": e.data}
     except (TypeError, ValueError) as e:
         result["error"] = {"message": str(e), "outcome": "local"}
+    if "reply" in result:
+        result["absent"] = result["reply"] is None  # Python has one value for both
     print(json.dumps(result), flush=True)

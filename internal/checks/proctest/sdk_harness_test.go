@@ -84,6 +84,9 @@ func matchesJSON(want, got any) bool {
 		return math.Float64bits(w) == math.Float64bits(g)
 	case string:
 		if pattern, ok := strings.CutPrefix(want, "~"); ok {
+			if number, ok := got.(json.Number); ok {
+				got = number.String()
+			}
 			got, ok := got.(string)
 			return ok && regexp.MustCompile(pattern).MatchString(got)
 		}
@@ -179,10 +182,10 @@ func sdkAddrs(t *testing.T, n int) []string {
 }
 
 // startSDKNode starts a node on the store "memory", "builtin" or "postgres".
-func startSDKNode(t *testing.T, store string, app []string) *sdkNode {
+func startSDKNode(t *testing.T, store string, app []string, flags ...string) *sdkNode {
 	t.Helper()
 	addrs := sdkAddrs(t, 2)
-	args := []string{"--bootstrap", "--http", addrs[1]}
+	args := append([]string{"--bootstrap", "--http", addrs[1]}, flags...)
 	switch store {
 	case "memory":
 		app = inMemory(app)
@@ -205,3 +208,22 @@ func (n *sdkNode) start(t *testing.T) {
 }
 
 func (n *sdkNode) client() object { return object{"addresses": []string{n.url}} }
+
+// forEachSDK runs a test for both SDKs in parallel.
+func forEachSDK(t *testing.T, test func(t *testing.T, s sdk)) {
+	t.Parallel()
+	for _, s := range sdks {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, s)
+		})
+	}
+}
+
+const appSecret = "0123456789abcdef"
+
+// connectApp starts an app that no node supervises.
+func connectApp(t *testing.T, socket, secret string, app []string) *process {
+	t.Helper()
+	return startAppClient(t, "app", "", append([]string{"env", "MESHNODE_APP_SOCKET=" + socket, "MESHNODE_APP_SECRET=" + secret}, app...)...)
+}

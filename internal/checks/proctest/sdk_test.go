@@ -3,95 +3,22 @@
 package proctest
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
-	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // sdk/conformance/README.md describes the cases.
-
-type appCase struct {
-	Name, Method string
-	Request      any
-	Envelope     object
-	Status       int
-	Lines        []any
-}
-
-func TestSDKApp(t *testing.T) {
-	for _, s := range sdks {
-		t.Run(s.name, func(t *testing.T) {
-			addr, args := sdkAddrs(t, 1)[0], s.command(t, "conformance/app")
-			app := &process{name: "app", cmd: exec.Command(args[0], args[1:]...), log: &testkit.Log{}, done: make(chan struct{})}
-			app.cmd.Stderr, app.cmd.Env = app.log, append(os.Environ(), "PORT="+portOf(addr))
-			app.launch(t)
-			checkManifest(t, addr)
-			for _, c := range loadCases[appCase](t, "app") {
-				t.Run(c.Name, func(t *testing.T) { c.check(t, addr) })
-			}
-			must(t, app.cmd.Process.Signal(syscall.SIGTERM)) // with an idle connection open
-			if status := app.waitExit(t); status != 0 {
-				t.Errorf("exit status %d after SIGTERM", status)
-			}
-			if !strings.Contains(app.log.String(), "secret") {
-				t.Error("the app did not log its handler's exception")
-			}
-		})
-	}
-}
-
-func checkManifest(t *testing.T, addr string) {
-	t.Helper()
-	var body []byte
-	eventually(t, 20*time.Second, func() bool {
-		resp, err := http.Get("http://" + addr + "/.well-known/meshnode-entities")
-		if err != nil {
-			return false
-		}
-		defer resp.Body.Close()
-		body, err = io.ReadAll(resp.Body)
-		return err == nil
-	}, func() string { return "the app serves no manifest" })
-	for _, want := range []string{`{"kinds":[{"name":"probe","expire":"1h","storage":"durable",`, `{"name":"Get"}`, `{"name":"Hang","timeout":"300ms","attempts":2,"backoff":"1d"}`} {
-		if !bytes.Contains(body, []byte(want)) {
-			t.Errorf("the manifest lacks %s: %s", want, body)
-		}
-	}
-}
-
-func (c appCase) check(t *testing.T, addr string) {
-	envelope := object{"key": "k", "call_id": "c", "version": 0, "schema": 0, "state": nil, "request": c.Request}
-	maps.Copy(envelope, c.Envelope)
-	resp, err := http.Post("http://"+addr+"/"+c.Method, "application/json", bytes.NewReader(encodeJSON(envelope)))
-	must(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	must(t, err)
-	var lines []any
-	for line := range bytes.Lines(body) {
-		lines = append(lines, decodeExact[any](t, line))
-	}
-	streamed := resp.Header.Get("Content-Type") == "application/x-ndjson"
-	if resp.StatusCode != c.Status || !matchesJSON(c.Lines, lines) || streamed != (len(c.Lines) > 1) {
-		t.Errorf("got %d %s %s\nwant %d %s", resp.StatusCode, resp.Header.Get("Content-Type"), body, c.Status, encodeJSON(c.Lines))
-	}
-}
 
 // scriptedExchange is a request that a client must make next, and its response.
 type scriptedExchange struct {
@@ -263,37 +190,6 @@ func TestSDKThroughNode(t *testing.T) {
 			})
 		}
 		apps.Wait()
-	}
-}
-
-// A node with --proxy does not know the kind, so the SDK must reject the request.
-func TestSDKHandlersAreNotExposedByTheProxy(t *testing.T) {
-	for _, s := range sdks {
-		t.Run(s.name, func(t *testing.T) {
-			addrs := sdkAddrs(t, 2)
-			proxy := []string{"--bootstrap", "--proxy", addrs[1], "--route", "header:X-User", "--"}
-			(&sdkNode{bind: addrs[0], args: slices.Concat(proxy, inMemory(s.command(t, "conformance/app")))}).start(t)
-			const forged = `{"key": "k", "call_id": "c", "version": 0, "schema": 2, "state": {"value": 1}, "request": null}`
-			req, err := http.NewRequest(http.MethodPost, "http://"+addrs[1]+"/probe.Get", strings.NewReader(forged))
-			must(t, err)
-			req.Header.Set("X-User", "mallory")
-			req.Header.Set("Connection", "X-Forwarded-For") // asks the proxy to drop that header
-			resp, err := http.DefaultClient.Do(req)
-			must(t, err)
-			defer resp.Body.Close()
-			if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusForbidden || !bytes.Contains(body, []byte("not served through a proxy")) {
-				t.Errorf("got %d %s", resp.StatusCode, body)
-			}
-			flood, err := http.NewRequest(req.Method, req.URL.String(), strings.NewReader(forged))
-			must(t, err)
-			flood.Header["A"] = make([]string, 1100) // more than Node.js keeps
-			resp, err = http.DefaultClient.Do(flood)
-			must(t, err)
-			defer resp.Body.Close()
-			if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-				t.Errorf("with too many headers: got %d", resp.StatusCode)
-			}
-		})
 	}
 }
 

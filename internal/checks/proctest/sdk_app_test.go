@@ -1,0 +1,150 @@
+//go:build process
+
+package proctest
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// scriptedNode plays the node's side of the transcripts in sdk/conformance.
+type scriptedNode struct {
+	listener net.Listener
+	app      *process // nil after it has exited
+	logStart int      // the length of the app's log before the current case
+	conn     net.Conn
+	in       *bufio.Reader
+}
+
+func TestSDKApp(t *testing.T) {
+	forEachSDK(t, func(t *testing.T, s sdk) {
+		runTranscripts(t, s, "calls", "unix", filepath.Join(t.TempDir(), "s"))
+		runTranscripts(t, s, "connection", "tcp", sdkAddrs(t, 1)[0])
+	})
+}
+
+// runTranscripts gives each case of a file a new connection. The cases share a process until it exits.
+func runTranscripts(t *testing.T, s sdk, file, network, addr string) {
+	text, err := os.ReadFile("../../../sdk/conformance/cases/" + file + ".txt")
+	must(t, err)
+	listener, err := net.Listen(network, addr)
+	must(t, err)
+	defer listener.Close()
+	n := &scriptedNode{listener: listener}
+	for _, c := range strings.Split("\n"+string(text), "\n# ")[1:] {
+		if n.app == nil {
+			n.app = connectApp(t, addr, appSecret, append([]string{"MESHNODE_APP_WORKER=3"}, s.command(t, "conformance/app")...))
+		}
+		lines := strings.Split(strings.TrimSpace(c), "\n")
+		t.Run(lines[0], func(t *testing.T) {
+			n.logStart = len(n.app.log.String())
+			n.play(t, "disconnect", "accept", "welcome")
+			n.play(t, lines[1:]...)
+			if n.app != nil {
+				n.play(t, "quiet")
+			}
+		})
+	}
+}
+
+func (n *scriptedNode) play(t *testing.T, lines ...string) {
+	for _, line := range lines {
+		if strings.Contains(line, "$PAD") {
+			line = strings.ReplaceAll(line, "$PAD", strings.Repeat("€", 200<<10))
+		}
+		switch verb, rest, _ := strings.Cut(line, " "); verb {
+		case "<":
+			_, err := fmt.Fprintln(n.conn, completeCall(t, rest))
+			must(t, err)
+		case ">":
+			want := decodeExact[object](t, []byte(rest))
+			if got := n.read(t, rest); len(got) != len(want) || !hasMembers(want, got) || hasData(got) != hasData(want) {
+				t.Fatalf("got  %.500s\nwant %.500s", encodeJSON(got), rest)
+			}
+		case "repeat":
+			count, repeated, _ := strings.Cut(rest, " ")
+			for i := range decodeExact[int](t, []byte(count)) {
+				n.play(t, strings.ReplaceAll(repeated, "$N", strconv.Itoa(i+1)))
+			}
+		case "quiet": // the first pong may overtake a line
+			n.play(t, slices.Repeat([]string{`< {"ping":true}`, `> {"pong":true}`}, 2)...)
+		case "accept":
+			n.accept(t)
+		case "welcome":
+			n.play(t, `< {"welcome":{"protocol":1,"node":"n1"}}`)
+		case "disconnect":
+			if n.conn != nil {
+				_ = n.conn.Close()
+			}
+		case "sigterm":
+			must(t, n.app.cmd.Process.Signal(syscall.SIGTERM))
+		case "log":
+			awaitMatch(t, rest, func() string { return n.app.log.String()[n.logStart:] })
+		case "exit":
+			if status := n.app.waitExit(t); strconv.Itoa(status) != rest {
+				t.Errorf("exit status %d, want %s", status, rest)
+			}
+			n.app = nil
+		default:
+			t.Fatalf("invalid line %q", line)
+		}
+	}
+}
+
+// completeCall adds the members that a transcript's call may omit. It edits the text to keep their order.
+func completeCall(t *testing.T, line string) string {
+	call, ok := decodeExact[object](t, []byte(line))["call"].(object)
+	if ok && call["key"] == nil {
+		method := fmt.Sprintf(`"method":%q`, call["method"])
+		line = strings.Replace(line, method, method+`,"key":"k","call_id":"c","caller":{"name":"","role":"","verified":false}`, 1)
+	}
+	if ok && call["schema"] == nil {
+		line = strings.TrimSuffix(line, "}}") + `,"schema":0,"state":null}}`
+	}
+	return line
+}
+
+func (n *scriptedNode) read(t *testing.T, want string) object {
+	line, err := n.in.ReadString('\n')
+	if err != nil {
+		t.Fatalf("%v; want %.500s", err, want)
+	}
+	got := decodeExact[object](t, []byte(line))
+	if got["id"] != nil && !strings.HasPrefix(line, `{"id":`) {
+		t.Errorf("id is not the first member of %.500s", line)
+	}
+	return got
+}
+
+// accept waits for a connection, and checks its hello.
+func (n *scriptedNode) accept(t *testing.T) {
+	defer time.AfterFunc(20*time.Second, func() { _ = n.listener.Close() }).Stop()
+	conn, err := n.listener.Accept()
+	must(t, err)
+	must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	n.conn, n.in = conn, bufio.NewReader(conn)
+	hello := string(encodeJSON(n.read(t, "a hello"))) // sorts the members
+	for _, want := range []string{
+		`{"hello":{"kinds":[{"expire":"1h","methods":[`, `{"name":"Get"}`, `{"name":"Peek","query":true}`,
+		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
+		`"name":"probe","storage":"durable"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
+	} {
+		if !strings.Contains(hello, want) {
+			t.Fatalf("the hello lacks %s: %s", want, hello)
+		}
+	}
+}
+
+func hasData(line object) bool {
+	failure, _ := line["error"].(object)
+	return failure["data"] != nil
+}
