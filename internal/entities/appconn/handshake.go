@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/appproto"
@@ -39,7 +40,8 @@ func (c *conn) readHello() error {
 		return c.violation(invalidHello, "the first line is not a hello; only SDK apps connect to this socket")
 	}
 	hello := line.Hello
-	if subtle.ConstantTimeCompare([]byte(hello.Secret), []byte(c.pool.cfg.Secret)) != 1 {
+	// The node trims its own secret too. A Kubernetes Secret keeps the final newline of its file.
+	if subtle.ConstantTimeCompare([]byte(strings.TrimSpace(hello.Secret)), []byte(c.pool.cfg.Secret)) != 1 {
 		return c.violation(wrongSecret, "an app has presented a wrong secret; give it and its node the same MESHNODE_APP_SECRET")
 	}
 	c.pool.used.Store(true)
