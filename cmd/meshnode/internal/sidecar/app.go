@@ -316,6 +316,8 @@ func statusError(resp *http.Response, body []byte) error {
 	e.Message = strings.ToValidUTF8(e.Message[:min(len(e.Message), maxMessage)], "")
 	if data := fields["data"]; data != nil && (strings.Contains(kind, "problem+json") || len(fields) == 2 && fields["detail"] != nil) {
 		body = data
+	} else if delete(fields, "detail"); strings.Contains(kind, "problem+json") && len(fields) == 1 && fields["status"] != nil {
+		body = nil // it would only repeat the status and the message
 	}
 	if len(body) > 0 {
 		e.Detail, _ = jsonpack.FromJSON(body)
