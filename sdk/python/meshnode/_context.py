@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from ._codec import convert
 from ._entity import Duration, duration, present
-from ._errors import EntityError, JsonError
+from ._errors import Discarded, EntityError, JsonError
 from ._hints import cached_codec_of, export
 from ._json import ABSENT, dumps
 from ._method import Method
@@ -91,7 +91,7 @@ class Context(Generic[S]):
         """
         self._run.check_effect("ctx.set_timer", stored=True)
         if method not in self._run.entity._methods:
-            raise ValueError(f"timer {name}: {self._run.entity.kind} has no method {method}")
+            raise Discarded(f"timer {name}: {self._run.entity.kind} has no method {method}")
         if isinstance(at, datetime):
             if at.utcoffset() is None:
                 raise ValueError(f"timer {name}: at needs a time zone")
@@ -99,7 +99,7 @@ class Context(Generic[S]):
         when = present(after=duration(after), every=duration(every), at=at, cron=cron)
         if len(when) != 1:
             raise ValueError(f"timer {name}: want exactly one of after, every, at and cron")
-        text = self._deliverable(f"{self._run.entity.kind}.{method}", request)
+        text = self._deliverable(f"timer {name}", f"{self._run.entity.kind}.{method}", request)
         self._run.timers[name] = _with_request(dumps(present(name=name, method=method, zone=zone, **when), "timer"), text)
 
     def cancel_timer(self, name: str) -> None:
@@ -110,7 +110,7 @@ class Context(Generic[S]):
     def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None) -> None:
         """Send a message to a method such as "stock.Reserve" after the commit. after needs a durable kind."""
         self._run.check_effect("ctx.send")
-        text = self._deliverable(method, request)
+        text = self._deliverable(f"send[{len(self._run.messages)}]", method, request)
         self._run.messages.append(_with_request(dumps(present(method=method, key=key, after=duration(after)), "message"), text))
 
     def publish(self, event: Any) -> None:
@@ -155,13 +155,13 @@ class Context(Generic[S]):
         entity = self._run.entities.get(kind)
         return entity._methods.get(name) if entity else None
 
-    def _deliverable(self, method: str, request: Any) -> bytes | None:
+    def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
         target, (kind, _, name) = self._target(method), method.rpartition(".")
         if not kind:
-            raise ValueError(f'method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
+            raise Discarded(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
         if kind in self._run.entities and (target is None or target.is_query):
-            raise ValueError(f"{method} is a query, so calling it later has no effect" if target else f"{kind} has no method {name}")
+            raise Discarded(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
         text = _encode(target, request)
         try:
             if target:

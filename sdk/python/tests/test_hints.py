@@ -135,7 +135,7 @@ class HintsTest(unittest.TestCase):
         h.call("Send", "holder.Put")
         h.call("Send", "foreign.Put")
         self.assertEqual([message["request"] for message in h.sent], [{"qty": 2, "size": "s"}] * 2)
-        self.assertRaisesRegex(ValueError, "no method Putt", h.call, "Send", "holder.Putt")
+        self.assertRaisesRegex(RuntimeError, "no method Putt", h.call, "Send", "holder.Putt")
         self.assertRaisesRegex(JsonError, "^request.qty: want integer", h.call, "Timer")
 
     def test_announces_schemas(self) -> None:
