@@ -95,3 +95,25 @@ func TestAbsentDiffersFromNullAndEmptyObject(t *testing.T) {
 		}
 	})
 }
+
+func TestTimerKeepsAbsentRequestWhenItsKeyMoves(t *testing.T) {
+	for name, opts := range map[string][]entity.Option{"in memory": {entity.InMemory()}, "durable": nil} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, func(t *testing.T) {
+				l, shared := newHarness(t, 2, Config{}), store.NewMemory()
+				tick := entity.NewMethod[[]byte, []int](entity.New[[]int]("clock", opts...), "Tick")
+				for _, n := range l.nodes {
+					tick.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, sizes *[]int, req *[]byte) (*[]int, error) {
+						*sizes = append(*sizes, len(*req))
+						return sizes, tick.SetTimer(ctx, "t", entity.After(time.Minute), req)
+					})
+				}
+				time.Sleep(2 * time.Second)
+				owner := l.expect("POST /v1/call/clock.Tick?key=k", 200, "[0]").Header.Get("Mesh-Node")
+				l.expect("POST /v1/members/"+owner+"/drain", 204, "")
+				time.Sleep(90 * time.Second)
+				l.expect("POST /v1/call/clock.Tick?key=k", 200, "[0,0,0]")
+			})
+		})
+	}
+}

@@ -51,6 +51,7 @@ func serveTestMethods(nodes []*node.Node) {
 		rpc.NewMethod[any, []byte]("test.Raw").Handle(n, func(context.Context, *any) (*[]byte, error) {
 			return &[]byte{0xc1, 0xff}, nil
 		})
+		rpc.NewMethod[[]byte, []byte]("test.Same").Handle(n, func(_ context.Context, req *[]byte) (*[]byte, error) { return req, nil })
 		rpc.NewMethod[any, any]("test.Picky").Handle(n, func(context.Context, *any) (*any, error) {
 			if n.Name() == "n2" {
 				return nil, rpc.Errorf(rpc.PermissionDenied, "not\non \x1b[31mmy watch")
@@ -207,6 +208,12 @@ func testRequest(t *testing.T) {
 		got := clitest.Decode[struct{ Reply struct{ Got json.RawMessage } }](t, r.Stdout).Reply.Got
 		if strings.Join(strings.Fields(string(got)), "") != want {
 			t.Errorf("request %q arrived as %s; want %s", arg, got, want)
+		}
+	}
+	for arg, absent := range map[string]bool{"": true, "null": false} {
+		text := meshnode.MustRun(t, strings.Fields("call test.Same --key k -o json "+arg)...)
+		if got := clitest.Decode[answerJSON](t, text); got.Absent != absent || got.Raw || string(got.Reply) != "null" {
+			t.Errorf("the keyed request %q came back as %s", arg, text)
 		}
 	}
 }
