@@ -14,7 +14,7 @@ import (
 func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		a, b := startPair(t, Limits{})
-		for _, status := range []admin.AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2}} {
+		for _, status := range []admin.AppStatus{{Reason: "the app exited with status 1", Restarts: 2}, {Healthy: true, Restarts: 2, Processes: 1}} {
 			b.SetAppStatus(status)
 			time.Sleep(time.Second)
 			if ready, why := b.Healthy(); ready != status.Healthy || why != status.Reason {
@@ -35,7 +35,7 @@ func TestAppStatusAffectsReadinessButNotRouting(t *testing.T) {
 				t.Fatal(err)
 			}
 			value := map[bool]string{false: " 0", true: " 1"}[status.Healthy]
-			for _, want := range []string{"meshnode_ready" + value, "meshnode_app_healthy" + value, "meshnode_app_restarts_total 2"} {
+			for _, want := range []string{"meshnode_ready" + value, "meshnode_app_healthy" + value, "meshnode_app_processes" + value, "meshnode_app_restarts_total 2"} {
 				if !strings.Contains(text.String(), "\n"+want+"\n") {
 					t.Errorf("%+v: the metrics lack %q", status, want)
 				}

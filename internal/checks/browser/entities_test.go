@@ -29,11 +29,15 @@ const (
 func serveNotes(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
-		fmt.Fprint(w, `{"kinds":[{"name":"note","methods":[{"name":"Write","timeout":"2m"}]},{"name":"room"}]}`)
+		fmt.Fprint(w, `{"kinds":[{"name":"note","methods":[{"name":"Write","timeout":"2m"},{"name":"Check","query":true,"request_schema":`+orderSchema+`}]},{"name":"room"}]}`)
 		return
 	}
 	var call struct{ Request json.RawMessage }
 	_ = json.NewDecoder(r.Body).Decode(&call)
+	if strings.HasSuffix(r.URL.Path, "Check") {
+		checkOrder(w, string(call.Request))
+		return
+	}
 	fmt.Fprintf(w, `{"state":%s,"publish":[%[1]s],"timers":[{"name":"remind","every":"1h","method":"Write"}]}`, call.Request)
 }
 
@@ -106,6 +110,7 @@ func TestEntities(t *testing.T) {
 	b.shows("[data-events] li", `{"id":9007199254740993}`)
 	b.shows(".value", `"id": 9007199254740993`)
 	checkViews(t, b, "entity-", screens[:3], map[string]string{odd: "[data-timer]"})
+	callFromForm(b, odd)
 	deleteEntity(b)
 	b.checkRequests()
 }

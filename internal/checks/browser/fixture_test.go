@@ -28,6 +28,7 @@ func manyMembers(n int) *overview.Mesh {
 			Name: nameOf(i), Addr: fmt.Sprintf("10.0.%d.%d:7101", i/100, i%100+1), State: "alive", Serving: "serving",
 			Zone: fmt.Sprintf("eu-%d", i%4+1), Weight: 1, Share: 1 / float64(n), Boot: fmt.Sprint(i), AgeSeconds: 86_400 * float64(i+1) / 9,
 		}}
+		one.App = &admin.AppStatus{Healthy: true, Processes: i % 3}
 		if i%67 == 66 {
 			one.State, one.Answered, one.Calls = "suspect", false, 0
 			m.Silent, m.Agree = append(m.Silent, overview.Silent{Node: one.Name, Error: "no answer"}), false

@@ -41,6 +41,7 @@ func TestManyMembers(t *testing.T) {
 		return eval[float64](b, "window.shown")
 	})
 	t.Logf("200 members are there after %.0f ms", took)
+	b.shows("[data-member=node-3]", "2 app processes")
 	for _, view := range []string{"cluster", "events"} {
 		b.show(view, 1280, 860, "light")
 		longest := best(t, "ms for a frame of "+view, frameBound, func() float64 {

@@ -81,6 +81,10 @@ func healthLine(p *adminrpc.PingReply) string {
 	if !p.Ready {
 		return fmt.Sprintf("%s is alive but not ready: %s", p.Node, render.OneLine(p.Why))
 	}
-	return fmt.Sprintf("%s is ready: %s, %s, table %s",
+	line := fmt.Sprintf("%s is ready: %s, %s, table %s",
 		p.Node, render.Plural(p.Members, "member", "members"), render.Plural(p.Owners, "owner", "owners"), p.Fingerprint)
+	if p.App != nil && p.App.Processes > 0 {
+		line += ", " + render.Plural(p.App.Processes, "app process", "app processes")
+	}
+	return line
 }

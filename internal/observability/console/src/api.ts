@@ -10,21 +10,22 @@ export function setToken(text: string) {
 
 // Refused is the error of a request that the gateway has answered with a problem.
 export class Refused extends Error {
-  constructor(readonly status: number, text: string) {
+  constructor(readonly status: number, text: string, readonly data?: unknown, readonly outcome?: string) {
     super(text)
   }
 }
 
 async function send(path: string, init: RequestInit = {}): Promise<Response> {
   const headers: Record<string, string> = token ? { Authorization: 'Bearer ' + token } : {}
+  if (init.body !== undefined) headers['Content-Type'] = 'application/json'
   const response = await fetch(path, { ...init, headers, cache: 'no-store' })
   if (response.ok) return response
   const problem = await response.json().catch(() => ({}))
-  throw new Refused(response.status, problem.detail || `The node answered with status ${response.status}.`)
+  throw new Refused(response.status, problem.detail || `The node answered with status ${response.status}.`, problem.data, problem.outcome)
 }
 
 export const get = async <T>(path: string, signal?: AbortSignal): Promise<T> => (await send(path, { signal })).json()
-export const post = (path: string) => send(path, { method: 'POST' })
+export const post = (path: string, body?: string) => send(path, { method: 'POST', body })
 export const getText = async (path: string, signal?: AbortSignal) => (await send(path, { signal })).text()
 export const remove = (path: string) => send(path, { method: 'DELETE' })
 export const query = (values: Record<string, string>) => '?' + new URLSearchParams(values)

@@ -3,7 +3,7 @@ import { Spark } from './chart'
 import { EventList } from './events'
 import { age, byName, count, millis, percent, rate } from './format'
 import { MemberDialog } from './member'
-import { isLive, lookOf, standingOf } from './members'
+import { isLive, lookOf, processesOf, standingOf } from './members'
 import { Legend, Ring } from './ring'
 import type { State } from './state'
 import type { Member, Mesh } from './types'
@@ -185,7 +185,7 @@ function Row({ m, colour, most, zoned, open }: { m: Member; colour?: string; mos
       </th>
       <td><span class={'state ' + standing.tone} title={m.why ?? m.app?.reason}>{standing.text}</span></td>
       {zoned && <td class="roomy"><span class="cut" title={m.zone}>{m.zone || '–'}</span></td>}
-      <td class="wide"><span class="cut" title={m.version}>{m.version || '–'}</span>{m.app_version && <small class="cut" title={m.app_version}>app {m.app_version}</small>}</td>
+      <td class="wide"><span class="cut" title={m.version}>{m.version || '–'}</span>{m.app_version && <small class="cut" title={m.app_version}>app {m.app_version}</small>}{processesOf(m) && <small class="cut">{processesOf(m)}</small>}</td>
       <td class="number wide">{live ? m.weight : '–'}</td>
       <td class="number">{live ? percent(m.share) : '–'}<Bar part={live ? m.share / most.share : 0} /></td>
       <td class="number">{live ? rate(m.calls_s) : '–'}<Bar part={live ? m.calls_s / most.calls : 0} /></td>

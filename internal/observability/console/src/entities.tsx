@@ -57,7 +57,7 @@ export function Entities({ words }: { words: URLSearchParams }) {
       <div>
         {key === null
           ? <KeyList key={kind} kind={kind} initialPrefix={prefix} />
-          : <Entity key={kind + ' ' + key} kind={kind} id={key} back={linkTo({ kind, ...(prefix && { prefix }) })} />}
+          : <Entity key={kind + ' ' + key} kind={kind} id={key} methods={kinds.find((k) => k.name === kind)?.methods ?? []} back={linkTo({ kind, ...(prefix && { prefix }) })} />}
       </div>
     </div>
   )

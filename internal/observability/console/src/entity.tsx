@@ -1,11 +1,12 @@
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { follow, query, Refused, remove } from './api'
+import { Call } from './call'
 import { Confirm } from './confirm'
 import { count, day, plural, time } from './format'
 import { indent, member } from './json'
 import { Failure, useGet } from './request'
-import type { EntitySummary, EntityTimer } from './types'
+import type { EntityMethod, EntitySummary, EntityTimer } from './types'
 
 const maxState = 100_000 // characters shown
 const maxEvent = 2000 // characters shown
@@ -24,22 +25,23 @@ interface Details extends EntitySummary {
 
 const parseDetails = (text: string): Details => ({ ...JSON.parse(text), state: indent(member(text, 'state'), maxState) })
 
-export function Entity({ kind, id, back }: { kind: string; id: string; back: string }) {
+export function Entity({ kind, id, methods, back }: { kind: string; id: string; methods: EntityMethod[]; back: string }) {
   const link = <a class="back" href={back}>← Keys of {kind}</a>
   if (!addressable(id)) {
     return <section class="panel">{link}<p class="empty">A URL cannot name this key. Use <code>meshnode entity show {kind} '{id}'</code>.</p></section>
   }
-  return <Inspector path={`v1/entities/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`} kind={kind} id={id} link={link} />
+  return <Inspector path={`v1/entities/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`} kind={kind} id={id} methods={methods} link={link} />
 }
 
 // Inspector does not poll, because the node logs each request that requires the role admin.
-function Inspector({ path, kind, id, link }: { path: string; kind: string; id: string; link: ComponentChildren }) {
+function Inspector({ path, kind, id, methods, link }: { path: string; kind: string; id: string; methods: EntityMethod[]; link: ComponentChildren }) {
   const [revision, setRevision] = useState(0)
   const [asking, setAsking] = useState<{ timer?: string }>()
   const [outcome, setOutcome] = useState<string | Error>('')
   const { value: details, error } = useGet(path, parseDetails, revision)
   const missing = error instanceof Refused && error.status === 404 && !error.message.startsWith('unknown kind')
   const reload = () => setRevision((n) => n + 1)
+  const changed = () => (error instanceof Refused && error.status === 403) || reload()
   const apply = async (timer?: string) => {
     setAsking(undefined)
     try {
@@ -78,7 +80,8 @@ function Inspector({ path, kind, id, link }: { path: string; kind: string; id: s
           </Confirm>
         )}
       </section>
-      <LiveEvents path={path + '/events'} changed={() => (error instanceof Refused && error.status === 403) || reload()} />
+      {methods.length > 0 && <Call kind={kind} id={id} methods={methods} changed={changed} />}
+      <LiveEvents path={path + '/events'} changed={changed} />
     </>
   )
 }

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { post, query } from './api'
-import { isLive, standingOf } from './members'
+import { isLive, processesOf, standingOf } from './members'
 import { Failure } from './request'
 import type { Member } from './types'
 
@@ -22,7 +22,7 @@ export function MemberDialog({ member: m, closed }: { member: Member; closed: ()
   return (
     <dialog ref={dialog} class="member" aria-labelledby="member" onClose={closed}>
       <h2 id="member">{m.name}</h2>
-      <p>{[standingOf(m).text, m.version && 'meshnode ' + m.version, m.app_version && 'app ' + m.app_version].filter(Boolean).join(', ')}</p>
+      <p>{[standingOf(m).text, m.version && 'meshnode ' + m.version, m.app_version && 'app ' + m.app_version, processesOf(m)].filter(Boolean).join(', ')}</p>
       {isLive(m) && (
         <form class="buttons" onSubmit={(e) => { e.preventDefault(); change('weight' + query({ to: weight })) }}>
           <input type="number" aria-label="Weight" required min="0.1" max="100" step="any" value={weight} onInput={(e) => setWeight(e.currentTarget.value)} />

@@ -1,4 +1,4 @@
-import { byName } from './format'
+import { byName, plural } from './format'
 import type { Member } from './types'
 
 export const isLive = (m: Member) => m.state === 'alive' || m.state === 'suspect'
@@ -18,6 +18,8 @@ export function standingOf(m: Member): Standing {
   if (m.serving === 'serving') return m.why ? { text: 'not ready', tone: 'warn' } : { text: 'serving', tone: 'good' }
   return { text: m.serving || m.state, tone: 'calm' }
 }
+
+export const processesOf = (m: Member) => (m.app?.processes ? plural(m.app.processes, 'app process', 'app processes') : '')
 
 const colours = 8
 

@@ -13,7 +13,7 @@ export interface Member {
   answered: boolean
   why?: string
   app_unhealthy?: boolean
-  app?: { healthy: boolean; reason?: string; restarts: number }
+  app?: { healthy: boolean; reason?: string; restarts: number; processes?: number }
   version?: string
   app_version?: string
   calls_s: number
@@ -158,11 +158,18 @@ export interface StoreStatus {
   nodes: StoreNode[]
 }
 
+export interface EntityMethod {
+  name: string
+  query?: boolean
+  timeout_ns?: number
+  request_schema?: unknown
+}
+
 export interface Kind {
   name: string
   durable: boolean
   app: boolean
-  methods: { name: string; query?: boolean; timeout_ns?: number }[] | null
+  methods: EntityMethod[] | null
   active: number
 }
 
