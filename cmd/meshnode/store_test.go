@@ -31,7 +31,7 @@ func startSingle(t *testing.T, dir string) (*clitest.Process, expectFunc) {
 func fillStore(expect expectFunc) {
 	expect(`call mesh.Echo {"data":"hi"} --key k --send --id done`, 0, `"data":"hi"`)
 	expect(`call mesh.Explain {"service":"unknown"} --key k --send --id dead`, cli.ExitFailure, "dead letter")
-	expect("call mesh.Echo --key k --send --delay 1h --id later", 0, "later")
+	expect("call mesh.Echo --key k --send --after 1h --id later", 0, "later")
 }
 
 // wantFilled checks the calls of fillStore. The first has run on the node a.
@@ -82,7 +82,7 @@ func TestBackupAndRestore(t *testing.T) {
 	expect("store restore "+file+".cut", cli.ExitFailure, "nothing was restored")
 	expect("store backup "+file, cli.ExitFailure, "but the store is empty")
 	expect("store backup "+file+".cut", cli.ExitFailure, "it is unchanged")
-	expect("call mesh.Echo --key k --send --delay 1h --id early", 0, "early")
+	expect("call mesh.Echo --key k --send --after 1h --id early", 0, "early")
 	expect("store backup "+file, cli.ExitFailure, "is a backup of the store")
 	expect("store restore "+file, cli.ExitFailure, "--force")
 	expect("store restore --force "+file, 0, "restored 0 entities, 0 call results and 3 messages")

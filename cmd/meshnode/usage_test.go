@@ -51,7 +51,7 @@ func TestUsageErrors(t *testing.T) {
 		{"call mesh.Ping --any nearest", "invalid character 'e'", "call"},
 		{"call mesh.Ping --key k --id=", "--id has 0 bytes", "call"},
 		{"call mesh.Ping --key k --expire 1h", "--expire requires --send", "call"},
-		{"call mesh.Ping --key k --delay 1h", "--delay requires --send", "call"},
+		{"call mesh.Ping --key k --after 1h", "--after requires --send", "call"},
 		{"call mesh.Ping --key k --no-wait", "--no-wait requires --send", "call"},
 		{"call mesh.Ping --key k --send --retries 3", "--retries cannot be used with --send", "call"},
 		{"call mesh.Ping --key k --send --no-wait --timeout 1s", "use --expire to limit", "call"},

@@ -56,7 +56,7 @@ not msgpack is printed as base64, with "raw":true. An absent reply is null, with
 With --send, a message is persisted in the cluster's store before it is acknowledged,
 and delivered despite crashes: exactly once to a durable entity, and at least once to
 any other handler. The command waits up to --timeout for the result. With --no-wait or
---delay it prints the message's id and exits.
+--after it prints the message's id and exits.
 
 With -o json the output is {"node","reply","elapsed_us"}, with the latency measured
 by the node at --addr. With --all it is an array of these (one per line in text
@@ -70,7 +70,7 @@ const callExample = `  meshnode call mesh.Ping --any
   meshnode call mesh.Echo '{"data":"hello"}' --key alice
   meshnode call mesh.Echo '{"data":"hello"}' --key alice --idempotent --hedge p95
   meshnode call mesh.Echo '{"data":"hello"}' --key alice --send --id order-17
-  meshnode call cart.Remind --key alice --send --delay 24h
+  meshnode call cart.Remind --key alice --send --after 24h
   meshnode call mesh.Ping --all -o json | jq -r '.[].reply.fingerprint'
   echo '{"keys":["alice"],"n":1}' | meshnode call mesh.Owner - --peer node-2 --timeout 500ms`
 
@@ -86,7 +86,7 @@ type callFlags struct {
 	id         string
 	noWait     bool
 	expire     time.Duration
-	delay      time.Duration
+	after      time.Duration
 }
 
 func newCall(a *cli.App) *cobra.Command {
@@ -146,7 +146,7 @@ func (f *callFlags) add(cmd *cobra.Command, a *cli.App) {
 	flags.BoolVar(&f.send, "send", false, "send a message, which is stored and survives crashes")
 	flags.StringVar(&f.id, "id", "", "idempotency `key` of a call to a durable entity, or id of a message; generated if omitted")
 	cli.Flag(cmd, &f.expire, "expire", "", "24h", "stop retrying a message this `duration` after its first failure", cli.ParseTimeout)
-	cli.Flag(cmd, &f.delay, "delay", "", "0", "delay a message by this `duration`", cli.ParseDuration)
+	cli.Flag(cmd, &f.after, "after", "", "0", "delay a message by this `duration`", cli.ParseDuration)
 	flags.BoolVar(&f.noWait, "no-wait", false, "print the id of a message instead of waiting for its result")
 }
 
@@ -238,8 +238,8 @@ func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) e
 	if len(f.id) > callid.MaxLength {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
-	m := rpcstate.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.delay}
-	return queuecmd.Send(ctx, a, m, !f.noWait && f.delay == 0, f.timeout)
+	m := rpcstate.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after}
+	return queuecmd.Send(ctx, a, m, !f.noWait && f.after == 0, f.timeout)
 }
 
 // declaredTimeout returns the timeout that the entity method of a keyed request declares. It is 0 if

@@ -127,7 +127,7 @@ func policyArgument(args []string, given *rpc.Balancer) []string {
 // validate rejects flags that conflict with --send or require it, and a misspelled --any policy.
 func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 	if !f.send {
-		for _, name := range []string{"expire", "delay", "no-wait"} {
+		for _, name := range []string{"expire", "after", "no-wait"} {
 			if cli.Given(cmd, name) {
 				return cli.Usagef("--%s requires --send", name)
 			}
@@ -138,8 +138,8 @@ func (f *callFlags) validate(cmd *cobra.Command, args []string) error {
 				return cli.Usagef("--%s cannot be used with --send: a message always goes to the owner and is retried until it expires", name)
 			}
 		}
-		if (f.noWait || f.delay > 0) && cli.Given(cmd, "timeout") {
-			return cli.Usagef("--timeout has no effect with --no-wait or --delay; use --expire to limit how long the call is retried")
+		if (f.noWait || f.after > 0) && cli.Given(cmd, "timeout") {
+			return cli.Usagef("--timeout has no effect with --no-wait or --after; use --expire to limit how long the call is retried")
 		}
 	}
 	if len(args) > 1 && cli.Given(cmd, "any") {

@@ -71,6 +71,7 @@ type devFlags struct {
 	nodes, basePort int
 	once, verbose   bool
 	tls             bool
+	origins         []string
 	logDir, dataDir string
 	profile         string
 	appCommand      string // shell command that starts each node's app
@@ -94,6 +95,8 @@ func Commands(a *cli.App) []*cobra.Command {
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
+	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
+		"allow cross-origin requests from this `origin`, such as http://localhost:5173; repeatable or comma-separated")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
 	flags.StringVar(&f.logDir, "log-dir", "", "keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
 	flags.StringVar(&f.dataDir, "data-dir", "", "keep the nodes' data, including the store, under this `directory`; by default it is temporary")
@@ -204,6 +207,9 @@ func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) 
 	for i, p := range c.all {
 		p.proxy = proxies[i]
 		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
+		for _, origin := range f.origins {
+			p.args = append(p.args, "--http-origin", origin)
+		}
 	}
 	if f.verbose {
 		c.echo = a.Stderr

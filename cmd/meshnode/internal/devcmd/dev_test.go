@@ -3,6 +3,7 @@ package devcmd
 import (
 	"bytes"
 	"context"
+	"net/http"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -88,7 +89,7 @@ func emptyTemp(t *testing.T) string {
 // The view shows a process that was killed. The others keep running, and none is left at the end.
 func TestDevLive(t *testing.T) {
 	temp := emptyTemp(t)
-	b := meshnode.Start(t, "dev", "--nodes", "3", "--base-port", "0", "-o", "json")
+	b := meshnode.Start(t, "dev", "--nodes", "3", "--base-port", "0", "-o", "json", "--http-origin", "http://localhost:5173")
 	var last liveJSON
 	see := func(want func(liveJSON) bool) func() bool {
 		return func() bool {
@@ -101,6 +102,7 @@ func TestDevLive(t *testing.T) {
 	}
 	clitest.WaitFor(t, see(func(l liveJSON) bool { return l.Agree == 3 && l.Members[2].Share > 0 }))
 	victim := last.Members[1]
+	wantOriginAllowed(t, victim.HTTP, "http://localhost:5173")
 	p, err := os.FindProcess(victim.PID)
 	if err != nil {
 		t.Fatal(err)
@@ -319,5 +321,19 @@ func TestDevKeepsStore(t *testing.T) {
 			t.Errorf("run %d: %v", run, err)
 		}
 		b.MustStop(t)
+	}
+}
+
+func wantOriginAllowed(t *testing.T, addr, origin string) {
+	t.Helper()
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/v1/members", nil)
+	r.Close, r.Header = true, http.Header{"Origin": {origin}}
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if resp.Header.Get("Access-Control-Allow-Origin") != origin || resp.Header.Get("Access-Control-Expose-Headers") != "*" {
+		t.Errorf("a request from %s: %s, %v", origin, resp.Status, resp.Header)
 	}
 }

@@ -45,13 +45,14 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.token, "http-token", "", "require this bearer `token`, which has the call role; @file contains one token or lines of ROLE NAME SECRET, and is reloaded on change")
 	flags.StringVar(&f.cert, "http-cert", "", "serve HTTPS with the PEM certificate in `file` instead of --tls-cert, without client certificates; reloaded on change")
 	flags.StringVar(&f.key, "http-key", "", "PEM private key `file` for --http-cert")
-	flags.Var(&cli.List{Items: &f.origins, Check: checkOrigin, Commas: true}, "http-origin",
+	flags.Var(&cli.List{Items: &f.origins, Check: CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as https://app.example.com, and its host with --insecure-http; repeatable or comma-separated")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
 	flags.BoolVar(&f.profiles, "pprof", false, "serve /debug/pprof/ on --http to admins")
 }
 
-func checkOrigin(text string) error {
+// CheckOrigin validates a value of --http-origin.
+func CheckOrigin(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || text != u.Scheme+"://"+u.Host {
 		return errors.New("want only a scheme and host, such as https://app.example.com")
