@@ -1,36 +1,52 @@
-"""One durable entity per conversation. Its turns run one at a time, whichever node receives them."""
+"""One durable entity per conversation. It answers each stored prompt, whether or not a client is connected."""
 
-from meshnode import Context, Entity, EntityError, serve
+from dataclasses import dataclass
 
-from model import Message, generate
+from meshnode import Context, Entity, serve
 
-History = list[Message]
-DEFAULT_IDLE_SECONDS = 30 * 60
-MAX_IDLE_SECONDS = 24 * 60 * 60
+from model import Turn, generate
 
+History = list[Turn]
 session = Entity[History]("session", state=[])
 
 
-@session.method("Ask", timeout="2m")
-async def ask(ctx: Context[History], request: object) -> str:
-    """Stream an answer. The prompt, the answer and the timer are committed together, or not at all."""
-    if not isinstance(request, dict) or not isinstance(request.get("prompt"), str):
-        raise EntityError(400, "prompt must be a string")
-    idle = request.get("idle_seconds", DEFAULT_IDLE_SECONDS)
-    if not isinstance(idle, int) or not 1 <= idle <= MAX_IDLE_SECONDS:
-        raise EntityError(400, f"idle_seconds must be an integer from 1 to {MAX_IDLE_SECONDS}")
+@dataclass
+class Question:
+    prompt: str
+    idle_seconds: int = 30 * 60
 
-    ctx.state.append({"role": "user", "content": request["prompt"]})
-    answer = ""
-    async for token in generate(ctx.state):
-        answer += token
-        await ctx.chunk(token)
-    ctx.state.append({"role": "assistant", "content": answer})
-    ctx.set_timer("idle", "Expire", after=idle)  # replaces the previous turn's timer
-    return answer
+    def __post_init__(self) -> None:
+        if not 1 <= self.idle_seconds <= 86400:
+            raise ValueError("idle_seconds must be from 1 to 86400")
 
 
-@session.method("History")
+@session.method("Ask", timeout="2m")  # it may have to wait for the previous answer
+async def ask(ctx: Context[History], question: Question) -> Turn:
+    """Commit the prompt together with the message that answers it."""
+    ctx.state.append(Turn(ctx.call_id, question.prompt))
+    ctx.send("session.Answer", ctx.key, question.idle_seconds)
+    ctx.cancel_timer("idle")
+    return ctx.state[-1]
+
+
+@session.method("Answer", timeout="2m")
+async def answer(ctx: Context[History], idle_seconds: int) -> None:
+    """Answer the oldest open turn. After a crash, this runs again, and its tokens start over at offset 0."""
+    await ctx.committed()  # a real model is an external system
+    for index, turn in enumerate(ctx.state):
+        if turn.answer is None:
+            text = ""
+            async for token in generate(ctx.state[: index + 1]):
+                await ctx.emit({"turn": turn.id, "offset": len(text), "token": token})
+                text += token
+            turn.answer = text
+            ctx.publish({"turn": turn.id, "answer": text})
+            break
+    if all(turn.answer is not None for turn in ctx.state):
+        ctx.set_timer("idle", "Expire", after=idle_seconds)
+
+
+@session.query("History")
 async def history(ctx: Context[History]) -> History:
     return ctx.state
 

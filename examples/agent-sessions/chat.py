@@ -3,40 +3,40 @@
 import argparse
 import contextlib
 import sys
-import uuid
 
 from meshnode import CallError, Client, JsonError
 
+from model import Turn
+
 DEV_NODES = [f"http://127.0.0.1:{port}" for port in (7180, 7181, 7182)]
-MAX_RETRIES = 5
 
 
-def ask(client: Client, session: str, request: object) -> None:
-    """Print one answer as it streams.
+def history(client: Client, session: str) -> list[Turn]:
+    return list(client.call("session.History", session, returns=list[Turn]))
 
-    The SDK does not retry after the first chunk, because only you can discard a partial answer.
-    All attempts share an idempotency key, so the history gets the turn once.
-    """
-    key = str(uuid.uuid4())
-    for retries in range(MAX_RETRIES + 1):
-        stream = client.stream("session.Ask", session, request, idempotency_key=key)
-        printed = ""
-        print("assistant: ", end="", flush=True)
-        try:
-            for token in stream:
-                printed += token
-                print(token, end="", flush=True)
-            if printed and printed != stream.reply:
-                print(" [replaced]\nassistant: ", end="")
-            # If an earlier attempt committed, the reply is that attempt's answer.
-            print("" if printed == stream.reply else stream.reply)
-            return
-        except CallError as error:
-            # Aborted means that the stream broke off, and nothing was committed.
-            retryable = error.code == "Aborted" or error.outcome != "answered"
-            if not retryable or retries == MAX_RETRIES:
-                raise
-            print(" [interrupted; retrying]")
+
+def print_answer(client: Client, session: str, turn: Turn) -> None:
+    """Print a turn's tokens as they arrive, and complete them with its committed answer."""
+    print("assistant: ", end="", flush=True)
+    printed, answer = "", turn.answer
+    # "0-0" replays the events that the owner still has. If a node fails, the subscription resumes at the next.
+    with contextlib.closing(client.subscribe("session", session, after="0-0")) as notices:
+        while answer is None:
+            notice = next(notices)
+            if notice.type != "event":  # "open" or "gap": the answer may be complete already
+                answer = next((t.answer for t in history(client, session) if t.id == turn.id), "[expired]")
+            elif notice.data["turn"] != turn.id:
+                continue
+            elif not notice.transient:
+                answer = notice.data["answer"]
+            elif notice.data["offset"] in (0, len(printed)):  # otherwise tokens are missing, so wait for the answer
+                printed = show(printed, printed[: notice.data["offset"]] + notice.data["token"])
+    show(printed, answer + "\n")
+
+
+def show(printed: str, text: str) -> str:
+    print(text[len(printed) :] if text.startswith(printed) else f" [restarted]\nassistant: {text}", end="", flush=True)
+    return text
 
 
 def main() -> None:
@@ -47,10 +47,12 @@ def main() -> None:
     args = parser.parse_args()
 
     with Client(args.nodes) as client, contextlib.suppress(EOFError, KeyboardInterrupt):
-        for message in client.call("session.History", args.session):
-            print(f"{message['role']}: {message['content']}")
+        for turn in history(client, args.session):
+            print(f"user: {turn.prompt}")
+            print_answer(client, args.session, turn)
         while True:
-            ask(client, args.session, {"prompt": input("user: "), "idle_seconds": args.idle})
+            question = {"prompt": input("user: "), "idle_seconds": args.idle}
+            print_answer(client, args.session, client.call("session.Ask", args.session, question, returns=Turn))
     print()
 
 

@@ -2,17 +2,19 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Literal, TypedDict
+from dataclasses import dataclass
 
 
-class Message(TypedDict):
-    role: Literal["user", "assistant"]
-    content: str
+@dataclass
+class Turn:
+    id: str
+    prompt: str
+    answer: str | None = None
 
 
-async def generate(messages: list[Message]) -> AsyncIterator[str]:
-    """Yield the answer to a conversation, token by token. Replace the body with a call to your model."""
-    prompts = [message["content"] for message in messages if message["role"] == "user"]
+async def generate(turns: list[Turn]) -> AsyncIterator[str]:
+    """Yield the answer to the last turn, token by token. Replace the body with a call to your model."""
+    prompts = [turn.prompt for turn in turns]
     answer = f'Message {len(prompts)} is "{prompts[-1]}".'
     if len(prompts) > 1:
         answer += f' Before that, you said "{prompts[-2]}".'

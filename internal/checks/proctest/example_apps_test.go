@@ -51,6 +51,14 @@ func startAppCluster(t *testing.T, kind string, app ...string) *appCluster {
 	return c
 }
 
+// keysOfLeader returns some keys of a kind that the store's leader owns.
+func (c *appCluster) keysOfLeader(kind string) []string {
+	return slices.DeleteFunc(keysOf(200)[100:], func(key string) bool {
+		_, owner := c.n.TableOf(kind).Lookup(key)
+		return owner != c.leader.name
+	})
+}
+
 // startAppClient starts a program that calls an example's app.
 func startAppClient(t *testing.T, name, stdin string, args ...string) *process {
 	t.Helper()
@@ -61,14 +69,24 @@ func startAppClient(t *testing.T, name, stdin string, args ...string) *process {
 }
 
 // callApp retries a call with one idempotency key for up to a minute. Any goroutine may use it.
-func callApp[T any](t *testing.T, url, method, key string, request any) (reply T) {
+func callApp[T any](t *testing.T, url, method, key string, request any) T {
+	t.Helper()
+	return postApp[T](t, url, method, key, encodeJSON(request), http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {rand.Text()}})
+}
+
+// queryApp is callApp for a query, which takes no idempotency key.
+func queryApp[T any](t *testing.T, url, method, key string) T {
+	t.Helper()
+	return postApp[T](t, url, method, key, nil, http.Header{})
+}
+
+func postApp[T any](t *testing.T, url, method, key string, request []byte, header http.Header) (reply T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	id := rand.Text()
 	attempt := func() error {
-		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v1/call/"+method+"?key="+key, bytes.NewReader(encodeJSON(request))) // the URL is valid
-		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {id}}
+		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v1/call/"+method+"?key="+key, bytes.NewReader(request)) // the URL is valid
+		r.Header = header
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			return err
@@ -148,11 +166,11 @@ func TestExampleShop(t *testing.T) {
 		if c.undelivered() != nil {
 			return false
 		}
-		board = callApp[struct{ Stock map[string]shopStock }](t, web, "board.Get", "shop", nil).Stock
+		board = queryApp[struct{ Stock map[string]shopStock }](t, web, "board.Get", "shop").Stock
 		return maps.Equal(board, want)
 	}, func() string { return fmt.Sprintf("board %+v, want %+v; queue: %v", board, want, c.undelivered()) })
 	for product, levels := range want {
-		if got := callApp[shopStock](t, c.urls[1], "stock.Get", product, nil); got != levels {
+		if got := queryApp[shopStock](t, c.urls[1], "stock.Get", product); got != levels {
 			t.Errorf("stock of %s: %+v, want %+v", product, got, levels)
 		}
 	}
@@ -167,7 +185,7 @@ func checkShopOrders(t *testing.T, url string, stock map[string]shopStock) {
 	t.Helper()
 	statuses, sold := map[string]int{}, map[string]int{}
 	for i := range shopCustomers {
-		status, balance := callApp[struct{ Status string }](t, url, "order.Get", fmt.Sprint(i, "-1"), nil).Status, 100
+		status, balance := queryApp[struct{ Status string }](t, url, "order.Get", fmt.Sprint(i, "-1")).Status, 100
 		statuses[status]++
 		if products, price := shopBasket(i); status == "confirmed" {
 			balance -= price
@@ -175,7 +193,7 @@ func checkShopOrders(t *testing.T, url string, stock map[string]shopStock) {
 				sold[product]++
 			}
 		}
-		if got := callApp[int](t, url, "wallet.Get", fmt.Sprint(i), nil); got != balance {
+		if got := queryApp[int](t, url, "wallet.Get", fmt.Sprint(i)); got != balance {
 			t.Errorf("customer %d, whose order is %s, has $%d; want $%d", i, status, got, balance)
 		}
 	}
@@ -187,16 +205,16 @@ func checkShopOrders(t *testing.T, url string, stock map[string]shopStock) {
 	}
 }
 
-type agentMessage struct{ Role, Content string }
+type agentTurn struct{ Prompt, Answer string }
 
 // agentHistory returns the history that the stand-in model produces for prompts.
-func agentHistory(prompts []string) (history []agentMessage) {
+func agentHistory(prompts []string) (history []agentTurn) {
 	for i, prompt := range prompts {
 		answer := fmt.Sprintf("(stand-in) Message %d is %q.", i+1, prompt)
 		if i > 0 {
 			answer += fmt.Sprintf(" Before that, you said %q.", prompts[i-1])
 		}
-		history = append(history, agentMessage{"user", prompt}, agentMessage{"assistant", answer})
+		history = append(history, agentTurn{prompt, answer})
 	}
 	return history
 }
@@ -210,7 +228,7 @@ func TestExampleAgentSessions(t *testing.T) {
 	prompts, chats := map[string][]string{}, map[string]*process{}
 	chat := func(session string, urls []string, lines ...string) *process {
 		command := append(agentCommand("chat.py", session, "--nodes"), urls...)
-		prompts[session], chats[session] = lines, startAppClient(t, session, strings.Join(lines, "\n"), command...)
+		prompts[session], chats[session] = append(prompts[session], lines...), startAppClient(t, session, strings.Join(lines, "\n"), command...)
 		return chats[session]
 	}
 	for i, session := range keysOf(6) {
@@ -219,27 +237,35 @@ func TestExampleAgentSessions(t *testing.T) {
 	for _, p := range chats {
 		awaitMatch(t, "Message 2", p.log.String)
 	}
+	history := func(session string) []agentTurn {
+		return queryApp[[]agentTurn](t, c.urls[1], "session.History", session)
+	}
+	// The leader generates these answers, for ten seconds each. Both lose their clients.
+	long, prompt := c.keysOfLeader("session"), strings.Repeat("word ", 200)
+	resumed, abandoned := long[0], long[1]
+	for _, session := range long[:2] {
+		awaitMatch(t, "word", chat(session, c.urls[2:], prompt).log.String)
+		chats[session].kill()
+		if got := history(session); !slices.Equal(got, []agentTurn{{Prompt: prompt}}) {
+			t.Fatalf("history during the answer: %q, want only the prompt", got)
+		}
+	}
+	awaitMatch(t, `assistant: \(stand-in\) Message 1 is "word`, chat(resumed, c.urls).log.String)
 	const idle = 6 * time.Second
 	asked := time.Now()
-	callApp[string](t, c.urls[0], "session.Ask", "idle", object{"prompt": "bye", "idle_seconds": idle.Seconds()})
-
-	// This answer streams through the leader for five seconds.
-	long := chat("long", c.urls, strings.Repeat("word ", 100))
-	awaitMatch(t, "word", long.log.String)
+	callApp[agentTurn](t, c.urls[0], "session.Ask", "idle", object{"prompt": "bye", "idle_seconds": idle.Seconds()})
 	c.leader.kill()
-	awaitMatch(t, `word \[interrupted; retrying\]`, long.log.String)
-
-	history := func(session string) []agentMessage {
-		return callApp[[]agentMessage](t, c.urls[1], "session.History", session, nil)
-	}
 	eventually(t, time.Minute, func() bool { return len(history("idle")) == 0 }, func() string { return "the idle session did not expire" })
 	if elapsed := time.Since(asked); elapsed < idle {
 		t.Errorf("the idle session expired after %v, want at least %v", elapsed, idle)
 	}
+	awaitMatch(t, `word \[restarted\]`, chats[resumed].log.String)
+	eventually(t, time.Minute, func() bool { return history(abandoned)[0].Answer != "" }, func() string { return "no answer without a client" })
+	chat(abandoned, c.urls)
 	for session, p := range chats {
 		want := agentHistory(prompts[session])
-		for i := 1; i < len(want); i += 2 {
-			awaitMatch(t, `assistant: \Q`+want[i].Content+`\E\n`, p.log.String)
+		for _, turn := range want {
+			awaitMatch(t, `assistant: \Q`+turn.Answer+`\E\n`, p.log.String)
 		}
 		if status := p.waitExit(t); status != 0 {
 			t.Errorf("the chat of %s exited with status %d", session, status)
