@@ -120,6 +120,20 @@ func TestStreamedReplyIsNotRepeated(t *testing.T) {
 	}
 }
 
+func TestDuplicateThatWaitsForItsOriginalHasNoChunks(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newDurableHarness(t)
+		h.withStream()
+		a, id, duplicate := h.start("a"), rpc.IdempotencyKey("turn"), make(chan string, 1)
+		h.Agree()
+		expectText(t, "the original", h.stream(a, "k", func() error {
+			go func() { duplicate <- h.stream(a, "k", nil, id) }()
+			return nil
+		}, id), "1.0 1.1 1.2 done")
+		expectText(t, "the duplicate", <-duplicate, "done")
+	})
+}
+
 // A key that moves away and back leaves a stale state in memory. A call without chunks just runs
 // again after the conflict.
 func TestStreamedReplyStartsOnLatestState(t *testing.T) {

@@ -157,6 +157,15 @@ func (r *Run) invokeStreamed(req any) (err error) {
 	if err := r.AwaitCommits(c); err != nil { // no chunk may reveal an uncommitted state
 		return err
 	}
+	// Another attempt may have committed while this one waited for its turn. New chunks would not match
+	// that attempt's outcome, which the machine finds after this run.
+	if c.machine.mayBeDuplicate() {
+		if stored, err := c.kind.backend.LookUp(&c.Call); err != nil {
+			return c.failure(err)
+		} else if stored != nil {
+			return rpc.Errorf(rpc.Unavailable, "%s: another attempt has been applied", c)
+		}
+	}
 	r.chunks, err = chunks.Open(c, c.kind.node, c.Info)
 	if errors.Is(err, rpc.Unavailable) && c.machine.storesOutcome(failedTransiently) {
 		// An earlier run may be committing. This error is committed under the same id, so the caller
