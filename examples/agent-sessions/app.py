@@ -42,7 +42,9 @@ async def answer(ctx: Context[History], idle_seconds: int) -> None:
             turn.answer = text
             ctx.publish({"turn": turn.id, "answer": text})
             break
-    if all(turn.answer is not None for turn in ctx.state):
+    if any(turn.answer is None for turn in ctx.state):  # also catches up after a dead letter
+        ctx.send("session.Answer", ctx.key, idle_seconds)
+    else:
         ctx.set_timer("idle", "Expire", after=idle_seconds)
 
 

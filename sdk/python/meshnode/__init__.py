@@ -3,11 +3,11 @@
 from ._client import AsyncClient, AsyncStream, Notice
 from ._context import Caller, Context
 from ._entity import Duration, Entity
-from ._errors import CallError, EntityError, JsonError, Outcome
+from ._errors import CallError, EffectError, EntityError, JsonError, Outcome
 from ._serve import serve, serving
 from ._sync import Client, Stream
 
 __all__ = [
-    "AsyncClient", "AsyncStream", "CallError", "Caller", "Client", "Context", "Duration", "Entity", "EntityError",
-    "JsonError", "Notice", "Outcome", "Stream", "serve", "serving",
+    "AsyncClient", "AsyncStream", "CallError", "Caller", "Client", "Context", "Duration", "EffectError", "Entity",
+    "EntityError", "JsonError", "Notice", "Outcome", "Stream", "serve", "serving",
 ]

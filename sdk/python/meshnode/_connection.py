@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from ._entity import Entity
-from ._errors import CallError, Discarded, EntityError, JsonError, log
+from ._errors import CallError, EffectError, EntityError, JsonError, log
 from ._hints import export
 from ._json import dumps
 from ._run import LARGE, Run
@@ -19,7 +19,7 @@ from ._transport import problem_error
 _MAX_LINE = 64 << 20
 _WINDOW, _WINDOW_BYTES = 64, 1 << 20  # of a call's unanswered requests
 _MAX_QUEUED, _MAX_QUEUED_BYTES = 100_000, 16 << 20  # of its requests behind the window
-_MAX_CACHED, _CACHE_IDLE = 1000, 60.0  # entities; seconds
+_MAX_CACHED, _CACHE_IDLE = 1000, 300.0  # entities; seconds
 _CALL = re.compile(rb'\{"id":(\d+),"call":')
 
 
@@ -166,7 +166,7 @@ class _Call:
 
     def request(self, member: str, text: bytes) -> "asyncio.Future[Any]":
         if len(self._queued) >= _MAX_QUEUED or self._queued_bytes >= _MAX_QUEUED_BYTES:
-            raise Discarded(f"ctx.{member} is too far ahead of the node; await it")
+            raise EffectError(f"ctx.{member} is too far ahead of the node; await it")
         self._seq += 1
         future, has_reply = self._connection.loop.create_future(), member in ("query", "committed")
         if has_reply:
@@ -219,7 +219,7 @@ def _problem(error: BaseException, call: dict[str, Any]) -> bytes:
         except Exception as invalid:
             error = invalid
     log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
-    detail = str(error) if isinstance(error, (JsonError, Discarded)) else "the handler failed; see the app's log"
+    detail = str(error) if isinstance(error, (JsonError, EffectError)) else "the handler failed; see the app's log"
     return b'{"status":500,"detail":%b}' % json.dumps(detail).encode()
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from ._codec import convert
 from ._entity import Duration, duration, present
-from ._errors import Discarded, EntityError, JsonError
+from ._errors import EffectError, EntityError, JsonError
 from ._hints import cached_codec_of, export
 from ._json import ABSENT, dumps
 from ._method import Method
@@ -45,7 +45,7 @@ class Context(Generic[S]):
     @property
     def state(self) -> S:
         """Change it in place, or assign to it."""
-        self._run.check_active("ctx.state")
+        self._run.check_running("ctx.state")
         return cast(S, self._run.state)
 
     @state.setter
@@ -56,7 +56,7 @@ class Context(Generic[S]):
     @property
     def cache(self) -> Any:
         """A value that you derive from the state and keep in step with it. It is never stored, and any run may find None."""
-        self._run.check_active("ctx.cache")
+        self._run.check_running("ctx.cache")
         self._run.used_cache = True
         return self._run.cache
 
@@ -91,7 +91,7 @@ class Context(Generic[S]):
         """
         self._run.check_effect("ctx.set_timer", stored=True)
         if method not in self._run.entity._methods:
-            raise Discarded(f"timer {name}: {self._run.entity.kind} has no method {method}")
+            raise EffectError(f"timer {name}: {self._run.entity.kind} has no method {method}")
         if isinstance(at, datetime):
             if at.utcoffset() is None:
                 raise ValueError(f"timer {name}: at needs a time zone")
@@ -131,7 +131,7 @@ class Context(Generic[S]):
     def delete(self) -> None:
         """Delete the state and all timers. Afterwards, this call can change neither."""
         self._run.check_effect("ctx.delete")
-        self._run.deleted = self._run.deleted or self._run.entity._encode(self._run.state)
+        self._run.state_at_delete = self._run.state_at_delete or self._run.entity._encode(self._run.state)
 
     def query(self, method: str, key: str, request: Any = ABSENT, *, returns: Any = None) -> Any:
         """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
@@ -159,9 +159,9 @@ class Context(Generic[S]):
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
         target, (kind, _, name) = self._target(method), method.rpartition(".")
         if not kind:
-            raise Discarded(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
+            raise EffectError(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
         if kind in self._run.entities and (target is None or target.is_query):
-            raise Discarded(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
+            raise EffectError(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
         text = _encode(target, request)
         try:
             if target:

@@ -21,8 +21,8 @@ class JsonError(TypeError):
     """A value would not survive JSON, or does not match its type hint. The message starts with its path, such as state.items[2]."""
 
 
-class Discarded(RuntimeError):
-    """A handler has tried an effect that would be discarded."""
+class EffectError(RuntimeError):
+    """A handler has tried an effect that would be discarded, or could not be delivered."""
 
 
 class CallError(Exception):

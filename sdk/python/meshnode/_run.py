@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from ._context import Context
 from ._entity import Entity
-from ._errors import Discarded, EntityError, log
+from ._errors import EffectError, EntityError, log
 from ._json import ABSENT, dumps
 
 LARGE = 64 << 10  # bytes of a line
@@ -62,8 +62,8 @@ class Run:
         self.timers: dict[str, bytes | None] = {}  # None cancels the timer
         self.messages: list[bytes] = []
         self.events: list[bytes] = []
-        self.deleted = b""  # the state when it was deleted
-        self.cancelled = self.returned = self.used_cache = self.is_committed = False
+        self.state_at_delete = b""  # empty unless the handler has called delete
+        self.cancelled = self.returned = self.used_cache = self.is_committed = self._reported_late = False
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
 
     async def execute(self) -> bytes:
@@ -80,7 +80,7 @@ class Run:
             self.returned = True
             scope.reset(token)
         state = self.entity._encode(self.state)
-        before = self.deleted or migrated
+        before = self.state_at_delete or migrated
         result = self._result(reply, state, state != before if before else self._differs_from_stored(state))
         if self._scope():
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
@@ -120,23 +120,25 @@ class Run:
         def reload() -> bytes:
             return self.entity._encode(self.entity._load(json.loads(self._line.decode())["call"].get("state"), self.call["schema"]))
 
-        if self._line.endswith(b',"state":%b}}' % state) if self.call["schema"] else state == self.entity._initial:
+        same_text = self._line.endswith(b',"state":%b}}' % state) if self.call["schema"] else state == self.entity._initial
+        if same_text:
             return False
         if self.method.is_query:
-            return state != reload() == reload()  # a missing field's default, such as the time, may differ with each load
-        return len(state) > LARGE or state != reload()  # if only the spelling of a large state differs, the node finds it unchanged
+            stored = reload()
+            return state != stored and stored == reload()  # a missing field's default, such as the time, may differ with each load
+        return len(state) > LARGE or state != reload()  # another encoder's spelling costs a large state one write
 
     def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
-        if changed and (self.method.is_query or self.deleted):
-            raise Discarded("the state was changed " + ("after ctx.delete()" if self.deleted else "in a query, which cannot have effects"))
-        if self.deleted or changed and not self.used_cache:
+        if changed and (self.method.is_query or self.state_at_delete):
+            raise EffectError("the state was changed " + ("after ctx.delete()" if self.state_at_delete else "in a query, which cannot have effects"))
+        if self.state_at_delete or changed and not self.used_cache:
             self.cache = None
         text = self.method.encode_reply(reply)
         members = [b'"reply":' + text] if text else []
         lists = {b"send": self.messages, b"publish": self.events}
         if changed:
             members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
-        if self.deleted:
+        if self.state_at_delete:
             members.append(b'"delete":true')
         elif self.timers:
             lists[b"timers"] = [timer for timer in self.timers.values() if timer]
@@ -154,30 +156,33 @@ class Run:
         self.late("the state was changed", stack=False)
 
     def late(self, what: str, stack: bool = True) -> Exception:
-        """Log and report an effect after the handler has returned, and return its error."""
+        """Return the error of an effect after the handler has returned. Report only the first, because a loop would flood the logs."""
         detail = f"{what} after the handler returned, which has no effect; await every task that the handler starts"
+        if self._reported_late:
+            return EffectError(detail)
+        self._reported_late = True
         log.error("%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack)
         if not self.loop.is_closed():
             self.loop.call_soon_threadsafe(self._node.report_late, {"method": self.call["method"], "key": self.call["key"], "detail": detail})
-        return Discarded(detail)
+        return EffectError(detail)
 
-    def check_active(self, name: str) -> None:
+    def check_running(self, name: str) -> None:
         if self.cancelled:
-            raise Discarded(f"{name} was used after the call was cancelled")
+            raise EffectError(f"{name} was used after the call was cancelled")
         if self.returned:
             raise self.late(f"{name} was used")
 
     def check_effect(self, name: str, stored: bool = False) -> None:
         """Raise if an effect would be discarded. A deletion discards the stored ones."""
-        self.check_active(name)
+        self.check_running(name)
         if self.method.is_query:
-            raise Discarded(f"{name} was used in a query, which cannot have effects")
-        if stored and self.deleted:
-            raise Discarded(f"{name} was used after ctx.delete(), which discards it")
+            raise EffectError(f"{name} was used in a query, which cannot have effects")
+        if stored and self.state_at_delete:
+            raise EffectError(f"{name} was used after ctx.delete(), which discards it")
 
     def request(self, member: str, text: bytes) -> Any:
         """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""
-        self.check_active(f"ctx.{member}")
+        self.check_running(f"ctx.{member}")
         loop = running_loop()
         if loop is self.loop:
             return self._node.request(member, text)
@@ -193,7 +198,7 @@ class Run:
         async def wait() -> Any:
             return then(await self.request(member, text))
 
-        self.check_active(f"ctx.{member}")
+        self.check_running(f"ctx.{member}")
         return wait() if running_loop() else then(self.request(member, text))
 
     def committed(self) -> Any:
@@ -205,7 +210,7 @@ class Run:
 
 
 async def await_committed() -> None:
-    """Inside a handler, wait until its state is committed. Nothing may leave through a node before."""
-    if (current := scope.get()) and (current.run.cancelled or not current.run.is_committed):
-        current.run.check_active("a client")
+    """Inside a handler, wait until its state is committed. A task that outlives the handler is no part of its call."""
+    if (current := scope.get()) and (current.run.cancelled or not current.run.returned and not current.run.is_committed):
+        current.run.check_running("a client")
         await current.run.committed()

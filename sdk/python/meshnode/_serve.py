@@ -4,6 +4,7 @@ import signal
 import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 from ._connection import Connection
@@ -22,7 +23,7 @@ def serve(*entities: Entity[Any], socket: str | None = None, secret: str | None 
     socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a node sets for its command.
     """
     async def main() -> None:
-        loop, worker = asyncio.get_running_loop(), _Worker(entities, socket, secret)
+        loop, worker = asyncio.get_running_loop(), _Dialer(entities, socket, secret)
         for number in handlers:
             try:
                 loop.add_signal_handler(number, worker.stop)
@@ -47,7 +48,7 @@ async def serving(*entities: Entity[Any], socket: str | None = None, secret: str
 
     It handles no signals. Entering waits only for the first attempt to connect. Leaving completes the calls in flight.
     """
-    worker = _Worker(entities, socket, secret)
+    worker = _Dialer(entities, socket, secret)
     try:
         await _first(worker.attempted, worker.task, timeout=_MAX_STARTUP_DELAY)
         if worker.task.done():
@@ -58,7 +59,7 @@ async def serving(*entities: Entity[Any], socket: str | None = None, secret: str
         await worker.task
 
 
-class _Worker:
+class _Dialer:
     """Keeps one connection to the node, until it has drained."""
 
     def __init__(self, entities: Sequence[Entity[Any]], socket: str | None, secret: str | None) -> None:
@@ -66,12 +67,16 @@ class _Worker:
         if len(self._entities) < len(entities):
             raise ValueError("a kind is defined twice")
         self._socket = socket or os.environ.get("MESHNODE_APP_SOCKET") or ""
-        if not self._socket:
-            raise RuntimeError("MESHNODE_APP_SOCKET is not set: start this app with `meshnode dev --app-command` or `meshnode run --`")
+        secret = secret or os.environ.get("MESHNODE_APP_SECRET")
+        if not self._socket or not secret:
+            raise RuntimeError(
+                f"MESHNODE_APP_{'SECRET' if self._socket else 'SOCKET'} is not set: start this app with `meshnode dev --app-command` "
+                "or `meshnode run --`, or set it for both the node and the app"
+            )
         if "/" not in self._socket and not self._socket.rpartition(":")[2].isdecimal():
             raise ValueError(f"socket {self._socket}: want a path with a /, or an address such as 127.0.0.1:7190")
         self._hello = dumps({"hello": present(
-            protocol=1, secret=secret or os.environ.get("MESHNODE_APP_SECRET", ""),
+            protocol=1, secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
             worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None, kinds=[entity._manifest() for entity in entities],
         )})
         self._loop = asyncio.get_running_loop()

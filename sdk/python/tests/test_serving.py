@@ -55,7 +55,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         server = await asyncio.start_server(accept, "127.0.0.1", 0)
         self.addCleanup(server.close)
         self.socket = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        self.block = serving(kind, socket=self.socket)
+        self.block = serving(kind, secret="s", socket=self.socket)
         await self.block.__aenter__()
         self.addAsyncCleanup(self.block.__aexit__, None, None, None)
         self.addCleanup(self.writer.write, b'{"close":{"reason":"drained"}}\n')
@@ -105,11 +105,11 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def test_a_wrong_secret_fails_the_startup(self) -> None:
         self.greeting = {"close": {"reason": "wrong-secret"}}
         with self.assertLogs("meshnode"), self.assertRaisesRegex(ConnectionError, "wrong-secret"):
-            await serving(kind, socket=self.socket).__aenter__()
+            await serving(kind, secret="s", socket=self.socket).__aenter__()
 
     async def test_an_absent_node_holds_up_neither_startup_nor_shutdown(self) -> None:
         with self.assertLogs("meshnode") as logs:
-            async with serving(kind, socket="127.0.0.1:1"):
+            async with serving(kind, secret="s", socket="127.0.0.1:1"):
                 self.assertIn("retrying", logs.output[0])
 
     async def test_the_cache_evicts_old_and_idle_values(self) -> None:

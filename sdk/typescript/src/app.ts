@@ -49,6 +49,7 @@ export class App {
 
   /** Throws if this app would reject an encoded message or timer, so that its sender fails instead of its delivery. */
   checkDelivery(where: string, name: string, encoded: string) {
+    if (!name.includes(".")) throw new EffectError(`${where}: method ${name}: want a full name, such as "stock.Reserve"`);
     if (!this.serves(name)) return;
     const handler = this.#routes.get(name)?.handler;
     if (!handler) throw new EffectError(`${where}: there is no method ${name}`);

@@ -1,4 +1,4 @@
-const maxEntries = 1024;
+const maxEntries = 1000;
 const maxIdle = 300_000;
 
 /** The values of `ctx.cache` on one connection. Invariant: entries are in the order of their last use. */

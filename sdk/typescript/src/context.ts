@@ -6,7 +6,7 @@ export type Duration = number | string;
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
 export type Schedule = { after: Duration } | { every: Duration } | { at: Date | string } | { cron: string; zone?: string };
 
-/** Who made a call. Trust the name and the role only if they are verified. */
+/** Who made a call. `verified` means that a certificate proves the name. */
 export interface Caller {
   readonly name: string;
   readonly role: string;

@@ -27,7 +27,7 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
   retries?: NoInfer<{ [N in MN]?: { attempts?: number; backoff?: Duration } }>;
   /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
   storage?: "durable" | "memory";
-  /** Deletes an entity once its state has not changed for this long. */
+  /** Deletes an entity that has neither changed its state nor published an event for this long. */
   expire?: Duration;
   /** The version of the state's shape. The default is 1. */
   schema?: number;
@@ -78,7 +78,8 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
     for (const name of Object.keys(group)) {
       if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
       if (name in requests && !requests[name]?.["~standard"]) throw new TypeError(`${kind}: requests.${name}: want a Standard Schema`);
-      const { attempts, backoff } = retries[name] ?? {};
+      const { attempts, backoff, ...misspelled } = retries[name] ?? {};
+      rejectOptions(`${kind}: retries.${name}`, misspelled);
       const options = { request: requests[name], timeout: duration(timeouts[name]), attempts, backoff: duration(backoff) };
       handlers.set(name, { run: group[name].bind(group), query: group === queries, ...options });
     }

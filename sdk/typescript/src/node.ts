@@ -1,3 +1,4 @@
+import { readFileSync } from "node:fs";
 import { connect, type NetConnectOpts } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App } from "./app.js";
@@ -14,7 +15,7 @@ const maxBackoff = 1000;
 export interface ServeOptions {
   /** The path of a Unix socket, or a loopback address such as "127.0.0.1:7190". The default is $MESHNODE_APP_SOCKET. */
   socket?: string;
-  /** The default is $MESHNODE_APP_SECRET. */
+  /** The secret, or "@" and its file. The default is $MESHNODE_APP_SECRET. */
   secret?: string;
 }
 
@@ -38,7 +39,8 @@ export async function serve(entities: Entity | Entity[], options: ServeOptions =
     throw new Error(`${name} is not set: start this app with \`meshnode dev --app-command\` or \`meshnode run --\`, or set it for both the node and the app`);
   }
   const app = new App(entities);
-  const hello = JSON.stringify({ hello: { protocol, secret, worker: Number(process.env.MESHNODE_APP_WORKER) || undefined, kinds: app.kinds() } });
+  const worker = Number(process.env.MESHNODE_APP_WORKER) || undefined;
+  const hello = JSON.stringify({ hello: { protocol, secret: secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret, worker, kinds: app.kinds() } });
   const dialer = new Dialer(app, socket, hello);
   await new Promise<void>((resolve, reject) => dialer.start(resolve).then(resolve, reject));
   const closed = dialer.stopped.then(); // a promise without a handler yet

@@ -14,8 +14,8 @@ export function register(drain: () => Promise<void>): () => void {
 }
 
 /** A late effect throws in a task that nobody awaits. That must not fail the calls of all other entities. */
-function surviveLateEffect(error: Error) {
-  if (shared.current!.getStore()?.absorb(error)) return;
+function surviveLateEffect(error: Error, origin: string) {
+  if (shared.current!.getStore()?.absorb(error, origin === "unhandledRejection")) return;
   if (isError(error, "EffectError")) return console.error(error);
   if (process.listenerCount("uncaughtException") > 1) return;
   // Listening has disabled the default, which applies to all other errors.

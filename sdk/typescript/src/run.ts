@@ -61,7 +61,7 @@ export class Run implements Context<unknown> {
   #deleted = false;
   #returned = false;
   #canceled = false;
-  #failure?: Error; // of an effect in a task that the handler does not await
+  #failure?: Error; // of a task that the handler does not await
   #abort?: AbortController; // created on first use, because it is expensive
   #committed?: Promise<number>;
 
@@ -125,7 +125,10 @@ export class Run implements Context<unknown> {
 
   query(method: string, key: string, ...[request]: unknown[]) {
     this.#checkRunning("ctx.query");
-    return this.#host.ask("query", stringify({ method, key, request }, "query"));
+    if (typeof key !== "string" || !key) throw new TypeError("ctx.query: key: want a string that is not empty");
+    const reply = this.#host.ask("query", stringify({ method, key, request }, "query"));
+    reply.catch(() => {}); // it may fail while the handler awaits another, which must not exit the process
+    return reply;
   }
 
   setTimer(name: string, method: string, options: Record<string, any>) {
@@ -207,13 +210,13 @@ export class Run implements Context<unknown> {
 
   /** Keeps a Client from acting on uncommitted state. A task that outlives the handler is no part of its call. */
   beforeClientCall(): Promise<unknown> | undefined {
-    return this.#returned ? undefined : (this.#committed ?? this.committed());
+    return this.#returned ? undefined : this.committed();
   }
 
-  /** Handles an uncaught error of a task that the handler has started, and reports whether the SDK has caused it. */
-  absorb(error: Error): boolean {
+  /** Handles an uncaught error of a task that the handler has started, and reports whether the process can go on. */
+  absorb(error: Error, isRejection: boolean): boolean {
     const ended = this.#returned || this.#canceled;
-    if (!isError(error, "EffectError") && !(ended && isFrozenError(error))) return false;
+    if (!isRejection && !isError(error, "EffectError") && !(ended && isFrozenError(error))) return false;
     if (!ended) this.#failure ??= error;
     else if (!this.#canceled) this.#host.late(error);
     return true;

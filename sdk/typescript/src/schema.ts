@@ -12,7 +12,7 @@ export interface Schema {
   readonly "~standard": {
     readonly validate: (value: unknown) => Verdict | Promise<Verdict>;
     readonly types?: { readonly input: unknown; readonly output: unknown } | undefined;
-    readonly jsonSchema?: { readonly input: (options: { target: "draft-2020-12" }) => unknown };
+    readonly jsonSchema?: { readonly input: (options: { target: "draft-2020-12"; libraryOptions?: Record<string, unknown> }) => unknown };
   };
 }
 
@@ -42,7 +42,7 @@ function clip(text: PropertyKey): string {
 /** Returns the JSON Schema of the input, if the library can express it. */
 export function jsonSchemaOf(schema: Schema | undefined): unknown {
   try {
-    return schema?.["~standard"].jsonSchema?.input({ target: "draft-2020-12" });
+    return schema?.["~standard"].jsonSchema?.input({ target: "draft-2020-12", libraryOptions: { unrepresentable: "any" } });
   } catch {
     return undefined; // it only documents the request, which is validated all the same
   }
