@@ -191,7 +191,7 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 		case canceled:
 			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "%s was canceled, because its key moved or its caller disconnected", req.Method))
 		case down:
-			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is not running", k.name, k.host.node.Name()))
+			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is not running, or does not respond", k.name, k.host.node.Name()))
 		case ctx.Err() != nil:
 			return nil, &appproto.Fault{Cause: appproto.Timeout, Message: fmt.Sprintf("no response within %v", timeout.Round(10*time.Millisecond))}
 		}

@@ -53,7 +53,9 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 	if previous.conn != c.ctx.Done() {
 		previous.call = 0
 	}
-	for line := (callLine{call.id, req.Line(call.id, previous.call)}); !c.out.trySend(line) && pause.For(ctx, roomInterval); {
+	line := callLine{call.id, req.Line(call.id, previous.call)}
+	for ctx.Err() == nil && !c.out.trySend(line) {
+		pause.For(ctx, roomInterval)
 	}
 	for {
 		select {
@@ -101,7 +103,8 @@ func (c *conn) end(call *call) {
 }
 
 func (c *call) receiveLocked(line []byte, final bool, invalid error) {
-	if c.finished = final; !final {
+	c.finished = final
+	if !final {
 		if c.requests >= windowRequests || c.bytes >= windowBytes {
 			invalid = c.conn.violation(tooManyRequests, "a request while %d with %d bytes are unanswered", c.requests, c.bytes)
 		}

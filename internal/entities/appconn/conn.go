@@ -20,7 +20,8 @@ import (
 
 const (
 	tickInterval = 100 * time.Millisecond
-	closeTimeout = time.Second // for writing the "close" line
+	closeTimeout = time.Second            // for writing the "close" line
+	slowDrain    = 500 * time.Millisecond // after which a draining process gets a successor
 	// canceledFor is how long the lines of a canceled call are expected, and dropped without an error.
 	canceledFor = time.Minute
 )
@@ -42,16 +43,17 @@ type conn struct {
 	kinds  []appproto.Kind
 	slot   uint64 // determines its keys; the lowest free one, so that a restarted process gets its keys back
 
-	outdated atomic.Bool // see Worker.Outdate
+	outdated atomic.Bool // see Conns.Outdate
 	retired  atomic.Bool // it gets no more calls
 	stalled  atomic.Bool
 	lastID   atomic.Uint64 // written under mu
 
-	mu       sync.Mutex
-	calls    map[uint64]*call
-	canceled map[uint64]time.Time // the calls that the app has yet to finish
-	draining bool
-	liveness liveness
+	mu        sync.Mutex
+	calls     map[uint64]*call
+	canceled  map[uint64]time.Time // the calls that the app has yet to finish
+	draining  time.Time            // since when; zero if it is not
+	replacing bool                 // Config.Replace was called
+	liveness  liveness
 }
 
 func newConn(p *Pool, socket net.Conn) *conn {
@@ -80,9 +82,6 @@ func (c *conn) run() {
 	c.pool.leave(c, err)
 	c.pool.cfg.Changed()
 	if e, ok := errors.AsType[*protocolError](err); ok {
-		if e.Reason == unresponsive && !c.outdated.Load() {
-			c.pool.cfg.Hung(c.worker)
-		}
 		_ = c.socket.SetDeadline(time.Now().Add(closeTimeout))
 		_, _ = c.socket.Write(lineOf("close", e))
 		if half, ok := c.socket.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
@@ -131,8 +130,20 @@ func (c *conn) tick() {
 			}
 		}
 	}
+	if verdict == hung {
+		c.replaceLocked("it is unresponsive")
+	} else if !c.draining.IsZero() && time.Since(c.draining) > slowDrain && len(c.pool.OfWorker(c.worker)) == 1 {
+		c.replaceLocked("it is finishing long calls before it exits")
+	}
 	if verdict == hung && len(c.calls) == 0 {
 		c.close(c.violation(unresponsive, "the process has not answered a ping for %v; a handler blocks its event loop, or it has stopped reading", c.liveness.unanswered))
+	}
+}
+
+func (c *conn) replaceLocked(reason string) {
+	if !c.replacing && !c.outdated.Load() {
+		c.replacing = true
+		c.pool.cfg.Replace(c.worker, reason)
 	}
 }
 
@@ -149,7 +160,7 @@ func (c *conn) pingLocked(interval time.Duration) {
 }
 
 func (c *conn) closeIfDrainedLocked() {
-	if c.draining && len(c.calls) == 0 {
+	if !c.draining.IsZero() && len(c.calls) == 0 {
 		c.close(&protocolError{drained, "all calls have finished"})
 	}
 }
@@ -244,7 +255,7 @@ func (c *conn) control(text []byte) error {
 		c.liveness.waiting = false
 		c.setStalled(false)
 	case line.Drain:
-		c.draining = true
+		c.draining = time.Now()
 		c.retired.Store(true)
 		c.pool.cfg.Changed()
 		c.closeIfDrainedLocked()

@@ -45,7 +45,8 @@ func (c *conn) readHello() error {
 		return c.violation(wrongSecret, "an app has presented a wrong secret; give it and its node the same MESHNODE_APP_SECRET")
 	}
 	c.pool.used.Store(true)
-	if c.worker = hello.Worker; hello.Protocol != protocol {
+	c.worker = hello.Worker
+	if hello.Protocol != protocol {
 		return c.violation(unsupportedProtocol, "the app's SDK uses protocol %d, and this node %d; upgrade the older one", hello.Protocol, protocol)
 	}
 	c.kinds, err = appproto.ParseManifest(fmt.Appendf(nil, `{"kinds":%s}`, hello.Kinds))
@@ -73,7 +74,7 @@ func (p *Pool) join(c *conn) error {
 	for slices.ContainsFunc(others, func(other *conn) bool { return other.slot == c.slot }) {
 		c.slot++
 	}
-	Worker(p.filter(func(other *conn) bool { return other.outdated.Load() })).Retire()
+	p.filter(func(other *conn) bool { return other.outdated.Load() }).Retire()
 	if err := p.cfg.Declare(slices.Clone(c.kinds)); err != nil {
 		return c.violation(kindsRejected, "%v", err)
 	}
@@ -90,7 +91,7 @@ func (p *Pool) leave(c *conn, err error) {
 	defer p.mu.Unlock()
 	if i := slices.Index(p.conns, c); i >= 0 {
 		p.conns = slices.Delete(p.conns, i, i+1)
-	} else if errors.As(err, new(*protocolError)) {
+	} else if errors.As(err, new(*protocolError)) && !slices.ContainsFunc(p.conns, (*conn).current) {
 		p.rejection = err
 	}
 }

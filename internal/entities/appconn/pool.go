@@ -40,8 +40,9 @@ type Config struct {
 	Declare func([]appproto.Kind) error
 	// Changed is called when the result of Check may have changed. It must not block.
 	Changed func()
-	// Hung is called after an unresponsive process was disconnected. worker is the number from its hello, or 0.
-	Hung func(worker int)
+	// Replace asks for a successor to a process that takes no calls, and may not exit for a long time. worker is the
+	// number from its hello, or 0. It must not block.
+	Replace func(worker int, reason string)
 }
 
 // Pool holds the connections of an app's processes. It is safe for concurrent use.
@@ -56,7 +57,7 @@ type Pool struct {
 
 	mu        sync.RWMutex
 	conns     []*conn
-	rejection error // of the latest hello; nil if it was welcomed
+	rejection error // of the latest hello, unless a process has been connected since
 }
 
 // NewPool returns a pool without connections.
@@ -132,44 +133,46 @@ func (p *Pool) pick(key string) (best *conn) {
 	return best
 }
 
-func (p *Pool) filter(keep func(*conn) bool) []*conn {
+func (p *Pool) filter(keep func(*conn) bool) Conns {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	return slices.DeleteFunc(slices.Clone(p.conns), func(c *conn) bool { return !keep(c) })
 }
 
-// Worker is the set of connections that one run of the app's command had at some moment. It has several if the
-// command forks.
-type Worker []*conn
+// Conns is a fixed set of connections.
+type Conns []*conn
 
-// Worker returns the connections that have announced this worker number, and are not being replaced.
-func (p *Pool) Worker(number int) Worker {
-	return p.filter(func(c *conn) bool { return c.worker == number && c.current() })
+// OfWorker returns the connections that have announced this worker number, and are not being replaced. A
+// command that forks has several.
+func (p *Pool) OfWorker(number int) Conns {
+	return p.filter(func(c *conn) bool { return c.worker == number && !c.outdated.Load() })
 }
 
-// Outdate lets w take calls only until another process connects, which may announce other kinds.
-func (w Worker) Outdate() {
-	for _, c := range w {
+// Outdate lets cs take calls only until another process connects, which may announce other kinds.
+func (cs Conns) Outdate() {
+	for _, c := range cs {
 		c.outdated.Store(true)
 	}
 }
 
-// Retire assigns no more calls to w.
-func (w Worker) Retire() {
-	for _, c := range w {
+// Retire assigns no more calls to cs.
+func (cs Conns) Retire() {
+	for _, c := range cs {
 		c.retired.Store(true)
 	}
 }
 
-// Retired reports whether w takes no more calls.
-func (w Worker) Retired() bool {
-	return !slices.ContainsFunc(w, func(c *conn) bool { return !c.retired.Load() })
+// Retired reports whether cs takes no more calls.
+func (cs Conns) Retired() bool {
+	return !slices.ContainsFunc(cs, func(c *conn) bool { return !c.retired.Load() })
 }
 
-// AwaitCalls waits for the calls that w is running now, or until ctx is done.
-func (w Worker) AwaitCalls(ctx context.Context) {
-	for _, c := range w {
-		for last := c.lastID.Load(); c.runsCallUpTo(last) && pause.For(ctx, 10*time.Millisecond); {
+// AwaitCalls waits for the calls that cs is running now, or until ctx is done.
+func (cs Conns) AwaitCalls(ctx context.Context) {
+	for _, c := range cs {
+		last := c.lastID.Load()
+		for ctx.Err() == nil && c.runsCallUpTo(last) {
+			pause.For(ctx, 10*time.Millisecond)
 		}
 	}
 }

@@ -35,7 +35,7 @@ type App interface {
 	Refresh(ctx context.Context)
 }
 
-// ErrRetry means that the app is not running, or has exited during the call.
+// ErrRetry means that the app cannot take the call now, or has exited during it.
 var ErrRetry = errors.New("the app is not running")
 
 // ErrBroken means that the connection to the app has failed during a call, which may be the cause.

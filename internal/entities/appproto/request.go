@@ -35,7 +35,7 @@ type Run interface {
 	Query(ctx context.Context, query *Message) (reply []byte, err error)
 }
 
-// Body returns the body of the HTTP request. It contains State unchanged.
+// Body returns the body of the HTTP request. It contains State unchanged, and null for an absent request.
 func (r *Request) Body(version uint64) []byte {
 	b := strconv.AppendUint(append(r.buffer(), `{"version":`...), version, 10)
 	if r.Request == nil {

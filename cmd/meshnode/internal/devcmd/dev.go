@@ -103,7 +103,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
-	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app; it serves HTTP on $PORT")
+	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which uses an SDK or serves HTTP on $PORT")
 	f.app.AddRouting(cmd)
 	f.watch.Add(cmd)
 	a.OutputFlag(cmd)

@@ -71,7 +71,7 @@ func (f *AppFlags) addServe(cmd *cobra.Command) {
 		"`kind` of entity that an app without an SDK serves, durable unless written as KIND:memory; repeatable or comma-separated")
 	cmd.Flags().Var(&cli.List{Items: &f.services, Check: checkService, Commas: true}, "serve",
 		"`service` that the app serves, such as 'cart.*'; repeatable or comma-separated")
-	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its port is open", parsePath)
+	cli.Flag(cmd, &f.health, "app-health", "", "", "HTTP `path` that returns 2xx while the app is healthy; by default the app is healthy while its SDK is connected, or its port is open", parsePath)
 	cli.Flag(cmd, &f.workers, "app-workers", "", "1", "run this `number` of processes of an SDK app, which share the node's keys; only the first gets HTTP requests", cli.ParseCount(1, appconn.MaxProcesses))
 }
 

@@ -56,7 +56,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *run
 		}
 		s.workers = append(s.workers, w)
 	}
-	entities := sidecar.EntityConfig{Host: app.NewHost(n, host)}
+	entities := sidecar.EntityConfig{Host: app.NewHost(n, host), ExpectSDK: f.socket != ""}
 	for _, text := range f.kinds {
 		entities.Kinds = append(entities.Kinds, kindOf(text))
 	}

@@ -42,7 +42,7 @@ type Child struct {
 	state    atomic.Pointer[childState]
 	replaced sync.WaitGroup // the earlier runs that are finishing their calls
 	once     sync.Once
-	restarts chan string                       // the reason of a pending Restart; use restartRequests
+	restarts chan restart                      // pending; use restartRequests
 	network  transport.Network                 // without the gate; nil unless this worker has the port
 	start    func(*Child) (processTree, error) // nil: start Command
 }
@@ -104,18 +104,23 @@ func (c *Child) publish(s childState) {
 
 // Restart replaces the app gracefully, or ends the backoff after a crash. It does
 // not count as a crash, and does not block. reason is for the log.
-func (c *Child) Restart(reason string) {
+func (c *Child) Restart(reason string) { c.request(restart{reason, true}) }
+
+func (c *Child) request(r restart) {
 	select {
-	case c.restartRequests() <- reason:
+	case c.restartRequests() <- r:
 	default:
 	}
 }
 
-// hungReason is that of a restart during which calls should not wait for the app.
-const hungReason = "it is unresponsive"
+// restart is a request to replace the app.
+type restart struct {
+	reason string
+	reload bool // the app works, so calls should wait for its successor
+}
 
-func (c *Child) restartRequests() chan string {
-	c.once.Do(func() { c.restarts = make(chan string, 1) })
+func (c *Child) restartRequests() chan restart {
+	c.once.Do(func() { c.restarts = make(chan restart, 1) })
 	return c.restarts
 }
 
@@ -154,7 +159,7 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 			if replaced {
 				continue
 			}
-			s.running, s.reloading, s.crashLoop, s.reason = false, false, s.crashed && !stable, "the app "+exit
+			s.running, s.reloading, s.crashLoop, s.reason = false, false, s.crashed && !stable && !c.blamesCall(failures), "the app "+exit
 			if stopping(n) {
 				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
 			} else {
@@ -175,13 +180,18 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 	return nil
 }
 
-// backoff returns the delay before a start that follows this many failed ones. It stays short while calls wait
-// for the search of the one that crashes the app.
+// backoff returns the delay before a start that follows this many failed ones.
 func (c *Child) backoff(failures int) time.Duration {
-	if e := c.App.entities; e != nil && failures < maxCrashes && e.suspects.searching() {
+	if c.blamesCall(failures) {
 		return firstBackoff
 	}
 	return min(firstBackoff<<min(failures, 10), maxBackoff)
+}
+
+// blamesCall reports whether the latest crash may be part of the search for a call that causes it. Other calls
+// wait for that search, and the app itself may be sound.
+func (c *Child) blamesCall(failures int) bool {
+	return c.App.entities != nil && failures < maxCrashes && c.App.entities.suspects.searching()
 }
 
 func stopping(n *node.Node) bool {
@@ -218,9 +228,9 @@ func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit str
 		select {
 		case exit := <-p.exited:
 			return exit, false, nil
-		case reason := <-c.restartRequests():
-			c.Logger.Info().Str("reason", reason).Msg("restarting the app")
-			c.replace(ctx, p, reason != hungReason)
+		case r := <-c.restartRequests():
+			c.Logger.Info().Str("reason", r.reason).Msg("restarting the app")
+			c.replace(ctx, p, r.reload)
 			return "", true, nil
 		case s := <-signals:
 			tree.signal(s.(syscall.Signal))

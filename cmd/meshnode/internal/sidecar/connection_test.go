@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -94,6 +96,9 @@ func TestOneCrashingCallAmong500IsFound(t *testing.T) {
 				if calls.Wait(); e.starts.Load() > 1+4 {
 					e.Errorf("%d crashes; want at most 4", e.starts.Load()-1)
 				}
+				if ready, why := a.Healthy(); !ready {
+					e.Error(why)
+				}
 			})
 		})
 	}
@@ -173,6 +178,26 @@ func TestBlockedWorkerLeavesOtherKeysRunning(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			defer a.load()()
 			testkit.Eventually(e, 15*time.Second, "the worker is restarted", func() bool { return e.starts.Load() == 3 })
+		})
+	}
+}
+
+func TestLongCallDoesNotDelayTheSuccessor(t *testing.T) {
+	for _, stop := range []func(*sdkNode){
+		func(a *sdkNode) { a.signal(1, syscall.SIGTERM) },
+		func(a *sdkNode) { a.call("Block", "k", ""); time.Sleep(5 * time.Second) },
+	} {
+		forBothStores(t, func(e *entityTest) {
+			a := e.startSDK("a", 1)
+			var long sync.WaitGroup
+			defer long.Wait()
+			long.Go(func() {
+				_, _ = entity.NewMethod[string, int](counters, "Add").Call(e.Context(), a, "long", new("50s"), rpc.Timeout(time.Minute))
+			})
+			time.Sleep(time.Second)
+			stop(a)
+			time.Sleep(100 * time.Millisecond)
+			e.expect(a.call("Pid", "k", ""), "2")
 		})
 	}
 }

@@ -24,6 +24,8 @@ type EntityConfig struct {
 	// Listener accepts SDK apps that present Secret, until App.Run returns. It may be nil.
 	Listener net.Listener
 	Secret   string
+	// ExpectSDK makes the app unhealthy until it connects. It is required if the app has no URL.
+	ExpectSDK bool
 }
 
 const (
@@ -64,7 +66,7 @@ func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
 	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
 	e.pool = appconn.NewPool(appconn.Config{
 		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger,
-		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Hung: a.restartHung,
+		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Replace: e.replaceWorker,
 	})
 	extension.Of(n).Metrics.Add(e.pool.Collect)
 	a.entities = e
@@ -166,14 +168,14 @@ func (e *entities) hung() bool {
 }
 
 // overConnection reports whether the app serves its kinds over the app connection, rather than HTTP.
-func (e *entities) overConnection() bool { return e.pool.Used() || e.app.host == "" }
+func (e *entities) overConnection() bool { return e.pool.Used() || e.cfg.ExpectSDK }
 
 // connectionsOf returns the app connections of a worker, if any.
-func (a *App) connectionsOf(worker int) appconn.Worker {
+func (a *App) connectionsOf(worker int) appconn.Conns {
 	if a.entities == nil {
 		return nil
 	}
-	return a.entities.pool.Worker(worker)
+	return a.entities.pool.OfWorker(worker)
 }
 
 func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *appproto.Response, err error) {

@@ -42,7 +42,7 @@ func (e *entityTest) startSDK(name string, workers int) *sdkNode {
 	app, _ := New(Config{Logger: n.Logger()})
 	l, err := e.cluster.Network(name).Listen(e.Context(), n.socket)
 	e.must(err)
-	e.must(app.ServeEntities(n.Node, EntityConfig{Host: apphost.NewHost(n.Node, runtime.NewHost(n.Node, runtime.HostConfig{Store: e.store})), Listener: l, Secret: "right"}))
+	e.must(app.ServeEntities(n.Node, EntityConfig{Host: apphost.NewHost(n.Node, runtime.NewHost(n.Node, runtime.HostConfig{Store: e.store})), Listener: l, Secret: "right", ExpectSDK: true}))
 	e.must(e.cluster.Launch(n.Node))
 	for i := range workers {
 		n.workers = append(n.workers, &Child{Worker: i + 1, App: app, Logger: n.Logger(), start: n.startProcess})

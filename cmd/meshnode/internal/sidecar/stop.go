@@ -15,6 +15,8 @@ const (
 	restartTimeout = 2 * time.Second
 	// reloadGrace is how long new code may take to start, before the node stops waiting for it.
 	reloadGrace = 30 * time.Second
+	// longCallGrace is how long an SDK app that holds the port may go on serving, to finish its long calls.
+	longCallGrace = 30 * time.Second
 )
 
 // process is a started processTree.
@@ -27,8 +29,8 @@ type process struct {
 // successor connects, and then finishes its calls. Any other app exits first.
 func (c *Child) replace(ctx context.Context, old process, reload bool) {
 	conns, exits := c.App.connectionsOf(c.Worker), c.snapshot().exits
+	conns.Outdate()
 	if len(conns) > 0 && !c.portInUse(ctx) {
-		conns.Outdate()
 		c.publish(childState{running: true, exits: exits, reason: Starting, reloading: reload})
 		c.replaced.Go(func() {
 			c.awaitSuccessor(ctx, conns, exits)
@@ -38,9 +40,14 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 		})
 		return
 	}
-	long, cancel := context.WithTimeout(ctx, reloadGrace)
+	long, cancel := context.WithTimeout(ctx, longCallGrace)
 	defer cancel()
-	conns.AwaitCalls(long) // before Retire, so that other calls do not wait behind a long one
+	// Find a moment without a long call before Retire, or all other calls would wait behind it.
+	for quiet := false; !quiet; {
+		began := time.Now()
+		conns.AwaitCalls(long)
+		quiet = time.Since(began) < restartTimeout/2
+	}
 	short, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
 	c.App.AwaitIdle(short)
@@ -50,8 +57,9 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 	c.publish(childState{exits: exits, reason: Starting, reloading: reload})
 }
 
-// awaitSuccessor waits until the next run has connected, has crashed, or has taken too long.
-func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Worker, exits uint64) {
+// awaitSuccessor waits until the next run has connected, has crashed, or has taken too long. It may have
+// crashed because the old run holds a port or a lock.
+func (c *Child) awaitSuccessor(ctx context.Context, old appconn.Conns, exits uint64) {
 	ctx, cancel := context.WithTimeout(ctx, reloadGrace)
 	defer cancel()
 	for !old.Retired() && c.snapshot().exits == exits && pause.For(ctx, 10*time.Millisecond) {

@@ -183,7 +183,8 @@ func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	alone := slices.Contains(s.running, a) && !slices.ContainsFunc(s.running, func(other *attempt) bool { return other.key != key })
-	if s.lastCrash, s.turns = time.Now(), 0; a != nil {
+	s.lastCrash, s.turns = time.Now(), 0
+	if a != nil {
 		a.broken = true
 	}
 	if len(s.all) >= maxSuspects { // keep those that have been rejected, unless they are too many

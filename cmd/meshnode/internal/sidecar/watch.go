@@ -193,14 +193,14 @@ func (m *monitor) observeEntities(healthy bool) {
 	}
 	e.observe(m.failures == 0, healthy, grace)
 	if m.timedOut && !e.pool.Used() && e.hung() {
-		m.app.restartHung(1)
+		e.replaceWorker(1, "it is unresponsive")
 	}
 }
 
-// restartHung restarts a worker, if the node has started one with that number.
-func (a *App) restartHung(worker int) {
-	if worker >= 1 && worker <= len(a.workers) {
-		a.workers[worker-1].Restart(hungReason)
+// replaceWorker restarts a worker, if the node has started one with that number.
+func (e *entities) replaceWorker(worker int, reason string) {
+	if workers := e.app.workers; worker >= 1 && worker <= len(workers) && !stopping(e.node) {
+		workers[worker-1].request(restart{reason: reason})
 	}
 }
 
