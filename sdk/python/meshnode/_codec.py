@@ -1,8 +1,13 @@
 """Converts between typed values and plain data. _hints builds these codecs from type hints."""
 
 import dataclasses
+import re
 from collections.abc import Callable, Iterable
-from enum import Enum
+from contextlib import suppress
+from contextvars import ContextVar
+from decimal import Decimal
+from enum import Enum, Flag
+from functools import reduce
 from itertools import repeat
 from typing import Any
 
@@ -10,6 +15,11 @@ from ._errors import JsonError
 from ._json import dumps, step
 
 Convert = Callable[[Any], Any]
+
+MAX_ISSUES = 20
+_MAX_EXPONENT = 1000  # of a Decimal; int() of a huge one would hang
+# The outcomes of the unions inside the outermost one. Without them, recursive types backtrack exponentially.
+_tried: ContextVar[dict[tuple[int, int], Any] | None] = ContextVar("meshnode.unions", default=None)
 
 
 class Invalid(Exception):
@@ -91,6 +101,31 @@ def text(kind: type, name: str, parse: Convert, show: Convert) -> Codec:
     return Codec(load, lambda value: show(expect(kind, value)), {"type": "string", "format": name})
 
 
+def decimal(data: str) -> Decimal:
+    if not re.fullmatch(r"[-+.0-9eE]+", data) or not (value := Decimal(data)).is_finite() or abs(value.adjusted()) > _MAX_EXPONENT:
+        raise Invalid(f"want a finite decimal with an exponent from -{_MAX_EXPONENT} to {_MAX_EXPONENT}")
+    return value
+
+
+def _integer_key(data: str) -> int:
+    if str(value := int(data)) != data:  # two spellings would overwrite each other
+        raise ValueError(data)
+    return value
+
+
+def flags(kind: type[Flag]) -> Codec:
+    """Any combination of a Flag's members, as an integer."""
+    known = reduce(int.__or__, (member.value for member in kind.__members__.values()), 0)
+
+    def load(data: Any) -> Any:
+        with suppress(ValueError):
+            if not expect(int, data) & ~known:
+                return kind(data)
+        raise Invalid(f"not a combination of {kind.__name__}")
+
+    return Codec(load, lambda value: load(expect(kind, value).value).value, {"type": "integer"})
+
+
 def choice(values: list[Any]) -> Codec:
     """A Literal or an enum."""
     def lookup(sources: list[Any], targets: list[Any]) -> Convert:
@@ -155,7 +190,7 @@ def mapping(key: Codec, item: Codec) -> Codec:
         return lambda value: dict(zip(_each(repeat(convert_key), expect(dict, value), value), _each(repeat(convert_item), value.values(), value)))
 
     if key.plain is int:
-        key = text(int, "integer", int, str)
+        key = text(int, "integer", _integer_key, str)
     return Codec(each(key.load, item.load), each(key.dump, item.dump), {"type": "object", "additionalProperties": item.schema})
 
 
@@ -186,7 +221,7 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
 
 
 def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
-    """A dataclass. Its __post_init__ can reject a value with ValueError."""
+    """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
     declared, validates = dataclasses.fields(kind), hasattr(kind, "__post_init__")
     members = record(fields, {f.name for f in declared if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING})
     assigned, names = [f.name for f in declared if not f.init], fields.keys()
@@ -208,7 +243,10 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
             attributes = {name: getattr(value, name) for name in (*names, *attributes) if name in names or not hasattr(kind, name)}
         data = members.dump(attributes)
         if validates:
-            load(data)
+            loaded = load(data)
+            for name, field in fields.items():
+                if (member := getattr(loaded, name)) != attributes[name] and field.dump(member) != data[name]:  # a class may lack __eq__
+                    raise Invalid(f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere", name)
         return data
 
     return Codec(load, dump, members.schema)
@@ -228,14 +266,20 @@ def union(members: list[Codec]) -> Codec:
     def first(functions: list[Convert], value: Any) -> Any:
         if type(value) in plain:
             return value
-        issues = []
-        for function in functions:
+        if (tried := _tried.get()) is None:
+            token = _tried.set({})
             try:
-                return function(value)
-            except Invalid as error:
-                issues += error.issues
-        failure, depth = Invalid(""), max(len(issue["path"]) for issue in issues)
-        failure.issues = [issue for issue in issues if len(issue["path"]) == depth]  # the closest matches
+                result, issues = _first_fit(functions, value)
+            finally:
+                _tried.reset(token)
+        else:
+            if (key := (id(functions), id(value))) not in tried:
+                tried[key] = _first_fit(functions, value), value  # keeping the value reserves its id
+            result, issues = tried[key][0]
+        if not issues:
+            return result
+        failure = Invalid("")
+        failure.issues = [{"path": list(path), "message": message} for path, message in issues]
         raise failure
 
     def dump(value: Any) -> Any:
@@ -246,6 +290,18 @@ def union(members: list[Codec]) -> Codec:
         return data
 
     return Codec(lambda data: first(loaders, data), dump, {"anyOf": [member.schema for member in members]})
+
+
+def _first_fit(functions: list[Convert], value: Any) -> tuple[Any, list[tuple[Any, str]]]:
+    """Return the first result, or else the paths and messages of the closest matches."""
+    issues = []
+    for function in functions:
+        try:
+            return function(value), []
+        except Invalid as error:
+            issues += [(tuple(issue["path"]), issue["message"]) for issue in error.issues]
+    depth = max(len(path) for path, _ in issues)
+    return None, [issue for issue in dict.fromkeys(issues) if len(issue[0]) == depth][:MAX_ISSUES]
 
 
 def _same_types(value: Any, loaded: Any) -> bool:

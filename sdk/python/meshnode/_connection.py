@@ -9,6 +9,7 @@ from collections import OrderedDict, deque
 from collections.abc import Mapping
 from typing import Any, cast
 
+from . import _fork
 from ._entity import Entity
 from ._errors import CallError, EffectError, EntityError, JsonError, log
 from ._hints import export
@@ -40,8 +41,11 @@ class Connection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self._socket = transport.get_extra_info("socket")
+        _fork.sockets.add(self._socket)
 
     def connection_lost(self, error: Exception | None) -> None:
+        _fork.sockets.discard(self._socket)
         self.close("disconnected", str(error or "the node has closed the connection"))
 
     def close(self, reason: str, detail: str = "") -> None:
@@ -166,7 +170,8 @@ class _Call:
 
     def request(self, member: str, text: bytes) -> "asyncio.Future[Any]":
         if len(self._queued) >= _MAX_QUEUED or self._queued_bytes >= _MAX_QUEUED_BYTES:
-            raise EffectError(f"ctx.{member} is too far ahead of the node; await it")
+            detail = f"ctx.{member} is too far ahead of the node; await it"
+            raise self._run.refusal(detail) if self._run else EffectError(detail)
         self._seq += 1
         future, has_reply = self._connection.loop.create_future(), member in ("query", "committed")
         if has_reply:

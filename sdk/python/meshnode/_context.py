@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from ._codec import convert
 from ._entity import Duration, duration, present
-from ._errors import EffectError, EntityError, JsonError
+from ._errors import EntityError, JsonError
 from ._hints import cached_codec_of, export
 from ._json import ABSENT, dumps
 from ._method import Method
@@ -45,7 +45,8 @@ class Context(Generic[S]):
     @property
     def state(self) -> S:
         """Change it in place, or assign to it."""
-        self._run.check_running("ctx.state")
+        if not self._run.cancelled:  # cleanup code may read it
+            self._run.check_running("ctx.state")
         return cast(S, self._run.state)
 
     @state.setter
@@ -91,7 +92,7 @@ class Context(Generic[S]):
         """
         self._run.check_effect("ctx.set_timer", stored=True)
         if method not in self._run.entity._methods:
-            raise EffectError(f"timer {name}: {self._run.entity.kind} has no method {method}")
+            raise self._run.refusal(f"timer {name}: {self._run.entity.kind} has no method {method}")
         if isinstance(at, datetime):
             if at.utcoffset() is None:
                 raise ValueError(f"timer {name}: at needs a time zone")
@@ -140,7 +141,7 @@ class Context(Generic[S]):
         """
         target = self._target(method)
         codec = target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
-        text = _with_request(dumps({"method": method, "key": key}, "query"), _encode(target, request))
+        text = _with_request(dumps({"method": method, "key": _key(key)}, "query"), _encode(target, request))
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
 
     def committed(self) -> Any:
@@ -159,9 +160,9 @@ class Context(Generic[S]):
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
         target, (kind, _, name) = self._target(method), method.rpartition(".")
         if not kind:
-            raise EffectError(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
+            raise self._run.refusal(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
         if kind in self._run.entities and (target is None or target.is_query):
-            raise EffectError(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
+            raise self._run.refusal(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
         text = _encode(target, request)
         try:
             if target:
@@ -169,6 +170,12 @@ class Context(Generic[S]):
         except EntityError as error:  # this handler's fault, and not its caller's
             raise JsonError(f"{error} (for {method})") from None
         return text
+
+
+def _key(key: object) -> str:
+    if not isinstance(key, str) or not key:
+        raise JsonError(f"key: want a non-empty string, got {key!r}")
+    return key
 
 
 def _encode(target: Method | None, request: Any) -> bytes | None:

@@ -37,7 +37,9 @@ def present(**members: Any) -> dict[str, Any]:
 class Entity(Generic[S]):
     """A kind of entity. It holds no per-key state.
 
-    Each new entity gets a copy of state. expire deletes an entity that has neither changed nor published
+    Each new entity gets a copy of state, which is one fixed value: a default_factory does not run again.
+
+    expire deletes an entity that has neither changed nor published
     for that long. schema is the version of the state's shape. migrate(state, schema) converts a
     state of an older schema, and runs on each call until one changes the state. The storage
     "durable" needs a node with a store. With "memory", a crash loses the node's entities.

@@ -7,7 +7,7 @@ import typing
 from collections import abc, deque
 from datetime import date, datetime
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from typing import Any, get_args, get_origin, get_type_hints
 from uuid import UUID
 
@@ -22,7 +22,7 @@ _SIMPLE: dict[Any, Codec] = {
     datetime: _codec.text(datetime, "date-time", lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")), datetime.isoformat),
     date: _codec.text(date, "date", date.fromisoformat, date.isoformat),
     UUID: _codec.text(UUID, "uuid", UUID, str),
-    Decimal: _codec.text(Decimal, "decimal", Decimal, str),
+    Decimal: _codec.text(Decimal, "decimal", _codec.decimal, lambda value: str(_codec.decimal(str(value)))),
 }
 
 
@@ -85,6 +85,8 @@ class _Builder:
             return self.build(args[0], variables)
         if hasattr(hint, "__supertype__"):  # NewType
             return self.build(hint.__supertype__, variables)
+        if isinstance(kind, type) and issubclass(kind, Flag):
+            return _codec.flags(kind)
         if kind is typing.Literal or isinstance(kind, type) and issubclass(kind, Enum):
             return _codec.choice(list(args or hint))
         if kind in (typing.Union, types.UnionType):

@@ -20,8 +20,10 @@ class Method:
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
         signature = inspect.signature(handler)
         parameters = [p for p in signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)]
-        if not parameters:
-            raise TypeError("a handler takes a context, and optionally a request")
+        try:
+            signature.bind(None, *parameters[1:2])
+        except TypeError as error:
+            raise TypeError(f"a handler takes a context, and optionally one request: {error}") from None
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
         self._needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL

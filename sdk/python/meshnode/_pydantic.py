@@ -3,11 +3,9 @@
 from importlib import import_module
 from typing import Any, Literal
 
-from ._codec import Codec, Invalid, expect
+from ._codec import MAX_ISSUES, Codec, Invalid, expect
 
 Use = Literal["request", "reply", "state"]
-
-_MAX_ISSUES = 20
 
 
 def is_model(kind: Any) -> bool:
@@ -28,7 +26,7 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
             return adapter.validate_json(to_json(data))  # strict models accept dates and enums only from JSON
         except pydantic.ValidationError as error:
             failure = Invalid("")
-            failure.issues = [{"path": list(issue["loc"]), "message": issue["msg"]} for issue in error.errors()[:_MAX_ISSUES]]
+            failure.issues = [{"path": list(issue["loc"]), "message": issue["msg"]} for issue in error.errors()[:MAX_ISSUES]]
             raise failure from None
 
     def dump(value: Any) -> Any:

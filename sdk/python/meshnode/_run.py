@@ -18,9 +18,11 @@ from ._json import ABSENT, dumps
 
 LARGE = 64 << 10  # bytes of a line
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
+_MAX_THREADS = 1024
 
 # Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest.
-_threads = concurrent.futures.ThreadPoolExecutor(1024, "meshnode")
+_threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
+_in_threads: set["Run"] = set()
 
 
 class Node(Protocol):
@@ -65,6 +67,7 @@ class Run:
         self.state_at_delete = b""  # empty unless the handler has called delete
         self.cancelled = self.returned = self.used_cache = self.is_committed = self._reported_late = False
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
+        self._refused: list[asyncio.Task[Any]] = []
 
     async def execute(self) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
@@ -79,6 +82,10 @@ class Run:
         finally:
             self.returned = True
             scope.reset(token)
+        while self._refused:
+            # Only this private flag tells whether nobody has retrieved a task's exception.
+            if (task := self._refused.pop()).done() and getattr(task, "_log_traceback", True):
+                task.result()
         state = self.entity._encode(self.state)
         before = self.state_at_delete or migrated
         result = self._result(reply, state, state != before if before else self._differs_from_stored(state))
@@ -90,6 +97,10 @@ class Run:
         if self.method.is_async:
             result = self.method.handler(ctx, *arguments)
         else:
+            if len(_in_threads) >= _MAX_THREADS and all(run.cancelled for run in _in_threads.copy()):
+                detail = f"all {_MAX_THREADS} threads are stuck in cancelled handlers; give blocking calls a timeout, or poll ctx.cancelled"
+                log.error("%s: %s", self.call["method"], detail)
+                raise EntityError(503, detail)
             variables = contextvars.copy_context()
             # The executor's callbacks would otherwise keep the scope alive.
             result = await contextvars.Context().run(lambda: self.loop.run_in_executor(_threads, variables.run, self._in_thread, ctx, arguments))
@@ -101,6 +112,7 @@ class Run:
         return await result if inspect.isawaitable(result) else result
 
     def _in_thread(self, ctx: Context[Any], arguments: tuple[Any, ...]) -> Any:
+        _in_threads.add(self)
         try:
             result = self.method.handler(ctx, *arguments)
             if not isinstance(result, Generator):
@@ -114,6 +126,7 @@ class Run:
         except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:  # a future cannot carry these
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error
         finally:
+            _in_threads.remove(self)
             scope.set(None)
 
     def _differs_from_stored(self, state: bytes) -> bool:
@@ -166,6 +179,12 @@ class Run:
             self.loop.call_soon_threadsafe(self._node.report_late, {"method": self.call["method"], "key": self.call["key"], "detail": detail})
         return EffectError(detail)
 
+    def refusal(self, detail: str) -> EffectError:
+        """Return an error that fails the call even if it ends a task that nobody awaits."""
+        if running_loop() and (task := asyncio.current_task()):
+            self._refused.append(task)
+        return EffectError(detail)
+
     def check_running(self, name: str) -> None:
         if self.cancelled:
             raise EffectError(f"{name} was used after the call was cancelled")
@@ -176,9 +195,9 @@ class Run:
         """Raise if an effect would be discarded. A deletion discards the stored ones."""
         self.check_running(name)
         if self.method.is_query:
-            raise EffectError(f"{name} was used in a query, which cannot have effects")
+            raise self.refusal(f"{name} was used in a query, which cannot have effects")
         if stored and self.state_at_delete:
-            raise EffectError(f"{name} was used after ctx.delete(), which discards it")
+            raise self.refusal(f"{name} was used after ctx.delete(), which discards it")
 
     def request(self, member: str, text: bytes) -> Any:
         """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""

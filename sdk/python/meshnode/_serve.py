@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from . import _fork
 from ._connection import Connection
 from ._entity import Entity, present
 from ._errors import log
@@ -35,11 +36,13 @@ def serve(*entities: Entity[Any], socket: str | None = None, secret: str | None 
 
     numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
     handlers = {number: signal.getsignal(number) for number in numbers}
+    _fork.handlers.update(handlers)
     try:
         asyncio.run(main())
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler or signal.SIG_DFL)
+            _fork.handlers.pop(number, None)
 
 
 @asynccontextmanager

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import enum
+import json
 import unittest
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
+from decimal import Decimal
 from typing import Any, Generic, Literal, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
@@ -43,6 +45,29 @@ class Tree(Generic[T]):
     children: list[Tree[T]] = field(default_factory=list)
 
 
+class Access(enum.Flag):
+    READ = 1
+    WRITE = 2
+
+
+@dataclass
+class Price:
+    cents: int
+
+    def __post_init__(self) -> None:
+        self.cents *= 100
+
+
+class And(TypedDict):
+    args: list[And | Or | int]
+    op: Literal["and"]
+
+
+class Or(TypedDict):
+    args: list[And | Or | int]
+    op: Literal["or"]
+
+
 def holder(hint: Any, initial: Any) -> Entity[Any]:
     """Return a kind whose request, reply and state have one type."""
     def put(ctx: Context[Any], value: Any) -> Any:
@@ -60,6 +85,7 @@ class HintsTest(unittest.TestCase):
         for hint, value in (
             ("Order", {"items": [Line(2)]}), ("Tree[Size]", Tree(Size.SMALL, [Tree(Size.SMALL)])), ("Line | None", None),
             ("dict[int, set[Size]]", {1: {Size.SMALL}}), ("tuple[int, tuple[str, ...]]", (1, ("a",))), ("list[float | int]", [1, 1.5]),
+            ("Access", Access.READ | Access.WRITE), ("Decimal", Decimal("-1.50")),
             ("Order | Line", Line(1)), ("Literal[1, True]", True), ("datetime", datetime(2026, 1, 2, tzinfo=timezone.utc)),
         ):
             h = Harness(holder(hint, value))
@@ -84,6 +110,7 @@ class HintsTest(unittest.TestCase):
         invalid.qty = 0
         for hint, value, message in (
             ("Line", Gift(1), "want Line, got Gift"), ("Line", typo, "qyt: unknown field"), ("Line", invalid, "must be positive"),
+            ("Price", Price(1), "cents: Price.__post_init__"), ("Decimal", Decimal("NaN"), "finite"),
             ("Line | Gift", Gift(1), "another member"), ("list[str] | list[Size]", [Size.SMALL], "another member"), ("list[Any]", [Line(1)], "cannot hold"),
         ):
             self.assertRaisesRegex(JsonError, "^state.*" + message, holder(hint, value)._manifest)
@@ -137,6 +164,31 @@ class HintsTest(unittest.TestCase):
         self.assertEqual([message["request"] for message in h.sent], [{"qty": 2, "size": "s"}] * 2)
         self.assertRaisesRegex(RuntimeError, "no method Putt", h.call, "Send", "holder.Putt")
         self.assertRaisesRegex(JsonError, "^request.qty: want integer", h.call, "Timer")
+
+    def test_recursive_unions_do_not_backtrack(self) -> None:
+        good, bad = (json.loads('{"args":[' * 30 + leaf + '],"op":"or"}' * 30) for leaf in ("1", "null"))
+        h = Harness(holder("And | Or", good))
+        self.assertEqual(h.call("Put", good), good)
+        with self.assertRaises(EntityError) as caught:
+            h.call("Put", bad)
+        self.assertEqual([issue["path"] for issue in caught.exception.data["issues"]], [["args", 0] * 30] * 2)
+
+    def test_refuses_odd_numbers(self) -> None:
+        for hint, value in (("Decimal", "NaN"), ("Decimal", "1e999999999"), ("dict[int, int]", {"01": 1}), ("dict[int, int]", {"1_0": 1}), ("Access", -1)):
+            self.assertRaisesRegex(EntityError, "^request", Harness(holder(hint + " | None", None)).call, "Put", value)
+
+    def test_refuses_a_bad_key(self) -> None:
+        kind = Entity("x", state=0)
+        kind.method("Query")(lambda ctx, key: ctx.query("a.B", key))
+        for key in ("", 1, None):
+            self.assertRaisesRegex(JsonError, "^key", Harness(kind).call, "Query", key)
+
+    def test_an_uncallable_handler_fails_the_start(self) -> None:
+        handlers: list[Any] = [lambda: 0, lambda ctx, a, b: 0, lambda ctx, *, a: 0]
+        for handler in handlers:
+            kind = Entity("x", state=0)
+            kind.method("Run")(handler)
+            self.assertRaisesRegex(TypeError, "x.Run: a handler takes", kind._manifest)
 
     def test_announces_schemas(self) -> None:
         properties = {"value": {"enum": ["a"]}, "children": {"type": "array", "items": {"$ref": "#/$defs/Tree"}}}

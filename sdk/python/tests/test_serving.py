@@ -2,6 +2,9 @@
 
 import asyncio
 import json
+import os
+import queue
+import subprocess
 import sys
 import unittest
 from typing import Any
@@ -42,15 +45,52 @@ async def leak(ctx: Context[Any]) -> None:
     asyncio.create_task(change(ctx.state))
 
 
+@kind.query("Stray")
+async def stray(ctx: Context[Any]) -> None:
+    async def publish() -> None:
+        ctx.publish(1)
+
+    await asyncio.wait([asyncio.create_task(publish())])
+
+
+@kind.method("Stuck")
+def stuck(ctx: Context[Any]) -> None:
+    try:
+        ctx.committed()
+    finally:
+        release.get(timeout=20).put(ctx.state)
+
+
+release: queue.Queue[queue.Queue[object]] = queue.Queue()
+FORKING_APP = """
+import meshnode, multiprocessing, os, sys
+kind = meshnode.Entity("x", state=[])
+
+@kind.method("Fork")
+def fork(ctx):
+    child = multiprocessing.get_context("fork").Process(target=os.read, args=(os.dup(0), 1))
+    child.start()
+    if ctx.state:
+        os._exit(0)
+    child.terminate()
+    child.join()
+    return child.exitcode
+
+meshnode.serve(kind, secret="s", socket=sys.argv[1])
+"""
+
+
 class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         self.greeting: object = {"welcome": {}}
+        self.greeted = asyncio.Event()
 
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             self.reader, self.writer = reader, writer
             self.addCleanup(writer.close)
             await reader.readline()
             self.write(self.greeting)
+            self.greeted.set()
 
         server = await asyncio.start_server(accept, "127.0.0.1", 0)
         self.addCleanup(server.close)
@@ -101,6 +141,33 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def test_another_spelling_of_the_state_is_no_change(self) -> None:
         for length in (1, 20000):  # json.dumps escapes each é
             self.assertEqual(await self.call("Size", ["é"] * length), {"id": 1, "done": {"reply": length}})
+
+    async def test_a_refused_effect_of_a_child_task_fails_the_call(self) -> None:
+        with self.assertLogs("meshnode"):
+            self.assertIn("in a query", (await self.call("Stray"))["error"]["detail"])
+
+    async def test_cancelled_handlers_exhaust_the_threads_and_can_read_the_state(self) -> None:
+        await self.call("Stuck", [7])
+        self.write({"id": 1, "cancel": True})
+        await self.read()
+        with mock.patch("meshnode._run._MAX_THREADS", 1), self.assertLogs("meshnode"):
+            self.assertRegex(str(await self.call("Thread")), "503.*threads are stuck")
+        seen: queue.Queue[object] = queue.Queue()
+        release.put(seen)
+        self.assertEqual(await asyncio.to_thread(seen.get, timeout=20), [7])
+
+    async def test_a_forked_child_shares_neither_signals_nor_the_connection(self) -> None:
+        self.greeted.clear()
+        stdin, keep_child = os.pipe()
+        app = subprocess.Popen([sys.executable, "-W", "ignore", "-c", FORKING_APP, self.socket], stdin=stdin)
+        os.close(stdin)
+        self.addCleanup(os.close, keep_child)
+        self.addCleanup(app.wait)
+        self.addCleanup(app.kill)
+        await asyncio.wait_for(self.greeted.wait(), 20)
+        self.assertEqual(await self.call("Fork"), {"id": 1, "done": {"reply": -15}})
+        with self.assertRaises(json.JSONDecodeError):  # the end of the connection
+            await self.call("Fork", ["exit"])
 
     async def test_a_wrong_secret_fails_the_startup(self) -> None:
         self.greeting = {"close": {"reason": "wrong-secret"}}
