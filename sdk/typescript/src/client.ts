@@ -41,7 +41,7 @@ export interface SubscribeOptions {
 
 /** "open" starts each connection, and "gap" reports missed events. Read the state after either. Emitted events and their gaps are `transient`. */
 export type Notice<T = any> =
-  | { type: "open"; id: string; seq: number }
+  | { type: "open"; id: string; seq: number; transient?: never }
   | { type: "event"; id: string; seq: number; data: T; transient?: true }
   | { type: "gap"; id: string; seq: number; missed?: number; transient?: true };
 

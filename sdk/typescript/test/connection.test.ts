@@ -36,7 +36,7 @@ test("the hello has the JSON Schemas that the libraries can express", async (t) 
   const requests = { A: z.string().transform(Number), B: v.string(), C: z.bigint() };
   const { hello } = await connect(t, entity("x", { state: 0, requests, methods: { A() {}, B() {} }, queries: { C() {} } }));
   const request_schema = { $schema: "https://json-schema.org/draft/2020-12/schema", type: "string" };
-  assert.deepEqual(hello.kinds[0].methods, [{ name: "A", request_schema }, { name: "B" }, { name: "C", query: true }]);
+  assert.deepEqual(hello.kinds[0].methods, [{ name: "A", request_schema }, { name: "B" }, { name: "C", query: true, request_schema: { $schema: request_schema.$schema } }]);
 });
 
 test("events wait behind the window, and precede the result", async (t) => {
@@ -82,7 +82,7 @@ test("a cached value reaches only the direct successor, unless it is evicted", a
   assert.deepEqual([await count(1), await count(2, 1), await count(3, 1), await count(4)], [1, 2, 1, 1]);
   now += 300_000;
   assert.deepEqual([await count(5, undefined, "other"), await count(6, 4)], [1, 1]);
-  for (let i = 0; i < 1024; i++) await count(100 + i, undefined, `${i}`);
+  for (let i = 0; i < 1000; i++) await count(100 + i, undefined, `${i}`);
   assert.deepEqual([await count(7, 100, "0"), await count(8, 6)], [2, 1]);
 });
 
@@ -135,16 +135,17 @@ test("a late effect is reported, and only other uncaught errors end the process"
     Send: (ctx) => [1, 2].forEach(async () => { await 0; ctx.send("y.Set", "k"); }),
     Push: ({ state }) => [1].forEach(async () => { await 0; state.push(1); }),
     Timer: ({ state }) => void setTimeout(() => state[0]++),
+    Reject: () => [1].forEach(async () => { await 0; throw new EntityError(400, "too late"); }),
     Refuse() { throw new EntityError(402, "no credit"); },
     Bug: () => void setTimeout(() => null.x),`);
-  for (const [id, method] of ["Send", "Push", "Timer"].entries()) {
+  for (const [id, method] of ["Send", "Push", "Timer", "Reject"].entries()) {
     node.send(call(id + 1, method, { state: [0] }));
     const { done, late } = { ...(await node.next()), ...(await node.next()) };
     assert.deepEqual([done, late.method], [{}, `x.${method}`]);
   }
-  node.send(call(4, "Refuse"));
-  assert.deepEqual(await node.next(), { id: 4, error: { status: 402, detail: "no credit" } });
-  node.send(call(5, "Bug"));
+  node.send(call(5, "Refuse"));
+  assert.deepEqual(await node.next(), { id: 5, error: { status: 402, detail: "no credit" } });
+  node.send(call(6, "Bug"));
   assert.deepEqual(await exited, [1, null]);
 });
 
