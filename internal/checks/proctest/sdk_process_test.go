@@ -173,7 +173,8 @@ func TestSDKSeparatelyStartedApp(t *testing.T) {
 			"--bootstrap", "--http", addrs[1], "--app-socket", socket, "--app-secret", appSecret,
 			"--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir(),
 		}}
-		early := connectApp(t, socket, appSecret, command)
+		must(t, os.WriteFile(filepath.Join(dir, "secret"), []byte(appSecret), 0o600))
+		early := connectApp(t, socket, "@"+filepath.Join(dir, "secret"), command)
 		waitForLog(t, 20*time.Second, early, socket) // it says that the node is absent
 		n.start(t)
 		n.expectCount(t, "a", 1)
@@ -236,7 +237,7 @@ func TestSDKBlockedEventLoop(t *testing.T) {
 
 func TestSDKCrashFailsOnlyItsCause(t *testing.T) {
 	forEachSDK(t, func(t *testing.T, s sdk) {
-		n := startSDKNode(t, "builtin", s.command(t, "jobs/jobs"))
+		n := startSDKNode(t, "builtin", s.command(t, "jobs/jobs"), "--entity", "job") // the flag must not require a port
 		file := strconv.Quote(filepath.Join(t.TempDir(), "crashed"))
 		var calls sync.WaitGroup
 		var report sync.Once

@@ -77,8 +77,10 @@ func (a *App) announce(n *node.Node, service string, up bool) {
 }
 
 // manifestOnly reports whether no flag describes the app, so that its manifest or connection is the health check.
+// An SDK app has no port, even if --entity names its kinds.
 func (a *App) manifestOnly() bool {
-	return a.entities != nil && len(a.cfg.Services)+len(a.entities.cfg.Kinds) == 0 && a.cfg.Proxied == "" && a.cfg.Health == ""
+	return a.entities != nil && len(a.cfg.Services) == 0 && a.cfg.Proxied == "" && a.cfg.Health == "" &&
+		(len(a.entities.cfg.Kinds) == 0 || a.entities.overConnection())
 }
 
 // monitor checks the health of an app and reports it to the node.
