@@ -144,9 +144,9 @@ run_sidecar() {
 
 # require_pydantic PREFIX: installs the oldest supported Python with pydantic 2, which Debian 12 lacks.
 require_pydantic() {
-  local packages=(python=3.10 'pydantic>=2.8,<3')
+  local packages=(python=3.10 'pydantic>=2.8,<3' orjson)
   for _ in 1 2 3; do
-    "$1/bin/python" -c 'from pydantic import TypeAdapter' 2>/dev/null && return 0
+    "$1/bin/python" -c 'import orjson; from pydantic import TypeAdapter' 2>/dev/null && return 0
     rm -rf "$1" # an interrupted installation
     micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${packages[@]}" && return 0
   done

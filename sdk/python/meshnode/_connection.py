@@ -13,8 +13,8 @@ from . import _fork
 from ._entity import Entity
 from ._errors import CallError, EffectError, EntityError, JsonError, log
 from ._hints import export
-from ._json import dumps
-from ._run import LARGE, Run
+from ._json import LARGE, dumps, loads
+from ._run import Run
 from ._transport import problem_error
 
 _MAX_LINE = 64 << 20
@@ -92,7 +92,7 @@ class Connection(asyncio.Protocol):
     def _receive(self, line: bytes) -> None:
         try:
             if not self.closed.done():
-                self._dispatch(json.loads(line.decode()), line)
+                self._dispatch(loads(line), line)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
             self.close("invalid-line", f"cannot read the node's line: {error!r}")
 

@@ -3,6 +3,10 @@
 import json
 import math
 import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
 from itertools import chain
 from typing import Any
 
@@ -11,6 +15,12 @@ from ._errors import JsonError
 ABSENT: Any = object()
 """No request, or no reply. None is null."""
 
+try:
+    _orjson: Any = import_module("orjson")  # optional, and only for large values
+except ImportError:
+    _orjson = None
+
+LARGE = 64 << 10  # bytes
 _MAX_DEPTH = 64  # the node's limit; it also stops cycles
 _SHORT = 256  # bytes; below this, _check is faster than _is_plain
 _PLAIN = {str, int, float, bool, type(None), list, dict}
@@ -21,13 +31,24 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circ
 
 def dumps(value: Any, root: str = "value") -> bytes:
     """Encode a value, or raise JsonError if JSON would change it. root starts the path in the error."""
+    if _orjson:
+        with suppress(TypeError):  # the code below explains it
+            if len(fast := _orjson.dumps(value)) > LARGE and _is_plain(value, _is_finite):
+                return bytes(fast)
     try:
         text = _encode(value).encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise JsonError(root + (_check(value, 0) or f": {error}")) from None
-    if (len(text) < _SHORT or not _is_plain(value, text)) and (refusal := _check(value, 0)):
+    if (len(text) < _SHORT or not _is_plain(value, partial(_has_valid_keys_and_integers, _has_long_digits(text)))) and (refusal := _check(value, 0)):
         raise JsonError(root + refusal)
     return text
+
+
+def loads(text: bytes) -> Any:
+    if _orjson and len(text) > LARGE and not _has_long_digits(text):  # it would round integers beyond 64 bits
+        with suppress(ValueError):
+            return _orjson.loads(text)
+    return json.loads(text.decode())
 
 
 def step(key: object) -> str:
@@ -35,19 +56,33 @@ def step(key: object) -> str:
     return f".{key}" if str(key).isidentifier() else f"[{json.dumps(key, default=repr)}]"
 
 
-def _is_plain(value: Any, text: bytes) -> bool:
+def _is_plain(value: Any, accept: Callable[[list[Any], set[Any]], bool]) -> bool:
     """Check what the encoder lets pass. Taking a whole level at a time keeps most loops in C."""
-    level, has_long_digits = [value], b"0" * 19 in text.translate(_ZERO_DIGITS)
+    level = [value]
     for _ in range(_MAX_DEPTH):
         kinds = set(map(type, level))
-        if not kinds <= _PLAIN or has_long_digits and not all(-(2**63) <= n < 2**64 for n in _select(int, level, kinds)):
+        if not kinds <= _PLAIN or not accept(level, kinds):
             return False
         dicts, lists = _select(dict, level, kinds), _select(list, level, kinds)
-        if not set(map(type, chain.from_iterable(dicts))) <= {str}:
-            return False
         if not (level := list(chain.from_iterable(chain(map(dict.values, dicts), lists)))):
             return True
     return False
+
+
+def _has_long_digits(text: bytes) -> bool:
+    return b"0" * 19 in text.translate(_ZERO_DIGITS)
+
+
+def _has_valid_keys_and_integers(may_be_long: bool, level: list[Any], kinds: set[Any]) -> bool:
+    """json converts other keys to strings, and writes integers of any size."""
+    if may_be_long and not all(-(2**63) <= n < 2**64 for n in _select(int, level, kinds)):
+        return False
+    return set(map(type, chain.from_iterable(_select(dict, level, kinds)))) <= {str}
+
+
+def _is_finite(level: list[Any], kinds: set[Any]) -> bool:
+    """orjson converts other floats to null."""
+    return all(map(math.isfinite, _select(float, level, kinds)))
 
 
 def _select(kind: type, level: list[Any], kinds: set[Any]) -> list[Any]:

@@ -4,7 +4,6 @@ import asyncio
 import concurrent.futures
 import contextvars
 import inspect
-import json
 import weakref
 from collections.abc import Callable, Generator, Mapping
 from contextlib import aclosing, closing, suppress
@@ -14,9 +13,8 @@ from typing import Any, Protocol
 from ._context import Context
 from ._entity import Entity
 from ._errors import EffectError, EntityError, log
-from ._json import ABSENT, dumps
+from ._json import ABSENT, LARGE, dumps, loads
 
-LARGE = 64 << 10  # bytes of a line
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
 _MAX_THREADS = 1024
 
@@ -131,7 +129,7 @@ class Run:
 
     def _differs_from_stored(self, state: bytes) -> bool:
         def reload() -> bytes:
-            return self.entity._encode(self.entity._load(json.loads(self._line.decode())["call"].get("state"), self.call["schema"]))
+            return self.entity._encode(self.entity._load(loads(self._line)["call"].get("state"), self.call["schema"]))
 
         same_text = self._line.endswith(b',"state":%b}}' % state) if self.call["schema"] else state == self.entity._initial
         if same_text:
