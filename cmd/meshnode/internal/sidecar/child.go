@@ -143,7 +143,7 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 	defer cancel()
 	for failures := 0; ctx.Err() == nil && !stopping(n); {
 		s := c.snapshot()
-		if c.portInUse(ctx) {
+		if c.App.usesPort() && c.portInUse(ctx) {
 			s.running, s.reason = false, fmt.Sprintf("port %s is in use by another process, so the app was not started", c.App.port())
 			c.Logger.Error().Str("port", c.App.port()).Dur("retry_in_ms", c.backoff(failures)).Msg("the app's port is in use by another process; not starting the app")
 		} else {

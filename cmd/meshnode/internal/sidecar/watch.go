@@ -83,6 +83,9 @@ func (a *App) manifestOnly() bool {
 		(len(a.entities.cfg.Kinds) == 0 || a.entities.overConnection())
 }
 
+// usesPort reports whether the node sends HTTP requests to the app. Otherwise any process may take its port.
+func (a *App) usesPort() bool { return !a.manifestOnly() || !a.entities.overConnection() }
+
 // monitor checks the health of an app and reports it to the node.
 //
 // Invariant: the app's services are announced as up only while status.Healthy is set.
@@ -178,7 +181,7 @@ func (a *App) representative() *Child {
 	}
 	well := slices.IndexFunc(a.workers, func(w *Child) bool {
 		s := w.snapshot()
-		return a.manifestOnly() && a.entities.pool.Used() && s.running && (!s.crashLoop || time.Since(s.started) >= stableAfter)
+		return !a.usesPort() && s.running && (!s.crashLoop || time.Since(s.started) >= stableAfter)
 	})
 	return a.workers[max(well, 0)]
 }
@@ -218,7 +221,7 @@ func (a *App) probe(ctx context.Context) (processes int, err error) {
 	}
 	processes, unconnected := a.entities.pool.Check()
 	switch {
-	case a.entities.overConnection() && a.manifestOnly():
+	case !a.usesPort():
 		return processes, unconnected
 	case a.entities.overConnection():
 		return processes, cmp.Or(err, unconnected)
