@@ -84,6 +84,7 @@ func (c *conn) begin(call *call) bool {
 	c.pingLocked(busyPing)
 	call.id = c.lastID.Add(1)
 	c.calls[call.id] = call
+	c.out.shared.Store(len(c.calls) > 1)
 	return true
 }
 

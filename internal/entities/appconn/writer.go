@@ -3,8 +3,10 @@ package appconn
 import (
 	"context"
 	"io"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -21,7 +23,8 @@ const (
 //
 // Invariant: no line is written before a small one that was queued earlier.
 type writer struct {
-	wake chan struct{}
+	wake   chan struct{}
+	shared atomic.Bool // several calls are in flight
 
 	mu         sync.Mutex
 	small      []byte
@@ -78,6 +81,9 @@ func (w *writer) run(ctx context.Context, socket io.Writer) error {
 		case <-w.wake:
 		case <-ctx.Done():
 			return nil
+		}
+		if w.shared.Load() {
+			runtime.Gosched() // lets the other runnable calls join this write
 		}
 		var large []byte
 		batch, large = w.take(batch)

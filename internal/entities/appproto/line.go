@@ -1,6 +1,7 @@
 package appproto
 
 import (
+	"bytes"
 	"encoding/json"
 	"strconv"
 
@@ -58,6 +59,9 @@ func parseResult(o *object) (line Line) {
 
 // ParseCallLine parses a connection's line that has the id of a call. Its error is a *Fault.
 func ParseCallLine(text []byte) (line Line, err error) {
+	if line, ok := parseUsualResult(text); ok {
+		return line, nil
+	}
 	var p parser
 	o := p.object("", text)
 	o.take("id")
@@ -83,6 +87,20 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	}
 	line.Cache = cache
 	return line, p.err
+}
+
+// parseUsualResult parses a valid "done" line as the SDKs spell it. It scans the state once instead of twice.
+func parseUsualResult(text []byte) (line Line, ok bool) {
+	text, hasID := bytes.CutPrefix(text, []byte(`{"id":`))
+	text, line.Cache = bytes.CutPrefix(bytes.TrimLeft(text, "0123456789"), []byte(`,"cache":true`))
+	text, isDone := bytes.CutPrefix(text, []byte(`,"done":`))
+	text, complete := bytes.CutSuffix(text, []byte("}\n"))
+	if !hasID || !isDone || !complete {
+		return line, false
+	}
+	var p parser
+	line.Done = parseEffects(p.object("", text))
+	return line, p.err == nil
 }
 
 // PeekLine returns the id of a connection's line, or 0, and whether the line finishes that call. It reads no

@@ -173,6 +173,16 @@ func (m *Mailbox) Ahead(t *Ticket) int {
 	return i
 }
 
+// Waiting returns the number of queued calls.
+func (m *Mailbox) Waiting() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.backlog == nil {
+		return 0
+	}
+	return len(m.backlog.queue)
+}
+
 func (m *Mailbox) queueLocked(t *Ticket) {
 	if m.backlog == nil {
 		m.backlog = new(backlog)

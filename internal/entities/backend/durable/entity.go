@@ -16,7 +16,7 @@ import (
 
 // entity implements backend.Entity. It is also the storeclient.Job that commits its pipeline.
 //
-// Invariant: a pipeline that is not idle holds a pin, and is submitted to the store client once.
+// Invariant: a pipeline that is not idle holds a pin, and either lingers or is submitted to the store client once.
 type entity struct {
 	backend *Backend
 	key     string
@@ -29,9 +29,11 @@ type entity struct {
 
 	mu       sync.Mutex
 	pipeline pipeline[*pendingRun]
+	linger   *time.Timer   // submits the pipeline; nil unless it lingers
 	native   bool          // backend.State.Native of the pipeline's head
 	cache    any           // left by the run that produced the head
 	running  *backend.Call // has begun on the head; nil after a rollback
+	awaited  bool          // the latest run has had to wait for the commits
 	fresh    bool          // the head was loaded for the running call, so its reads need no version check
 	// committed is the latest record, for cached reads. Unlike the pipeline, it survives a rollback.
 	// checked is when it was last set or a refresh was tried; zero if never.
@@ -75,7 +77,7 @@ func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 		e.committed, e.checked = v.Record, time.Now()
 	}
 	s := backend.Snapshot{State: decodeState(p.Head()), Version: p.Committed().Version, Cache: e.cache, Tick: tickOf(c)}
-	s.Native, e.cache, e.running = e.native, nil, c
+	s.Native, e.cache, e.running, e.awaited = e.native, nil, c, false
 	return s, nil
 }
 
@@ -83,6 +85,8 @@ func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Versi
 	e.mu.Lock()
 	if e.running == c && e.pipeline.Len() > 0 {
 		last := e.pipeline.Last()
+		e.awaited = true
+		e.flushLocked()
 		e.mu.Unlock()
 		select {
 		case <-last.Done:
@@ -122,9 +126,36 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 	run := &pendingRun{backend.Pending{Done: make(chan struct{})}, &c.Ticket, effects.Events}
 	if wasIdle := e.pipeline.Append(run, txn); wasIdle {
 		e.backend.pin(e.key)
-		e.backend.store.Submit(e)
+		e.submitLocked()
+	} else if e.linger != nil && e.mailbox.Waiting() == 0 {
+		e.flushLocked()
 	}
 	return &run.Pending, nil
+}
+
+// While lingerQueue calls wait for their turn, a commit waits up to maxLinger for them. A commit for every few
+// calls would take the CPU from the handler, which limits a hot key.
+const lingerQueue, maxLinger = 8, 10 * time.Millisecond
+
+func (e *entity) submitLocked() {
+	if e.awaited || e.mailbox.Waiting() < lingerQueue {
+		e.backend.store.Submit(e)
+		return
+	}
+	e.linger = time.AfterFunc(maxLinger, func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.flushLocked()
+	})
+}
+
+// flushLocked submits the pipeline now, if it lingers.
+func (e *entity) flushLocked() {
+	if e.linger != nil {
+		e.linger.Stop()
+		e.linger = nil
+		e.backend.store.Submit(e)
+	}
 }
 
 func (e *entity) Close(c *backend.Call) {
@@ -162,7 +193,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 		e.rollBackLocked(e.rejection(outcome.Err))
 	}
 	if e.pipeline.Len() > 0 {
-		e.backend.store.Submit(e)
+		e.submitLocked()
 	} else {
 		e.backend.unpin(e, e.committed.Version != 0)
 	}
