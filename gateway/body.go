@@ -43,7 +43,9 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error
 			b.release()
 			return nil, err
 		}
-		_ = control.SetReadDeadline(start.Add(transferTimeout(g.cfg.Limits.ClientTimeout, len(b.data))))
+		if len(b.data) > 0 { // ServeHTTP has set the first deadline
+			_ = control.SetReadDeadline(start.Add(transferTimeout(g.cfg.Limits.ClientTimeout, len(b.data))))
+		}
 		n, err := r.Body.Read(b.data[len(b.data):cap(b.data)])
 		b.data = b.data[:len(b.data)+n]
 		switch {

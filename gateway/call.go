@@ -146,8 +146,7 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 	}
 	if call.Dest.Kind == rpc.ToKey {
 		table := extension.Of(g.node).TableOf(rpcstate.OfSpec(call.Spec).ServiceID)
-		h.Set("Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10))
-		h.Set("Mesh-Fingerprint", table.Fingerprint().String())
+		setHeaders(h, "Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10), "Mesh-Fingerprint", table.Fingerprint().String())
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -137,11 +138,16 @@ func writeText(w http.ResponseWriter, status int, text string) error {
 // writeBody writes a complete response. It ignores write errors, which mean that the client
 // disconnected.
 func writeBody(w http.ResponseWriter, status int, media string, body []byte) {
-	h := w.Header()
-	h.Set("Content-Type", media)
-	h.Set("Content-Length", strconv.Itoa(len(body)))
-	h.Set("Cache-Control", "no-store")
-	h.Set("X-Content-Type-Options", "nosniff")
-	w.WriteHeader(status)
+	setHeaders(w.Header(), "Content-Type", media, "Content-Length", strconv.Itoa(len(body)), "Cache-Control", "no-store", "X-Content-Type-Options", "nosniff")
+	if status != http.StatusOK { // saves setting the write deadline twice
+		w.WriteHeader(status)
+	}
 	_, _ = w.Write(body)
+}
+
+// setHeaders sets pairs of a canonical name and a value, with one allocation.
+func setHeaders(h http.Header, pairs ...string) {
+	for pair := range slices.Chunk(pairs, 2) {
+		h[pair[0]] = pair[1:]
+	}
 }

@@ -2,7 +2,7 @@ package router
 
 import (
 	"encoding/binary"
-	"fmt"
+	"encoding/hex"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -16,7 +16,9 @@ const algorithm = "meshnode/router/2"
 type Fingerprint uint64
 
 // String returns the fingerprint as 16 lower-case hexadecimal digits.
-func (f Fingerprint) String() string { return fmt.Sprintf("%016x", uint64(f)) }
+func (f Fingerprint) String() string {
+	return hex.EncodeToString(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(f)))
+}
 
 // Fingerprint returns the fingerprint of the table. It covers the names, zones and rounded weights
 // of the members, the parameters, and the version of the algorithm. It does not force a table from

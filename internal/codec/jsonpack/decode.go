@@ -2,6 +2,7 @@ package jsonpack
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
@@ -14,32 +15,28 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // ToJSON converts the one msgpack value in b to compact JSON. b may be untrusted. It fails if b is
 // invalid, or if an array or map used as a map key contains another such key.
 func ToJSON(b []byte) (json.RawMessage, error) {
-	var d document
-	if err := rpc.Decode(b, &d); err != nil {
-		return nil, err
+	if err := wire.Scan(b, rpcstate.MaxDepth); err != nil {
+		return nil, cmp.Or(rpc.Decode(b, new(msgpack.RawMessage)), err) // it words the error
 	}
-	if d.text == nil { // the decoder does not call DecodeMsgpack for nil
-		return json.RawMessage("null"), nil
+	r := reader{dec: msgpack.GetDecoder()}
+	defer msgpack.PutDecoder(r.dec)
+	r.dec.Reset(bytes.NewReader(b))
+	text, err := r.value(make([]byte, 0, len(b)+16))
+	if err != nil {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
-	return d.text, nil
+	return text, nil
 }
 
-// document decodes a msgpack value of any kind into JSON.
-type document struct{ text []byte }
-
-func (d *document) DecodeMsgpack(dec *msgpack.Decoder) (err error) {
-	r := reader{dec: dec}
-	d.text, err = r.value(nil)
-	return err
-}
-
-// reader converts msgpack values to JSON. rpc.Decode has already validated depth and lengths.
+// reader converts msgpack values to JSON. ToJSON has already validated depth and lengths.
 type reader struct {
 	dec   *msgpack.Decoder
 	inKey bool // reading a map key that is itself a map or array
