@@ -47,7 +47,7 @@ func comparisons() []comparison {
 		{"builtin", "durable entities on the built-in store, versus puts to etcd", 3, 10 * s, s, runStore},
 		{"postgres", "durable entities on PostgreSQL, versus bare updates", 3, 10 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
-		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 3, 5 * s, s, runStore},
+		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
 		{"capacity", "memory, idle CPU, restart and catch-up of a full built-in store", 1, 20 * s, 2 * s, runStore},
 		{"timers", "lateness of durable timers and table sizes on PostgreSQL", 1, 120 * s, 3 * s, runStore},
 	}

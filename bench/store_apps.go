@@ -46,7 +46,7 @@ func appCases() []appCase {
 // appRun holds the columns of writeAppTable for one measurement.
 type appRun [6]float64
 
-// runApps compares this tree with the baseline. Each measurement has a new cluster to itself.
+// runApps compares this tree with the baseline.
 func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
 	cases, err := pick(appCases(), o.cases, func(a appCase) string { return a.name })
 	c.check(err)
@@ -58,13 +58,7 @@ func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // spinning threads would take CPU from the nodes
 	fmt.Fprintf(out, "three nodes in %s; baseline %s; medians (and ranges) of %s of %v; CPU is per call\n", os.TempDir(), o.baseline, roundsText(o.rounds), o.window)
 	for _, a := range cases {
-		runs := make([][]appRun, len(builds))
-		for round := range o.rounds {
-			for turn := range builds {
-				i := (turn + round) % len(builds)
-				runs[i] = append(runs[i], c.measureApp(ctx, builds[i], a, o.window))
-			}
-		}
+		runs := c.alternate(ctx, builds, a, o)
 		fmt.Fprintf(out, "\n%s: %s\n", a.name, a.title)
 		c.check(writeAppTable(out, runs))
 	}
@@ -82,9 +76,38 @@ func (c *storeCluster) buildBaseline(ctx context.Context, baseline string) build
 	return c.buildTree(ctx, "baseline", filepath.Join(c.dir, "source"), "")
 }
 
-func (c *storeCluster) measureApp(ctx context.Context, b build, a appCase, window time.Duration) appRun {
+// alternate starts a cluster of each build, and loads them in turns. Short turns keep a change in the machine's
+// speed out of their ratios.
+func (c *storeCluster) alternate(ctx context.Context, builds []build, a appCase, o options) [][]appRun {
 	dir, stop := c.newCluster()
 	defer stop()
+	var clusters []appCluster
+	for _, b := range builds {
+		cluster := c.startApp(ctx, b, a, filepath.Join(dir, b.name))
+		c.measureApp(ctx, cluster, a, 3*o.window) // Node.js compiles its hot code
+		clusters = append(clusters, cluster)
+	}
+	runs := make([][]appRun, len(builds))
+	for round := range o.rounds {
+		for turn := range builds {
+			i := (turn + round) % len(builds)
+			runs[i] = append(runs[i], c.measureApp(ctx, clusters[i], a, o.window))
+		}
+	}
+	for _, cluster := range clusters {
+		c.check(cluster.verify())
+	}
+	return runs
+}
+
+// appCluster is a running build.
+type appCluster struct {
+	*counterService
+	build     string
+	neighbors []int // their keys
+}
+
+func (c *storeCluster) startApp(ctx context.Context, b build, a appCase, dir string) appCluster {
 	s := c.startDaemons(ctx, b, a.app, dir)
 	if a.neighbors > 0 {
 		s.path += "&timeout=1m" // a slow build should show as latency, and not fail
@@ -93,10 +116,15 @@ func (c *storeCluster) measureApp(ctx context.Context, b build, a appCase, windo
 	if a.large {
 		c.callCounter(s, "Fill", 0, largeStateItems)
 	}
+	return appCluster{s, b.name, c.createNeighbors(s, a.neighbors)}
+}
+
+func (c *storeCluster) measureApp(ctx context.Context, cluster appCluster, a appCase, window time.Duration) appRun {
+	s := cluster.counterService
 	var g errgroup.Group
 	measuring, finish := context.WithCancel(ctx)
 	defer finish()
-	for _, key := range c.createNeighbors(s, a.neighbors) {
+	for _, key := range cluster.neighbors {
 		g.Go(func() (err error) {
 			for err == nil && measuring.Err() == nil {
 				err = s.increment(key)
@@ -104,8 +132,7 @@ func (c *storeCluster) measureApp(ctx context.Context, b build, a appCase, windo
 			return err
 		})
 	}
-	c.loadCounters(ctx, s, a.callers, a.keys, window) // Node.js compiles its hot code
-	g.Go(func() error { return c.profileNodes(ctx, a.name+"-"+b.name, s.urls, window) })
+	g.Go(func() error { return c.profileNodes(ctx, a.name+"-"+cluster.build, s.urls, window) })
 	before := cpuTimes(s.nodes)
 	r := c.loadCounters(ctx, s, a.callers, a.keys, window)
 	run := appRun{r.rate, micros(r.p50) / 1000, micros(r.p99) / 1000}
@@ -116,7 +143,6 @@ func (c *storeCluster) measureApp(ctx context.Context, b build, a appCase, windo
 	}
 	finish()
 	c.check(g.Wait())
-	c.check(s.verify())
 	return run
 }
 

@@ -89,6 +89,8 @@ func (c *storeCluster) connect(ctx context.Context, s *counterService) {
 		conn, err := dialCounter(ctx, s.urls[i%len(s.urls)])
 		c.check(err)
 		c.Cleanup(func() { _ = conn.Close() })
+		_, err = conn.post(fmt.Sprintf(s.path, i), `{"n":0}`) // a node soon closes an unused connection
+		c.check(err)
 		s.idle <- conn
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -231,12 +232,36 @@ func TestCacheNeedsDirectPredecessorInSameProcess(t *testing.T) {
 	})
 }
 
-// slowStore takes a second for each commit.
-type slowStore struct{ store.Store }
+// slowStore delays and counts the commits.
+type slowStore struct {
+	store.Store
+	delay   time.Duration
+	commits atomic.Int32
+}
 
-func (s slowStore) Commit(ctx context.Context, batch []store.Txn) ([]store.Outcome, error) {
-	time.Sleep(time.Second)
+func (s *slowStore) Commit(ctx context.Context, batch []store.Txn) ([]store.Outcome, error) {
+	s.commits.Add(1)
+	time.Sleep(s.delay)
 	return s.Store.Commit(ctx, batch)
+}
+
+func TestQueuedCallsShareCommits(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		if e.memory {
+			return
+		}
+		s := &slowStore{Store: e.store}
+		e.store = s
+		a := e.startSDK("a", 1)
+		var calls sync.WaitGroup
+		for range 100 {
+			calls.Go(func() { a.call("Add", "k", "1ms") })
+		}
+		if calls.Wait(); s.commits.Load() > 50 {
+			e.Errorf("%d commits for 100 calls", s.commits.Load())
+		}
+		e.expect(a.call("Get", "k", ""), "100")
+	})
 }
 
 func TestHotKeyIsPipelinedButRequestsAwaitCommits(t *testing.T) {
@@ -244,7 +269,7 @@ func TestHotKeyIsPipelinedButRequestsAwaitCommits(t *testing.T) {
 		if e.memory {
 			return
 		}
-		e.store = slowStore{e.store}
+		e.store = &slowStore{Store: e.store, delay: time.Second}
 		a := e.startSDK("a", 1)
 		var calls sync.WaitGroup
 		for range 50 {
