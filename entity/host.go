@@ -48,14 +48,14 @@ func Retention(d time.Duration) HostOption {
 // NewHost creates a host for n. Register all methods with it before the node starts. At most one host of
 // a node may have a store. NewHost panics if it gets other options without one.
 func NewHost(n *node.Node, opts ...HostOption) *Host {
-	h := &Host{catalog: entityrpc.CatalogOf(n), kinds: map[*kind]*runtime.Kind{}}
+	h := &Host{kinds: map[*kind]*runtime.Kind{}}
 	for _, o := range opts {
 		o(h)
 	}
 	if h.cfg.Store == nil && h.cfg != (runtime.HostConfig{}) {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
-	h.runtime = runtime.NewHost(n, h.cfg)
+	h.runtime, h.catalog = runtime.NewHost(n, h.cfg), entityrpc.CatalogOf(n)
 	return h
 }
 

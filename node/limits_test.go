@@ -119,7 +119,7 @@ func TestBadRequests(t *testing.T) {
 		l := newHarness(t)
 		raw := rpc.NewMethod[[]byte, []byte](work.Name())
 		localAndRemote(t, l, func(t *testing.T, from *Node, to rpc.CallOption) {
-			for _, body := range [][]byte{{}, {0xc1}, {0xdd, 0xff, 0xff, 0xff, 0xff}, {0xa1, 'x'}, {0x80, 0x80}} {
+			for _, body := range [][]byte{{0x81}, {0xc1}, {0xdd, 0xff, 0xff, 0xff, 0xff}, {0xa1, 'x'}, {0x80, 0x80}} {
 				_, err := raw.Call(t.Context(), from, &body, to)
 				wantCode(t, err, rpc.InvalidArgument)
 			}

@@ -80,7 +80,7 @@ type Replica struct {
 	peers     map[uint64]*peer
 	space     space
 	limits    limits // they follow the space
-	lastWrite int64 // the time of the last entry in the log at Open
+	lastWrite int64  // the time of the last entry in the log at Open
 
 	leaderContact time.Time          // when a leader's message last arrived
 	leaderCtx     context.Context    // of outgoing snapshots; done when this replica stops leading
