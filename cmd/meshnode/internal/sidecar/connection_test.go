@@ -105,6 +105,25 @@ func TestOneCrashingCallAmong500IsFound(t *testing.T) {
 	}
 }
 
+func TestCrashingCallIsFoundAlthoughItsTimingVaries(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.startSDK("a", 1)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for i := range 200 {
+			calls.Go(func() {
+				time.Sleep(time.Duration(i) * 100 * time.Microsecond)
+				e.expect(a.call("Add", fmt.Sprint(i), "20ms"), "1")
+			})
+		}
+		time.Sleep(10 * time.Millisecond)
+		e.expect(a.call("ExitSlowly", "poison", ""), "the app crashes in counter.ExitSlowly")
+		if e.starts.Load() > 6 {
+			e.Errorf("%d crashes; want at most 6", e.starts.Load())
+		}
+	})
+}
+
 // load calls 20 keys until stop is called, and checks that each call applies once.
 func (n *sdkNode) load() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())

@@ -165,6 +165,9 @@ func (p *sdkProcess) read(conn net.Conn) {
 		case line.Call == nil:
 		case line.Call.Method == "counter.Block":
 			<-p.ctx.Done()
+		case line.Call.Method == "counter.ExitSlowly": // each process takes another time
+			time.Sleep(time.Duration(20+p.id*p.id*37%180) * time.Millisecond)
+			return
 		default:
 			go p.handle(line.ID, line.Call)
 		}

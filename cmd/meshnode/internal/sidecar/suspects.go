@@ -18,7 +18,7 @@ const (
 	// The first suspect after a crash runs alone for firstTurn. The nth gets laterTurn/n, so that 500 slow
 	// ones start within a second.
 	firstTurn, laterTurn = 250 * time.Millisecond, 100 * time.Millisecond
-	// maxCrashes is the number of crashes after which a call is rejected even if it never ran alone.
+	// maxCrashes is the number of crashes after which the latest suspect to start is rejected, even if it never ran alone.
 	maxCrashes = 8
 	// A rejection lasts minQuarantine at first, and doubles with each further crash.
 	minQuarantine, maxQuarantine = 5 * time.Second, 10 * time.Minute
@@ -169,13 +169,22 @@ func (s *suspects) startNext(up bool) (done <-chan struct{}, wait time.Duration)
 	s.waiting = slices.DeleteFunc(s.waiting, func(a *attempt) bool { return a == next })
 	s.running = append(slices.DeleteFunc(s.running, func(a *attempt) bool { return a.broken }), next)
 	next.start <- nil
-	switch s.turns++; {
-	case s.turns > 1:
-		return next.done, max(laterTurn/time.Duration(s.turns), time.Millisecond)
-	case next.past.crashes > 1:
-		return next.done, firstTurn + next.past.age
+	s.turns++
+	return next.done, next.past.turn(s.turns)
+}
+
+// turn returns how long the suspect runs before the next one starts, if it is the nth after a crash. Turns grow
+// with each crash, until they tell suspects apart however much the timing varies.
+func (s suspect) turn(n int) time.Duration {
+	whole := firstTurn
+	if s.crashes > 1 {
+		whole += s.age
 	}
-	return next.done, firstTurn
+	if n == 1 {
+		return whole
+	}
+	growth := 2 * min(max(s.crashes-2, 0), maxCrashes)
+	return min(whole, max(laterTurn<<growth/time.Duration(n), time.Millisecond))
 }
 
 // blame records that a call's connection broke after age. a is nil unless the call was a suspect.
@@ -183,6 +192,7 @@ func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	alone := slices.Contains(s.running, a) && !slices.ContainsFunc(s.running, func(other *attempt) bool { return other.key != key })
+	latest := len(s.running) > 0 && s.running[len(s.running)-1] == a
 	s.lastCrash, s.turns = time.Now(), 0
 	if a != nil {
 		a.broken = true
@@ -198,7 +208,7 @@ func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
 	}
 	known = suspect{crashes: known.crashes + 1, crashed: time.Now(), age: age, drift: (age - known.age).Abs(), quarantine: known.quarantine}
 	// A long call can see two unrelated crashes.
-	if alone && (age < firstTurn || known.crashes > 2) || known.crashes >= maxCrashes {
+	if alone && (age < firstTurn || known.crashes > 2) || latest && known.crashes >= maxCrashes {
 		known.quarantine = min(max(2*known.quarantine, minQuarantine), maxQuarantine)
 		maps.DeleteFunc(s.all, func(_ callKey, o suspect) bool { return o.quarantine == 0 })
 	}

@@ -149,8 +149,8 @@
   reports: crashes in counter.Slow
   edits:
     - file: cmd/meshnode/internal/sidecar/suspects.go
-      old: known.crashes >= maxCrashes
-      new: known.crashes > 0
+      old: latest && known.crashes >= maxCrashes
+      new: latest || known.crashes > 0
 
 - name: frozen-owner-awaited
   why: The connection to a frozen owner is still open, so its reply may yet come.
