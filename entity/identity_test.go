@@ -98,7 +98,7 @@ func TestIDsBelongToTheirCaller(t *testing.T) {
 		h.wantBalance(t, a, "y", 2)
 
 		// Version 0.1 stored the same without the caller.
-		read := store.Read{Entity: store.EntityID{Kind: "account", Key: "x"}, Call: "k1"}
+		read := store.Read{Type: store.ReadResult, Entity: store.EntityID{Kind: "account", Key: "x"}, ID: "k1"}
 		values, _ := h.store.Load(t.Context(), []store.Read{read})
 		old := *values[0].Result
 		old.Call, old.Value = "kold", append(old.Value[:8:8], old.Value[8+33:]...)

@@ -28,7 +28,9 @@ type Memory struct {
 	advanced time.Duration // the sum of the steps of Advance
 	now      time.Time     // never decreases
 	version  Version       // the greatest that any entity has had
-	entities *btree.BTreeG[*Record]
+	entities *btree.BTreeG[*storedEntity]
+	counts   map[string]int // of entities, by kind
+	indexes  map[indexID]memoryIndex
 	results  map[resultID]*storedResult
 	expiry   *btree.BTreeG[*storedResult] // the values of results, by Expires
 	messages *messageTable
@@ -53,8 +55,9 @@ func NewMemory() *Memory {
 	_, _ = rand.Read(id[:]) // never fails
 	return &Memory{
 		id: binary.LittleEndian.Uint64(id[:]) | 1, created: time.Now(),
-		entities: btree.NewG(treeDegree, func(a, b *Record) bool { return compareEntities(a.Entity, b.Entity) < 0 }),
-		results:  make(map[resultID]*storedResult),
+		entities: btree.NewG(treeDegree, func(a, b *storedEntity) bool { return compareEntities(a.Entity, b.Entity) < 0 }),
+		counts:   map[string]int{}, indexes: map[indexID]memoryIndex{},
+		results: make(map[resultID]*storedResult),
 		expiry: btree.NewG(treeDegree, func(a, b *storedResult) bool {
 			return cmp.Or(a.Expires.Compare(b.Expires), compareEntities(a.entity, b.entity), strings.Compare(a.Call, b.Call)) < 0
 		}),
@@ -112,29 +115,25 @@ func (s *Memory) Load(ctx context.Context, reads []Read) (values []Value, err er
 
 func (s *Memory) loadLocked(r Read) Value {
 	v := Value{Now: s.now}
-	switch {
-	case r.Message != "":
-		if m := s.messages.byID[r.Message]; m != nil {
+	switch r.Type {
+	case ReadMessage:
+		if m := s.messages.byID[r.ID]; m != nil && (m.Target == r.Entity || r.Entity == EntityID{}) {
 			v.Message = new(cloneMessage(m.Message))
 		}
-	case r.Call != "":
-		if res := s.results[resultID{r.Entity, r.Call}]; res != nil {
+	case ReadResult:
+		if res := s.results[resultID{r.Entity, r.ID}]; res != nil {
 			v.Result = &Result{Call: res.Call, Value: bytes.Clone(res.Value), Expires: res.Expires}
 		}
 	default:
-		v.Record = s.recordLocked(r.Entity)
-		v.Record.State = bytes.Clone(v.Record.State)
+		e := s.entityLocked(r.Entity)
+		v.Record = Record{Entity: r.Entity, Version: e.Version}
+		if r.Type == ReadRows {
+			v.Rows = e.readRows(r.Rows)
+		} else if e.Version != r.Known {
+			v.Record = cloneRecord(e.Record)
+		}
 	}
 	return v
-}
-
-// recordLocked returns the entity's record, whose State belongs to the store.
-func (s *Memory) recordLocked(id EntityID) Record {
-	absent := Record{Entity: id}
-	if r, ok := s.entities.Get(&absent); ok {
-		return *r
-	}
-	return absent
 }
 
 // Commit implements Store.
@@ -159,8 +158,14 @@ func (s *Memory) commitLocked(t *Txn) Outcome {
 	for i := range t.Updates {
 		s.messages.update(&t.Updates[i], s.now)
 	}
+	if slices.ContainsFunc(t.Changes, func(c Change) bool { return c.Op.Writes() }) {
+		s.version = max(s.version+1, Version(max(s.now.UnixMicro(), 0)))
+		out.Version = s.version
+	} else if len(t.Changes) > 0 && t.Changes[0].Op != Delete {
+		out.Version = t.Changes[0].Version
+	}
 	for i := range t.Changes {
-		out.Version = s.changeLocked(&t.Changes[i])
+		s.changeLocked(&t.Changes[i])
 	}
 	for _, id := range t.Remove {
 		s.messages.removeTimer(id)
@@ -175,7 +180,7 @@ func (s *Memory) commitLocked(t *Txn) Outcome {
 
 func (s *Memory) conflictsLocked(t *Txn) bool {
 	for _, c := range t.Changes {
-		if s.recordLocked(c.Entity).Version != c.Version {
+		if s.entityLocked(c.Entity).Version != c.Version || c.Version == 0 && (c.Op == Patch || c.Op == Reindex) {
 			return true
 		}
 		for _, r := range c.Results {
@@ -185,56 +190,17 @@ func (s *Memory) conflictsLocked(t *Txn) bool {
 		}
 	}
 	for _, u := range t.Updates {
-		if m := s.messages.byID[u.ID]; m == nil || m.Seq != u.Seq || m.Status != u.From {
+		if m := s.messages.byID[u.ID]; m == nil || m.Target != u.Target || m.Seq != u.Seq || m.Status != u.From {
 			return true
 		}
 	}
 	return false
 }
 
-// changeLocked applies c and returns the entity's version.
-func (s *Memory) changeLocked(c *Change) Version {
-	for _, r := range c.Results {
-		stored := &storedResult{c.Entity, Result{Call: r.Call, Value: bytes.Clone(r.Value), Expires: storedTime(r.Expires)}}
-		s.results[resultID{c.Entity, r.Call}] = stored
-		s.expiry.ReplaceOrInsert(stored)
-	}
-	switch c.Op {
-	case Put:
-		s.version = max(s.version+1, Version(max(s.now.UnixMicro(), 0)))
-		s.entities.ReplaceOrInsert(&Record{Entity: c.Entity, Version: s.version, Schema: c.Schema, State: bytes.Clone(c.State)})
-		return s.version
-	case Delete:
-		s.entities.Delete(&Record{Entity: c.Entity})
-		s.messages.removeTimers(c.Entity)
-		return 0
-	default:
-		return c.Version
-	}
-}
-
 // Claim implements Store.
 func (s *Memory) Claim(ctx context.Context, limit int, lease time.Duration) (claims Claims, err error) {
 	err = s.do(ctx, func() { claims = s.messages.claim(limit, lease, s.now) })
 	return claims, err
-}
-
-// Scan implements Store.
-func (s *Memory) Scan(ctx context.Context, q ScanQuery) (page []Record, err error) {
-	if q.Limit <= 0 {
-		return nil, limitError(q.Limit)
-	}
-	first := &Record{Entity: EntityID{q.Kind, max(q.Prefix, q.From)}}
-	err = s.do(ctx, func() {
-		s.entities.AscendGreaterOrEqual(first, func(r *Record) bool {
-			if r.Entity.Kind != q.Kind || !strings.HasPrefix(r.Entity.Key, q.Prefix) {
-				return false
-			}
-			page = append(page, Record{Entity: r.Entity, Version: r.Version, Schema: r.Schema})
-			return len(page) < q.Limit
-		})
-	})
-	return page, err
 }
 
 // Messages implements Store.
@@ -257,12 +223,18 @@ func (s *Memory) Backlog(ctx context.Context) (backlog Backlog, err error) {
 // Export implements Store. Its snapshot shares all states, results and bodies with the store.
 func (s *Memory) Export(ctx context.Context, yield func(Item) error) error {
 	var (
-		entities *btree.BTreeG[*Record]
+		entities []storedEntity
 		results  *btree.BTreeG[*storedResult]
 		messages []storedMessage // copies, because messages change in place
 	)
 	err := s.do(ctx, func() {
-		entities, results = s.entities.Clone(), s.expiry.Clone()
+		results = s.expiry.Clone()
+		s.entities.Ascend(func(e *storedEntity) bool {
+			if entities = append(entities, *e); e.rows != nil {
+				entities[len(entities)-1].rows = e.rows.Clone()
+			}
+			return true
+		})
 		s.messages.all.Ascend(func(m *storedMessage) bool {
 			messages = append(messages, *m)
 			return true
@@ -277,9 +249,14 @@ func (s *Memory) Export(ctx context.Context, yield func(Item) error) error {
 		}
 		return err == nil
 	}
-	entities.Ascend(func(r *Record) bool {
-		return emit(Item{Entity: r.Entity, Record: &Record{r.Entity, r.Version, r.Schema, bytes.Clone(r.State)}})
-	})
+	for i := 0; i < len(entities) && err == nil; i++ {
+		emit(Item{Entity: entities[i].Entity, Record: new(cloneRecord(entities[i].Record))})
+	}
+	for _, e := range entities {
+		if e.rows != nil {
+			e.rows.Ascend(func(row Row) bool { return emit(Item{Entity: e.Entity, Row: &Row{row.Key, bytes.Clone(row.Value)}}) })
+		}
+	}
 	results.Ascend(func(r *storedResult) bool {
 		return emit(Item{Entity: r.entity, Result: &Result{r.Call, bytes.Clone(r.Value), r.Expires}})
 	})

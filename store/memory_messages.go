@@ -114,7 +114,7 @@ func (t *messageTable) expire(now time.Time) {
 // send stores a copy of the sender's fields of m, and reports false if it skips m instead.
 func (t *messageTable) send(m *Message, now time.Time) bool {
 	if m.Timer != "" {
-		t.removeTimer(m.ID)
+		t.removeTimer(MessageID{m.Target, m.ID})
 	}
 	if t.byID[m.ID] != nil {
 		return false
@@ -156,8 +156,8 @@ func (t *messageTable) update(u *Update, now time.Time) {
 	}
 }
 
-func (t *messageTable) removeTimer(id string) {
-	if m := t.byID[id]; m != nil && m.Timer != "" {
+func (t *messageTable) removeTimer(id MessageID) {
+	if m := t.byID[id.ID]; m != nil && m.Target == id.Target && m.Timer != "" {
 		t.remove(m)
 	}
 }

@@ -9,7 +9,9 @@ import "time"
 type Message struct {
 	// The sender sets these fields. Only Due can change later; see Update.
 
-	ID      string // unique in the store
+	// ID and Target address the message. Use an id for only one target: a store may skip a message whose id
+	// another target has, but need not.
+	ID      string
 	Target  EntityID
 	Method  string
 	Body    []byte // the encoded request
@@ -22,8 +24,8 @@ type Message struct {
 
 	// The store sets these fields, and ignores them in Txn.Send.
 
-	// Seq is greater than that of all messages that were stored before this one's Commit began, and
-	// of those that precede it in its transaction. It distinguishes a timer from its replacement.
+	// Seq is greater than that of all messages to its target that were stored before this one's Commit began,
+	// and of those that precede it in its transaction. It distinguishes a timer from its replacement.
 	Seq         uint64
 	Created     time.Time
 	Status      Status
@@ -31,6 +33,12 @@ type Message struct {
 	NextAttempt time.Time // initially Due; meaningful only while the message is pending
 	Attempts    int
 	Progress
+}
+
+// MessageID addresses a message.
+type MessageID struct {
+	Target EntityID
+	ID     string
 }
 
 // Status is the state of a message.
@@ -52,7 +60,7 @@ type Progress struct {
 	Reply   []byte // the encoded reply, or the detail of the error; while pending, the history of its failures
 }
 
-// Update changes the message with the given ID and Seq, which must have the status From. It
+// Update changes the message with the given Target, ID and Seq, which must have the status From. It
 // replaces the message's Progress, and does the following, depending on To:
 //
 //   - Pending: sets NextAttempt to Delay from now. A dead letter also gets a new Seq, its Due
@@ -60,6 +68,7 @@ type Progress struct {
 //   - Done: retains the message for Delay. If Delay is 0, it deletes the message.
 //   - Dead: retains the message indefinitely.
 type Update struct {
+	Target   EntityID
 	ID       string
 	Seq      uint64
 	From, To Status // From is not Done

@@ -2,11 +2,15 @@
 // it in memory. Package store/postgres implements it on PostgreSQL, and store/storetest is the
 // conformance suite for any implementation.
 //
-// A store holds three kinds of records:
+// A store holds these records:
 //
 //   - the state of each entity, with a version for optimistic concurrency control;
+//   - its rows and its index entries, which that version guards too;
 //   - the results of calls, by call id, so that a retry returns the first result;
 //   - messages, including timers, each with a target and a due time.
+//
+// Each record belongs to one entity, so a store can be sharded by entity. Nothing here needs a counter
+// for the whole store, or a record that every commit writes.
 //
 // Apps only open a store and pass it to entity.WithStore. The rest of this package is meant for those
 // who implement one, and is not yet stable: any minor version may add methods to Store or change its types.
@@ -26,9 +30,11 @@ import (
 // and advances at the rate of real time: it follows no jump of any wall clock, and so may differ from
 // all of them. Keys, ids and all other strings may contain any bytes, and compare bytewise.
 //
-// A store deletes expired results and completed messages on its own, and never returns them.
+// A store deletes expired results and completed messages on its own, and never returns them. It reclaims
+// the space of deleted entities and discarded rows in small steps, also after a crash.
 type Store interface {
-	// Load returns one Value for each Read, in order. A record that does not exist is no error.
+	// Load returns one Value for each Read, in order. A record that does not exist is no error. Each
+	// Value describes one instant. To prove that several describe the same, commit a Check of each.
 	Load(ctx context.Context, reads []Read) ([]Value, error)
 	// Commit applies the transactions as if one at a time, and returns one Outcome for each, in
 	// order. Each succeeds or fails on its own, and is durable if it succeeds. If Commit returns an
@@ -42,14 +48,18 @@ type Store interface {
 	//
 	// The cost of Claim does not grow with the number of messages that are not deliverable.
 	Claim(ctx context.Context, limit int, lease time.Duration) (Claims, error)
-	// Scan returns the entities that match q, ordered by key, without their State.
+	// Scan returns the entities that match q, ordered by key, with only Entity, Version and Schema.
 	Scan(ctx context.Context, q ScanQuery) ([]Record, error)
-	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply.
+	// Find returns a page of an index. Its cost does not grow with the number of other entities.
+	Find(ctx context.Context, q FindQuery) (Matches, error)
+	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply. Messages
+	// to different targets may have the same Seq; a page exceeds q.Limit rather than separate them.
 	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
 	// Backlog counts the pending messages and the dead letters.
 	Backlog(ctx context.Context) (Backlog, error)
-	// Export calls yield with every record as of one instant: first the entities, then the results,
-	// then the messages, ordered by Status and then by Seq. It stops at the first error of yield,
+	// Export calls yield with every record as of one instant: first the entities, then their rows, grouped
+	// by entity and without the discarded ones, then the results, then the messages, ordered by Status and
+	// then by Seq. It stops at the first error of yield,
 	// and returns it. A slow yield neither delays other methods nor makes Export buffer records.
 	Export(ctx context.Context, yield func(Item) error) error
 	// Info identifies the store and reads its clock. It may return the ID even with an error.
@@ -113,6 +123,8 @@ type Record struct {
 	Version Version
 	Schema  uint32 // the version of the state's shape, chosen by the app
 	State   []byte
+	Meta    []byte       // what the runtime keeps beside the state; opaque to the store
+	Indexes []IndexEntry // sorted by Index
 }
 
 // Result is the recorded outcome of a call to an entity. It outlives the entity.
@@ -124,17 +136,35 @@ type Result struct {
 	Expires time.Time
 }
 
-// Read selects one record: the message with the id Message if that is set, or else the result of
-// Entity's call Call if that is set, or else the state of Entity.
+// ReadType says what a Read selects.
+type ReadType uint8
+
+// The types of reads.
+const (
+	// ReadEntity selects the Record. If its version is Read.Known, only Entity and Version are set.
+	ReadEntity ReadType = iota
+	// ReadRows selects the page Read.Rows, and the Entity and Version of the Record.
+	ReadRows
+	// ReadResult selects the result of the call Read.ID.
+	ReadResult
+	// ReadMessage selects the message Read.ID to the entity. With a zero Entity it finds the message whatever
+	// its target, for which a sharded store may ask every shard.
+	ReadMessage
+)
+
+// Read selects records of one entity. Type says which other fields count.
 type Read struct {
-	Entity  EntityID
-	Call    string
-	Message string
+	Type   ReadType
+	Entity EntityID
+	Known  Version
+	Rows   RowQuery
+	ID     string
 }
 
-// Value answers a Read. Only the selected field and Now are set.
+// Value answers a Read. Only the selected fields and Now are set.
 type Value struct {
 	Record  Record   // Version is 0 if the entity does not exist
+	Rows    []Row    // in the order of the query; see RowQuery.Full
 	Result  *Result  // nil if there is none
 	Message *Message // nil if there is none
 	Now     time.Time
@@ -146,12 +176,16 @@ type ScanQuery struct {
 	Prefix string // of the keys
 	From   string // the lowest key to return; to continue a scan, append "\x00" to its last key
 	Limit  int    // must be positive
+	// Without, if set, selects only the entities that have no IndexEntry for this index. The cost does not grow
+	// with the number of those that have one.
+	Without string
 }
 
-// Item is one record of an export. Exactly one of Record, Result and Message is set.
+// Item is one record of an export. Exactly one of Record, Row, Result and Message is set.
 type Item struct {
-	Entity  EntityID // of the record or the result, or the target of the message
+	Entity  EntityID // of the record, the row or the result, or the target of the message
 	Record  *Record
+	Row     *Row
 	Result  *Result
 	Message *Message
 	Expires time.Time // of a message that is Done; otherwise zero

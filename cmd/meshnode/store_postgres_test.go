@@ -46,7 +46,7 @@ func readBackup(t *testing.T, file string) (contents map[store.Read]string, vers
 			if r := item.Record; r != nil {
 				contents[store.Read{Entity: item.Entity}], versions[item.Entity.Key] = fmt.Sprintf("%d %s", r.Schema, r.State), r.Version
 			} else if r := item.Result; r != nil {
-				contents[store.Read{Entity: item.Entity, Call: r.Call}] = fmt.Sprint(r.Value, r.Expires)
+				contents[store.Read{Type: store.ReadResult, Entity: item.Entity, ID: r.Call}] = fmt.Sprint(r.Value, r.Expires)
 			}
 			return nil
 		})

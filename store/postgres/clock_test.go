@@ -66,6 +66,6 @@ func testRestoredDumpIsAnotherStore(t *testing.T, db *pgtest.Server) {
 		t.Error("both have the same id")
 	}
 	db.Query("UPDATE meshnode.store SET id = id + 1, confirmed = confirmed - 10000000")
-	_, err := original.Load(t.Context(), []store.Read{{Message: "m"}})
+	_, err := original.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "m"}})
 	wantError(t, err, store.ErrUnavailable)
 }

@@ -224,7 +224,7 @@ func useEveryStatement(t *testing.T, s *Store, key string) {
 	txn.Changes[0].Version = commit(t, s, txn)
 	txn.Changes[0].Results, txn.Remove = nil, []string{"absent"}
 	v := commit(t, s, txn)
-	values, err := s.Load(t.Context(), []store.Read{{Entity: entity(key)}, {Entity: entity(key), Call: "call"}, {Message: "ordered" + key}})
+	values, err := s.Load(t.Context(), []store.Read{{Entity: entity(key)}, {Type: store.ReadResult, Entity: entity(key), ID: "call"}, {Type: store.ReadMessage, ID: "ordered" + key}})
 	wantError(t, err, nil)
 	commit(t, s, store.Txn{
 		Changes: []store.Change{{Entity: entity(key), Version: v, Op: store.Delete}},

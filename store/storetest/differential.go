@@ -43,7 +43,7 @@ func (h *harness) randomStep(seed uint64) string {
 	}
 	for _, id := range messageIDs(3) {
 		to, delay := store.Status(1+r.IntN(3)), delay()
-		if m := h.load(store.Read{Message: id})[0].Message; m != nil && m.Status != store.Done {
+		if m := h.load(store.Read{Type: store.ReadMessage, ID: id})[0].Message; m != nil && m.Status != store.Done {
 			txn = merge(txn, update(*m, to, delay))
 		}
 	}

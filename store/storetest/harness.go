@@ -106,7 +106,7 @@ func (h *harness) record(id store.EntityID) store.Record {
 
 func (h *harness) result(id store.EntityID, call string) *store.Result {
 	h.t.Helper()
-	r := h.load(store.Read{Entity: id, Call: call})[0].Result
+	r := h.load(store.Read{Type: store.ReadResult, Entity: id, ID: call})[0].Result
 	if r != nil {
 		r.Expires = r.Expires.UTC()
 	}
@@ -115,13 +115,13 @@ func (h *harness) result(id store.EntityID, call string) *store.Result {
 
 func (h *harness) exists(id string) bool {
 	h.t.Helper()
-	return h.load(store.Read{Message: id})[0].Message != nil
+	return h.load(store.Read{Type: store.ReadMessage, ID: id})[0].Message != nil
 }
 
 // message returns a message that must exist.
 func (h *harness) message(id string) store.Message {
 	h.t.Helper()
-	m := h.load(store.Read{Message: id})[0].Message
+	m := h.load(store.Read{Type: store.ReadMessage, ID: id})[0].Message
 	h.require(m != nil, "the message %q does not exist", id)
 	return inUTC(*m)
 }

@@ -155,6 +155,10 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Record, error) { return s.inner.Scan(ctx, q) })
 }
 
+func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, error) {
+	return roundTrip(ctx, s, false, func(Faults) (store.Matches, error) { return s.inner.Find(ctx, q) })
+}
+
 func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Message, error) { return s.inner.Messages(ctx, q) })
 }
@@ -187,7 +191,8 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 func cloneTxns(txns []store.Txn) []store.Txn {
 	return cloneEach(txns, func(t *store.Txn) {
 		t.Changes = cloneEach(t.Changes, func(c *store.Change) {
-			c.State = bytes.Clone(c.State)
+			c.State, c.Meta, c.Indexes, c.Discard = bytes.Clone(c.State), bytes.Clone(c.Meta), slices.Clone(c.Indexes), slices.Clone(c.Discard)
+			c.Rows = cloneEach(c.Rows, func(r *store.Row) { r.Value = bytes.Clone(r.Value) })
 			c.Results = cloneEach(c.Results, func(r *store.Result) { r.Value = bytes.Clone(r.Value) })
 		})
 		t.Updates = cloneEach(t.Updates, func(u *store.Update) { u.Reply = bytes.Clone(u.Reply) })

@@ -133,7 +133,7 @@ func TestSkew(t *testing.T) {
 			Changes: []store.Change{{Entity: id, Results: []store.Result{{Call: "call", Expires: due}}}},
 			Send:    []store.Message{{ID: "message", Target: id, Method: "Method", Due: due}},
 		}})
-		values, _ := s.Load(ctx, []store.Read{{Entity: id, Call: "call"}, {Message: "message"}})
+		values, _ := s.Load(ctx, []store.Read{{Type: store.ReadResult, Entity: id, ID: "call"}, {Type: store.ReadMessage, ID: "message"}})
 		page, _ := s.Messages(ctx, store.MessageQuery{Limit: 1})
 		early, _ := s.Claim(ctx, 1, time.Second)
 		time.Sleep(time.Second)

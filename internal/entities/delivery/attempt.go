@@ -134,7 +134,7 @@ func (a *attempt) deliver(header *Header) {
 	if p, ok := call.Reply.(*[]byte); ok && p != nil {
 		reply = *p
 	}
-	a.record(receipt.Complete(reply), outcomeDelivered)
+	a.record(receipt.Complete(m.Target, reply), outcomeDelivered)
 }
 
 // fail records a failed call. answered means that its error comes from the handler.
@@ -162,7 +162,7 @@ func (a *attempt) postpone(delay time.Duration) { a.record(a.pending(delay), out
 
 func (a *attempt) pending(delay time.Duration) store.Update {
 	m := &a.message
-	return store.Update{ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: delay, Progress: m.Progress}
+	return store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: delay, Progress: m.Progress}
 }
 
 func (a *attempt) renewal() store.Update {

@@ -48,7 +48,7 @@ func Retime(ctx context.Context, c *storeclient.Client, cursor uint64) (next uin
 }
 
 func retime(ctx context.Context, c *storeclient.Client, id string) error {
-	v, err := c.Load(ctx, store.Read{Message: id}) // a page has no bodies
+	v, err := c.Load(ctx, store.Read{Type: store.ReadMessage, ID: id}) // a page has no bodies
 	if err != nil || v.Message == nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func retime(ctx context.Context, c *storeclient.Client, id string) error {
 	if !moved {
 		return nil
 	}
-	unchanged := store.Update{ID: id, Seq: m.Seq, From: store.Pending, To: store.Pending}
+	unchanged := store.Update{Target: m.Target, ID: id, Seq: m.Seq, From: store.Pending, To: store.Pending}
 	outcome, err := c.Commit(ctx, store.Txn{Updates: []store.Update{unchanged}, Send: []store.Message{m}})
 	if errors.Is(outcome.Err, store.ErrConflict) { // it has fired or was set anew
 		return nil

@@ -50,7 +50,7 @@ type history struct {
 func (f *failure) update() store.Update {
 	m, h := f.message, history{Since: f.now}
 	_ = rpc.Decode(m.Reply, &h) // empty at the first failure
-	u := store.Update{ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: backoff(m, minBackoff, m.Attempts)}
+	u := store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: backoff(m, minBackoff, m.Attempts)}
 	u.Code, u.Error = uint64(f.err.Code), f.err.Message
 	if f.isHandlersFault() {
 		h.Failures++

@@ -110,7 +110,7 @@ func isSentBy(m *store.Message, caller *rpc.Identity) bool {
 
 func (s *service) load(ctx context.Context, id string) (*store.Message, error) {
 	if id != "" && len(id) <= store.MaxName {
-		value, err := s.store.Load(ctx, store.Read{Message: id})
+		value, err := s.store.Load(ctx, store.Read{Type: store.ReadMessage, ID: id})
 		if err != nil {
 			return nil, storeError(err)
 		}
@@ -222,7 +222,7 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 				return nil, rpc.Errorf(rpc.FailedPrecondition, "the message %q is already %s", m.ID, states[m.Status])
 			}
 			u := change
-			u.ID, u.Seq, u.From = m.ID, m.Seq, m.Status
+			u.Target, u.ID, u.Seq, u.From = m.Target, m.ID, m.Seq, m.Status
 			outcome, err := s.store.Commit(ctx, store.Txn{Updates: []store.Update{u}})
 			if errors.Is(outcome.Err, store.ErrConflict) {
 				continue

@@ -13,16 +13,21 @@ import (
 // The names of the built-in methods of a kind, without the kind's name and the dot.
 const (
 	listName        = "ListStates"
+	findName        = "FindStates"
+	rowsName        = "InspectRows"
 	inspectName     = "InspectState"
 	deleteName      = "DeleteState"
 	deleteTimerName = "DeleteTimer"
 	watchName       = "WatchEvents"
 )
 
+// IndexName is the method with which a node asks its app for the index values of a state.
+const IndexName = "IndexState"
+
 // Reserved reports whether name, such as "Add", belongs to a built-in method of every kind.
 func Reserved(name string) bool {
 	switch name {
-	case listName, inspectName, deleteName, deleteTimerName, watchName:
+	case listName, findName, rowsName, IndexName, inspectName, deleteName, deleteTimerName, watchName:
 		return true
 	}
 	return false
@@ -43,7 +48,8 @@ func CheckKind(name string) error {
 // will do.
 type Methods struct {
 	List        rpc.Method[ListRequest, Page]
-	Inspect     rpc.Method[struct{}, Details] // NotFound if the entity does not exist
+	Find        rpc.Method[FindRequest, Matches] // InvalidArgument for an unknown index
+	Inspect     rpc.Method[struct{}, Details]    // NotFound if the entity does not exist
 	Delete      rpc.Method[struct{}, struct{}]
 	DeleteTimer rpc.Method[TimerRequest, struct{}]
 	Watch       rpc.Stream[WatchRequest, Event] // see Subscribe
@@ -56,6 +62,7 @@ func Of(kind string) Methods {
 	admin := rpc.Requires(rpc.RoleAdmin)
 	return Methods{
 		List:        rpc.NewMethod[ListRequest, Page](kind+listName, rpc.Idempotent()),
+		Find:        rpc.NewMethod[FindRequest, Matches](kind+findName, rpc.Idempotent()),
 		Inspect:     rpc.NewMethod[struct{}, Details](kind+inspectName, rpc.Idempotent(), admin),
 		Delete:      rpc.NewMethod[struct{}, struct{}](kind+deleteName, admin),
 		DeleteTimer: rpc.NewMethod[TimerRequest, struct{}](kind+deleteTimerName, admin),

@@ -45,8 +45,8 @@ func ReceiptOf(metadata map[string]string) (*Receipt, error) {
 func (r *Receipt) CallID() string { return callid.Digest("message", r.ID, string(r.Nonce)) }
 
 // Complete returns the update that marks the message as delivered.
-func (r *Receipt) Complete(reply []byte) store.Update {
-	u := store.Update{ID: r.ID, Seq: r.Seq, From: store.Pending, To: store.Done, Delay: r.Retention}
+func (r *Receipt) Complete(target store.EntityID, reply []byte) store.Update {
+	u := store.Update{Target: target, ID: r.ID, Seq: r.Seq, From: store.Pending, To: store.Done, Delay: r.Retention}
 	if r.Retention > 0 {
 		u.Reply = reply
 	}

@@ -99,7 +99,7 @@ func (re *restorer) restoreResults(ctx context.Context, items []store.Item) ([]s
 	reads := make([]store.Read, len(items))
 	changes := make(map[store.EntityID]*store.Change)
 	for i, item := range items {
-		reads[i] = store.Read{Entity: item.Entity, Call: item.Result.Call}
+		reads[i] = store.Read{Type: store.ReadResult, Entity: item.Entity, ID: item.Result.Call}
 		if changes[item.Entity] == nil {
 			changes[item.Entity] = &store.Change{Entity: item.Entity, Version: re.large[item.Entity]}
 			if re.large[item.Entity] == 0 {
@@ -139,7 +139,7 @@ func (re *restorer) restoreResults(ctx context.Context, items []store.Item) ([]s
 func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) ([]store.Outcome, error) {
 	reads := make([]store.Read, len(items))
 	for i, item := range items {
-		reads[i].Message = item.Message.ID
+		reads[i] = store.Read{Type: store.ReadMessage, Entity: item.Entity, ID: item.Message.ID}
 	}
 	values, err := re.load(ctx, reads)
 	if err != nil {
@@ -168,7 +168,7 @@ func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) ([]
 		if m.Status == store.Done {
 			until = item.Expires
 		}
-		u := store.Update{ID: m.ID, Seq: stored.Seq, From: store.Pending, To: m.Status, Delay: max(until.Sub(now), 0), Progress: m.Progress}
+		u := store.Update{Target: m.Target, ID: m.ID, Seq: stored.Seq, From: store.Pending, To: m.Status, Delay: max(until.Sub(now), 0), Progress: m.Progress}
 		txns = append(txns, re.fenced(store.Txn{Updates: []store.Update{u}}))
 	}
 	return re.commit(ctx, txns)

@@ -94,7 +94,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		if status, err := admin.StoreStatus.Call(ctx, b, nil); err != nil || !strings.Contains(status.Problem, "restore") {
 			t.Errorf("status: %+v, %v", status, err)
 		}
-		values, err := s.Load(ctx, []store.Read{{Message: "0"}})
+		values, err := s.Load(ctx, []store.Read{{Type: store.ReadMessage, ID: "0"}})
 		if m := values[0].Message; err != nil || m == nil || m.Attempts != 0 {
 			t.Fatalf("the first message is %+v, %v; want it restored but not delivered", m, err)
 		}
@@ -150,8 +150,8 @@ func TestRecordsLargerThanMeshMessages(t *testing.T) {
 		s = store.NewMemory()
 		_, err := backup.Upload(t.Context(), c.Start("new"), bytes.NewReader(file), summary, false)
 		must(t, err)
-		want, _ := source.Load(t.Context(), []store.Read{{Message: "large-2"}})
-		if got, _ := s.Load(t.Context(), []store.Read{{Message: "large-2"}}); !bytes.Equal(got[0].Message.Body, want[0].Message.Body) {
+		want, _ := source.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "large-2"}})
+		if got, _ := s.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "large-2"}}); !bytes.Equal(got[0].Message.Body, want[0].Message.Body) {
 			t.Error("the body has changed")
 		}
 	})

@@ -93,7 +93,7 @@ func (re *restorer) empty(ctx context.Context) (expired time.Time, err error) {
 			case m.Status == store.Done:
 				expired = latest(expired, item.Expires)
 			default:
-				txns = append(txns, re.fenced(store.Txn{Updates: []store.Update{{ID: m.ID, Seq: m.Seq, From: m.Status, To: store.Done}}}))
+				txns = append(txns, re.fenced(store.Txn{Updates: []store.Update{{Target: m.Target, ID: m.ID, Seq: m.Seq, From: m.Status, To: store.Done}}}))
 			}
 			if len(txns) == emptyBatch {
 				return errBatch

@@ -45,7 +45,7 @@ func populated(t *testing.T, n int) *store.Memory {
 		"retried": {To: store.Pending, Delay: time.Hour, Progress: store.Progress{Code: 14, Error: "unavailable", Claimed: true}},
 	} {
 		apply(t, s, store.Txn{Send: []store.Message{message(name)}})
-		values, err := s.Load(ctx, []store.Read{{Message: name}})
+		values, err := s.Load(ctx, []store.Read{{Type: store.ReadMessage, ID: name}})
 		must(t, err)
 		u.ID, u.Seq, u.From = name, values[0].Message.Seq, store.Pending
 		apply(t, s, store.Txn{Updates: []store.Update{u}})

@@ -208,6 +208,11 @@ func (c *Client) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, e
 	return do(ctx, c, opList, func(ctx context.Context) ([]store.Record, error) { return c.store.Scan(ctx, q) })
 }
 
+// Find calls the store's Find, unless a restore is in progress.
+func (c *Client) Find(q store.FindQuery) (store.Matches, error) {
+	return doUnlessRestoring(c, opList, func(ctx context.Context) (store.Matches, error) { return c.store.Find(ctx, q) })
+}
+
 func (c *Client) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
 	return do(ctx, c, opList, func(ctx context.Context) ([]store.Message, error) { return c.store.Messages(ctx, q) })
 }

@@ -89,7 +89,7 @@ func (t *transaction[C]) accepts(next *store.Txn, size int) bool {
 		}
 	}
 	for _, u := range next.Updates {
-		if slices.ContainsFunc(t.Updates, func(o store.Update) bool { return o.ID == u.ID }) || slices.Contains(t.Remove, u.ID) || t.sends(u.ID) >= 0 {
+		if slices.ContainsFunc(t.Updates, func(o store.Update) bool { return o.ID == u.ID }) || slices.Contains(t.Remove, store.MessageID{Target: u.Target, ID: u.ID}) || t.sends(u.ID) >= 0 {
 			return false
 		}
 	}
@@ -112,7 +112,7 @@ func (t *transaction[C]) merge(next *store.Txn) {
 	t.Remove = append(t.Remove, next.Remove...)
 	if change.Op == store.Delete || len(next.Remove) > 0 {
 		t.Send = slices.DeleteFunc(t.Send, func(m store.Message) bool {
-			return m.Timer != "" && (change.Op == store.Delete || slices.Contains(next.Remove, m.ID))
+			return m.Timer != "" && (change.Op == store.Delete || slices.Contains(next.Remove, store.MessageID{Target: m.Target, ID: m.ID}))
 		})
 	}
 	for _, m := range next.Send {

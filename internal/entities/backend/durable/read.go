@@ -63,12 +63,12 @@ func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 func (b *Backend) LookUp(c *backend.Call) (*backend.Outcome, error) {
 	var out backend.Outcome
 	if c.Receipt != nil {
-		v, err := b.load(c, store.Read{Message: c.Receipt.ID})
+		v, err := b.load(c, store.Read{Type: store.ReadMessage, Entity: b.idOf(c.Key), ID: c.Receipt.ID})
 		if m := v.Message; err != nil || m != nil && m.Seq == c.Receipt.Seq && m.Status == store.Pending {
 			return nil, err
 		}
 	} else {
-		v, err := b.load(c, store.Read{Entity: b.idOf(c.Key), Call: c.ID.Stored()})
+		v, err := b.load(c, store.Read{Type: store.ReadResult, Entity: b.idOf(c.Key), ID: c.ID.Stored()})
 		if err != nil || v.Result == nil {
 			return nil, err
 		}

@@ -30,12 +30,12 @@ func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.T
 	}
 	txn := store.Txn{Changes: []store.Change{change}, Send: effects.Messages}
 	if c.Receipt != nil && effects.Err == nil {
-		txn.Updates = []store.Update{c.Receipt.Complete(effects.Reply)}
+		txn.Updates = []store.Update{c.Receipt.Complete(change.Entity, effects.Reply)}
 	}
 	for _, t := range effects.Timers {
 		id := delivery.TimerID(change.Entity, t.Name)
 		if t.Method == "" {
-			txn.Remove = append(txn.Remove, id)
+			txn.Remove = append(txn.Remove, store.MessageID{Target: change.Entity, ID: id})
 			continue
 		}
 		header, due := delivery.Header{Schedule: t.Periodic}, t.At

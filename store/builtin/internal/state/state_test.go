@@ -104,7 +104,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(sampleCommit())
 	for _, r := range []Request{
 		{Op: Claim, Limit: 5, Lease: time.Second},
-		{Op: Load, Reads: []store.Read{{Message: "m"}}},
+		{Op: Load, Reads: []store.Read{{Type: store.ReadMessage, ID: "m"}}},
 		{Op: Scan, Scan: store.ScanQuery{Kind: "k", Limit: -1}},
 		{Op: Messages, Messages: store.MessageQuery{Target: new(store.EntityID), Limit: -1}},
 		{Op: Backlog},

@@ -61,7 +61,7 @@ func (b *books) save(t *testing.T) store.Store {
 	}
 	for _, id := range b.dead {
 		send(t, s, id)
-		values, err := s.Load(t.Context(), []store.Read{{Message: id}})
+		values, err := s.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: id}})
 		if err != nil {
 			t.Fatal(err)
 		}

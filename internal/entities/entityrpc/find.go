@@ -1,0 +1,44 @@
+package entityrpc
+
+// Index describes an index of a kind. Only the node that fills it sets the fields after Version.
+type Index struct {
+	Name    string `json:"name"`
+	Version uint32 `json:"version"`
+	Filled  int64  `json:"filled,omitempty"`  // entities that the current backfill has indexed
+	Missing int64  `json:"missing,omitempty"` // entities that it has yet to index, including those that it has failed to
+	Error   string `json:"error,omitempty"`   // its latest failure, with the entity's key
+}
+
+// FindRequest selects a page of an index. Call Methods.Find with the key KeyPrefix.
+//
+// Numbers precede strings, which are ordered by their UTF-8 bytes. Entities with the same value are ordered by
+// key. Set Equals, or any of Prefix, From and To. With none, all entities that have a value match.
+type FindRequest struct {
+	Index  string  `json:"index"`
+	Equals *string `json:"equals,omitempty"`
+	Prefix string  `json:"prefix,omitempty"` // of a string
+	From   *string `json:"from,omitempty"`   // inclusive
+	To     *string `json:"to,omitempty"`     // exclusive
+	// Type is that of the values above: "string" or "number". If it is empty, they are numbers if they look
+	// like numbers and the index has any.
+	Type string `json:"type,omitempty"`
+	// KeyPrefix selects the entities whose keys start with it. The access policy checks it as the key.
+	KeyPrefix string `json:"key_prefix,omitempty"`
+	Reverse   bool   `json:"reverse,omitempty"`
+	Limit     int    `json:"limit,omitempty"`  // the default and the maximum is PageSize
+	Cursor    string `json:"cursor,omitempty"` // the Next of the previous page
+}
+
+// Matches is the reply of Methods.Find.
+type Matches struct {
+	Entities []Match `json:"entities"`
+	Next     string  `json:"next"` // empty on the last page
+	// Incomplete means that some entities are not indexed yet, so matches may be missing.
+	Incomplete bool `json:"incomplete"`
+}
+
+// Match is an entity with its value in the index.
+type Match struct {
+	Key   string `json:"key"`
+	Value any    `json:"value"` // a string or a float64
+}
