@@ -55,7 +55,7 @@ func resources(t *store.Txn, use func(r resource, write bool)) {
 		use(resource{message: t.Updates[i].ID}, true)
 	}
 	for _, id := range t.Remove {
-		use(resource{message: id}, true)
+		use(resource{message: id.ID}, true)
 	}
 	for i := range t.Send {
 		use(resource{message: t.Send[i].ID}, true)
@@ -163,8 +163,8 @@ func (b *batch) add(txn int64, t *store.Txn) {
 			int(int64(u.Crashes)).int(int64(u.Code)).bool(u.Claimed).string(u.ID).string(u.Error).bytes(u.Reply)
 	}
 	for _, id := range t.Remove {
-		b.names.string(id)
-		b.removals.record().int(txn).string(id)
+		b.names.string(id.ID)
+		b.removals.record().int(txn).string(id.ID)
 	}
 	for i := range t.Send {
 		m := &t.Send[i]

@@ -108,7 +108,7 @@ func TestSplitRounds(t *testing.T) {
 		"independent":       {[]store.Txn{change("a", store.Put), change("b", store.Put), timer("1", "a"), timer("2", "a")}, [][]int{{0, 1, 2, 3}}},
 		"checks of one key": {[]store.Txn{change("a", store.Check), change("a", store.Check), change("a", store.Put), change("a", store.Check), change("b", store.Put)}, [][]int{{0, 1, 4}, {2}, {3}}},
 		"timer and delete":  {[]store.Txn{timer("1", "a"), change("a", store.Delete), timer("2", "a")}, [][]int{{0}, {1}, {2}}},
-		"one message":       {[]store.Txn{timer("1", "a"), {Updates: []store.Update{{ID: "1"}}}, {Remove: []string{"1"}}}, [][]int{{0}, {1}, {2}}},
+		"one message":       {[]store.Txn{timer("1", "a"), {Updates: []store.Update{{ID: "1"}}}, {Remove: []store.MessageID{{ID: "1"}}}}, [][]int{{0}, {1}, {2}}},
 		"size":              {large, [][]int{{0, 1, 2, 3}, {4}}},
 	} {
 		if got := splitRounds(c.txns, make([]store.Outcome, len(c.txns))); !reflect.DeepEqual(got, c.want) {

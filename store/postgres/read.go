@@ -22,8 +22,9 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 	for i := range reads {
 		kinds.string(reads[i].Entity.Kind)
 		keys.string(reads[i].Entity.Key)
-		calls.string(reads[i].Call)
-		ids.string(reads[i].Message)
+		id := map[store.ReadType]string{reads[i].Type: reads[i].ID}
+		calls.string(id[store.ReadResult])
+		ids.string(id[store.ReadMessage])
 	}
 	values := make([]store.Value, len(reads))
 	err := s.call(ctx, selectAll, "load", newArgs().arrays(kinds, keys, calls, ids), func(rows pgx.Rows) error {
@@ -41,11 +42,11 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 			}
 			v := store.Value{Now: time.Time(now)}
 			switch {
-			case r.Message == "" && r.Call == "":
+			case r.Type <= store.ReadRows:
 				v.Record = store.Record{Entity: r.Entity, Version: store.Version(number), Schema: uint32(schema), State: orNil(data)}
 			case number == 0:
-			case r.Message == "":
-				v.Result = &store.Result{Call: r.Call, Value: orNil(data), Expires: time.UnixMicro(number).UTC()}
+			case r.Type == store.ReadResult:
+				v.Result = &store.Result{Call: r.ID, Value: orNil(data), Expires: time.UnixMicro(number).UTC()}
 			default:
 				m, err := decodeMessage(rows.TypeMap(), data)
 				if err != nil {
@@ -96,6 +97,11 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 		err := rows.Scan((*text)(&r.Entity.Key), &r.Version, &r.Schema)
 		return r, err
 	})
+}
+
+// Find implements store.Store. Schema 2 has no indexes.
+func (s *Store) Find(context.Context, store.FindQuery) (store.Matches, error) {
+	return store.Matches{Incomplete: true}, nil
 }
 
 // Messages implements store.Store.
