@@ -19,6 +19,7 @@ const effects = {
   delete: (ctx) => ctx.delete(),
   emit: (ctx) => ctx.emit(1),
   chunk: (ctx) => ctx.chunk(1),
+  rows: (ctx) => ctx.map("m").set("k", 1),
   cache: (ctx) => void (ctx.cache = 1),
 };
 
@@ -103,4 +104,54 @@ const probe = entity("probe", {
   },
 });
 
-await serve(probe);
+function argument(value) {
+  if (value?.bytes) return Uint8Array.from(value.bytes);
+  if (value?.invalid) return invalid[value.invalid];
+  return value?.repeat ? value.repeat.repeat(value.times) : value;
+}
+
+function printable(value) {
+  if (value instanceof Uint8Array) return { bytes: [...value] };
+  return Array.isArray(value) ? value.map(printable) : (value ?? null);
+}
+
+function instruction(ctx, [verb, ...rest], n = 0) {
+  if (verb === "fail") throw new EntityError(409, "refused");
+  if (verb === "delete") return ctx.delete();
+  if (verb === "count") return instruction(ctx, rest).then((rows) => rows.length, () => "failed");
+  if (verb === "start") return void Array.from({ length: rest[0] }, (_, i) => instruction(ctx, rest.slice(1), i));
+  const [name, op, ...args] = rest.map((value) => (value === "$I" ? `${n}` : argument(value)));
+  return ctx[verb](name)[op](...args);
+}
+
+async function program(ctx, instructions) {
+  const results = [];
+  for (const next of instructions) results.push(await instruction(ctx, next));
+  return printable(results);
+}
+
+function indexed(value) {
+  if (value === "throw") throw new EntityError(409, "secret");
+  return argument(value);
+}
+
+const version = Number(process.env.SCALE);
+const scaled = version ? { scaled: { version, value: ({ value }) => (typeof value === "number" ? value * version : indexed("throw")) } } : {};
+
+const shelf = entity("shelf", {
+  state: { value: null },
+  storage: process.env.STORAGE,
+  schema: 2,
+  migrate: (value) => ({ value }),
+  indexes: process.env.STORAGE === "memory" ? {} : { value: (state) => indexed(state.value), ...scaled },
+  timeouts: { Run: "25s" },
+  queries: { Read: program },
+  methods: {
+    Run: program,
+    Get: (ctx) => ctx.state.value,
+    Set: (ctx, value) => void (ctx.state.value = value),
+    Effect: (ctx, effect) => void effects[effect](ctx),
+  },
+});
+
+await serve([probe, shelf]);

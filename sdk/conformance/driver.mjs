@@ -2,7 +2,7 @@
 import { createInterface } from "node:readline";
 import { CallError, Client, parse, stringify } from "meshnode";
 
-let client, subscription, held;
+let client, subscription, held, cursor;
 
 async function run(step, result) {
   const { op, method, key, request, take } = step;
@@ -16,6 +16,10 @@ async function run(step, result) {
     result.reply = await client.call(method, key, request, options);
   } else if (op === "send") {
     result.id = await client.send(method, key, request, options);
+  } else if (op === "find") {
+    const page = await client.find("shelf", step.index ?? "value", { ...step.filter, keyPrefix: key, cursor: step.resume && cursor });
+    cursor = page.next;
+    Object.assign(result, { found: page.entities.map((match) => [match.key.slice(key.length), match.value]), more: !!cursor, incomplete: page.incomplete });
   } else if (op === "stream") {
     const stream = client.stream(method, key, request, options);
     result.chunks = [];

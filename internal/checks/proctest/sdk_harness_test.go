@@ -150,6 +150,9 @@ func (d *sdkDriver) run(t *testing.T, client object, steps []object) {
 	for i, given := range steps {
 		step := object{"op": "call", "key": t.Name()}
 		maps.Copy(step, given)
+		if suffix, ok := step["suffix"]; ok {
+			step["key"] = fmt.Sprint(step["key"], suffix)
+		}
 		var got object
 		passes := func() bool {
 			got = d.do(t, step)

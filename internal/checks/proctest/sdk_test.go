@@ -174,16 +174,21 @@ func TestSDKThroughNode(t *testing.T) {
 		if store != "postgres" {
 			cases = append(cases, loadCases[nodeCase](t, "node")...)
 		}
-		cases = slices.DeleteFunc(cases, func(c nodeCase) bool { return c.Store && store == "memory" })
+		rowCases := slices.Concat(loadCases[nodeCase](t, "rows"), loadCases[nodeCase](t, "indexes"))
 		var apps sync.WaitGroup // t.Setenv rules out t.Parallel
 		for _, app := range sdks {
 			apps.Go(func() {
 				t.Run(store+"/"+app.name, func(t *testing.T) {
 					n := startSDKNode(t, store, app.command(t, "conformance/app"))
 					for _, client := range sdks {
-						d := startDriver(t, client)
+						d, cases := startDriver(t, client), cases
+						if client == app {
+							cases = slices.Concat(cases, rowCases)
+						}
 						for _, c := range cases {
-							t.Run(client.name+"/"+c.Name, func(t *testing.T) { d.run(t, n.client(), c.Steps) })
+							if !c.Store || store != "memory" {
+								t.Run(client.name+"/"+c.Name, func(t *testing.T) { d.run(t, n.client(), c.Steps) })
+							}
 						}
 					}
 				})
@@ -191,6 +196,31 @@ func TestSDKThroughNode(t *testing.T) {
 		}
 		apps.Wait()
 	}
+}
+
+func TestSDKBackfillsNewAndChangedIndexes(t *testing.T) {
+	forEachSDK(t, func(t *testing.T, s sdk) {
+		n, d := startSDKNode(t, "builtin", append([]string{"env", "SCALE="}, s.command(t, "conformance/app")...)), startDriver(t, s)
+		setting := slices.Index(n.args, "SCALE=")
+		deploy := func(scale string) {
+			n.kill()
+			n.args[setting] = "SCALE=" + scale
+			n.start(t)
+		}
+		d.run(t, n.client(), steps(t, `[
+			{"method": "shelf.Set", "suffix": "a", "request": "fails the index", "want": {}},
+			{"method": "shelf.Set", "suffix": "b", "request": 2, "want": {}}]`))
+		deploy("1")
+		d.run(t, n.client(), steps(t, `[
+			{"op": "find", "index": "scaled", "eventually": true, "want": {"found": [["b", 2]], "incomplete": true}},
+			{"op": "find", "want": {"found": [["b", 2], ["a", "fails the index"]], "incomplete": false}},
+			{"method": "shelf.Set", "suffix": "a", "request": 3, "want": {}},
+			{"op": "find", "index": "scaled", "want": {"found": [["b", 2], ["a", 3]], "incomplete": false}}]`))
+		deploy("10")
+		d.run(t, n.client(), steps(t, `[
+			{"op": "find", "index": "scaled", "eventually": true, "want": {"incomplete": false}},
+			{"op": "find", "index": "scaled", "want": {"found": [["b", 20], ["a", 30]]}}]`))
+	})
 }
 
 func TestSDKCounterExampleSurvivesKill(t *testing.T) {
