@@ -18,6 +18,9 @@ func TestMemoryRejectsQueriesWithoutLimit(t *testing.T) {
 	if _, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind"}); err == nil {
 		t.Error("Scan succeeded")
 	}
+	if _, err := s.Find(t.Context(), store.FindQuery{Kind: "kind", Index: "index"}); err == nil {
+		t.Error("Find succeeded")
+	}
 	if _, err := s.Messages(t.Context(), store.MessageQuery{}); err == nil {
 		t.Error("Messages succeeded")
 	}

@@ -69,8 +69,89 @@ func testConcurrentDeleteAndTimer(h *harness) {
 	for range rounds {
 		v := h.apply(put(a, 0, "state")).Version
 		txns := []store.Txn{merge(change(a, v, store.Check), send(timer("timer", "a"))), change(a, v, store.Delete)}
-		h.parallel(len(txns), func(i int) { h.applied(h.commit(txns[i])) })
+		h.applied(h.race(txns...))
 		h.require(h.record(a).Version == 0 && !h.exists("timer"), "the entity or its timer survived the deletion")
+	}
+}
+
+// Each transaction only checks the entity that the other one changes, so exactly one can succeed.
+func testWriteSkew(h *harness) {
+	for round := range 2 * rounds {
+		a, b := entity(fmt.Sprint("a", round)), entity(fmt.Sprint("b", round))
+		op, v := []store.Op{store.Put, store.Put, store.Patch, store.Delete}[round%4], store.Version(0)
+		if round%4 > 0 { // otherwise there is no record to lock
+			v = h.apply(merge(put(a, 0, "state"), put(b, 0, "state"))).Version
+		}
+		txns := []store.Txn{merge(change(a, v, store.Check), change(b, v, op)), merge(change(b, v, store.Check), change(a, v, op))}
+		commit := h.race
+		if round < 4 {
+			commit = h.commit
+		}
+		h.equal(fmt.Sprint("applied transactions in round ", round), h.applied(commit(txns...)), 1)
+	}
+}
+
+// race commits the transactions concurrently.
+func (h *harness) race(txns ...store.Txn) []store.Outcome {
+	outcomes := make([]store.Outcome, len(txns))
+	h.parallel(len(txns), func(i int) { outcomes[i] = h.commit(txns[i])[0] })
+	return outcomes
+}
+
+// Reindex leaves the version unchanged, so the other transaction succeeds even if it comes second.
+func testConcurrentReindex(h *harness) {
+	a := entity("a")
+	for round := range rounds {
+		v := h.write(store.Change{Entity: a, Op: store.Put, Indexes: indexed("old")})
+		other := store.Change{Entity: a, Version: v, Op: []store.Op{store.Put, store.Patch, store.Delete, store.Reindex}[round%4]}
+		if other.Op == store.Put || other.Op == store.Reindex {
+			other.Indexes = indexed("other")
+		}
+		commit := h.race
+		if round < 4 {
+			commit = h.commit
+		}
+		o := commit(txnOf(store.Change{Entity: a, Version: v, Op: store.Reindex, Indexes: indexed("new")}), txnOf(other))
+		h.require(o[1].Err == nil, "operation %d failed beside a Reindex: %v", other.Op, o[1].Err)
+		got, want := h.record(a).Indexes, other.Indexes
+		if other.Op == store.Patch || other.Op == store.Reindex && !slices.Equal(got, want) {
+			want = indexed([]string{"old", "new"}[h.applied(o[:1])])
+		}
+		h.equal(fmt.Sprint("index entries after operation ", other.Op), got, want)
+		var found store.Matches
+		for _, entry := range want {
+			found.Page = append(found.Page, store.Match{Value: entry.Value, Key: a.Key})
+		}
+		h.equal(fmt.Sprint("the index after operation ", other.Op), h.find(wholeIndex()), found)
+	}
+}
+
+// The writer numbers its states and rows, and indexes the entity in every other version.
+func testReadsDescribeOneInstant(h *harness) {
+	a := entity("a")
+	written := make(map[store.Version]string)
+	write := func(i int) {
+		n := fmt.Sprint(i)
+		written[h.write(store.Change{Entity: a, Op: store.Put, State: []byte(n), Rows: rowsOf(n, "x", "y"), Indexes: indexed(n)[:i%2]})] = n
+	}
+	write(0)
+	var read []store.Value
+	h.parallel(3, func(w int) {
+		for i := range 2 * rounds {
+			switch w {
+			case 0:
+				write(i + 1)
+			case 1:
+				read = append(read, h.load(store.Read{Entity: a}, store.Read{Type: store.ReadRows, Entity: a, Rows: allRows()})...)
+			default:
+				found := h.find(wholeIndex())
+				h.require(len(found.Page) <= 1 && found.Incomplete == (len(found.Page) == 0), "Find returned %+v", found)
+			}
+		}
+	})
+	for v := range slices.Chunk(read, 2) {
+		h.equal("the state of a version", string(v[0].Record.State), written[v[0].Record.Version])
+		h.equal("the rows of a version", v[1].Rows, rowsOf(written[v[1].Record.Version], "x", "y"))
 	}
 }
 

@@ -3,6 +3,7 @@ package storetest
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -49,7 +50,7 @@ func testState(h *harness) {
 	want := store.Record{Entity: a, Version: v, Schema: 7, State: []byte("one")}
 	h.equal("record", h.record(a), want)
 	h.equal("the same key in another kind", h.record(store.EntityID{Kind: "other", Key: "a"}).Version, 0)
-	for _, op := range []store.Op{store.Check, store.Put, store.Delete} {
+	for _, op := range []store.Op{store.Check, store.Put, store.Delete, store.Patch, store.Reindex} {
 		for _, stale := range []store.Version{0, v - 1, v + 1, math.MaxUint64} {
 			h.conflict("a wrong version", change(a, stale, op))
 		}
@@ -67,12 +68,44 @@ func testState(h *harness) {
 	h.conflict("the version before the deletion", put(a, v, "x"))
 }
 
+func testOperations(h *harness) {
+	for _, size := range []int{0, 5, 100_000} { // a store may keep a large state elsewhere
+		a := entity(fmt.Sprint(size))
+		h.conflict("a Patch of an absent entity", change(a, 0, store.Patch))
+		h.conflict("a Reindex of an absent entity", change(a, 0, store.Reindex))
+		want := store.Record{Entity: a, Schema: 7, State: noise(size), Meta: []byte("\x00\xff"), Indexes: indexed("one")}
+		expect := func(label string, c store.Change) {
+			h.t.Helper()
+			c.Entity = a
+			v := h.write(c)
+			h.require(v >= want.Version && (v > want.Version) == c.Op.Writes(), "%s changed version %d to %d", label, want.Version, v)
+			want.Version = v
+			values := h.load(store.Read{Entity: a, Known: v}, store.Read{Entity: a, Known: v - 1}, store.Read{Entity: a, Known: math.MaxUint64})
+			h.equal("the known record after "+label, values[0].Record, store.Record{Entity: a, Version: v})
+			h.equal("the record after "+label, values[1].Record, want)
+			h.equal("the record after "+label, values[2].Record, want)
+		}
+		ignored := []byte("ignored")
+		expect("Put", store.Change{Op: store.Put, Schema: 7, State: want.State, Meta: want.Meta, Indexes: want.Indexes})
+		expect("a Patch without Meta", store.Change{Op: store.Patch, Schema: 8, State: ignored, Meta: []byte{}})
+		want.Meta = []byte("patched")
+		expect("Patch", store.Change{Op: store.Patch, Meta: want.Meta})
+		want.Indexes = []store.IndexEntry{{Index: "empty"}, {Index: "other", Value: "two"}}
+		expect("Reindex", store.Change{Op: store.Reindex, Schema: 8, State: ignored, Meta: ignored, Indexes: want.Indexes})
+		expect("Check", store.Change{Op: store.Check, Schema: 8, State: ignored, Meta: ignored})
+		want = store.Record{Entity: a, Version: want.Version}
+		expect("an empty Put", store.Change{Op: store.Put})
+		h.write(store.Change{Entity: a, Op: store.Delete})
+		h.equal("the known version after Delete", h.load(store.Read{Entity: a, Known: want.Version})[0].Record.Version, 0)
+	}
+}
+
 func testVersions(h *harness) {
 	a := entity("a")
 	var current, greatest store.Version
 	for i := range 30 {
 		before := h.now()
-		o := h.apply(put(a, current, "the same state"))
+		o := h.apply(change(a, current, []store.Op{store.Put, store.Patch, store.Put}[i%3]))
 		h.between("Outcome.Now", o.Now, before, h.now(), 0)
 		h.require(o.Version > greatest, "version %d follows %d", o.Version, greatest)
 		h.require(o.Version >= store.Version(before.UnixMicro()), "version %d is below the time %d", o.Version, before.UnixMicro())
@@ -90,17 +123,23 @@ func testVersions(h *harness) {
 func testLoadSelectsOneRecord(h *harness) {
 	a := entity("a")
 	h.apply(merge(put(a, 0, "state", "call"), send(call("message", "a"))))
+	h.write(store.Change{Entity: a, Op: store.Patch, Rows: rowsOf("value", "row")})
 	reads := []store.Read{
-		{Entity: a, Call: "call", Message: "message"},
-		{Entity: a, Call: "call"},
-		{Entity: a},
-		{Entity: a, Call: "call", Message: "absent"},
-		{Entity: a, Call: "absent"},
+		{Type: store.ReadMessage, Entity: a, ID: "message"},
+		{Type: store.ReadResult, Entity: a, ID: "call"},
+		{Entity: a, ID: "call"},
+		{Type: store.ReadRows, Entity: a, ID: "message"},
+		{Type: store.ReadMessage, Entity: a, ID: "call"},
+		{Type: store.ReadResult, Entity: a, ID: "message"},
 		{Entity: entity("absent")},
 	}
-	want := [][3]bool{{2: true}, {1: true}, {0: true}, {}, {}, {}}
+	for i := range reads {
+		reads[i].Rows = allRows()
+	}
+	want := [][4]bool{{2: true}, {1: true}, {0: true}, {0: true, 3: true}, {}, {}, {}}
 	for i, v := range h.load(slices.Concat(reads, reads)...) {
-		h.equal("presence of the record, result and message", [3]bool{v.Record.Version != 0, v.Result != nil, v.Message != nil}, want[i%len(want)])
+		got := [4]bool{v.Record.Version != 0, v.Result != nil, v.Message != nil, len(v.Rows) > 0}
+		h.equal("presence of the record, result, message and rows", got, want[i%len(want)])
 	}
 }
 
@@ -156,7 +195,8 @@ func testScan(h *harness) {
 	var all []store.Record
 	for i, key := range keys {
 		txn := put(entity(key), 0, "state")
-		txn.Changes[0].Schema = uint32(i)
+		c := &txn.Changes[0]
+		c.Schema, c.Meta, c.Indexes = uint32(i), []byte("meta"), indexed("value")
 		all = append(all, store.Record{Entity: entity(key), Version: h.apply(txn).Version, Schema: uint32(i)})
 	}
 	for _, other := range []string{"kin", "kind\x00", "kinda"} {
@@ -206,7 +246,7 @@ func testArbitraryBytes(h *harness) {
 		h.apply(txn)
 		h.equal("progress", h.message(s).Progress, txn.Updates[0].Progress)
 		h.equal("messages of the target", ids(h.list(store.MessageQuery{Target: &id})), []string{s})
-		h.apply(store.Txn{Remove: []string{s}})
+		h.apply(store.Txn{Remove: []store.MessageID{{Target: id, ID: s}}})
 		h.require(!h.exists(s), "the timer %q was not removed", s)
 	}
 	// A store that joins the parts of a key with a separator confuses these.
@@ -255,7 +295,8 @@ func testNoSharedMemory(h *harness) {
 	updated := h.message("updated")
 	build := func() []store.Txn {
 		txn := merge(put(a, 0, "state", "call"), send(call("sent", "a")), update(updated, store.Pending, 0))
-		txn.Updates[0].Reply = []byte("reply")
+		c := &txn.Changes[0]
+		txn.Updates[0].Reply, c.Meta, c.Rows, c.Indexes = []byte("reply"), []byte("meta"), rowsOf("row", "key"), indexed("value")
 		return []store.Txn{put(entity("z"), 0, "state"), txn}
 	}
 	txns := build()
@@ -263,6 +304,10 @@ func testNoSharedMemory(h *harness) {
 	h.equal("the arguments after Commit", txns, build())
 	txn := txns[1]
 	overwrite := [][]byte{txn.Changes[0].State, txn.Changes[0].Results[0].Value, txn.Send[0].Body, txn.Send[0].Header, txn.Updates[0].Reply}
+	overwrite = append(overwrite, txn.Changes[0].Meta, txn.Changes[0].Rows[0].Value)
+	clear(txn.Changes[0].Indexes)
+	clear(h.record(a).Indexes)
+	h.equal("index entries", h.record(a).Indexes, indexed("value"))
 	for _, m := range slices.Concat(h.claimAll("sent", "updated").Messages, h.list(store.MessageQuery{})) {
 		overwrite = append(overwrite, m.Body, m.Header, m.Reply)
 	}
@@ -272,6 +317,7 @@ func testNoSharedMemory(h *harness) {
 		}
 		sent := h.message("sent")
 		overwrite = [][]byte{h.record(a).State, h.result(a, "call").Value, sent.Body, sent.Header, h.message("updated").Reply}
-		h.equal("stored bytes", string(bytes.Join(overwrite, []byte(" "))), "state call body header reply")
+		overwrite = append(overwrite, h.record(a).Meta, h.rows(a, allRows())[0].Value)
+		h.equal("stored bytes", string(bytes.Join(overwrite, []byte(" "))), "state call body header reply meta row")
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// export returns all items. It calls during, if that is set, when it has received the first.
+// export returns all items, and checks their order. It calls during, if that is set, when it has received the first.
 func (h *harness) export(during func()) (items []store.Item) {
 	h.t.Helper()
 	err := h.s.Export(h.ctx, func(item store.Item) error {
@@ -21,13 +21,23 @@ func (h *harness) export(during func()) (items []store.Item) {
 		return nil
 	})
 	h.require(err == nil, "Export: %v", err)
+	section, hasRows := 0, make(map[store.EntityID]bool)
+	for i, item := range items {
+		set := []bool{item.Record != nil, item.Row != nil, item.Result != nil, item.Message != nil}
+		first := slices.Index(set, true)
+		h.require(first >= section && !slices.Contains(set[first+1:], true), "item %d is out of order, or not exactly one record: %+v", i, item)
+		if section = first; item.Row != nil {
+			h.require(!hasRows[item.Entity] || items[i-1].Entity == item.Entity, "the rows of %q are not grouped", item.Entity)
+			hasRows[item.Entity] = true
+		}
+	}
 	return items
 }
 
-// describeItems prints the items, whose entities and results may come in any order.
+// describeItems prints the items, whose entities, rows and results may come in any order.
 func describeItems(items []store.Item) (lines []string) {
 	for _, item := range items {
-		line := fmt.Sprint(item.Entity, item.Expires.UTC(), item.Record)
+		line := fmt.Sprint(item.Entity, item.Expires.UTC(), item.Record, item.Row)
 		if r := item.Result; r != nil {
 			line += fmt.Sprint(r.Call, r.Value, r.Expires.UTC())
 		}
@@ -93,6 +103,7 @@ func (h *harness) fill() {
 	for i := range 64 {
 		id := fmt.Sprint(i)
 		txns = append(txns, merge(put(entity(id), 0, id, id), send(ordered(id, "a"))))
+		txns[i].Changes[0].Rows, txns[i].Changes[0].Indexes = rowsOf(id, "row"), indexed(id)
 	}
 	h.equal("applied transactions", h.applied(h.commit(txns...)), len(txns))
 }
@@ -100,7 +111,7 @@ func (h *harness) fill() {
 func testExportStops(h *harness) {
 	h.fill()
 	stop := errors.New("stop")
-	for _, last := range []int{1, 100, 150, 192} {
+	for _, last := range []int{1, 100, 150, 200, 256} {
 		calls := 0
 		err := h.s.Export(h.ctx, func(store.Item) error {
 			if calls++; calls == last {
@@ -118,7 +129,7 @@ func testExportStops(h *harness) {
 		cancel()
 		return nil
 	})
-	h.require(err != nil || calls == 192, "a canceled Export succeeded after %d items", calls)
+	h.require(err != nil || calls == 256, "a canceled Export succeeded after %d items", calls)
 	h.apply(put(entity("usable"), 0, "state"))
 }
 
@@ -130,13 +141,16 @@ func testExportIsSnapshot(h *harness) {
 		h.move("0", store.Done, 0)
 		h.move("63", store.Dead, 0)
 		h.apply(merge(put(entity("new"), 0, "state", "new"), send(call("new", "a"))))
+		h.write(store.Change{Entity: entity("5"), Op: store.Reindex})
+		h.write(store.Change{Entity: entity("6"), Op: store.Patch, Rows: rowsOf("changed", "new", "row")})
+		h.write(store.Change{Entity: entity("7"), Op: store.Patch, Discard: []store.Range{everything()}})
 		h.apply(put(entity("8"), h.record(entity("8")).Version, "changed"))
 		h.apply(change(entity("9"), h.record(entity("9")).Version, store.Delete))
 	})
 	h.equal("items", describeItems(got), describeItems(want))
 }
 
-// Each transaction adds a byte to a state, a result and a message, so a consistent export has
+// Each transaction adds a byte to a state, a row, a result and a message, so a consistent export has
 // equally many of each.
 func testConcurrentExport(h *harness) {
 	var finished atomic.Int64
@@ -148,24 +162,29 @@ func testConcurrentExport(h *harness) {
 			for i := range rounds {
 				id := fmt.Sprint(w, "-", i)
 				state += "+"
-				v = h.apply(merge(put(entity(key), v, state, id), send(call(id, key)))).Version
+				txn := merge(put(entity(key), v, state, id), send(call(id, key)))
+				txn.Changes[0].Rows = rowsOf("value", id)
+				v = h.apply(txn).Version
 				acknowledged[w].Add(1)
 			}
 			return
 		}
 		h.await("the writers", func() bool {
 			last, least := finished.Load() == workers-1, acknowledged[1].Load()
-			states, results, messages := map[string]int{}, map[string]int{}, map[string]int{}
+			states, rows, results, messages := map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
 			for _, item := range h.export(nil) {
 				switch key := item.Entity.Key; {
 				case item.Record != nil:
 					states[key] = len(item.Record.State)
+				case item.Row != nil:
+					rows[key]++
 				case item.Result != nil:
 					results[key]++
 				default:
 					messages[key]++
 				}
 			}
+			h.equal("rows by entity", rows, states)
 			h.equal("results by entity", results, states)
 			h.equal("messages by entity", messages, states)
 			h.require(int64(states["1"]) >= least, "exported %d writes after %d were acknowledged", states["1"], least)

@@ -1,9 +1,11 @@
 package storetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -54,6 +56,9 @@ func (h *harness) require(ok bool, format string, args ...any) {
 // equal compares the printed values, so that nil equals an empty slice. Times must be in UTC.
 func (h *harness) equal(label string, got, want any) {
 	h.t.Helper()
+	if reflect.DeepEqual(got, want) { // much faster for large values
+		return
+	}
 	g, w := fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want)
 	h.require(g == w, "%s:\n got %.2000q\nwant %.2000q", label, g, w)
 }
@@ -150,6 +155,13 @@ func (h *harness) apply(txn store.Txn) store.Outcome {
 	return o
 }
 
+// write applies c at the current version of its entity, and returns the version afterwards.
+func (h *harness) write(c store.Change) store.Version {
+	h.t.Helper()
+	c.Version = h.record(c.Entity).Version
+	return h.apply(txnOf(c)).Version
+}
+
 // conflict commits a transaction that must fail with ErrConflict.
 func (h *harness) conflict(label string, txn store.Txn) {
 	h.t.Helper()
@@ -207,8 +219,15 @@ func (h *harness) list(q store.MessageQuery) []store.Message {
 	h.require(err == nil, "Messages: %v", err)
 	for i := range page {
 		page[i] = inUTC(page[i])
+		h.require(i == 0 || page[i-1].Seq <= page[i].Seq, "the messages %q are not ordered by Seq", ids(page[max(i-1, 0):i+1]))
 	}
+	slices.SortFunc(page, compareMessages)
 	return page
+}
+
+// compareMessages orders by Seq, and breaks the ties between different targets.
+func compareMessages(a, b store.Message) int {
+	return cmp.Or(cmp.Compare(a.Seq, b.Seq), cmp.Compare(a.ID, b.ID))
 }
 
 func (h *harness) backlog() store.Backlog {
@@ -240,10 +259,20 @@ func put(id store.EntityID, v store.Version, state string, calls ...string) stor
 	return txn
 }
 
+func txnOf(changes ...store.Change) store.Txn { return store.Txn{Changes: changes} }
+
 func send(messages ...store.Message) store.Txn { return store.Txn{Send: messages} }
 
 func update(m store.Message, to store.Status, delay time.Duration) store.Txn {
-	return store.Txn{Updates: []store.Update{{ID: m.ID, Seq: m.Seq, From: m.Status, To: to, Delay: delay}}}
+	return store.Txn{Updates: []store.Update{{Target: m.Target, ID: m.ID, Seq: m.Seq, From: m.Status, To: to, Delay: delay}}}
+}
+
+// remove deletes timers of the entity with the given key.
+func remove(key string, ids ...string) (txn store.Txn) {
+	for _, id := range ids {
+		txn.Remove = append(txn.Remove, store.MessageID{Target: entity(key), ID: id})
+	}
+	return txn
 }
 
 // merge returns one transaction with the parts of all txns.

@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -31,7 +32,7 @@ func testSend(h *harness) {
 	h.move("y", store.Done, time.Hour)
 	h.move("x", store.Dead, 0)
 	want := h.list(store.MessageQuery{})
-	h.equal("skipped messages", h.apply(send(call("x", "b"), timer("y", "b"), call("w", "b"), call("z", "b"))).Skipped, 3)
+	h.equal("skipped messages", h.apply(send(ordered("x", "a"), timer("y", "a"), call("w", "a"), call("z", "a"))).Skipped, 3)
 	all := h.list(store.MessageQuery{})
 	h.equal("messages by Seq", ids(all), []string{"z", "y", "x", "w"})
 	h.equal("messages whose ids were sent again", all[:3], want)
@@ -39,7 +40,7 @@ func testSend(h *harness) {
 
 func testTimers(h *harness) {
 	for _, status := range []store.Status{store.Pending, store.Done, store.Dead} {
-		h.apply(send(timer("replaced", "a"), timer("removed", "a"), timer("deleted", "a")))
+		h.apply(send(timer("replaced", "b"), timer("removed", "a"), timer("deleted", "a")))
 		for _, m := range h.claimAll("replaced", "removed", "deleted").Messages {
 			txn := update(m, status, time.Hour)
 			txn.Updates[0].Progress = store.Progress{Claimed: true, Crashes: 1, Code: 2, Error: "e", Reply: []byte("r")}
@@ -53,16 +54,32 @@ func testTimers(h *harness) {
 		want.Seq, want.Created, want.Status, want.NextAttempt = got.Seq, got.Created, store.Pending, want.Due
 		h.equal("replacement", got, want)
 
-		h.apply(store.Txn{Remove: []string{"removed", "absent", "removed"}})
-		h.equal("timers after Remove", ids(h.list(store.MessageQuery{})), []string{"deleted", "replaced"})
+		h.apply(remove("a", "removed", "absent", "removed"))
+		h.equal("timers after Remove", sortedIDs(h.list(store.MessageQuery{})), []string{"deleted", "replaced"})
 		h.apply(change(entity("a"), 0, store.Delete))
 		h.equal("timers after Delete", ids(h.list(store.MessageQuery{})), []string{"replaced"})
 	}
 	otherKind := timer("other kind", "b")
 	otherKind.Target.Kind = "other"
 	v := h.apply(merge(put(entity("b"), 0, "state"), send(call("call", "b"), otherKind))).Version
-	h.apply(merge(change(entity("b"), v, store.Delete), store.Txn{Remove: []string{"call"}}))
-	h.equal("messages after Delete and Remove", ids(h.list(store.MessageQuery{})), []string{"call", "other kind"})
+	h.apply(merge(change(entity("b"), v, store.Delete), remove("b", "call")))
+	h.equal("messages after Delete and Remove", sortedIDs(h.list(store.MessageQuery{})), []string{"call", "other kind"})
+}
+
+func testMessagesByTarget(h *harness) {
+	h.apply(send(timer("m", "a")))
+	m := h.message("m")
+	for _, other := range []store.EntityID{entity("b"), entity(""), {Kind: "other", Key: "a"}} {
+		h.require(h.load(store.Read{Type: store.ReadMessage, Entity: other, ID: "m"})[0].Message == nil, "Load found the message of another target")
+		txn := update(m, store.Done, 0)
+		txn.Updates[0].Target = other
+		h.conflict("an update with another target", txn)
+		h.apply(store.Txn{Remove: []store.MessageID{{Target: other, ID: "m"}}})
+		h.apply(send(store.Message{ID: "m", Target: other, Method: "Method", Timer: "m"})) // may be skipped
+		got := h.load(store.Read{Type: store.ReadMessage, Entity: m.Target, ID: "m"})[0].Message
+		h.require(got != nil, "a transaction for %q deleted the timer of another target", other)
+		h.equal("message", inUTC(*got), m)
+	}
 }
 
 func testUpdates(h *harness) {
@@ -110,9 +127,9 @@ func testRetention(h *harness) {
 	})
 	h.equal("messages", ids(h.list(store.MessageQuery{})), []string{"dead"})
 	h.equal("completed messages", len(h.list(store.MessageQuery{Status: store.Done})), 0)
-	h.equal("skipped messages", h.apply(send(call("done", "b"))).Skipped, 0)
+	h.equal("skipped messages", h.apply(send(ordered("done", "a"))).Skipped, 0)
 	m := h.claimAll("done").Messages[0]
-	h.require(m.Seq > old.Seq && m.Target.Key == "b" && m.Attempts == 1, "the message with a reused id is %+v", m)
+	h.require(m.Seq > old.Seq && m.Ordered && m.Attempts == 1, "the message with a reused id is %+v", m)
 }
 
 func testClaim(h *harness) {
@@ -223,7 +240,8 @@ func testOrdering(h *harness) {
 	expect("f")
 
 	// A skipped message does not block, and a head that is not due does.
-	h.apply(send(ordered("f", "q"), ordered("g", "q"), dueAt(ordered("h", "r"), future(0)), ordered("i", "r")))
+	h.apply(send(dueAt(call("skipped", "q"), future(0))))
+	h.apply(send(ordered("skipped", "q"), ordered("g", "q"), dueAt(ordered("h", "r"), future(0)), ordered("i", "r")))
 	expect("g")
 }
 
@@ -242,17 +260,21 @@ func testMessageQueries(h *harness) {
 		m.Body, m.Reply = nil, nil
 		all = append(all, m)
 	}
+	slices.SortFunc(all, compareMessages)
 	for _, status := range append(statuses, 0) {
 		for _, target := range []*store.EntityID{nil, &targets[0], &targets[1], {Kind: "absent"}} {
 			for i := range 8 {
 				q := store.MessageQuery{Status: status, Target: target, Timers: i&1 != 0, After: []uint64{0, all[7].Seq}[i>>1&1], Limit: []int{2, 100}[i>>2]}
 				var want []store.Message
 				for _, m := range all {
+					if len(want) >= q.Limit && m.Seq > want[len(want)-1].Seq {
+						break
+					}
 					if (status == 0 || m.Status == status) && (target == nil || m.Target == *target) && (!q.Timers || m.Timer != "") && m.Seq > q.After {
 						want = append(want, m)
 					}
 				}
-				h.equal(fmt.Sprintf("messages for %+v", q), h.list(q), want[:min(len(want), q.Limit)])
+				h.equal(fmt.Sprintf("messages for %+v", q), h.list(q), want)
 			}
 		}
 	}

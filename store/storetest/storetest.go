@@ -13,7 +13,7 @@ import (
 // subtest, for an empty store that nothing else uses; open registers any cleanup with its t. The
 // subtests run one at a time and in real time, and wait about half a second in total.
 //
-// Run cannot check durability, or the behavior of a store whose database fails.
+// Run cannot check durability, the cost of an operation, or the behavior of a store whose database fails.
 func Run(t *testing.T, open func(t *testing.T) store.Store) {
 	for _, c := range testCases() {
 		t.Run(c.name, func(t *testing.T) { c.run(t, open(t)) })
@@ -41,11 +41,19 @@ func testCases() []testCase {
 		{"Clock", testClock},
 		{"CanceledContext", testCanceledContext},
 		{"State", testState},
+		{"Operations", testOperations},
 		{"Versions", testVersions},
 		{"LoadSelectsOneRecord", testLoadSelectsOneRecord},
 		{"Results", testResults},
 		{"ResultExpiry", testResultExpiry},
 		{"Scan", testScan},
+		{"RowQueries", testRowQueries},
+		{"RowPages", testRowPages},
+		{"Discard", testDiscard},
+		{"DeleteAndRecreate", testDeleteAndRecreate},
+		{"Find", testFind},
+		{"IndexCoverage", testIndexCoverage},
+		{"LargestRowsAndIndexes", testLargestRowsAndIndexes},
 		{"ArbitraryBytes", testArbitraryBytes},
 		{"ExtremeValues", testExtremeValues},
 		{"NoSharedMemory", testNoSharedMemory},
@@ -53,8 +61,10 @@ func testCases() []testCase {
 		{"ConflictChangesNothing", testConflictChangesNothing},
 		{"ConflictsWithinBatch", testConflictsWithinBatch},
 		{"OrderWithinTransaction", testOrderWithinTransaction},
+		{"SeveralEntities", testSeveralEntities},
 		{"Send", testSend},
 		{"Timers", testTimers},
+		{"MessagesByTarget", testMessagesByTarget},
 		{"Updates", testUpdates},
 		{"Retention", testRetention},
 		{"Claim", testClaim},
@@ -70,9 +80,12 @@ func testCases() []testCase {
 		{"ConcurrentIncrements", testConcurrentIncrements},
 		{"ConcurrentDuplicates", testConcurrentDuplicates},
 		{"ConcurrentDeleteAndTimer", testConcurrentDeleteAndTimer},
+		{"WriteSkew", testWriteSkew},
+		{"ConcurrentReindex", testConcurrentReindex},
+		{"ReadsDescribeOneInstant", testReadsDescribeOneInstant},
 		{"ConcurrentClaims", testConcurrentClaims},
 		{"ConcurrentSendAndCompletion", testConcurrentSendAndCompletion},
 		{"ConcurrentOrderedDelivery", testConcurrentOrderedDelivery},
-		{"MatchesMemory", testMatchesMemory},
+		{"MatchesReference", testMatchesReference},
 	}
 }

@@ -31,6 +31,9 @@ type broken struct {
 }
 
 func (b broken) Export(ctx context.Context, yield func(store.Item) error) error {
+	if b.export == nil {
+		return b.Memory.Export(ctx, yield)
+	}
 	return b.export(ctx, b.Memory, yield)
 }
 
@@ -105,11 +108,36 @@ func editMessages(edit func(*store.Message)) func(store.Store, store.Txn) store.
 	}
 }
 
-func dropResults(s store.Store, txn store.Txn) store.Outcome {
-	for i := range txn.Changes {
-		txn.Changes[i].Results = nil
+// checkWithoutLock applies a leading Check before the rest of its transaction.
+func checkWithoutLock(s store.Store, txn store.Txn) store.Outcome {
+	if c := txn.Changes[0]; c.Op == store.Check {
+		if o := commitOne(s, txnOf(c)); o.Err != nil {
+			return o
+		}
+		time.Sleep(time.Millisecond)
+		txn.Changes = txn.Changes[1:]
 	}
 	return commitOne(s, txn)
+}
+
+func editChanges(edit func(*store.Change)) func(store.Store, store.Txn) store.Outcome {
+	return func(s store.Store, txn store.Txn) store.Outcome {
+		for i := range txn.Changes {
+			edit(&txn.Changes[i])
+		}
+		return commitOne(s, txn)
+	}
+}
+
+func discardInclusively(c *store.Change) {
+	c.Discard = slices.Clone(c.Discard)
+	for i := range c.Discard {
+		c.Discard[i].To += "\x00"
+	}
+}
+
+func dropEmptyEntries(c *store.Change) {
+	c.Indexes = slices.DeleteFunc(slices.Clone(c.Indexes), func(e store.IndexEntry) bool { return e.Value == "" })
 }
 
 func ignoreRemove(s store.Store, txn store.Txn) store.Outcome {
@@ -134,9 +162,14 @@ func TestSuiteFindsBugs(t *testing.T) {
 	}{
 		{"LostUpdate", "ConcurrentIncrements", broken{commit: checkThenWrite}},
 		{"NotAtomic", "ConflictChangesNothing", broken{commit: sendDespiteConflict}},
-		{"NoResults", "ConcurrentDuplicates", broken{commit: dropResults}},
+		{"NoResults", "ConcurrentDuplicates", broken{commit: editChanges(func(c *store.Change) { c.Results = nil })}},
+		{"UnlockedCheck", "WriteSkew", broken{commit: checkWithoutLock}},
+		{"NoDiscard", "Discard", broken{commit: editChanges(func(c *store.Change) { c.Discard = nil })}},
+		{"InclusiveDiscard", "MatchesReference", broken{commit: editChanges(discardInclusively)}},
+		{"NoEmptyEntries", "IndexCoverage", broken{commit: editChanges(dropEmptyEntries)}},
+		{"NoWithout", "MatchesReference", broken{scan: func(q *store.ScanQuery) { q.Without = "" }}},
 		{"NoOrder", "Ordering", broken{commit: unordered}},
-		{"NoRemove", "MatchesMemory", broken{commit: ignoreRemove}},
+		{"NoRemove", "MatchesReference", broken{commit: ignoreRemove}},
 		{"TextColumn", "ArbitraryBytes", broken{commit: editMessages(func(m *store.Message) { m.Method = strings.ToValidUTF8(m.Method, "?") })}},
 		{"NoLease", "ConcurrentClaims", broken{claim: claimWithoutLease}},
 		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, _ int, lease time.Duration) (store.Claims, error) {

@@ -24,7 +24,7 @@ type commitProbe struct {
 }
 
 func (p *commitProbe) run(ctx context.Context, s store.Store) {
-	txns := []store.Txn{{Remove: []string{"no such timer"}}} // a write that may be repeated
+	txns := []store.Txn{{Remove: []store.MessageID{{Target: store.EntityID{Kind: "kind"}, ID: "no such timer"}}}} // a write that may be repeated
 	for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
 		began := time.Now()
 		if outcomes, err := s.Commit(ctx, txns); err != nil || outcomes[0].Err != nil {

@@ -65,7 +65,7 @@ func (b *books) save(t *testing.T) store.Store {
 		if err != nil {
 			t.Fatal(err)
 		}
-		commit(t, s, store.Txn{Updates: []store.Update{{ID: id, Seq: values[0].Message.Seq, From: store.Pending, To: store.Dead}}})
+		commit(t, s, store.Txn{Updates: []store.Update{{Target: values[0].Message.Target, ID: id, Seq: values[0].Message.Seq, From: store.Pending, To: store.Dead}}})
 	}
 	return s
 }
