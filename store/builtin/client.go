@@ -104,6 +104,15 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	return reply.Records, err
 }
 
+// Find implements store.Store.
+func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, error) {
+	if q.Limit <= 0 {
+		return store.Matches{}, limitError(q.Limit)
+	}
+	reply, err := s.call(ctx, &state.Request{Op: state.Find, Find: q})
+	return reply.Matches, err
+}
+
 // Messages implements store.Store.
 func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Message, error) {
 	if q.Limit <= 0 {

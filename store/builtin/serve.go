@@ -119,7 +119,7 @@ func (s *Store) executeFrame(ctx context.Context, frame []byte) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	if state.OpOf(request) == state.Upgrade { // only the leader knows when
+	if state.OpOf(request).IsInternal() {
 		return nil, state.ErrMalformed
 	}
 	if !relay {

@@ -213,9 +213,9 @@
   runs: 3
   reports: '[1-9][0-9]* (lost|doubled|violations)'
   edits:
-    - file: store/builtin/internal/state/state.go
-      old: s.record(c.Entity).Version != c.Version
-      new: c.Op == store.Check && s.record(c.Entity).Version != c.Version
+    - file: store/builtin/internal/state/commit.go
+      old: s.entities[i].Version != c.Version
+      new: c.Op == store.Check && s.entities[i].Version != c.Version
 
 - name: results-expire-after-a-minute
   why: Retries follow their call within seconds.
@@ -320,8 +320,8 @@
   reports: a write, a deletion
   edits:
     - file: store/builtin/internal/state/request.go
-      old: c.Op == store.Put &&
-      new: c.Op != store.Check &&
+      old: adds := c.Op == store.Put
+      new: adds := c.Op != store.Check
 
 - name: panic-is-unavailable
   why: A panic is reported like a crash of the node, which invites retries.

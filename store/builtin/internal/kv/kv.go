@@ -6,7 +6,7 @@
 // of all items that Open verifies. Reads report corruption by a panic, as bbolt's do. Run them under
 // Guard.
 //
-// A key is not empty. Its first byte, which is not 0, names its table.
+// A key is not empty. Its first byte, which is neither 0 nor 255, names its table.
 package kv
 
 import (
@@ -143,7 +143,7 @@ func Guard(f func() error) (err error) {
 	return f()
 }
 
-// Put sets an item, and retains its Value, which must not be nil.
+// Put sets an item, and retains its Value, or deletes it if that is nil.
 func (db *DB) Put(it Item) {
 	db.active.put(it)
 	db.bytes += len(it.Key) + len(it.Value)
@@ -153,6 +153,9 @@ func (db *DB) Delete(key string) { db.Put(Item{Key: key}) }
 
 // Dirty returns the number of keys and of bytes that were written since the last checkpoint began.
 func (db *DB) Dirty() (keys, size int) { return len(db.active.items), db.bytes }
+
+// Skipped returns how often scans have passed over a tombstone that the next checkpoint removes.
+func (db *DB) Skipped() int { return db.active.skipped }
 
 // Size returns the size of the file in bytes.
 func (db *DB) Size() int64 { return db.file.size() }

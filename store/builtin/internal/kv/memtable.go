@@ -1,6 +1,10 @@
 package kv
 
-import "github.com/google/btree"
+import (
+	"cmp"
+
+	"github.com/google/btree"
+)
 
 // memtable holds the latest write of each key. Most keys are only looked up, so it orders a table's
 // keys only once the table is scanned.
@@ -8,8 +12,9 @@ import "github.com/google/btree"
 // Invariant: each tree in sorted holds exactly the keys in items that belong to its table. A
 // checkpoint reads only items, so scans may go on during it.
 type memtable struct {
-	items  map[string]Item
-	sorted map[byte]*btree.BTreeG[string]
+	items   map[string]Item
+	sorted  map[byte]*btree.BTreeG[string]
+	skipped int // see DB.Skipped
 }
 
 func newMemtable(size int) *memtable {
@@ -26,21 +31,29 @@ func (m *memtable) put(it Item) {
 	}
 }
 
-// first returns the first item of from's table whose key is at least from, or the zero Item.
-func (m *memtable) first(from string) (found Item) {
-	keys := m.sorted[from[0]]
+// next returns the key of the span that follows previous, or the first if that is empty. It returns "" if there is none.
+func (m *memtable) next(s span, previous string) (found string) {
+	keys := m.sorted[s.from[0]]
 	if keys == nil {
 		keys = btree.NewOrderedG[string](32)
 		for key := range m.items {
-			if key[0] == from[0] {
+			if key[0] == s.from[0] {
 				keys.ReplaceOrInsert(key)
 			}
 		}
-		m.sorted[from[0]] = keys
+		m.sorted[s.from[0]] = keys
 	}
-	keys.AscendGreaterOrEqual(from, func(key string) bool {
-		found = m.items[key]
+	visit := func(key string) bool {
+		if key == previous || key == s.to {
+			return true
+		}
+		found = key
 		return false
-	})
-	return found
+	}
+	if s.reverse {
+		keys.DescendLessOrEqual(cmp.Or(previous, s.to), visit)
+	} else {
+		keys.AscendGreaterOrEqual(cmp.Or(previous, s.from), visit)
+	}
+	return s.filter(found)
 }

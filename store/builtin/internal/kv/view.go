@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"iter"
 	"maps"
-	"strings"
 	"sync"
 )
 
@@ -49,34 +48,103 @@ func (v *View) Get(key string) (it Item, ok bool) {
 // Scan returns the items whose keys have the prefix and are at least from, in order. The prefix
 // must not be empty, and the database must not be written meanwhile.
 func (v *View) Scan(prefix, from string) iter.Seq[Item] {
+	return v.Range(max(prefix, from), PrefixEnd(prefix), false)
+}
+
+// PrefixEnd returns the lowest key that follows all keys with the prefix.
+func PrefixEnd(prefix string) string {
+	end := []byte(prefix)
+	for end[len(end)-1] == 0xff {
+		end = end[:len(end)-1]
+	}
+	end[len(end)-1]++
+	return string(end)
+}
+
+// Range returns the items of one table from the key from up to, but not including, to. The database must not
+// be written meanwhile.
+func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 	return func(yield func(Item) bool) {
-		from := max(prefix, from)
-		c := v.file.cursor()
-		// The next item of each layer, newest first. Its key is empty when the layer is exhausted.
-		heads := [...]Item{v.memtables[0].first(from), v.memtables[1].first(from), decode(seek(c, []byte(from)))}
+		keys := span{from, to, reverse}
+		file := fileScan{span: keys, cursor: v.file.cursor()}
+		// The next key of each layer, newest first. It is empty when the layer is exhausted.
+		heads := [...]string{v.memtables[0].next(keys, ""), v.memtables[1].next(keys, ""), file.first()}
 		for {
-			var next Item
-			for _, h := range heads {
-				if h.Key != "" && (next.Key == "" || h.Key < next.Key) {
-					next = h
+			key, layer := "", 0
+			for i, h := range heads {
+				if h != "" && (key == "" || h != key && (h > key) == reverse) {
+					key, layer = h, i
 				}
 			}
-			if !strings.HasPrefix(next.Key, prefix) { // or all layers are exhausted
+			it := Item{Key: key}
+			switch {
+			case key == "":
 				return
+			case layer < len(v.memtables):
+				it = v.memtables[layer].items[key]
+			default:
+				it.Value, it.Expires = unseal(file.key, file.stored)
 			}
-			if next.live(v.now) && !yield(next) {
+			if it.Value == nil {
+				v.memtables[layer].skipped++
+			} else if it.live(v.now) && !yield(it) {
 				return
 			}
 			for i, m := range v.memtables {
-				if heads[i].Key == next.Key {
-					heads[i] = m.first(next.Key + "\x00")
+				if heads[i] == key {
+					heads[i] = m.next(keys, key)
 				}
 			}
-			if heads[2].Key == next.Key {
-				heads[2] = decode(c.Next())
+			if heads[2] == key {
+				heads[2] = file.next()
 			}
 		}
 	}
+}
+
+// span holds the arguments of View.Range.
+type span struct {
+	from, to string
+	reverse  bool
+}
+
+// filter returns key if it is in the span, and otherwise "".
+func (s span) filter(key string) string {
+	if key < s.from || key >= s.to {
+		return ""
+	}
+	return key
+}
+
+// fileScan returns the file's keys in a span, and then "". It reads no values, which may be large.
+type fileScan struct {
+	span
+	cursor      cursor
+	key, stored []byte // of the current item
+}
+
+func (f *fileScan) first() string {
+	if !f.reverse {
+		return f.set(seek(f.cursor, []byte(f.from)))
+	}
+	if k, _ := seek(f.cursor, []byte(f.to)); k == nil {
+		return f.set(f.cursor.Last())
+	}
+	return f.next()
+}
+
+func (f *fileScan) next() string {
+	if f.reverse {
+		return f.set(f.cursor.Prev())
+	}
+	return f.set(f.cursor.Next())
+}
+
+func (f *fileScan) set(key, stored []byte) string {
+	if f.key, f.stored = key, stored; key != nil && !isKeyIntact(key, stored) {
+		panic("a key has a wrong checksum")
+	}
+	return f.filter(string(key))
 }
 
 // Snapshot is a view that later writes do not change. It is safe for concurrent use. While it is

@@ -87,6 +87,7 @@ func (r *Replica) maybeCheckpoint() {
 	}
 	keys, size := r.machine.DB.Dirty()
 	large := keys >= r.limits.keys || size >= r.limits.bytes || r.log.Size() >= 2*r.limits.log
+	large = large || r.machine.DB.Skipped() >= 4*r.limits.keys // by then, the tombstones have cost as much as a checkpoint
 	// Save a new configuration at once: a replica that fails to open reports the one in its checkpoint.
 	if !large && !copying && r.applied.Config.Index <= r.saved && time.Since(r.lastCheckpoint) < interval {
 		return

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 // Status describes a replica. It is immutable.
@@ -26,7 +27,7 @@ type Status struct {
 	Last, LastTerm uint64 // of its last log entry
 	LastWrite      int64  // the time of its last write, in Unix microseconds
 	Bytes          int64  // of its files
-	Format         int    // see state.Counters; at least 1
+	Format         int    // see state.Counters; at least state.BaseFormat
 
 	Free     int64 // bytes on its volume; 0 if that is unknown
 	LowSpace bool  // less than its reserve is free
@@ -64,7 +65,7 @@ func (r *Replica) publish() *Status {
 	s := &Status{
 		at: time.Now(), Identity: r.id, Term: basic.GetTerm(), Leader: basic.Lead, Writable: r.isWritable(), Config: r.applied.Config,
 		Applied: r.applied.Applied, Last: r.lastIndex(), LastWrite: max(r.machine.Now, r.lastWrite), Bytes: r.machine.DB.Size() + r.log.Size(),
-		Format: max(r.machine.Format, 1), Free: r.space.free, LowSpace: r.space.low, Deleted: r.space.deleted, NoRoom: r.space.noRoom,
+		Format: max(r.machine.Format, state.BaseFormat), Free: r.space.free, LowSpace: r.space.low, Deleted: r.space.deleted, NoRoom: r.space.noRoom,
 	}
 	s.LastTerm, _ = r.storage.Term(s.Last) // never fails for the last index
 	if s.Leads() {

@@ -60,15 +60,16 @@ const electionTicks, heartbeatTicks = 8, 2
 // machine has applied all entries up to applied.Applied, and its file includes those up to saved. Only
 // the goroutine of Run accesses the fields after status.
 type Replica struct {
-	cfg      *Config
-	id       Identity
-	ctx      context.Context // done when Run stops
-	cancel   context.CancelFunc
-	workers  sync.WaitGroup
-	inbox    chan Packet
-	requests chan *call
-	tasks    chan func() error // an error stops the replica
-	status   atomic.Pointer[Status]
+	cfg        *Config
+	id         Identity
+	ctx        context.Context // done when Run stops
+	cancel     context.CancelFunc
+	workers    sync.WaitGroup
+	inbox      chan Packet
+	requests   chan *call
+	tasks      chan func() error // an error stops the replica
+	reclaiming atomic.Bool       // the worker of maybeReclaim runs
+	status     atomic.Pointer[Status]
 
 	node      *raft.RawNode
 	storage   storage
@@ -233,7 +234,7 @@ func (r *Replica) tick() error {
 		return err
 	}
 	r.publish()
-	return nil
+	return r.maybeReclaim()
 }
 
 // advance passes the queued calls to Raft, and handles each Ready until there is none.

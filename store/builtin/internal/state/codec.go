@@ -20,6 +20,7 @@ type coder struct {
 	buf      []byte // the output, or the rest of the input
 	decoding bool
 	failed   bool
+	format1  bool // transactions have the layout of that format
 }
 
 func encode[T any](buf []byte, v *T, layout func(*coder, *T)) []byte {
@@ -106,16 +107,33 @@ func (c *coder) entity(v *store.EntityID) {
 	text(c, &v.Key)
 }
 
-// storedRecord omits the entity, which is in the key.
-func (c *coder) storedRecord(v *store.Record) {
+func (c *coder) record(v *store.Record) {
+	c.entity(&v.Entity)
 	number(c, &v.Version)
 	number(c, &v.Schema)
 	text(c, &v.State)
+	text(c, &v.Meta)
+	list(c, &v.Indexes, (*coder).indexEntry)
 }
 
-func (c *coder) record(v *store.Record) {
-	c.entity(&v.Entity)
-	c.storedRecord(v)
+func (c *coder) indexEntry(v *store.IndexEntry) {
+	text(c, &v.Index)
+	text(c, &v.Value)
+}
+
+func (c *coder) match(v *store.Match) {
+	text(c, &v.Value)
+	text(c, &v.Key)
+}
+
+func (c *coder) row(v *store.Row) {
+	text(c, &v.Key)
+	text(c, &v.Value)
+}
+
+func (c *coder) keyRange(v *store.Range) {
+	text(c, &v.From)
+	text(c, &v.To)
 }
 
 func (c *coder) result(v *store.Result) {
@@ -163,9 +181,25 @@ func (c *coder) change(v *store.Change) {
 	number(c, &v.Schema)
 	text(c, &v.State)
 	list(c, &v.Results, (*coder).result)
+	if !c.format1 {
+		text(c, &v.Meta)
+		list(c, &v.Indexes, (*coder).indexEntry)
+		list(c, &v.Rows, (*coder).row)
+		list(c, &v.Discard, (*coder).keyRange)
+	}
+}
+
+func (c *coder) messageID(v *store.MessageID) {
+	if !c.format1 {
+		c.entity(&v.Target)
+	}
+	text(c, &v.ID)
 }
 
 func (c *coder) update(v *store.Update) {
+	if !c.format1 {
+		c.entity(&v.Target)
+	}
 	text(c, &v.ID)
 	number(c, &v.Seq)
 	number(c, &v.From)
@@ -177,18 +211,23 @@ func (c *coder) update(v *store.Update) {
 func (c *coder) txn(v *store.Txn) {
 	list(c, &v.Changes, (*coder).change)
 	list(c, &v.Updates, (*coder).update)
-	list(c, &v.Remove, text[string])
+	list(c, &v.Remove, (*coder).messageID)
 	list(c, &v.Send, (*coder).newMessage)
 }
 
 func (c *coder) read(v *store.Read) {
 	c.entity(&v.Entity)
-	text(c, &v.Call)
-	text(c, &v.Message)
+	number(c, &v.Type)
+	number(c, &v.Known)
+	text(c, &v.ID)
+	c.keyRange(&v.Rows.Range)
+	c.bool(&v.Rows.Reverse)
+	number(c, &v.Rows.Limit)
 }
 
 func (c *coder) value(v *store.Value) {
 	c.record(&v.Record)
+	list(c, &v.Rows, (*coder).row)
 	optional(c, &v.Result, (*coder).result)
 	optional(c, &v.Message, (*coder).message)
 }
@@ -205,6 +244,7 @@ func (c *coder) outcome(v *store.Outcome) {
 func (c *coder) item(v *store.Item) {
 	c.entity(&v.Entity)
 	optional(c, &v.Record, (*coder).record)
+	optional(c, &v.Row, (*coder).row)
 	optional(c, &v.Result, (*coder).result)
 	optional(c, &v.Message, (*coder).message)
 	c.time(&v.Expires)

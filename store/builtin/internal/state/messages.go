@@ -148,7 +148,7 @@ func (s *session) after(d time.Duration) time.Time { return s.now.Add(d).Truncat
 // send stores a new message, and reports false if it skips it instead.
 func (s *session) send(m store.Message) bool {
 	old := s.message(m.ID)
-	if old != nil && (old.Timer == "" || m.Timer == "") {
+	if old != nil && (old.Timer == "" || m.Timer == "" || !s.hasTarget(old, m.Target)) {
 		return false
 	}
 	if m.Due.IsZero() {

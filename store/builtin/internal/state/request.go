@@ -14,7 +14,7 @@ type Op uint8
 
 // The operations. The values are stored in the log.
 const (
-	Commit Op = iota + 1
+	commitFormat1 Op = iota + 1 // only in the logs of older versions
 	Claim
 	Check // a Commit whose transactions change nothing, so it needs no log entry
 	Load
@@ -23,6 +23,9 @@ const (
 	Backlog
 	Upgrade // raises Counters.Format
 	Info    // answered by the replica
+	Commit  // this and the following need format 2
+	Find
+	Reclaim // deletes some garbage
 )
 
 // Format is the newest format of log entries and records that this version reads.
@@ -30,13 +33,20 @@ const (
 // To change a layout or the effect of an operation, raise Format, and use the change only where
 // Counters.Format has reached it. The leader raises that once all replicas support it. Its Upgrade entry
 // precedes all that need the new format, so an older replica stops there.
-const Format = 1
+const Format = 2
+
+// BaseFormat is the format that all members with this node.Protocol support. It needs no Upgrade entry, and
+// so does not wait for a replica that is down.
+const BaseFormat = 2
 
 // ErrUnreadable means that a log entry or a snapshot needs a newer version of meshnode.
 var ErrUnreadable = errors.New("the store has data that this version cannot read")
 
 // IsRead reports whether the operation never changes the state, so that it is safe to repeat.
-func (op Op) IsRead() bool { return op != Commit && op != Claim && op != Upgrade }
+func (op Op) IsRead() bool { return op != Commit && op != Claim && !op.IsInternal() }
+
+// IsInternal reports whether the leader must reject the operation from another node.
+func (op Op) IsInternal() bool { return op == Upgrade || op == Reclaim || op == commitFormat1 }
 
 // OpOf returns the operation of an encoded request, or 0 if it is empty.
 func OpOf(request []byte) Op {
@@ -54,11 +64,12 @@ type Request struct {
 	Lease    time.Duration // Claim
 	Reads    []store.Read  // Load
 	Scan     store.ScanQuery
+	Find     store.FindQuery
 	Messages store.MessageQuery
 	Format   int // Upgrade
 }
 
-// smallTxn is the size in bytes up to which a transaction without a new state or message is accepted when
+// smallTxn is the size in bytes up to which a transaction without a new state, row or message is accepted when
 // the disks are nearly full.
 const smallTxn = 16 << 10
 
@@ -66,7 +77,8 @@ const smallTxn = 16 << 10
 // the clock, do not count.
 func Grows(t *store.Txn) bool {
 	return len(t.Send) > 0 || t.Size() > smallTxn || slices.ContainsFunc(t.Changes, func(c store.Change) bool {
-		return c.Op == store.Put && !strings.HasPrefix(c.Entity.Kind, "mesh.")
+		adds := c.Op == store.Put || len(c.Indexes) > 0 || slices.ContainsFunc(c.Rows, func(r store.Row) bool { return len(r.Value) > 0 })
+		return adds && !strings.HasPrefix(c.Entity.Kind, "mesh.")
 	})
 }
 
@@ -89,7 +101,8 @@ func (r *Request) Encode() []byte {
 
 func (c *coder) request(r *Request) {
 	switch number(c, &r.Op); r.Op {
-	case Commit, Check:
+	case Commit, Check, commitFormat1:
+		c.format1 = r.Op == commitFormat1
 		list(c, &r.Txns, (*coder).txn)
 	case Claim:
 		number(c, &r.Limit)
@@ -101,6 +114,14 @@ func (c *coder) request(r *Request) {
 		text(c, &r.Scan.Prefix)
 		text(c, &r.Scan.From)
 		number(c, &r.Scan.Limit)
+		text(c, &r.Scan.Without)
+	case Find:
+		text(c, &r.Find.Kind)
+		text(c, &r.Find.Index)
+		c.keyRange(&r.Find.Range)
+		c.bool(&r.Find.Reverse)
+		optional(c, &r.Find.After, (*coder).match)
+		number(c, &r.Find.Limit)
 	case Messages:
 		number(c, &r.Messages.Status)
 		optional(c, &r.Messages.Target, (*coder).entity)
@@ -109,7 +130,7 @@ func (c *coder) request(r *Request) {
 		number(c, &r.Messages.Limit)
 	case Upgrade:
 		number(c, &r.Format)
-	case Backlog, Info:
+	case Backlog, Info, Reclaim:
 	default:
 		c.failed = true
 	}
@@ -128,6 +149,8 @@ type Reply struct {
 	Scheduled int
 	Dead      int
 	Resumed   bool // Info
+	Matches   store.Matches
+	More      bool // Reclaim: garbage remains
 }
 
 func (r *Reply) Encode() []byte {
@@ -149,4 +172,7 @@ func (c *coder) reply(r *Reply) {
 	number(c, &r.Scheduled)
 	number(c, &r.Dead)
 	c.bool(&r.Resumed)
+	list(c, &r.Matches.Page, (*coder).match)
+	c.bool(&r.Matches.Incomplete)
+	c.bool(&r.More)
 }

@@ -3,13 +3,19 @@
 //
 // The tables, by the first byte of their keys:
 //
-//	e  kind, key              → version, schema, state
-//	r  call, kind, key        → value of the result
-//	m  id                     → message
-//	s  status, seq            → id
-//	t  kind, key, class, seq  → id
-//	n  next attempt, seq      → id, if the message is pending and not blocked
-//	o  kind, key              → number of pending ordered messages
+//	e  kind, key               → entity, if it has no index entries
+//	i  kind, key               → entity, if it has some
+//	j  kind, index names, key  → nothing; for each entity in i
+//	x  kind, index, value, key → nothing
+//	b  blob, offset            → part of a large value
+//	w  owner, row key          → value of the row
+//	g  first key of w          → end of a range that is yet to be deleted
+//	r  call, kind, key         → value of the result
+//	m  id                      → message
+//	s  status, seq             → id
+//	t  kind, key, class, seq   → id
+//	n  next attempt, seq       → id, if the message is pending and not blocked
+//	o  kind, key               → number of pending ordered messages
 //
 // Results, completed messages and their index entries carry an expiry, which package kv enforces.
 package state
@@ -26,13 +32,19 @@ import (
 )
 
 const (
-	tableEntities = "e"
-	tableResults  = "r"
-	tableMessages = "m"
-	tableStatus   = "s"
-	tableTargets  = "t"
-	tableReady    = "n"
-	tableOrdered  = "o"
+	tableEntities  = "e"
+	tableIndexed   = "i"
+	tableIndexSets = "j"
+	tableIndex     = "x"
+	tableBlobs     = "b"
+	tableRows      = "w"
+	tableGarbage   = "g"
+	tableResults   = "r"
+	tableMessages  = "m"
+	tableStatus    = "s"
+	tableTargets   = "t"
+	tableReady     = "n"
+	tableOrdered   = "o"
 )
 
 // Counters is the part of the state that is not in the database. Save it with each checkpoint.
@@ -40,6 +52,7 @@ type Counters struct {
 	Now     int64         `json:"now"`              // the time of the latest write, in Unix microseconds
 	Version store.Version `json:"version"`          // the highest entity version assigned so far
 	Seq     uint64        `json:"seq"`              // the highest message Seq assigned so far
+	ID      uint64        `json:"id,omitempty"`     // the highest id of a blob or an owner of rows assigned so far
 	Format  int           `json:"format,omitempty"` // of the entries and records that may be written; 0 means 1
 }
 
@@ -59,6 +72,18 @@ type session struct {
 	*Machine
 	view *kv.View
 	now  time.Time
+	// format1 is set for an entry of that format. It must write exactly what it did in older versions, with which
+	// other replicas may have applied it.
+	format1 bool
+
+	entities []entity  // of the current transaction's changes, as they were before it
+	results  []kv.Item // that the current transaction records
+}
+
+// newID returns an id that is at least the time, so that a forced recovery does not repeat those that it has lost.
+func (s *session) newID() uint64 {
+	s.ID = max(s.ID+1, uint64(s.Now))
+	return s.ID
 }
 
 // Apply executes the request of a log entry at the time now, in Unix microseconds, and returns the
@@ -66,6 +91,9 @@ type session struct {
 // must not be used.
 func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error) {
 	m.Now = max(m.Now, now)
+	if OpOf(request) >= Commit {
+		m.Format = max(m.Format, BaseFormat)
+	}
 	reply, err := m.run(request, now, true)
 	if errors.Is(err, ErrMalformed) {
 		return nil, fmt.Errorf("%w: a log entry of an unknown layout", ErrUnreadable)
@@ -85,15 +113,19 @@ func (c *Counters) CheckFormat(supported int) error {
 func (m *Machine) Query(request []byte, now int64) ([]byte, error) { return m.run(request, now, false) }
 
 // Writes reports whether a request needs a log entry at the time now. A Claim does only if it
-// would return messages, so that an idle store writes nothing.
+// would return messages, and a Reclaim only if there is garbage, so that an idle store writes nothing.
 func (m *Machine) Writes(request []byte, now int64) (writes bool, err error) {
-	if op := OpOf(request); op != Claim {
-		return !op.IsRead(), nil
+	switch op := OpOf(request); op {
+	case Reclaim:
+		err = m.begin(now, func(s *session) { writes = s.hasGarbage() })
+	case Claim:
+		err = m.begin(now, func(s *session) {
+			_, next := s.deliverable(0)
+			writes = !next.IsZero() && !next.After(s.now)
+		})
+	default:
+		writes = !op.IsRead()
 	}
-	err = m.begin(now, func(s *session) {
-		_, next := s.deliverable(0)
-		writes = !next.IsZero() && !next.After(s.now)
-	})
 	return writes, err
 }
 
@@ -104,7 +136,7 @@ func (m *Machine) begin(now int64, f func(*session)) error {
 		return err
 	}
 	defer view.Close()
-	f(&session{m, view, timeOf(now)})
+	f(&session{Machine: m, view: view, now: timeOf(now)})
 	return nil
 }
 
@@ -123,7 +155,8 @@ func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, er
 func (s *session) execute(req *Request, write bool) Reply {
 	reply := Reply{Now: s.now}
 	switch req.Op {
-	case Commit, Check:
+	case Commit, Check, commitFormat1:
+		s.format1 = req.Op == commitFormat1
 		reply.Outcomes = make([]store.Outcome, len(req.Txns))
 		for i := range req.Txns {
 			reply.Outcomes[i] = s.commit(&req.Txns[i], write)
@@ -137,6 +170,13 @@ func (s *session) execute(req *Request, write bool) Reply {
 		reply.Values = s.loadAll(req.Reads)
 	case Scan:
 		reply.Records = s.scan(req.Scan)
+	case Find:
+		reply.Matches = s.find(&req.Find)
+	case Reclaim:
+		if write {
+			s.reclaim()
+		}
+		reply.More = s.hasGarbage()
 	case Messages:
 		reply.Messages = s.list(req.Messages)
 	case Upgrade:
@@ -187,7 +227,10 @@ func (s *session) loadAll(reads []store.Read) []store.Value {
 	values := make([]store.Value, 0, len(reads))
 	for size := 0; len(values) < len(reads) && size < replyBytes; {
 		v := s.load(reads[len(values)])
-		values, size = append(values, v), size+len(v.Record.State)
+		values, size = append(values, v), size+len(v.Record.State)+len(v.Record.Meta)
+		for _, row := range v.Rows {
+			size += len(row.Key) + len(row.Value)
+		}
 		if v.Result != nil {
 			size += len(v.Result.Value)
 		} else if m := v.Message; m != nil {
@@ -198,113 +241,29 @@ func (s *session) loadAll(reads []store.Read) []store.Value {
 }
 
 func (s *session) load(r store.Read) (v store.Value) {
-	switch {
-	case r.Message != "":
-		v.Message = s.message(r.Message)
-	case r.Call != "":
-		if it, ok := s.view.Get(resultKey(r.Entity, r.Call)); ok {
-			v.Result = &store.Result{Call: r.Call, Value: it.Value, Expires: timeOf(it.Expires)}
+	switch r.Type {
+	case store.ReadMessage:
+		if m := s.message(r.ID); s.hasTarget(m, r.Entity) || r.Entity == (store.EntityID{}) {
+			v.Message = m
+		}
+	case store.ReadResult:
+		if it, ok := s.view.Get(resultKey(r.Entity, r.ID)); ok {
+			v.Result = &store.Result{Call: r.ID, Value: it.Value, Expires: timeOf(it.Expires)}
 		}
 	default:
-		v.Record = s.record(r.Entity)
+		e := s.entity(r.Entity)
+		v.Record = store.Record{Entity: r.Entity, Version: e.Version}
+		if r.Type == store.ReadRows {
+			v.Rows = s.readRows(e.owner, r.Rows)
+		} else if e.Version != r.Known {
+			v.Record = s.record(&e)
+		}
 	}
 	return v
 }
-
-func entityKey(id store.EntityID) string { return newKey(tableEntities, id.Kind, id.Key) }
 
 // resultKey starts with the call, because generated ids sort by expiry. A checkpoint then touches
 // few pages.
 func resultKey(id store.EntityID, call string) string {
 	return newKey(tableResults, call, id.Kind, id.Key)
-}
-
-func (s *session) record(id store.EntityID) (r store.Record) {
-	if it, ok := s.view.Get(entityKey(id)); ok {
-		r = mustDecode(it, (*coder).storedRecord)
-	}
-	r.Entity = id
-	return r
-}
-
-func (s *session) scan(q store.ScanQuery) (page []store.Record) {
-	kind := newKey(tableEntities, q.Kind, "")
-	for it := range s.view.Scan(kind+q.Prefix, kind+q.From) {
-		r := mustDecode(it, (*coder).storedRecord)
-		r.Entity, r.State = store.EntityID{Kind: q.Kind, Key: it.Key[len(kind):]}, nil
-		if page = append(page, r); len(page) >= q.Limit {
-			break
-		}
-	}
-	return page
-}
-
-func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
-	if s.conflicts(t) {
-		return store.Outcome{Err: store.ErrConflict}
-	}
-	if len(t.Changes) > 0 {
-		out.Version = t.Changes[0].Version
-	}
-	if !write {
-		return out
-	}
-	for i := range t.Updates {
-		s.update(&t.Updates[i])
-	}
-	for i := range t.Changes {
-		out.Version = s.change(&t.Changes[i])
-	}
-	for _, id := range t.Remove {
-		if m := s.message(id); m != nil && m.Timer != "" {
-			s.replace(m, nil, 0)
-		}
-	}
-	for i := range t.Send {
-		if !s.send(t.Send[i]) {
-			out.Skipped++
-		}
-	}
-	return out
-}
-
-func (s *session) conflicts(t *store.Txn) bool {
-	for i := range t.Changes {
-		c := &t.Changes[i]
-		if s.record(c.Entity).Version != c.Version {
-			return true
-		}
-		for _, r := range c.Results {
-			if _, recorded := s.view.Get(resultKey(c.Entity, r.Call)); recorded || !r.Expires.After(s.now) {
-				return true
-			}
-		}
-	}
-	for i := range t.Updates {
-		u := &t.Updates[i]
-		if m := s.message(u.ID); m == nil || m.Seq != u.Seq || m.Status != u.From {
-			return true
-		}
-	}
-	return false
-}
-
-// change applies c and returns the entity's version.
-func (s *session) change(c *store.Change) store.Version {
-	for _, r := range c.Results {
-		s.DB.Put(kv.Item{Key: resultKey(c.Entity, r.Call), Value: append([]byte{}, r.Value...), Expires: r.Expires.UnixMicro()})
-	}
-	switch c.Op {
-	case store.Put:
-		s.Version = max(s.Version+1, store.Version(s.Now))
-		r := store.Record{Version: s.Version, Schema: c.Schema, State: c.State}
-		s.DB.Put(kv.Item{Key: entityKey(c.Entity), Value: encode(make([]byte, 0, 20+len(c.State)), &r, (*coder).storedRecord)})
-		return s.Version
-	case store.Delete:
-		s.DB.Delete(entityKey(c.Entity))
-		s.removeTimers(c.Entity)
-		return 0
-	default:
-		return c.Version
-	}
 }

@@ -15,7 +15,10 @@ const maxKey = 4096
 
 // Dump passes all items of the database to send, in chunks for Machine.Restore.
 func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
-	tables := []string{tableEntities, tableMessages, tableReady, tableOrdered, tableResults, tableStatus, tableTargets}
+	tables := []string{
+		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableReady, tableOrdered,
+		tableResults, tableStatus, tableTargets, tableRows, tableIndex,
+	}
 	return sendChunks(snapshot, tables, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) })
 }
 
@@ -41,16 +44,45 @@ func (c *coder) kvItem(v *kv.Item) {
 
 // Export passes all records to send, in chunks for DecodeExport.
 func Export(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
-	tables := []string{tableEntities, tableResults, tableStatus}
-	return sendChunks(snapshot, tables, send, func(c *coder, view *kv.View, it kv.Item) { c.item(new(exported(view, it))) })
+	tables := []string{tableEntities, tableIndexed, tableRows, tableResults, tableStatus}
+	var rows rowFilter
+	return sendChunks(snapshot, tables, send, func(c *coder, view *kv.View, it kv.Item) {
+		if it.Key[:1] != tableRows {
+			c.item(new(exported(view, it)))
+		} else if rows.accept(view, it) {
+			c.item(&store.Item{Entity: rows.entity, Row: &store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}})
+		}
+	})
+}
+
+// rowFilter follows a scan of tableRows, to tell the rows from the garbage.
+type rowFilter struct {
+	prefix    string // of the latest owner whose entity exists
+	entity    store.EntityID
+	discarded []store.Range // the owner's ranges that the scan has not passed, ordered by From
+}
+
+// accept reports whether the next item is a row of f.entity.
+func (f *rowFilter) accept(view *kv.View, it kv.Item) bool {
+	if len(it.Key) == rowPrefixSize { // deleting an entity deletes this item at once
+		*f = rowFilter{prefix: it.Key, entity: mustDecode(it, (*coder).entity)}
+		for garbage := range view.Scan(tableGarbage+it.Key, "") {
+			f.discarded = append(f.discarded, garbageRange(garbage))
+		}
+		return false
+	}
+	for len(f.discarded) > 0 && f.discarded[0].To <= it.Key {
+		f.discarded = f.discarded[1:]
+	}
+	return it.Key[:rowPrefixSize] == f.prefix && (len(f.discarded) == 0 || it.Key < f.discarded[0].From)
 }
 
 func exported(view *kv.View, it kv.Item) (out store.Item) {
 	switch it.Key[:1] {
-	case tableEntities:
-		parts, r := splitKey(it.Key, 2), mustDecode(it, (*coder).storedRecord)
-		r.Entity = store.EntityID{Kind: parts[0], Key: parts[1]}
-		out.Entity, out.Record = r.Entity, &r
+	case tableEntities, tableIndexed:
+		parts, e := splitKey(it.Key, 2), mustDecode(it, (*coder).storedEntity)
+		e.Entity = store.EntityID{Kind: parts[0], Key: parts[1]}
+		out.Entity, out.Record = e.Entity, new((&session{view: view}).record(&e))
 	case tableResults:
 		parts := splitKey(it.Key, 3)
 		out.Entity = store.EntityID{Kind: parts[1], Key: parts[2]}
@@ -75,9 +107,10 @@ func sendChunks(snapshot *kv.Snapshot, tables []string, send func([]byte) error,
 	var c coder
 	for from := ""; len(tables) > 0; {
 		err := snapshot.Read(func(view *kv.View) {
+			read := 0 // bytes, including the items that add omits
 			for it := range view.Scan(tables[0], from) {
 				add(&c, view, it)
-				if len(c.buf) >= chunkBytes {
+				if read += len(it.Key) + len(it.Value); max(read, len(c.buf)) >= chunkBytes {
 					from = it.Key + "\x00"
 					return
 				}

@@ -1,0 +1,75 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
+)
+
+func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
+	if s.conflicts(t) {
+		return store.Outcome{Err: store.ErrConflict}
+	}
+	if len(t.Changes) > 0 && t.Changes[0].Op != store.Delete {
+		out.Version = t.Changes[0].Version
+	}
+	if !write {
+		return out
+	}
+	if slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op.Writes() }) {
+		s.Version = max(s.Version+1, store.Version(s.Now))
+		out.Version = s.Version
+	}
+	for i := range t.Updates {
+		s.update(&t.Updates[i])
+	}
+	for _, result := range s.results {
+		s.DB.Put(result)
+	}
+	for i := range t.Changes {
+		s.change(&t.Changes[i], &s.entities[i])
+	}
+	for _, id := range t.Remove {
+		if m := s.message(id.ID); s.hasTarget(m, id.Target) && m.Timer != "" {
+			s.replace(m, nil, 0)
+		}
+	}
+	for i := range t.Send {
+		if !s.send(t.Send[i]) {
+			out.Skipped++
+		}
+	}
+	return out
+}
+
+// conflicts checks the preconditions of t. If they hold, it has set s.entities and s.results.
+func (s *session) conflicts(t *store.Txn) bool {
+	s.entities, s.results = s.entities[:0], s.results[:0]
+	for i := range t.Changes {
+		c := &t.Changes[i]
+		s.entities = append(s.entities, s.entity(c.Entity))
+		if s.entities[i].Version != c.Version || c.Version == 0 && (c.Op == store.Patch || c.Op == store.Reindex) {
+			return true
+		}
+		for _, r := range c.Results {
+			key := resultKey(c.Entity, r.Call)
+			if _, recorded := s.view.Get(key); recorded || !r.Expires.After(s.now) {
+				return true
+			}
+			s.results = append(s.results, kv.Item{Key: key, Value: append([]byte{}, r.Value...), Expires: r.Expires.UnixMicro()})
+		}
+	}
+	for i := range t.Updates {
+		u := &t.Updates[i]
+		if m := s.message(u.ID); !s.hasTarget(m, u.Target) || m.Seq != u.Seq || m.Status != u.From {
+			return true
+		}
+	}
+	return false
+}
+
+// hasTarget reports whether m exists and has the target. Format 1 addresses a message by its id alone.
+func (s *session) hasTarget(m *store.Message, target store.EntityID) bool {
+	return m != nil && (m.Target == target || s.format1)
+}

@@ -1,0 +1,137 @@
+package state
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
+)
+
+// maxInline is the size in bytes up to which a state is part of its entity's item.
+const maxInline = 4 << 10
+
+// entity is an item of tableEntities or tableIndexed. Its Version is 0 if there is none.
+//
+// Invariant: State is empty if blob is set, and exceeds maxInline only if format 1 has written it.
+type entity struct {
+	store.Record
+	key   string // of the item
+	blob  Blob   // holds a large state
+	owner uint64 // the id in the keys of its rows, new for each incarnation; 0 before the first row
+}
+
+// storedEntity omits the entity's id, which is in the key. The fields that format 2 has added are absent if
+// they are all empty, so an item of format 1 needs no conversion.
+func (c *coder) storedEntity(v *entity) {
+	number(c, &v.Version)
+	number(c, &v.Schema)
+	text(c, &v.State)
+	if c.decoding && len(c.buf) == 0 || !c.decoding && len(v.Meta)+len(v.Indexes)+v.blob.Size == 0 && v.owner == 0 {
+		return
+	}
+	text(c, &v.Meta)
+	c.blob(&v.blob)
+	number(c, &v.owner)
+	list(c, &v.Indexes, (*coder).indexEntry)
+}
+
+func (s *session) entity(id store.EntityID) (e entity) {
+	key := newKey(tableEntities, id.Kind, id.Key)
+	it, ok := s.view.Get(key)
+	if !ok {
+		it, ok = s.view.Get(tableIndexed + key[1:])
+	}
+	if ok {
+		e, key = mustDecode(it, (*coder).storedEntity), it.Key
+	}
+	e.Entity, e.key = id, key
+	return e
+}
+
+// record returns the entity with its whole state.
+func (s *session) record(e *entity) store.Record {
+	r := e.Record
+	if e.blob.Size > 0 {
+		r.State = s.readBlob(e.blob)
+	}
+	return r
+}
+
+// change applies c to old. A write gets the version s.Version.
+func (s *session) change(c *store.Change, old *entity) {
+	next := *old
+	switch c.Op {
+	case store.Put:
+		s.deleteBlob(old.blob)
+		next.Record = store.Record{Entity: c.Entity, Version: s.Version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
+		next.blob = Blob{}
+	case store.Patch:
+		if next.Version = s.Version; len(c.Meta) > 0 {
+			next.Meta = c.Meta
+		}
+	case store.Reindex:
+		next.Indexes = c.Indexes
+	case store.Delete:
+		s.deleteEntity(old)
+		return
+	default:
+		return
+	}
+	s.writeRows(&next, c)
+	s.reindex(c.Entity, old.Indexes, next.Indexes)
+	s.putEntity(&next)
+}
+
+func (s *session) putEntity(e *entity) {
+	if len(e.State) > maxInline && !s.format1 {
+		e.blob, e.State = s.appendBlob(Blob{ID: s.newID()}, slices.Clone(e.State)), nil
+	}
+	table := tableEntities
+	if len(e.Indexes) > 0 {
+		table = tableIndexed
+	}
+	if e.key[:1] != table {
+		if _, exists := s.view.Get(e.key); exists { // a needless tombstone would slow down Find
+			s.DB.Delete(e.key)
+		}
+		e.key = table + e.key[1:]
+	}
+	s.DB.Put(kv.Item{Key: e.key, Value: encode(make([]byte, 0, 32+len(e.State)+len(e.Meta)), e, (*coder).storedEntity)})
+}
+
+func (s *session) deleteEntity(e *entity) {
+	if e.Version != 0 {
+		s.DB.Delete(e.key)
+	}
+	s.deleteBlob(e.blob)
+	s.reindex(e.Entity, e.Indexes, nil)
+	s.removeTimers(e.Entity)
+	if e.owner != 0 {
+		s.deleteRange(store.Range{From: rowPrefix(e.owner), To: rowPrefix(e.owner + 1)}, discardRows)
+	}
+}
+
+// scan merges up to q.Limit keys from each relevant table.
+func (s *session) scan(q store.ScanQuery) (page []store.Record) {
+	prefixes := []string{newKey(tableEntities, q.Kind, ""), newKey(tableIndexed, q.Kind, "")}
+	if q.Without != "" {
+		prefixes = s.prefixesWithout(q.Kind, q.Without)
+	}
+	for _, prefix := range prefixes {
+		left := q.Limit
+		for it := range s.view.Scan(prefix+q.Prefix, prefix+q.From) {
+			id := store.EntityID{Kind: q.Kind, Key: it.Key[len(prefix):]}
+			if prefix[:1] == tableIndexSets {
+				it, _ = s.view.Get(newKey(tableIndexed, id.Kind, id.Key))
+			}
+			e := mustDecode(it, (*coder).storedEntity)
+			page = append(page, store.Record{Entity: id, Version: e.Version, Schema: e.Schema})
+			if left--; left <= 0 {
+				break
+			}
+		}
+	}
+	slices.SortFunc(page, func(a, b store.Record) int { return strings.Compare(a.Entity.Key, b.Entity.Key) })
+	return page[:min(len(page), max(q.Limit, 0))]
+}

@@ -1,0 +1,96 @@
+package state
+
+import (
+	"bytes"
+
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/builtin/internal/kv"
+)
+
+// These limits decide the effect of log entries, so they are part of the format.
+const (
+	discardRows  = 8       // that a Commit deletes of each range; a capped list thus leaves no garbage
+	reclaimRows  = 512     // that a Reclaim deletes
+	rowUnitBytes = 8 << 10 // a row counts once more for each of these, because reading verifies its checksum
+)
+
+const rowPrefixSize = len(tableRows) + 8
+
+// rowPrefix precedes the keys of an owner's rows. It is itself the key of the item that names their entity.
+func rowPrefix(owner uint64) string { return tableRows + sortable(owner) }
+
+// rowRange converts a range of row keys to one of tableRows.
+func rowRange(owner uint64, keys store.Range) store.Range {
+	prefix := rowPrefix(owner)
+	return store.Range{From: prefix + max(keys.From, nul), To: prefix + keys.To}
+}
+
+func (s *session) readRows(owner uint64, q store.RowQuery) (page []store.Row) {
+	if owner == 0 || q.Limit <= 0 {
+		return nil
+	}
+	keys, size := rowRange(owner, q.Range), 0
+	for it := range s.view.Range(keys.From, keys.To, q.Reverse) {
+		row := store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}
+		page, size = append(page, row), size+len(row.Key)+len(row.Value)
+		if len(page) >= q.Limit || size >= store.PageBytes {
+			break
+		}
+	}
+	return page
+}
+
+// writeRows applies c.Rows and c.Discard, and sets e.owner if necessary.
+func (s *session) writeRows(e *entity, c *store.Change) {
+	if e.owner == 0 {
+		if len(c.Rows) == 0 {
+			return
+		}
+		e.owner = s.newID()
+		s.DB.Put(kv.Item{Key: rowPrefix(e.owner), Value: encode(nil, &c.Entity, (*coder).entity)})
+	}
+	prefix := rowPrefix(e.owner)
+	for _, row := range c.Rows {
+		s.DB.Put(kv.Item{Key: prefix + row.Key, Value: bytes.Clone(row.Value)}) // an empty value decodes as nil, which deletes
+	}
+	for _, keys := range c.Discard {
+		s.deleteRange(rowRange(e.owner, keys), discardRows)
+	}
+}
+
+// deleteRange deletes about limit items of a range, and records the rest as garbage. It returns the unused limit.
+func (s *session) deleteRange(keys store.Range, limit int) int {
+	var deleted []string
+	var rest string
+	for it := range s.view.Range(keys.From, keys.To, false) {
+		if limit <= 0 {
+			rest = tableGarbage + it.Key
+			break
+		}
+		deleted, limit = append(deleted, it.Key), limit-1-len(it.Value)/rowUnitBytes
+	}
+	for _, key := range deleted {
+		s.DB.Delete(key)
+	}
+	if rest != "" {
+		other, _ := s.view.Get(rest) // ranges may overlap
+		s.DB.Put(kv.Item{Key: rest, Value: []byte(max(keys.To, string(other.Value)))})
+	}
+	return limit
+}
+
+func garbageRange(it kv.Item) store.Range { return store.Range{From: it.Key[1:], To: string(it.Value)} }
+
+func (s *session) hasGarbage() bool { return s.first(tableGarbage, "").Key != "" }
+
+// reclaim deletes a bounded part of the garbage.
+func (s *session) reclaim() {
+	var it kv.Item
+	for limit := reclaimRows; limit > 0; limit-- { // an empty range counts too
+		if it = s.first(tableGarbage, it.Key); it.Key == "" {
+			return
+		}
+		s.DB.Delete(it.Key)
+		limit = s.deleteRange(garbageRange(it), limit)
+	}
+}
