@@ -7,7 +7,7 @@ import sys
 import time
 from dataclasses import asdict, dataclass
 
-from meshnode import Client, Entity, EntityError, serve
+from meshnode import CallError, Client, Entity, EntityError, serve
 
 interrupted = set()
 cyclic = []
@@ -24,6 +24,7 @@ effects = {
     "delete": lambda ctx: ctx.delete(),
     "emit": lambda ctx: ctx.emit(1),
     "chunk": lambda ctx: ctx.chunk(1),
+    "rows": lambda ctx: ctx.map("m").set("k", 1),
     "cache": lambda ctx: setattr(ctx, "cache", 1),
 }
 
@@ -197,4 +198,73 @@ def refuse(ctx, status):
     raise EntityError(status, "refused", [status])
 
 
-serve(probe)
+shelf = Entity("shelf", state={"value": None}, schema=2, migrate=lambda state, _: {"value": state}, **storage)
+shelf.method("Get")(lambda ctx: ctx.state["value"])
+shelf.method("Set")(set_value)
+
+
+@shelf.method("Effect")
+def add_effect(ctx, effect) -> None:
+    effects[effect](ctx)
+
+
+def argument(value):
+    match value:
+        case {"bytes": numbers}:
+            return bytes(numbers)
+        case {"invalid": name}:
+            return invalid[name]
+        case {"repeat": text, "times": times}:
+            return text * times
+    return value
+
+
+def printable(value):
+    if isinstance(value, bytes):
+        return {"bytes": list(value)}
+    return list(map(printable, value)) if isinstance(value, (list, tuple)) else value
+
+
+def operate(ctx, operation, n=0):
+    shape, name, op, *args = (str(n) if value == "$I" else argument(value) for value in operation)
+    options = args.pop() if op == "range" and args else {}
+    return getattr(getattr(ctx, shape)(name), op)(*args, **{option.replace("from", "from_"): value for option, value in options.items()})
+
+
+async def execute(ctx, instruction):
+    match instruction:
+        case ["fail"]:
+            raise EntityError(409, "refused")
+        case ["delete"]:
+            ctx.delete()
+        case ["count", *operation]:
+            try:
+                return len(await operate(ctx, operation))
+            except CallError:
+                return "failed"
+        case ["start", times, *operation]:
+            for n in range(times):
+                operate(ctx, operation, n)
+        case operation:
+            return await operate(ctx, operation)
+
+
+@shelf.method("Run", timeout="25s")
+@shelf.query("Read")
+async def program(ctx, instructions):
+    return [printable(await execute(ctx, instruction)) for instruction in instructions]
+
+
+def indexed(value):
+    if value == "throw":
+        raise EntityError(409, "secret")
+    return argument(value)
+
+
+if shelf.storage == "durable":
+    shelf.index("value")(lambda state: indexed(state["value"]))
+    if scale := int(os.environ.get("SCALE") or 0):
+        shelf.index("scaled", version=scale)(lambda state: float(state["value"]) * scale)
+
+if __name__ == "__main__":  # the tests of the harness import it
+    serve(probe, shelf)

@@ -4,11 +4,11 @@ import sys
 
 from meshnode import CallError, Client
 
-client = subscription = held = None
+client = subscription = held = cursor = None
 
 
 def run(step, result):
-    global client, subscription, held
+    global client, subscription, held, cursor
     op, target = step["op"], [step[name] for name in ("method", "key", "request") if name in step]
     options = {name: step[name] for name in ("idempotency_key", "after", "delay", "id") if name in step}
     if "timeout_ms" in step:
@@ -19,6 +19,11 @@ def run(step, result):
         result["reply"] = client.call(*target, **options)
     elif op == "send":
         result["id"] = client.send(*target, **options)
+    elif op == "find":
+        filters = {name.replace("from", "from_"): value for name, value in step.get("filter", {}).items()}
+        page = client.find("shelf", step.get("index", "value"), **filters, key_prefix=step["key"], cursor=step.get("resume") and cursor)
+        cursor = page.next
+        result.update(found=[[m.key[len(step["key"]) :], m.value] for m in page.entities], more=bool(cursor), incomplete=page.incomplete)
     elif op == "stream":
         stream, result["chunks"] = client.stream(*target, **options), []
         for chunk in stream:

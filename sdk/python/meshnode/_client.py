@@ -14,9 +14,10 @@ from typing import Any, Literal
 from urllib.parse import quote
 
 from ._codec import convert
-from ._entity import Duration, duration
+from ._entity import Duration, duration, present
 from ._errors import CallError
 from ._hints import cached_codec_of, export
+from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
 from ._run import await_committed
 from ._transport import Endpoint, problem_error
@@ -131,6 +132,23 @@ class AsyncClient:
             pass
         return id
 
+    async def find(
+        self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
+        to: IndexValue | None = None, key_prefix: str | None = None, reverse: bool = False, limit: int | None = None, cursor: str | None = None,
+        timeout: float | None = None,
+    ) -> Page:
+        """Return a page of the entities whose value in an index matches, ordered by value and then by key.
+
+        Give equals, or any of prefix, from_ (inclusive) and to (exclusive). With none, all entities that have a
+        value match. limit is at most 1,000, the default. cursor is the next of the previous page.
+        """
+        options = present(key_prefix=key_prefix, reverse="true" if reverse else None, limit=limit, cursor=cursor or None)
+        parameters = {"index": index, **conditions(equals, prefix, from_, to), **options}
+        query = "&".join(f"{name}={_escape(str(value), name)}" for name, value in parameters.items())
+        messages = self._request("GET", f"/v1/entities/{_escape(kind, 'kind')}?{query}", b"", timeout, {"accept": "application/json"}, None)
+        page = [message async for message in messages][-1]["reply"]
+        return Page([Match(match["key"], match["value"]) for match in page["entities"] or ()], page["next"], page["incomplete"])
+
     async def subscribe(self, kind: str, key: str, *, after: str | None = None) -> AsyncGenerator[Notice, None]:
         """Yield an entity's events. It reconnects until you leave the loop, or a node refuses it for good.
 
@@ -156,12 +174,15 @@ class AsyncClient:
             await asyncio.sleep(_backoff(failures))
             failures += 1
 
-    async def _post(self, method: str, key: str, request: Any, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
-        """Make the attempts of one call."""
+    def _post(self, method: str, key: str, request: Any, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
         path = f"/v1/call/{_escape(method, 'method')}?key={_escape(key, 'key')}"
         body = b"" if request is ABSENT else export(request, "request")
+        return self._request("POST", path, body, timeout, {"content-type": "application/json", **headers}, idempotency_key)
+
+    async def _request(self, verb: str, path: str, body: bytes, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
+        """Make the attempts of one call."""
         await await_committed()
-        headers = {**self._authorization, "content-type": "application/json", **headers}
+        headers.update(self._authorization)
         timeout = self._timeout if timeout is None else timeout
         start, retry_for = time.monotonic(), self._retry_for if timeout is None else min(self._retry_for, timeout)
         deadline = None if timeout is None else start + timeout
@@ -170,13 +191,13 @@ class AsyncClient:
         lifetime += self._endpoints[self._current].clock_offset
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
-        elif "mesh-durable" not in headers:
+        elif verb == "POST" and "mesh-durable" not in headers:
             headers["mesh-call-id"] = _call_id(lifetime)
         unknown = None  # the last attempt that may have been executed
         for attempt in itertools.count():
             index, streamed = self._current, False
             try:
-                async with aclosing(_attempt(self._endpoints[index], path, headers, body, deadline)) as messages:
+                async with aclosing(_attempt(self._endpoints[index], verb, path, headers, body, deadline)) as messages:
                     async for message in messages:
                         streamed = True
                         yield message
@@ -203,7 +224,7 @@ class AsyncClient:
         raise error
 
 
-async def _attempt(endpoint: Endpoint, path: str, headers: dict[str, str], body: bytes, deadline: float | None) -> Messages:
+async def _attempt(endpoint: Endpoint, verb: str, path: str, headers: dict[str, str], body: bytes, deadline: float | None) -> Messages:
     def time_left() -> float | None:
         return None if deadline is None else max(deadline + _MAX_DEADLINE_LAG - time.monotonic(), 0.001)
 
@@ -211,7 +232,7 @@ async def _attempt(endpoint: Endpoint, path: str, headers: dict[str, str], body:
         headers["mesh-timeout"] = f"{max(math.ceil((deadline - time.monotonic()) * 1000), 1)}ms"
     last: dict[str, Any] = {}
     try:
-        async with aclosing(endpoint.request("POST", path, headers, body, time_left)) as lines:
+        async with aclosing(endpoint.request(verb, path, headers, body, time_left)) as lines:
             async for line in lines:  # reads to the end, so that the connection can be reused
                 if not line:
                     continue

@@ -14,7 +14,7 @@ from ._entity import Entity
 from ._errors import CallError, EffectError, EntityError, JsonError, log
 from ._hints import export
 from ._json import LARGE, dumps, loads
-from ._run import Run
+from ._run import Run, Until
 from ._transport import problem_error
 
 _MAX_LINE = 64 << 20
@@ -117,14 +117,14 @@ class Connection(asyncio.Protocol):
 
 
 class _Call:
-    """Invariant: it writes exactly one result, after its chunks and events unless it is cancelled, and then no request."""
+    """Invariant: it writes exactly one result, after its chunks, events and rows unless it is cancelled, and then no request."""
 
     def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
         self._connection, self._id = connection, id
         self._run: Run | None = None
         self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = deque()  # a future completes when its line is written
         self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
-        self._replies: dict[int, asyncio.Future[Any]] = {}
+        self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
         self._seq = self._queued_bytes = 0
         self._result: bytes | None = None
         self._cancelled = False
@@ -141,9 +141,11 @@ class _Call:
             if run.cache is not None and not self._cancelled:
                 connection.cache.put(key, self._id, run.cache)
                 result += b',"cache":true'
-            for future in self._replies.values():
+            for future, until in self._replies.values():
                 if not future.done():
-                    future.set_exception(run.late("a task was still waiting for the node", stack=False))
+                    detail = "a task was still waiting for the node"
+                    future.set_exception(run.late(detail, stack=False) if until == "reply" else EffectError(f"{detail} after the handler returned"))
+                    future.exception()  # asyncio then logs it only if it ends a task
         except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
             result = b"" if self._cancelled else b'"error":' + _problem(error, call)
         self._run = None  # frees the state without the cycle collector
@@ -164,18 +166,18 @@ class _Call:
 
     def _finish(self, result: bytes) -> None:
         self._result = result
-        for future in self._replies.values():
+        for future, _ in self._replies.values():
             future.cancel()
         self._write_ready()
 
-    def request(self, member: str, text: bytes) -> "asyncio.Future[Any]":
+    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
         if len(self._queued) >= _MAX_QUEUED or self._queued_bytes >= _MAX_QUEUED_BYTES:
-            detail = f"ctx.{member} is too far ahead of the node; await it"
+            detail = f"{'a collection' if member == 'rows' else 'ctx.' + member} is too far ahead of the node; await it"
             raise self._run.refusal(detail) if self._run else EffectError(detail)
         self._seq += 1
-        future, has_reply = self._connection.loop.create_future(), member in ("query", "committed")
+        future, has_reply = self._connection.loop.create_future(), until != "written"
         if has_reply:
-            self._replies[self._seq] = future
+            self._replies[self._seq] = future, until
         line = b'{"id":%d,"seq":%d,"%b":%b}' % (self._id, self._seq, member.encode(), text)
         self._queued.append((self._seq, line, None if has_reply else future))
         self._queued_bytes += len(line)
@@ -184,7 +186,8 @@ class _Call:
 
     def answer(self, message: dict[str, Any]) -> None:
         self._unanswered.pop(message["seq"], None)
-        if (future := self._replies.pop(message["seq"], None)) and not future.done():
+        future, _ = self._replies.pop(message["seq"], (None, None))
+        if future and not future.done():
             if "error" in message:
                 future.set_exception(problem_error(message["error"], "answered"))
             else:

@@ -2,9 +2,10 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._codec import convert
+from ._collections import List, Map
 from ._entity import Duration, duration, present
 from ._errors import EntityError, JsonError
 from ._hints import cached_codec_of, export
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from ._run import Run
 
 S = TypeVar("S")
+V = TypeVar("V")
 
 
 @dataclass(frozen=True)
@@ -30,8 +32,8 @@ class Context(Generic[S]):
     """One call to an entity. Its effects are committed together when the handler returns, or not at all.
 
     Each effect is encoded when it is added, so later changes to its value do not apply. An effect that
-    would be discarded raises RuntimeError. In a coroutine, await chunk, query and committed. In a plain
-    function, they block.
+    would be discarded raises RuntimeError. In a coroutine, await chunk, query, committed and the
+    operations of a collection. In a plain function, they block.
     """
 
     __slots__ = ("key", "call_id", "_run")
@@ -82,6 +84,28 @@ class Context(Generic[S]):
         """Whether the node has cancelled the call. Poll it in a thread; a coroutine gets CancelledError."""
         return self._run.cancelled
 
+    @overload
+    def map(self, name: str, hint: type[V]) -> Map[V]: ...
+    @overload
+    def map(self, name: str, hint: object = ...) -> Map[Any]: ...
+
+    def map(self, name: str, hint: object = Any) -> Map[Any]:
+        """Return one of the entity's maps. Its rows are read on demand, and committed with the state.
+
+        hint is the type of the values: bytes, or any that a state can have. Without it, they are plain
+        data or bytes. A write applies even if you do not await it, and if the node rejects it, the call fails.
+        """
+        return Map(self._run, "map", name, hint)
+
+    @overload
+    def list(self, name: str, hint: type[V]) -> List[V]: ...
+    @overload
+    def list(self, name: str, hint: object = ...) -> List[Any]: ...
+
+    def list(self, name: str, hint: object = Any) -> List[Any]:
+        """Return one of the entity's lists. See map."""
+        return List(self._run, "list", name, hint)
+
     def set_timer(
         self, name: str, method: str, request: Any = ABSENT, *, after: Duration | None = None, every: Duration | None = None,
         at: datetime | str | None = None, cron: str | None = None, zone: str | None = None,
@@ -130,7 +154,7 @@ class Context(Generic[S]):
         return self._run.request("chunk", self._run.method.encode_chunk(value))
 
     def delete(self) -> None:
-        """Delete the state and all timers. Afterwards, this call can change neither."""
+        """Delete the state, all rows and all timers. Afterwards, this call cannot change them."""
         self._run.check_effect("ctx.delete")
         self._run.state_at_delete = self._run.state_at_delete or self._run.entity._encode(self._run.state)
 

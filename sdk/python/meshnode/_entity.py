@@ -7,13 +7,17 @@ from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar, get_args
 
 from ._codec import Codec, Invalid, convert, dump_or_plain
-from ._errors import EntityError, log
+from ._errors import EntityError, JsonError, log
 from ._hints import codec_of, declares_type
+from ._index import IndexValue, index_value
 from ._json import dumps
 from ._method import Method
 
 S = TypeVar("S")
 F = TypeVar("F", bound=Callable[..., Any])
+I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
+
+_MAX_INDEXES = 8
 
 Duration = float | timedelta | str
 """Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
@@ -61,6 +65,7 @@ class Entity(Generic[S]):
         self.kind, self.storage, self.schema = kind, storage, schema
         self._template, self._expire, self._migrate = copy.deepcopy(state), duration(expire), migrate
         self._handlers: dict[str, tuple[Callable[..., Any], dict[str, Any]]] = {}  # with their options, as in the manifest
+        self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
 
     def method(self, name: str, *, timeout: Duration | None = None, attempts: int | None = None, backoff: Duration | None = None) -> Callable[[F], F]:
         """Register a handler, which takes a Context and optionally the request, and returns the reply.
@@ -77,15 +82,40 @@ class Entity(Generic[S]):
         """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method."""
         return self._register(name, present(query=True, timeout=duration(timeout)))
 
+    def index(self, name: str, *, version: int = 1) -> Callable[[I], I]:
+        """Register a function of the state, by whose result Client.find selects entities.
+
+        It returns a string, a number, an enum of those, or None to leave the entity out. It runs on the event
+        loop with each change of the state. Raise version when you change it, and the nodes index all entities again.
+        """
+        if not isinstance(name, str) or not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
+            raise ValueError(f'{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, as in @entity.index("topic")')
+        if type(version) is not int or not 1 <= version < 2**32:
+            raise ValueError(f"{self.kind}: index {name}: version {version}: want an integer from 1")
+        if self.storage != "durable":
+            raise ValueError(f"{self.kind}: index {name}: only a durable kind can have indexes")
+
+        def register(function: I) -> I:
+            self._check_new(f"{self.kind}: index {name}", name in self._indexes)
+            if len(self._indexes) == _MAX_INDEXES:
+                raise ValueError(f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes")
+            self._indexes[name] = function, version
+            return function
+
+        return register
+
+    def _check_new(self, label: str, exists: bool) -> None:
+        if exists:
+            raise ValueError(f"{label} is defined twice")
+        if "_methods" in vars(self):
+            raise RuntimeError(f"{label} is defined after the kind was first used")
+
     def _register(self, name: str, options: dict[str, Any]) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
 
         def register(handler: F) -> F:
-            if name in self._handlers:
-                raise ValueError(f"{self.kind}.{name} is defined twice")
-            if "_methods" in vars(self):
-                raise RuntimeError(f"{self.kind}.{name} is defined after the kind was first used")
+            self._check_new(f"{self.kind}.{name}", name in self._handlers)
             self._handlers[name] = handler, {"name": name, **options}
             return handler
 
@@ -115,7 +145,18 @@ class Entity(Generic[S]):
 
     def _manifest(self) -> dict[str, Any]:
         self._load(None, 0)  # an invalid initial state fails the start, and not the first call
-        return present(name=self.kind, expire=self._expire, storage=self.storage, methods=[m.manifest for m in self._methods.values()])
+        indexes = [{"name": name, "version": version} for name, (_, version) in self._indexes.items()] or None
+        return present(name=self.kind, expire=self._expire, storage=self.storage, methods=[m.manifest for m in self._methods.values()], indexes=indexes)
+
+    def _index_entries(self, state: S) -> list[dict[str, Any]]:
+        entries = []
+        for name, (function, version) in self._indexes.items():
+            try:
+                value = function(state)
+            except Exception as error:  # also an EntityError, because the caller is not at fault
+                raise JsonError(f"index {name}: its function failed; see the app's log") from error
+            entries.append({"name": name, "version": version, "value": None if value is None else index_value(value, f"index {name}")})
+        return entries
 
     def _encode(self, state: Any) -> bytes:
         return dumps(convert(self._codec.dump, state, "state"), "state")

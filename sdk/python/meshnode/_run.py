@@ -8,15 +8,20 @@ import weakref
 from collections.abc import Callable, Generator, Mapping
 from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from ._context import Context
 from ._entity import Entity
 from ._errors import EffectError, EntityError, log
 from ._json import ABSENT, LARGE, dumps, loads
+from ._method import Method
+
+Until = Literal["written", "reply", "optional-reply"]
+"""When a request's future completes. A handler may return without waiting for an optional reply."""
 
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
 _MAX_THREADS = 1024
+_INDEX_STATE = Method(lambda ctx: None, {"query": True})  # the node calls it to fill an index
 
 # Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest.
 _threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
@@ -26,7 +31,7 @@ _in_threads: set["Run"] = set()
 class Node(Protocol):
     """What a run needs from its node. Use it only on the event loop."""
 
-    def request(self, member: str, text: bytes) -> "asyncio.Future[Any]": ...
+    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]": ...
 
     def report_late(self, report: dict[str, str]) -> None: ...
 
@@ -53,9 +58,9 @@ class Run:
 
     def __init__(self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node) -> None:
         kind, _, name = call["method"].rpartition(".")
-        if kind not in entities or name not in entities[kind]._methods:
+        if kind not in entities or name not in entities[kind]._methods and name != "IndexState":
             raise EntityError(501, f"this app has no method {call['method']}")
-        self.entities, self.entity, self.method = entities, entities[kind], entities[kind]._methods[name]
+        self.entities, self.entity, self.method = entities, entities[kind], entities[kind]._methods.get(name, _INDEX_STATE)
         self.call, self.loop, self._line, self._node = call, asyncio.get_running_loop(), line, node
         self.state: Any = None
         self.cache: Any = None  # after execute, the value for the next run
@@ -63,7 +68,7 @@ class Run:
         self.messages: list[bytes] = []
         self.events: list[bytes] = []
         self.state_at_delete = b""  # empty unless the handler has called delete
-        self.cancelled = self.returned = self.used_cache = self.is_committed = self._reported_late = False
+        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = self._reported_late = False
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
         self._refused: list[asyncio.Task[Any]] = []
 
@@ -72,6 +77,8 @@ class Run:
         ctx: Context[Any] = Context(self)
         arguments, schema = self.method.arguments(self.call.pop("request", ABSENT)), self.call["schema"]
         self.state = self.entity._load(self.call.pop("state", None), schema)
+        if self.method is _INDEX_STATE:
+            return dumps({"indexes": self.entity._index_entries(self.state)})
         migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())
@@ -142,13 +149,15 @@ class Run:
     def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
         if changed and (self.method.is_query or self.state_at_delete):
             raise EffectError("the state was changed " + ("after ctx.delete()" if self.state_at_delete else "in a query, which cannot have effects"))
-        if self.state_at_delete or changed and not self.used_cache:
+        if self.state_at_delete or (changed or self.wrote_rows) and not self.used_cache:
             self.cache = None
         text = self.method.encode_reply(reply)
         members = [b'"reply":' + text] if text else []
         lists = {b"send": self.messages, b"publish": self.events}
-        if changed:
+        if changed or self.call["schema"] < self.entity.schema and self._needs_state():
             members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
+            if self.entity._indexes:
+                members.append(b'"indexes":' + dumps(self.entity._index_entries(self.state)))
         if self.state_at_delete:
             members.append(b'"delete":true')
         elif self.timers:
@@ -156,6 +165,11 @@ class Run:
             lists[b"cancel_timers"] = [dumps(name, "cancel_timers") for name, timer in self.timers.items() if not timer]
         members += [b'"%b":[%b]' % (name, b",".join(items)) for name, items in lists.items() if items]
         return b"{%b}" % b",".join(members)
+
+    def _needs_state(self) -> bool:
+        """Report whether the other effects need an initial or migrated state to be stored, although it is unchanged."""
+        creates_indexed = self.entity._indexes and not self.call["schema"] and (self.events or any(self.timers.values()))
+        return not self.state_at_delete and bool(self.wrote_rows or creates_indexed)
 
     def _watch(self, state_hash: int, checks: int) -> None:
         """Report a change through a reference that a task has kept. Plain lists and dicts cannot refuse it."""
@@ -197,15 +211,15 @@ class Run:
         if stored and self.state_at_delete:
             raise self.refusal(f"{name} was used after ctx.delete(), which discards it")
 
-    def request(self, member: str, text: bytes) -> Any:
+    def request(self, member: str, text: bytes, until: Until = "written") -> Any:
         """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""
         self.check_running(f"ctx.{member}")
         loop = running_loop()
         if loop is self.loop:
-            return self._node.request(member, text)
+            return self._node.request(member, text, until)
 
         async def on_loop() -> Any:
-            return await self.request(member, text)
+            return await self.request(member, text, until)
 
         future = contextvars.Context().run(lambda: asyncio.run_coroutine_threadsafe(on_loop(), self.loop))
         return asyncio.wrap_future(future) if loop else future.result()
@@ -213,10 +227,18 @@ class Run:
     def ask(self, member: str, text: bytes, then: Callable[[Any], Any]) -> Any:
         """Like request, but convert the reply, and return a coroutine instead of a future."""
         async def wait() -> Any:
-            return then(await self.request(member, text))
+            return then(await self.request(member, text, "reply"))
 
         self.check_running(f"ctx.{member}")
-        return wait() if running_loop() else then(self.request(member, text))
+        return wait() if running_loop() else then(self.request(member, text, "reply"))
+
+    @staticmethod
+    def then(reply: Any, convert: Callable[[Any], Any]) -> Any:
+        """Like ask, for what request has already returned."""
+        async def read_rows() -> Any:  # the warning about a missing await shows this name
+            return convert(await reply if asyncio.isfuture(reply) else reply)
+
+        return read_rows() if running_loop() else convert(reply)
 
     def committed(self) -> Any:
         def remember(version: int | None) -> int:

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from ._client import AsyncClient, AsyncStream, Notice
 from ._entity import Duration
+from ._index import IndexValue, Page
 from ._json import ABSENT
 from ._run import running_loop, scope
 
@@ -104,6 +105,16 @@ class Client:
     def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None) -> str:
         """Send a message and return its id. See AsyncClient.send."""
         return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout))
+
+    def find(
+        self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
+        to: IndexValue | None = None, key_prefix: str | None = None, reverse: bool = False, limit: int | None = None, cursor: str | None = None,
+        timeout: float | None = None,
+    ) -> Page:
+        """Return a page of the entities whose value in an index matches. See AsyncClient.find."""
+        return _wait(self._client.find(
+            kind, index, equals=equals, prefix=prefix, from_=from_, to=to, key_prefix=key_prefix, reverse=reverse, limit=limit, cursor=cursor, timeout=timeout,
+        ))
 
     def subscribe(self, kind: str, key: str, *, after: str | None = None) -> Generator[Notice, None, None]:
         """Yield an entity's events. See AsyncClient.subscribe."""

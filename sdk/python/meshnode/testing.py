@@ -1,6 +1,7 @@
 """Unit-test an entity without a node."""
 
 import asyncio
+import copy
 import json
 import secrets
 from collections.abc import Callable, Mapping
@@ -11,9 +12,11 @@ from ._codec import convert, dump_or_plain
 from ._context import Caller
 from ._entity import Entity
 from ._errors import CallError, EntityError
+from ._harness_rows import READS, Collection, Rows, within
 from ._hints import export
+from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
-from ._run import Run
+from ._run import Run, Until
 
 __all__ = ["Harness"]
 
@@ -49,6 +52,7 @@ class Harness(Generic[S]):
         self._schema = 0 if state is None else schema or entity.schema
         self._state = dumps(dump_or_plain(entity._codec, state, "state") if self._schema == entity.schema else state, "state")
         self._version = int(self.exists)
+        self._collections: dict[str, Collection] = {}
         self.cache: Any = None
 
     @property
@@ -60,6 +64,19 @@ class Harness(Generic[S]):
     def state(self) -> S:
         """A copy of the state that the next call sees."""
         return cast(S, self._entity._load(json.loads(self._state), self._schema))
+
+    def find(
+        self, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None, to: IndexValue | None = None,
+        key_prefix: str = "",
+    ) -> Page:
+        """Like Client.find, for this one entity."""
+        if index not in self._entity._indexes:
+            raise CallError(f"{self._entity.kind} has no index {index}", "answered", 400, "InvalidArgument")
+        given = conditions(equals, prefix, from_, to)
+        value = next(entry["value"] for entry in self._entity._index_entries(self.state) if entry["name"] == index) if self.exists else None
+        if value is None or not self._key.startswith(key_prefix) or given and isinstance(value, str) != (given["type"] == "string"):
+            return Page([])
+        return Page([Match(self._key, value)] if value == given.get("equals", value) and within(value, given) else [])
 
     def call(self, method: str, request: Any = ABSENT) -> Any:
         """Run a handler and return its reply, or raise its error. In an async test, use acall."""
@@ -81,7 +98,8 @@ class Harness(Generic[S]):
             "method": f"{self._entity.kind}.{method}", "key": self._key, "call_id": secrets.token_hex(16), "caller": asdict(self.caller),
             "metadata": self.metadata, "schema": self._schema, "state": json.loads(self._state),
         }
-        run = Run({self._entity.kind: self._entity}, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, _Node(self))
+        node = _Node(self)
+        run = Run({self._entity.kind: self._entity}, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, node)
         if run.method.is_query:
             return json.loads(await run.execute()).get("reply")
         self.chunks, run.cache, self.cache = [], self.cache, None
@@ -90,12 +108,17 @@ class Harness(Generic[S]):
         except asyncio.CancelledError:
             run.cancelled = True
             raise
+        finally:
+            if node.failed_write:  # whether or not the handler has awaited or caught it
+                raise node.failed_write
         self.cache = run.cache
         if done.get("delete"):
-            self._state, self._schema, self._version = b"null", 0, 0
+            self._state, self._schema, self._version, self._collections = b"null", 0, 0, {}
             self.timers.clear()
-        elif "state" in done:
-            self._state, self._schema, self._version = dumps(done["state"]), done["schema"], self._version + 1
+        elif "state" in done or run.wrote_rows:
+            self._version, self._collections = self._version + 1, node.rows.collections
+            if "state" in done:
+                self._state, self._schema = dumps(done["state"]), done["schema"]
         for name in done.get("cancel_timers", ()):
             self.timers.pop(name, None)
         self.timers.update((timer["name"], timer) for timer in done.get("timers", ()))
@@ -115,18 +138,27 @@ class Harness(Generic[S]):
 
 
 class _Node:
-    """Answers the requests of a harness's handlers."""
+    """Answers the requests of one call."""
 
     def __init__(self, harness: Harness[Any]) -> None:
-        self._harness = harness
+        self._harness, self.rows = harness, Rows(harness._collections)
+        self.failed_write: CallError | None = None
 
-    def request(self, member: str, text: bytes) -> "asyncio.Future[Any]":
+    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
         harness, value = self._harness, json.loads(text)
         if member == "query":
             return asyncio.ensure_future(self._query(**value))
         future = asyncio.get_running_loop().create_future()
         if member == "committed":
             future.set_result(harness._version if harness._entity.storage == "durable" else 0)
+        elif member == "rows":
+            try:
+                future.set_result(copy.deepcopy(self.rows.serve(value)))
+            except CallError as error:
+                if value["op"] not in READS:
+                    self.failed_write = self.failed_write or error
+                    raise
+                future.set_exception(error)
         else:
             (harness.chunks if member == "chunk" else harness.emitted).append(value)
             future.set_result(None)

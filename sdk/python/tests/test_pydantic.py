@@ -33,6 +33,15 @@ class PydanticTest(unittest.TestCase):
         h, orders = Harness(holder(list[Order], [Order()])), [Order(items=[Line(qty=2)])]
         self.assertEqual((h.call("Put", orders), h.state), (orders, orders))
 
+    def test_rows_are_validated_and_come_back(self):
+        kind = Entity("x", state=None)
+        kind.method("Push")(lambda ctx, qty: ctx.list("lines", Line).push(Line.model_construct(qty=qty)))
+        kind.query("Check")(lambda ctx: self.assertEqual(ctx.list("lines", Line).last(9), [Line(qty=2)]))
+        h = Harness(kind)
+        self.assertRaisesRegex(JsonError, '^list "lines": value.qty: .*greater than 0', h.call, "Push", 0)
+        h.call("Push", 2)
+        h.call("Check")
+
     def test_a_bad_request_names_its_fields(self):
         with self.assertRaisesRegex(EntityError, r"^request\[0\].items\[0\].qty: .*greater than 0") as caught:
             Harness(holder(list[Order], [])).call("Put", [{"items": [{"qty": 0}], "total": "x"}])

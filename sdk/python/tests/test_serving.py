@@ -10,7 +10,7 @@ import unittest
 from typing import Any
 from unittest import mock
 
-from meshnode import Client, Context, Entity, serving
+from meshnode import Client, Context, EffectError, Entity, serving
 from meshnode._connection import _Cache
 
 kind = Entity[Any]("x", state=[])
@@ -18,6 +18,18 @@ kind.method("Exit")(lambda ctx: [sys.exit(1)])
 kind.method("Stop")(lambda ctx: next(iter(ctx.state)))
 kind.method("Nested")(lambda ctx: Client("http://127.0.0.1:1", retry_for=0).call("a.B", "k"))
 kind.method("Thread")(lambda ctx: [ctx.emit(1), ctx.chunk(2), ctx.query("a.B", "k"), ctx.committed()])
+kind.method("Rows")(lambda ctx: [ctx.map("m").set("k", 1), ctx.list("l").push(2), ctx.list("l").last(0), ctx.list("l").length()])
+pushers: list["asyncio.Task[None]"] = []
+
+
+@kind.method("Unawaited")
+async def unawaited(ctx: Context[Any]) -> None:
+    async def push() -> None:
+        await ctx.list("l").push(2)
+
+    ctx.list("l").push(1)
+    pushers.append(asyncio.create_task(push()))
+    await asyncio.sleep(0)
 
 
 @kind.query("Size")
@@ -127,6 +139,20 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual((await self.read(), leaving.done()), ({"id": 1, "done": {"reply": [None, None, "level", 7]}}, False))
         self.write({"close": {"reason": "drained"}})
         await leaving
+
+    async def test_a_plain_handler_blocks_only_for_the_rows_that_have_a_reply(self) -> None:
+        self.assertEqual([line["rows"]["op"] for line in (await self.call("Rows"), await self.read())], ["set", "push"])
+        self.write({"id": 1, "seq": 2, "reply": 7})
+        self.assertEqual((await self.read())["rows"], {"list": "l", "op": "length"})
+        self.write({"id": 1, "seq": 3, "reply": 8})
+        self.assertEqual(await self.read(), {"id": 1, "done": {"reply": [None, 7, [], 8]}})
+
+    async def test_an_unawaited_push_applies_and_a_task_that_still_waits_fails(self) -> None:
+        with self.assertNoLogs():
+            self.assertEqual([line["rows"]["value"] for line in (await self.call("Unawaited"), await self.read())], [1, 2])
+            self.assertEqual(await self.read(), {"id": 1, "done": {}})
+        with self.assertRaisesRegex(EffectError, "after the handler returned"):
+            await pushers.pop()
 
     async def test_a_blocking_client_waits_for_the_commit(self) -> None:
         self.assertEqual(await self.call("Nested"), {"id": 1, "seq": 1, "committed": True})

@@ -1,0 +1,116 @@
+"""Collections and indexes in the harness."""
+
+import asyncio
+import json
+import runpy
+import unittest
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import date
+from enum import Enum
+from pathlib import Path
+from typing import Any
+
+from meshnode import CallError, Context, EffectError, Entity, EntityError, JsonError, Match
+from meshnode.testing import Harness
+
+CONFORMANCE = Path(__file__).parents[2] / "conformance"
+
+
+@dataclass
+class Note:
+    day: date
+
+
+class Status(Enum):
+    PAID = "paid"
+
+
+class CollectionsTest(unittest.TestCase):
+    def setUp(self) -> None:
+        kind = Entity[Any]("x", state=None)
+        kind.index("value")(lambda state: Status.PAID if state == "enum" else state)
+        kind.method("Run")(lambda ctx: self.handler(ctx))
+        kind.method("Push")(lambda ctx: ctx.list("l").push(1))
+
+        @kind.query("Overtaken")
+        async def overtaken(ctx: Context[Any]) -> Any:
+            await self.harness.acall("Push")
+            return await ctx.list("l").length()
+
+        self.harness = Harness(kind)
+
+    def call(self, handler: Callable[[Context[Any]], object]) -> Any:
+        self.handler = handler
+        return self.harness.call("Run")
+
+    def test_the_harness_passes_the_cases_of_a_node(self) -> None:
+        shelf = runpy.run_path(str(CONFORMANCE / "app.py"))["shelf"]
+        for case in json.loads((CONFORMANCE / "cases/rows.json").read_bytes()):
+            harness = Harness(shelf)
+            for step in case["steps"]:
+                arguments, want = (step["method"].removeprefix("shelf."), step["request"]), step["want"]
+                with self.subTest(case["name"], step=step):
+                    if "error" in want:
+                        self.assertRaisesRegex((CallError, EffectError, EntityError, JsonError), want["error"]["message"][1:], harness.call, *arguments)
+                    else:
+                        reply = harness.call(*arguments)
+                        self.assertEqual(reply, want.get("reply", reply))
+
+    def test_a_typed_row_comes_back_and_a_mismatch_names_it(self) -> None:
+        self.call(lambda ctx: [ctx.map("m", Note).set("a", Note(date.min)), ctx.map("m", bytes).set("b", b"\0")])
+        self.call(lambda ctx: self.assertEqual(ctx.map("m", Note).range(to="b"), [("a", Note(date.min))]))
+        for hint, key, reason in ((dict[str, int], "a", "value.day: want integer"), (bytes, "a", "want bytes"), (Note, "b", "got bytes")):
+            with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, f'^map "m": row "{key}".*{reason}') as caught:
+                self.call(lambda ctx: ctx.map("m", hint).get(key))
+            self.assertEqual(caught.exception.status, 503)
+        with self.assertRaisesRegex(JsonError, '^list "l": value: want Note, got bytes'):
+            self.call(lambda ctx: ctx.list("l", Note).push(b""))  # type: ignore[arg-type]
+
+    def test_operations_apply_in_the_order_of_their_calls_and_copy_their_values(self) -> None:
+        async def handler(ctx: Context[Any]) -> Any:
+            rows = ctx.map("m")
+            before, _, after = await asyncio.gather(rows.get("k"), rows.set("k", [1]), rows.get("k"))
+            after.append(2)
+            return [before, await rows.get("k")]
+
+        self.assertEqual(self.call(handler), [None, [1]])
+
+    def test_a_rejected_write_fails_the_call_although_it_is_caught(self) -> None:
+        def handler(ctx: Context[Any]) -> None:
+            ctx.list("l").push(1)
+            with suppress(CallError):
+                ctx.map("l").clear()
+
+        self.assertRaisesRegex(CallError, "is a list", self.call, handler)
+        self.assertFalse(self.harness.exists)
+
+    def test_a_query_reads_one_version(self) -> None:
+        self.assertEqual([self.harness.call("Overtaken") for _ in range(3)], [0, 1, 2])
+
+    def test_a_write_of_rows_raises_the_version_and_outdates_the_cache(self) -> None:
+        for version in (1, 2):
+            self.harness.cache = "stale"
+            self.harness.call("Push")
+            self.assertEqual((self.harness.cache, self.call(lambda ctx: ctx.committed())), (None, version))
+
+    def test_find_follows_the_committed_state(self) -> None:
+        self.call(lambda ctx: setattr(ctx, "state", "enum"))
+        self.assertRaisesRegex(JsonError, "^index value", self.call, lambda ctx: setattr(ctx, "state", [ctx.list("l").push(1)]))
+        self.assertEqual(self.call(lambda ctx: ctx.list("l").length()), 0)
+        matching: list[Any] = [{}, {"equals": Status.PAID}, {"prefix": "p", "from_": "paid", "to": "q", "key_prefix": "t"}]
+        for options in (*matching, {"equals": ""}, {"to": "paid"}, {"from_": 0}, {"prefix": "a"}, {"key_prefix": "x"}):
+            self.assertEqual(self.harness.find("value", **options).entities, [Match("test", "paid")] if options in matching else [], options)
+        self.assertRaisesRegex(JsonError, "^equals", self.harness.find, "value", equals=None)
+        self.call(lambda ctx: ctx.delete())
+        self.assertEqual(self.harness.find("value").entities, [])
+
+    def test_an_invalid_index_fails_its_declaration(self) -> None:
+        kind = Entity("x", state="")
+        for name in "abcdefgh":
+            kind.index(name)(len)
+        for name, version, reason in (("é", 1, "want a name"), ("i", 0, "version 0"), ("a", 1, "twice"), ("i", 1, "at most 8")):
+            with self.assertRaisesRegex(ValueError, reason):
+                kind.index(name, version=version)(len)
+        self.assertRaisesRegex(ValueError, "durable", Entity("x", state="", storage="memory").index, "a")
