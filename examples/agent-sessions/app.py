@@ -6,8 +6,10 @@ from meshnode import Context, Entity, serve
 
 from model import Turn, generate
 
-History = list[Turn]
-session = Entity[History]("session", state=[])
+RECENT_TURNS = 100  # that the model and a new client see
+
+OpenTurns = list[Turn]  # the answered ones are in the list "history"
+session = Entity[OpenTurns]("session", state=[])
 
 
 @dataclass
@@ -21,7 +23,7 @@ class Question:
 
 
 @session.method("Ask", timeout="2m")  # it may have to wait for the previous answer
-async def ask(ctx: Context[History], question: Question) -> Turn:
+async def ask(ctx: Context[OpenTurns], question: Question) -> Turn:
     """Commit the prompt together with the message that answers it."""
     ctx.state.append(Turn(ctx.call_id, question.prompt))
     ctx.send("session.Answer", ctx.key, question.idle_seconds)
@@ -30,31 +32,31 @@ async def ask(ctx: Context[History], question: Question) -> Turn:
 
 
 @session.method("Answer", timeout="2m")
-async def answer(ctx: Context[History], idle_seconds: int) -> None:
+async def answer(ctx: Context[OpenTurns], idle_seconds: int) -> None:
     """Answer the oldest open turn. After a crash, this runs again, and its tokens start over at offset 0."""
     await ctx.committed()  # a real model is an external system
-    for index, turn in enumerate(ctx.state):
-        if turn.answer is None:
-            text = ""
-            async for token in generate(ctx.state[: index + 1]):
-                await ctx.emit({"turn": turn.id, "offset": len(text), "token": token})
-                text += token
-            turn.answer = text
-            ctx.publish({"turn": turn.id, "answer": text})
-            break
-    if any(turn.answer is None for turn in ctx.state):  # also catches up after a dead letter
+    if ctx.state:
+        turn, answered = ctx.state.pop(0), ctx.list("history", Turn)
+        text = ""
+        async for token in generate([*await answered.last(RECENT_TURNS), turn]):
+            await ctx.emit({"turn": turn.id, "offset": len(text), "token": token})
+            text += token
+        turn.answer = text
+        await answered.push(turn)
+        ctx.publish({"turn": turn.id, "answer": text})
+    if ctx.state:  # also catches up after a dead letter
         ctx.send("session.Answer", ctx.key, idle_seconds)
     else:
         ctx.set_timer("idle", "Expire", after=idle_seconds)
 
 
 @session.query("History")
-async def history(ctx: Context[History]) -> History:
-    return ctx.state
+async def history(ctx: Context[OpenTurns]) -> list[Turn]:
+    return [*await ctx.list("history", Turn).last(RECENT_TURNS), *ctx.state]
 
 
 @session.method("Expire")
-async def expire(ctx: Context[History]) -> None:
+async def expire(ctx: Context[OpenTurns]) -> None:
     ctx.delete()
 
 

@@ -1,4 +1,4 @@
-"""Chat in a terminal. Prints the session's history, then answers each line that you type."""
+"""Chat in a terminal. Prints the session's recent history, then answers each line that you type."""
 
 import argparse
 import contextlib
