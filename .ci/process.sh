@@ -171,6 +171,7 @@ run_sdk() {
   test -f "$dir/site/meshnode/py.typed"
   ln -s "$work/typescript/node_modules/zod" "$dir/node_modules"
   cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,jobs} "$dir"
+  node "$dir/conformance/harness.mjs"
   PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk 5m '^TestSDK' -test.parallel 4
 }
 

@@ -138,7 +138,7 @@ function indexed(value) {
 const version = Number(process.env.SCALE);
 const scaled = version ? { scaled: { version, value: ({ value }) => (typeof value === "number" ? value * version : indexed("throw")) } } : {};
 
-const shelf = entity("shelf", {
+export const shelf = entity("shelf", {
   state: { value: null },
   storage: process.env.STORAGE,
   schema: 2,
@@ -154,4 +154,4 @@ const shelf = entity("shelf", {
   },
 });
 
-await serve([probe, shelf]);
+if (process.env.MESHNODE_APP_SOCKET) await serve([probe, shelf]); // harness.mjs imports this file

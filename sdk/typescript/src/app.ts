@@ -10,6 +10,9 @@ export interface Route {
   readonly handler: Handler;
 }
 
+/** Handles the node's request for the index values of a stored state. */
+export const indexState: Handler = { run() {}, query: true };
+
 /** The entities of one process, whose kinds are distinct. It never changes. */
 export class App {
   #entities = new Map<string, Entity>();
@@ -19,7 +22,7 @@ export class App {
     for (const entity of [entities].flat()) {
       if (this.#entities.has(entity.kind)) throw new TypeError(`the kind ${entity.kind} is defined twice`);
       this.#entities.set(entity.kind, entity);
-      for (const [method, handler] of entity.handlers) {
+      for (const [method, handler] of new Map(entity.handlers).set("IndexState", indexState)) {
         const name = `${entity.kind}.${method}`;
         this.#routes.set(name, { name, entity, handler });
       }
@@ -28,11 +31,12 @@ export class App {
 
   /** Returns the kinds of the manifest. */
   kinds(): unknown[] {
-    return Array.from(this.#entities.values(), ({ kind, expire, storage, handlers }) => {
+    return Array.from(this.#entities.values(), ({ kind, expire, storage, handlers, indexes }) => {
       const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, request }]) => {
         return { name, query: query || undefined, timeout, attempts, backoff, request_schema: jsonSchemaOf(request) };
       });
-      return { name: kind, expire, storage, methods };
+      const versions = indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
+      return { name: kind, expire, storage, methods, indexes: versions };
     });
   }
 

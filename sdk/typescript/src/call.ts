@@ -10,7 +10,8 @@ const maxQueued = 100_000;
 const maxQueuedBytes = 16 << 20;
 
 interface Request {
-  type: "chunk" | "emit" | "committed" | "query";
+  type: "chunk" | "emit" | "committed" | "query" | "rows";
+  hasReply: boolean; // otherwise it resolves once it is sent
   line: string;
   bytes: number;
   resolve(reply?: any): void;
@@ -58,19 +59,19 @@ export class Call implements Host {
   }
 
   push(type: Request["type"], value: string) {
-    return this.ask(type, value);
+    return this.ask(type, value, false);
   }
 
-  ask(type: Request["type"], value: string): Promise<any> {
+  ask(type: Request["type"], value: string, hasReply = true): Promise<any> {
     if (this.#seq - this.#sent >= maxQueued || this.#queuedBytes >= maxQueuedBytes) {
-      throw new EffectError(`ctx.${type}: too many values are waiting for the node; await each one`);
+      throw new EffectError(`${nameOf(type)}: too many values are waiting for the node; await each one`);
     }
     const line = `{"id":${this.id},"seq":${++this.#seq},"${type}":${value}}\n`;
     const bytes = Buffer.byteLength(line);
     this.#queuedBytes += bytes;
     if (type === "committed") this.#awaitsCommit = true;
     return new Promise((resolve, reject) => {
-      (this.#requests ??= new Map()).set(this.#seq, { type, line, bytes, resolve, reject });
+      (this.#requests ??= new Map()).set(this.#seq, { type, hasReply, line, bytes, resolve, reject });
       this.#advance();
     });
   }
@@ -130,7 +131,7 @@ export class Call implements Host {
       this.#sentBytes += request.bytes;
       this.#queuedBytes -= request.bytes;
       this.output.write(request.line);
-      if (!hasReply(request)) request.resolve();
+      if (!request.hasReply) request.resolve();
     }
     if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit) this.#close(this.#result, "the handler has returned; await all of its work first");
   }
@@ -140,7 +141,7 @@ export class Call implements Host {
     this.output.write(`{"id":${this.id},${members}}\n`);
     this.output.forget(this.id);
     this.#requests?.forEach((request) => {
-      if (hasReply(request)) request.reject(new EffectError(`ctx.${request.type} gets no reply: ${reason}`));
+      if (request.hasReply) request.reject(new EffectError(`${nameOf(request.type)} gets no reply: ${reason}`));
       else request.resolve();
     });
   }
@@ -149,8 +150,8 @@ export class Call implements Host {
 /** The result of a canceled call. */
 export const canceled = `"error":{"status":499}`;
 
-function hasReply({ type }: Request): boolean {
-  return type === "committed" || type === "query";
+function nameOf(type: Request["type"]): string {
+  return type === "rows" ? "ctx.map or ctx.list" : `ctx.${type}`;
 }
 
 function problem(status: number, detail: string, data?: unknown): string {

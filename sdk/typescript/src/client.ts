@@ -1,10 +1,11 @@
 import type { Duration } from "./context.js";
 import { duration, rejectOptions, type Entity } from "./entity.js";
 import { CallError } from "./errors.js";
+import { parametersOf, type Filter, type Page } from "./find.js";
 import { parse, randomToken, stringify } from "./json.js";
 import { shared } from "./shared.js";
 import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
-import type { Arguments, ChunkOf, HandlerOf, MethodName, ReplyOf } from "./types.js";
+import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
 
 export interface ClientOptions {
   /** The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
@@ -95,10 +96,10 @@ export class Client<E extends Entity = Entity> {
     key: string,
     ...args: Arguments<HandlerOf<E, N>, CallOptions>
   ): Stream<ChunkOf<HandlerOf<E, N>>, ReplyOf<HandlerOf<E, N>>> {
-    const call = this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/x-ndjson" });
+    const call = () => this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/x-ndjson" });
     let result: { reply: any } | undefined;
     const chunks = (async function* () {
-      result = { reply: yield* call };
+      result = { reply: yield* call() };
     })();
     return {
       [Symbol.asyncIterator]: () => chunks,
@@ -118,6 +119,19 @@ export class Client<E extends Entity = Entity> {
     if (after) headers["mesh-delay"] = escape(duration(after)!, "after");
     await this.#post(method, key, args[0], { timeout, signal }, headers).next();
     return id;
+  }
+
+  /** Returns a page of the entities of a durable kind whose value in an index matches. */
+  async find<K extends E["kind"], N extends keyof IndexesOf<E, K> & string>(
+    kind: K,
+    index: N,
+    { timeout, signal, ...filter }: Filter<IndexesOf<E, K>[N]> & Omit<CallOptions, "idempotencyKey"> = {},
+  ): Promise<Page<IndexesOf<E, K>[N]>> {
+    let path = `/v1/entities/${escape(kind, "kind")}?index=${escape(index, "index")}`;
+    for (const [name, value] of Object.entries(parametersOf(filter))) if (value !== undefined) path += `&${name}=${escape(`${value}`, name)}`;
+    const page = (await this.#request("GET", path, undefined, { timeout, signal }, { accept: "application/json" }).next()).value;
+    for (const match of page.entities) if (typeof match.value === "bigint") match.value = Number(match.value); // an index holds floats
+    return page;
   }
 
   /** Yields an entity's events. It reconnects until you leave the loop, or a node refuses it for good. */
@@ -150,20 +164,25 @@ export class Client<E extends Entity = Entity> {
     }
   }
 
-  /** Makes the attempts of one call. It yields the chunks, and returns the reply. */
-  async *#post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
-    const { timeout = this.#timeout, idempotencyKey, signal, ...rest } = options;
+  #post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
+    const { timeout, idempotencyKey, signal, ...rest } = options;
     rejectOptions(method, rest);
     const path = `/v1/call/${escape(method, "method")}?key=${escape(key, "key")}`;
     const body = request === undefined ? undefined : stringify(request, "request");
+    return this.#request("POST", path, body, options, { "content-type": "application/json", ...extra });
+  }
+
+  /** Makes the attempts of one request. It yields the chunks, and returns the reply. */
+  async *#request(method: "GET" | "POST", path: string, body: string | undefined, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
+    const { timeout = this.#timeout, idempotencyKey, signal } = options;
     await shared.current?.getStore()?.beforeClientCall();
-    const headers = new Headers({ ...this.#authorization, "content-type": "application/json", ...extra });
+    const headers = new Headers({ ...this.#authorization, ...extra });
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);
     const retryFor = Math.min(this.#retryFor, timeout ?? Infinity);
     const lifetime = timeout ?? retryFor + (extra.accept === "application/x-ndjson" ? maxMethodTimeout : 0);
     if (idempotencyKey !== undefined) headers.set("idempotency-key", idempotencyKey);
-    else if (!headers.has("mesh-durable")) headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
+    else if (method === "POST" && !headers.has("mesh-durable")) headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
     let extended = false;
     let unknown: CallError | undefined; // the last attempt that may have been executed
     for (let attempt = 0; ; attempt++) {
@@ -173,7 +192,7 @@ export class Client<E extends Entity = Entity> {
       let error: CallError;
       try {
         if (timeout !== undefined) headers.set("mesh-timeout", duration(Math.max(left(timeout), 1))!);
-        const response = await fetch(this.#addresses[index] + path, { method: "POST", headers, body, signal: watchdog.signal });
+        const response = await fetch(this.#addresses[index] + path, { method, headers, body, signal: watchdog.signal });
         const storeTime = Number(response.headers.get("mesh-store-time"));
         if (storeTime) this.#clockOffset = storeTime * 1000 - Date.now();
         if (!response.ok) throw await errorOf(response);

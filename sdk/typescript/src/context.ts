@@ -13,6 +13,62 @@ export interface Caller {
   readonly verified: boolean;
 }
 
+/** Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages. */
+export interface ListRange {
+  /** Inclusive. */
+  from?: number;
+  /** Exclusive. */
+  to?: number;
+  /** From 1 to 10,000. */
+  limit?: number;
+  reverse?: boolean;
+}
+
+/** Selects rows of a map, within the limits of a ListRange. An empty string sets no bound. */
+export interface MapRange extends Pick<ListRange, "limit" | "reverse"> {
+  prefix?: string;
+  /** Inclusive. */
+  from?: string;
+  /** Exclusive. */
+  to?: string;
+  /** The last key of the previous page, in either direction. */
+  after?: string;
+}
+
+/** Rows that are ordered by the UTF-8 bytes of their keys. Each read returns a copy. */
+export interface ReadonlyRowMap<V = any> {
+  get(key: string): Promise<V | undefined>;
+  range(range?: MapRange): Promise<[key: string, value: V][]>;
+}
+
+/** A map in a method. Writes apply in order even if you do not await them, and one that the node refuses fails the call. */
+export interface RowMap<V = any> extends ReadonlyRowMap<V> {
+  /** A key has 1 to 1,024 bytes without NUL. A value is JSON or a Uint8Array, of at most 1 MiB. */
+  set(key: string, value: V): Promise<void>;
+  delete(key: string): Promise<void>;
+  clear(): Promise<void>;
+}
+
+/** Rows with indexes that start at 0, and never change. Each read returns a copy. */
+export interface ReadonlyRowList<V = any> {
+  get(index: number): Promise<V | undefined>;
+  range(range?: ListRange): Promise<[index: number, value: V][]>;
+  /** Returns the values of the last n rows, oldest first. */
+  last(n: number): Promise<V[]>;
+  /** Returns the number of rows, which after `trim` is less than the next index. */
+  length(): Promise<number>;
+}
+
+/** A list in a method. Its values and writes are like those of a RowMap. */
+export interface RowList<V = any> extends ReadonlyRowList<V> {
+  /** Appends a row, and returns its index. */
+  push(value: V): Promise<number>;
+  /** Deletes all but the last `keep` rows. */
+  trim(keep: number): Promise<void>;
+  /** Deletes all rows. The next gets the index 0. */
+  clear(): Promise<void>;
+}
+
 /** One call to a query, which reads the last committed state. It fails if it changes that state. */
 export interface QueryContext<S> {
   readonly state: S;
@@ -29,6 +85,10 @@ export interface QueryContext<S> {
    * entity. Await it before you act on the outside world.
    */
   committed(): Promise<number>;
+  /** Returns one of the entity's maps. Its rows are read on demand. */
+  map<V = any>(name: string): ReadonlyRowMap<V>;
+  /** Returns one of the entity's lists. Its rows are read on demand. */
+  list<V = any>(name: string): ReadonlyRowList<V>;
   /** Calls a query, such as "stock.Level". It throws a CallError if the query fails. */
   query<N extends string>(method: TargetName<N, "queries">, key: string, ...args: Arguments<Target<N>, never>): Promise<ReplyOf<Target<N>>>;
 }
@@ -41,10 +101,12 @@ export interface Context<S, K extends string = any, Own extends string = any> ex
   /** Change it in place, or assign to it. */
   state: S;
   /**
-   * A value that you derive from the state and keep in step with it. It is never stored, and can be undefined at the
+   * A value that you derive from the state or the rows and keep in step with them. It is never stored, and can be undefined at the
    * start of any call. Keep no objects of the state in it: each call decodes its own.
    */
   cache: any;
+  map<V = any>(name: string): RowMap<V>;
+  list<V = any>(name: string): RowList<V>;
   /** Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that name. */
   setTimer<N extends Own & string>(name: string, method: N, options: Schedule & TimerRequest<K, N>): void;
   cancelTimer(name: string): void;
@@ -54,7 +116,7 @@ export interface Context<S, K extends string = any, Own extends string = any> ex
   publish(event: unknown): void;
   /** Sends a transient event to the entity's subscribers at once. Await it to keep pace with the node. */
   emit(event: unknown): Promise<void>;
-  /** Deletes the state and all timers. Afterwards, this call can neither change the state nor set a timer. */
+  /** Deletes the state, the collections and all timers. Afterwards, this call can write none of them. */
   delete(): void;
   /** Sends a provisional part of the reply at once. Await it to keep pace with the caller. */
   chunk(value: unknown): Promise<void>;

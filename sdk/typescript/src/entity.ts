@@ -1,21 +1,33 @@
 import type { Context, Duration, QueryContext } from "./context.js";
 import { parse, stringify } from "./json.js";
 import type { OutputOf, Schema } from "./schema.js";
-import type { Signatures } from "./types.js";
+import type { IndexValues, Signatures } from "./types.js";
 
+const maxIndexes = 8;
+
+/** What an entity can be found by. */
+export type IndexValue = string | number;
+
+type IndexFunction<S> = (state: S) => IndexValue | null | undefined;
+type Indexes<S> = Record<string, IndexFunction<S> | { version?: number; value: IndexFunction<S> }>;
 type Handlers<Ctx, Names extends string, R> = { [N in Names]: (ctx: Ctx, request: N extends keyof R ? OutputOf<R[N]> : any) => unknown };
 
 /**
  * The state, handlers and options of a kind. The names of the methods M and the queries Q are the separate parameters
  * MN and QN, because the compiler needs them for the handlers' arguments, before it can infer M and Q.
  */
-export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN extends string = string, QN extends string = string> {
+export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN extends string = string, QN extends string = string, I = {}> {
   /** The state of a new entity. Each entity gets a copy. */
   state: S;
   /** Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. */
   methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R>;
   /** Handlers that read an entity, concurrently and without waiting for its methods. */
   queries?: Q & Handlers<QueryContext<S>, QN, R>;
+  /**
+   * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When you change a
+   * function, raise its `version`, which starts at 1.
+   */
+  indexes?: I & Indexes<NoInfer<S>>;
   /** Standard Schemas by method or query. The handler receives the output, and an invalid request fails with status 400. */
   requests?: R & NoInfer<{ [N in keyof R]: N extends MN | QN ? Schema : never }>;
   /** Time limits by method or query. The default is 5 s. */
@@ -27,11 +39,11 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
   retries?: NoInfer<{ [N in MN]?: { attempts?: number; backoff?: Duration } }>;
   /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
   storage?: "durable" | "memory";
-  /** Deletes an entity that has neither changed its state nor published an event for this long. */
+  /** Deletes an entity that has neither changed its state or rows nor published an event for this long. */
   expire?: Duration;
   /** The version of the state's shape. The default is 1. */
   schema?: number;
-  /** Converts a state of an older schema. It runs on each call until one changes the state. */
+  /** Converts a state of an older schema. It runs on each call until one changes the state or a row. */
   migrate?: (state: any, schema: number) => NoInfer<S>;
 }
 
@@ -45,8 +57,15 @@ export interface Handler {
   readonly backoff?: string;
 }
 
+/** A validated index. */
+export interface Index {
+  readonly name: string;
+  readonly version: number;
+  readonly value: (state: any) => unknown;
+}
+
 /** A validated kind of entity. It holds no per-key state. */
-export interface Entity<K extends string = string, S = any, M = any, Q = any> {
+export interface Entity<K extends string = string, S = any, M = any, Q = any, I = any> {
   readonly kind: K;
   readonly state: S;
   readonly storage: "durable" | "memory";
@@ -54,28 +73,42 @@ export interface Entity<K extends string = string, S = any, M = any, Q = any> {
   readonly schema: number;
   readonly migrate?: (state: any, schema: number) => S;
   readonly handlers: ReadonlyMap<string, Handler>;
+  readonly indexes: readonly Index[];
   /** Exists only for the compiler. */
-  readonly types?: { methods: M; queries: Q };
+  readonly types?: { methods: M; queries: Q; indexes: I };
 }
 
 /** Defines a kind of entity. Pass the result to `serve`. */
-export function entity<K extends string, S, M, Q = {}, R = {}, MN extends string = never, QN extends string = never>(
+export function entity<K extends string, S, M, Q = {}, R = {}, MN extends string = never, QN extends string = never, I = {}>(
   kind: K,
-  definition: Definition<S, M, Q, R, K, MN, QN>,
-): Entity<K, S, Signatures<M, R>, Signatures<Q, R>> {
+  definition: Definition<S, M, Q, R, K, MN, QN, I>,
+): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
   const { state, storage = "durable", expire, schema = 1, migrate } = definition;
   if (storage !== "durable" && storage !== "memory") throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   if (!Number.isInteger(schema) || schema < 1) throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
   if (schema > 1 && !migrate) throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
-  return { kind, state: parse(stringify(state, "state")), storage, expire: duration(expire), schema, migrate, handlers: handlersOf(kind, definition) };
+  const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) => indexOf(`${kind}: indexes.${name}`, name, index));
+  if (indexes.length > maxIndexes) throw new RangeError(`${kind}: ${indexes.length} indexes; want at most ${maxIndexes}`);
+  if (indexes.length > 0 && storage === "memory") throw new TypeError(`${kind}: an in-memory kind cannot have indexes; make it durable`);
+  return { kind, state: parse(stringify(state, "state")), storage, expire: duration(expire), schema, migrate, indexes, handlers: handlersOf(kind, definition) };
+}
+
+function indexOf(where: string, name: string, index: any): Index {
+  const { version = 1, value, ...unknown } = typeof index === "function" ? { value: index } : { ...index };
+  if (typeof value !== "function") throw new TypeError(`${where}: want a function of the state, or { version, value }`);
+  rejectOptions(where, unknown);
+  if (!/^[\w-]{1,48}$/.test(name)) throw new TypeError(`${where}: want a name of 1 to 48 letters, digits, _ and -`);
+  if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32) throw new RangeError(`${where}: version ${version}: want a 32-bit integer from 1`);
+  return { name, version, value };
 }
 
 function handlersOf(kind: string, definition: Record<string, any>): Map<string, Handler> {
-  const { state, storage, expire, schema, migrate, methods = {}, queries = {}, requests = {}, timeouts = {}, retries = {}, ...unknown } = definition;
+  const { state, storage, expire, schema, migrate, indexes, methods = {}, queries = {}, requests = {}, timeouts = {}, retries = {}, ...unknown } = definition;
   rejectOptions(kind, unknown);
   const handlers = new Map<string, Handler>();
   for (const group of [methods, queries]) {
     for (const name of Object.keys(group)) {
+      if (name === "IndexState") throw new TypeError(`${kind}: the name ${name} is reserved`);
       if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
       if (name in requests && !requests[name]?.["~standard"]) throw new TypeError(`${kind}: requests.${name}: want a Standard Schema`);
       const { attempts, backoff, ...misspelled } = retries[name] ?? {};

@@ -27,7 +27,7 @@ export class JsonError extends TypeError {
   override name = "JsonError";
 }
 
-/** A handler has tried an effect that would be discarded or could not be delivered. */
+/** A handler has tried an effect that is invalid, would be discarded or could not be delivered. */
 export class EffectError extends Error {
   override name = "EffectError";
 }

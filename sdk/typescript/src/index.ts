@@ -1,11 +1,12 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
 export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
-export type { Caller, Context, Duration, QueryContext, Schedule } from "./context.js";
-export { entity, type Definition, type Entity } from "./entity.js";
+export type { Caller, Context, Duration, ListRange, MapRange, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
+export { entity, type Definition, type Entity, type IndexValue } from "./entity.js";
 export { CallError, EffectError, EntityError, JsonError, type Outcome } from "./errors.js";
+export type { Filter, Page } from "./find.js";
 export { parse, stringify } from "./json.js";
 export type { Schema } from "./schema.js";
-export type { Signatures } from "./types.js";
+export type { IndexValues, Signatures } from "./types.js";
 
 /**
  * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`

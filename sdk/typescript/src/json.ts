@@ -88,6 +88,12 @@ function encodeExactly(value: unknown): string {
   return text.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
 }
 
+/** Reports whether a value is a string of valid Unicode without NUL, which has at most `limit` bytes in UTF-8. */
+export function isText(value: unknown, limit: number): boolean {
+  if (typeof value !== "string" || value.includes("\0") || loneSurrogate.test(value)) return false;
+  return value.length * 3 <= limit || new TextEncoder().encode(value).length <= limit;
+}
+
 /** Formats one step of a path, such as `.items` or `[2]`. */
 export function pathSegment(key: string | number): string {
   return /^[A-Za-z_]\w*$/.test(`${key}`) ? `.${key}` : `[${JSON.stringify(key)}]`;

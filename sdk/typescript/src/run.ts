@@ -1,7 +1,9 @@
-import type { App, Route } from "./app.js";
+import { indexState, type App, type Route } from "./app.js";
+import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import type { Caller, Context, Duration } from "./context.js";
 import { duration, rejectOptions } from "./entity.js";
 import { EffectError, isError } from "./errors.js";
+import { encodeIndexes } from "./indexes.js";
 import { stringify } from "./json.js";
 import { validate } from "./schema.js";
 import { containersOf, isFrozenError, loadState, readOnly } from "./state.js";
@@ -26,8 +28,8 @@ export interface Host {
   /** Decodes the call's state again. */
   stored(): unknown;
   /** Resolves once there is room for the value. It throws if too many are waiting, and never rejects. */
-  push(type: "chunk" | "emit", value: string): Promise<void>;
-  ask(type: "committed" | "query", value: string): Promise<any>;
+  push(type: "chunk" | "emit" | "rows", value: string): Promise<void>;
+  ask(type: "committed" | "query" | "rows", value: string): Promise<any>;
   late(error: Error): void;
 }
 
@@ -58,6 +60,7 @@ export class Run implements Context<unknown> {
   #timers?: Map<string, string | null>; // null cancels the timer
   #messages?: string[];
   #events?: string[];
+  #wroteRows = false;
   #deleted = false;
   #returned = false;
   #canceled = false;
@@ -131,6 +134,14 @@ export class Run implements Context<unknown> {
     return reply;
   }
 
+  map(name: string) {
+    return new MapHandle(name, this.#requestRows.bind(this));
+  }
+
+  list(name: string) {
+    return new ListHandle(name, this.#requestRows.bind(this));
+  }
+
   setTimer(name: string, method: string, options: Record<string, any>) {
     this.#checkStored("ctx.setTimer");
     const { after, every, at, cron, zone, request, ...unknown } = options;
@@ -184,8 +195,9 @@ export class Run implements Context<unknown> {
 
   /** Validates the request and runs the handler, whose errors it throws. It awaits only promises, since most handlers need none. */
   async execute(): Promise<Result> {
-    const { handler } = this.#route;
+    const { entity, handler } = this.#route;
     try {
+      if (handler === indexState) return { text: `{${encodeIndexes(entity.indexes, this.#state)}}` };
       let request = handler.request ? validate(handler.request, this.#call.request) : this.#call.request;
       if (request instanceof Promise) request = await request;
       this.#checkRunning("the handler");
@@ -222,6 +234,14 @@ export class Run implements Context<unknown> {
     return true;
   }
 
+  #requestRows(where: string, op: string, request: string): Promise<any> {
+    this.#checkRunning(where);
+    if (!isWrite(op)) return this.#host.ask("rows", request);
+    this.#checkStored(where);
+    this.#wroteRows = true;
+    return op === "push" ? this.#host.ask("rows", request) : this.#host.push("rows", request); // only push has a reply to wait for
+  }
+
   /** Sends a generator's values as chunks, and returns its result. */
   async #drain(generator: AsyncGenerator<unknown, unknown>): Promise<unknown> {
     try {
@@ -240,9 +260,11 @@ export class Run implements Context<unknown> {
     const members = reply === undefined ? [] : [`"reply":${stringify(reply, "reply")}`];
     const state = stringify(this.#state, "state");
     const changed = this.#differs(state);
-    if (changed) {
+    if (changed || this.#needsState()) {
+      const { schema, indexes } = this.#route.entity;
       this.#checkStored("a change of ctx.state");
-      members.push(`"state":${state},"schema":${this.#route.entity.schema}`);
+      members.push(`"state":${state},"schema":${schema}`);
+      if (indexes.length > 0) members.push(encodeIndexes(indexes, this.#state));
     }
     if (this.#messages) members.push(`"send":[${this.#messages.join()}]`);
     if (this.#events) members.push(`"publish":[${this.#events.join()}]`);
@@ -252,7 +274,16 @@ export class Run implements Context<unknown> {
       const canceled = [...this.#timers].filter(([, timer]) => !timer).map(([name]) => name);
       members.push(`"timers":[${[...this.#timers.values()].filter(Boolean).join()}],"cancel_timers":${stringify(canceled, "cancel_timers")}`);
     }
-    return { text: `{${members.join()}}`, cache: !this.#deleted && (this.#usedCache || !changed) ? this.#cache : undefined };
+    const outdated = this.#deleted || ((changed || this.#wroteRows) && !this.#usedCache);
+    return { text: `{${members.join()}}`, cache: outdated ? undefined : this.#cache };
+  }
+
+  /** Reports whether to store an unchanged initial or migrated state: rows need the current schema, and a new entity its index values. */
+  #needsState(): boolean {
+    if (this.#baseline === undefined || this.#deleted) return false;
+    if (this.#wroteRows) return true;
+    if (this.#call.schema !== 0 || this.#route.entity.indexes.length === 0) return false;
+    return this.#events !== undefined || [...(this.#timers?.values() ?? [])].some(Boolean);
   }
 
   #differs(state: string): boolean {

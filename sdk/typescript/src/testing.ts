@@ -1,10 +1,14 @@
 import { App } from "./app.js";
-import type { Caller } from "./context.js";
+import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
+import type { Caller, RowList, RowMap } from "./context.js";
 import type { Entity } from "./entity.js";
 import { CallError, isError } from "./errors.js";
+import { parametersOf, type Filter, type Page } from "./find.js";
+import { indexValue } from "./indexes.js";
 import { parse, randomToken, stringify } from "./json.js";
 import { Run, type Host } from "./run.js";
 import { loadState } from "./state.js";
+import { compare, Table } from "./table.js";
 import type { ReplyOf, RequestOf } from "./types.js";
 
 /** A pending timer, as the node receives it. */
@@ -35,7 +39,7 @@ export interface HarnessOptions {
  * One entity without a node, for unit tests. Values make the same JSON round trip as in
  * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Await each method before the next.
  */
-export class Harness<S, M, Q = {}> {
+export class Harness<S, M, Q = {}, I = any> {
   /** The pending timers by name. */
   readonly timers = new Map<string, Timer>();
   /** The messages of all calls. They are not delivered. */
@@ -53,10 +57,11 @@ export class Harness<S, M, Q = {}> {
   #options: HarnessOptions;
   #key: string;
   #stored?: { text: string; schema: number };
+  #rows = new Table();
   #version = 0;
 
   /** Starts with a new entity, or with `state`. */
-  constructor(entity: Entity<string, S, M, Q>, options: HarnessOptions = {}) {
+  constructor(entity: Entity<string, S, M, Q, I>, options: HarnessOptions = {}) {
     this.#app = new App(entity);
     this.#options = options;
     this.#entity = entity;
@@ -75,24 +80,54 @@ export class Harness<S, M, Q = {}> {
     return loadState(this.#entity, this.#load()) as S;
   }
 
+  /** Returns a map, whose rows you can check or prepare between calls. */
+  map<V = any>(name: string): RowMap<V> {
+    return new MapHandle(name, this.#channel);
+  }
+
+  /** Returns a list, whose rows you can check or prepare between calls. */
+  list<V = any>(name: string): RowList<V> {
+    return new ListHandle(name, this.#channel);
+  }
+
+  /** Answers like `client.find` if this were the kind's only entity. */
+  async find<Name extends keyof I & string>(name: Name, filter: Filter<I[Name]> = {}): Promise<Page<I[Name]>> {
+    const { equals, prefix = "", from, to, type, key_prefix = "" } = parametersOf(filter);
+    const index = this.#entity.indexes.find((index) => index.name === name);
+    if (!index) throw new CallError(`${this.#entity.kind} has no index "${name}"`, "answered", { status: 400, code: "InvalidArgument" });
+    const value = this.exists && this.#key.startsWith(key_prefix) ? indexValue(index, this.state) : null;
+    const matches =
+      value !== null &&
+      typeof value === (type ?? typeof value) &&
+      value === (equals ?? value) &&
+      `${value}`.startsWith(prefix) &&
+      (from === undefined || compare(value, from) >= 0) &&
+      (to === undefined || compare(value, to) < 0);
+    return { entities: matches ? [{ key: this.#key, value: value as I[Name] }] : [], next: "", incomplete: false };
+  }
+
   /** Runs a method or a query and returns its reply, or throws its error. */
   async call<Name extends keyof (M & Q) & string>(method: Name, request?: RequestOf<(M & Q)[Name]>): Promise<ReplyOf<(M & Q)[Name]>> {
     const route = this.#app.route(`${this.#entity.kind}.${method}`);
     const { caller, metadata } = this.#options;
     const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request: copy(request, "request"), ...this.#load() };
-    if (route.handler.query) return parse((await new Run(this.#app, route, call, this.#host()).execute()).text).reply;
-    const run = new Run(this.#app, route, call, this.#host(), this.cache);
+    const rows = new Table(this.#rows);
+    if (route.handler.query) return parse((await new Run(this.#app, route, call, this.#host(rows)).execute()).text).reply;
+    const run = new Run(this.#app, route, call, this.#host(rows), this.cache);
     this.chunks = [];
     this.cache = undefined;
-    const { text, cache } = await run.execute();
+    const { text, cache } = await run.execute().finally(() => {
+      if (rows.failure) throw rows.failure;
+    });
     const done = parse(text);
     this.cache = cache;
+    this.#rows = done.delete ? new Table() : rows;
     if (done.delete) {
       this.#stored = undefined;
       this.#version = 0;
       this.timers.clear();
-    } else if ("state" in done) {
-      this.#stored = { text: stringify(done.state), schema: done.schema };
+    } else if ("state" in done || rows.changed) {
+      if ("state" in done) this.#stored = { text: stringify(done.state), schema: done.schema };
       this.#version++;
     }
     for (const name of done.cancel_timers ?? []) this.timers.delete(name);
@@ -111,14 +146,29 @@ export class Harness<S, M, Q = {}> {
     return reply;
   }
 
-  #host(): Host {
+  /** Commits each of the test's own operations by itself. */
+  #channel: RowChannel = (_where, _op, request) => {
+    const rows = new Table(this.#rows);
+    const reply = rows.serve(request);
+    if (rows.changed && !rows.failure) {
+      this.#rows = rows;
+      this.#stored ??= { text: stringify(this.#entity.state), schema: this.#entity.schema };
+      this.#version++;
+    }
+    return reply;
+  };
+
+  #host(rows: Table): Host {
     const stored = this.#stored?.text ?? "null";
     const version = this.#entity.storage === "memory" ? 0 : this.#version;
     return {
       isStored: (state) => state === stored,
       stored: () => parse(stored),
-      push: async (type, value) => void (type === "chunk" ? this.chunks : this.emitted).push(parse(value)),
-      ask: async (type, value) => (type === "committed" ? version : this.#query(parse(value))),
+      push: async (type, value) => {
+        if (type === "rows") await rows.serve(value).catch(() => {}); // it becomes rows.failure
+        else (type === "chunk" ? this.chunks : this.emitted).push(parse(value));
+      },
+      ask: async (type, value) => (type === "rows" ? rows.serve(value) : type === "query" ? this.#query(parse(value)) : version),
       late() {}, // the error itself fails the test
     };
   }

@@ -1,5 +1,5 @@
 // Derives the types of calls from the definitions of entities.
-import type { Entity } from "./entity.js";
+import type { Entity, IndexValue } from "./entity.js";
 import type { Kinds } from "./index.js";
 import type { InputOf } from "./schema.js";
 
@@ -13,6 +13,13 @@ export type Signatures<H, R> = {
     ? (request: N extends keyof R ? InputOf<R[N]> : Args extends [] ? unknown : Args[0]) => Reply
     : never;
 };
+
+/** The types of the values of the indexes I, by name. */
+export type IndexValues<I> = { [N in keyof I]: I[N] extends ((state: any) => infer V) | { value: (state: any) => infer V } ? NonNullable<V> : never };
+
+/** The IndexValues of the kind K among the entities E. */
+export type IndexesOf<E, K> =
+  E extends Entity<infer Kind, any, any, any, infer I> ? (K extends Kind ? (IsAny<I> extends true ? Record<string, IndexValue> : I) : never) : never;
 
 type NamesIn<E, G extends Group> = E extends Entity<any, any, infer M, infer Q> ? (G extends "methods" ? keyof M : keyof Q) & string : never;
 type Member<E, N> = E extends Entity<any, any, infer M, infer Q> ? (IsAny<M> extends true ? AnyHandler : (M & Q)[N & keyof (M & Q)]) : never;

@@ -18,6 +18,8 @@ const stored: ((ctx: Ctx) => unknown)[] = [
   (ctx) => ctx.state.items.push(1),
   (ctx) => (ctx.state = { items: [1] }),
   (ctx) => ctx.setTimer("t", "Method", { after: 1 }),
+  (ctx) => ctx.map("m").set("k", 1),
+  (ctx) => ctx.list("l").push(1),
 ];
 const effects = stored.concat(
   (ctx) => ctx.cancelTimer("t"),
@@ -95,6 +97,9 @@ test("the cache survives a successful run that used it or left the state unchang
   assert.equal(await after(() => {}), 1);
   assert.equal(await after((ctx) => ctx.state.items.push(ctx.cache)), 1);
   assert.equal(await after((ctx) => ctx.state.items.push(1)), undefined);
+  assert.equal(await after((ctx) => ctx.list("l").length()), 1);
+  assert.equal(await after((ctx) => ctx.list("l").push(ctx.cache)), 1);
+  assert.equal(await after((ctx) => ctx.list("l").push(1)), undefined);
   assert.equal(await after((ctx) => ctx.delete()), undefined);
   assert.equal(await after(() => Promise.reject()), undefined);
 });
