@@ -1,17 +1,19 @@
 # shellcheck shell=bash
 # The steps that check the examples, the site and the tutorials.
 
-# Builds the shop as its README does, but in a copy, so that the checkout stays clean.
+# Builds the apps as their READMEs do, but in a copy, so that the checkout stays clean.
 run_examples() {
   local dir=$work/example-apps python=/usr/bin/python3
   require 'curl nodejs npm' has curl node npm
   require mypy "$python" -c 'import mypy'
   export PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
-  tar --exclude node_modules --exclude dist -cf - sdk/typescript examples/shop | tar -C "$dir" -xf -
+  tar --exclude node_modules --exclude dist -cf - sdk/typescript examples/{shop,yjs} | tar -C "$dir" -xf -
   npm --prefix "$dir/examples/shop" run build
+  npm --prefix "$dir/examples/yjs" run prestart
+  cp internal/checks/proctest/testdata/typist.mjs "$dir/examples/yjs"
   MYPYPATH=sdk/python "$python" -m mypy --strict --cache-dir "$bin/mypy-cache-examples" examples/agent-sessions/*.py
-  PROCTEST_SHOP=$dir/examples/shop proctest examples 10m '^TestExample'
+  PROCTEST_SHOP=$dir/examples/shop PROCTEST_YJS=$dir/examples/yjs proctest examples 10m '^TestExample'
 }
 
 # expect_output TEXT COMMAND...: runs the command, which must succeed and print TEXT.
