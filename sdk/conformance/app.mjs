@@ -107,7 +107,7 @@ const probe = entity("probe", {
 function argument(value) {
   if (value?.bytes) return Uint8Array.from(value.bytes);
   if (value?.invalid) return invalid[value.invalid];
-  return value?.repeat ? value.repeat.repeat(value.times) : value;
+  return value?.times ? value.repeat.repeat(value.times) : value;
 }
 
 function printable(value) {
