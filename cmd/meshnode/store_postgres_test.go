@@ -19,13 +19,14 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// backUpMemory writes a backup of n entities with one result each. The first state exceeds MaxBody.
+// backUpMemory writes a backup of n entities with one row, index entry and result each. The first state exceeds MaxBody.
 func backUpMemory(t *testing.T, file string, n int) {
 	txns := make([]store.Txn, n)
 	for i := range txns {
 		key := fmt.Sprint(i)
 		txns[i].Changes = []store.Change{{
 			Entity: store.EntityID{Kind: "kind", Key: key}, Op: store.Put, Schema: 2, State: []byte(key),
+			Meta: []byte(key), Indexes: []store.IndexEntry{{Index: "index", Value: key}}, Rows: []store.Row{{Key: "row", Value: []byte(key)}},
 			Results: []store.Result{{Call: "call", Value: []byte(key), Expires: time.Now().Add(time.Hour)}},
 		}}
 	}
@@ -37,14 +38,16 @@ func backUpMemory(t *testing.T, file string, n int) {
 	}
 }
 
-// readBackup returns the contents of a backup's entities and results, and the entities' versions.
+// readBackup returns the contents of a backup's entities, rows and results, and the entities' versions.
 func readBackup(t *testing.T, file string) (contents map[store.Read]string, versions map[string]store.Version) {
 	contents, versions = map[store.Read]string{}, map[string]store.Version{}
 	data, err := os.ReadFile(file)
 	if err == nil {
 		_, err = backup.Read(bytes.NewReader(data), func(item store.Item) error {
 			if r := item.Record; r != nil {
-				contents[store.Read{Entity: item.Entity}], versions[item.Entity.Key] = fmt.Sprintf("%d %s", r.Schema, r.State), r.Version
+				contents[store.Read{Entity: item.Entity}], versions[item.Entity.Key] = fmt.Sprintf("%d %s %s %q", r.Schema, r.State, r.Meta, r.Indexes), r.Version
+			} else if r := item.Row; r != nil {
+				contents[store.Read{Type: store.ReadRows, Entity: item.Entity, ID: r.Key}] = string(r.Value)
 			} else if r := item.Result; r != nil {
 				contents[store.Read{Type: store.ReadResult, Entity: item.Entity, ID: r.Call}] = fmt.Sprint(r.Value, r.Expires)
 			}
@@ -71,7 +74,7 @@ func TestMigrateToPostgresAndBack(t *testing.T) {
 	database("store init --nodes 3", 0, "clocks")
 	_, last := startSingle(t, t.TempDir())
 	for i, expect := range []expectFunc{first, database, last} {
-		if expect("store restore "+file, 0, "2,500 entities, 2,500 call results"); i == 0 {
+		if expect("store restore "+file, 0, "2,500 entities, 2,500 rows, 2,500 call results"); i == 0 {
 			fillStore(expect)
 		}
 		wantFilled(expect)

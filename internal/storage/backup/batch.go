@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -12,9 +13,8 @@ import (
 
 const (
 	batchItems, batchBytes = 1000, 1 << 20
-	largeState             = 16 << 10 // bytes; see restorer.large
-	// maxRounds limits the attempts to restore a batch, which only a late write can make conflict.
-	maxRounds = 5
+	// maxRounds limits the attempts to restore a batch. An entity takes up to five, and a late write adds a conflict.
+	maxRounds = 10
 	// expiryMargin is the minimum remaining lifetime of a result to be restored, because one that
 	// expires before the commit makes it conflict. Restore waits for the skipped ones to expire.
 	expiryMargin = 500 * time.Millisecond
@@ -22,15 +22,8 @@ const (
 
 // add appends item to the batch. It first flushes a batch that is full or of another type.
 func (re *restorer) add(ctx context.Context, item store.Item) (err error) {
-	size := len(item.Entity.Key)
-	switch m := item.Message; {
-	case item.Record != nil:
-		size += len(item.Record.State)
-	case item.Result != nil:
-		size += len(item.Result.Value)
-	default:
-		size += len(m.Body) + len(m.Header) + len(m.Reply) + len(m.Error)
-	}
+	re.encoded = appendItem(re.encoded[:0], &item)
+	size := len(re.encoded)
 	if n := len(re.batch); n == batchItems || re.size+size > batchBytes || n > 0 && tagOf(&re.batch[0]) != tagOf(&item) {
 		err = re.flush(ctx)
 	}
@@ -45,105 +38,139 @@ func (re *restorer) flush(ctx context.Context) error {
 		return nil
 	}
 	restore := re.restoreMessages
-	if batch[0].Record != nil {
+	switch tagOf(&batch[0]) {
+	case tagEntity:
 		restore = re.restoreEntities
-	} else if batch[0].Result != nil {
+	case tagRow:
+		restore = re.restoreRows
+	case tagResult:
 		restore = re.restoreResults
 	}
 	for range maxRounds {
-		outcomes, err := restore(ctx, batch)
-		if err != nil {
+		if done, err := restore(ctx, batch); done || err != nil {
 			return err
-		}
-		if !slices.ContainsFunc(outcomes, func(o store.Outcome) bool { return o.Err != nil }) {
-			return nil
 		}
 	}
 	return errors.New("the restore keeps conflicting with other writes")
 }
 
-func (re *restorer) restoreEntities(ctx context.Context, items []store.Item) ([]store.Outcome, error) {
+func (re *restorer) restoreEntities(ctx context.Context, items []store.Item) (done bool, err error) {
 	reads := make([]store.Read, len(items))
 	for i, item := range items {
 		reads[i].Entity = item.Entity
 	}
 	values, err := re.load(ctx, reads)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
-	txns := make([]store.Txn, len(items))
+	var txn store.Txn
+	complete, deleted := true, 0
 	for i, item := range items {
-		old, r := values[i].Record, item.Record
-		change := store.Change{Entity: r.Entity, Version: old.Version}
-		if old.Version == 0 || old.Schema != r.Schema || !bytes.Equal(old.State, r.State) {
-			change.Op, change.Schema, change.State = store.Put, r.Schema, r.State
-		}
-		txns[i].Changes = []store.Change{change}
-	}
-	outcomes, err := re.commit(ctx, txns)
-	for i, o := range outcomes {
-		change := txns[i].Changes[0]
-		if o.Err == nil && change.Op == store.Put && change.Version != 0 {
-			re.report.Overwritten++
-		}
-		if len(items[i].Record.State) > largeState {
-			re.large[change.Entity] = o.Version
+		change, last := nextChange(&values[i].Record, item.Record)
+		txn.Changes, complete = append(txn.Changes, change), complete && last
+		if change.Op == store.Delete {
+			deleted++
 		}
 	}
-	return outcomes, err
+	if done, err = re.apply(ctx, re.fenced(txn)); done {
+		re.report.Overwritten += deleted
+	}
+	return done && complete, err
 }
 
-// restoreResults uses one transaction per entity, because PostgreSQL needs a round trip for each
-// additional transaction on the same entity.
-func (re *restorer) restoreResults(ctx context.Context, items []store.Item) ([]store.Outcome, error) {
-	reads := make([]store.Read, len(items))
-	changes := make(map[store.EntityID]*store.Change)
-	for i, item := range items {
-		reads[i] = store.Read{Type: store.ReadResult, Entity: item.Entity, ID: item.Result.Call}
-		if changes[item.Entity] == nil {
-			changes[item.Entity] = &store.Change{Entity: item.Entity, Version: re.large[item.Entity]}
-			if re.large[item.Entity] == 0 {
-				reads = append(reads, store.Read{Entity: item.Entity})
-			}
+// nextChange returns the next step from a stored record to that of the backup, and whether it is the last one.
+func nextChange(stored, want *store.Record) (c store.Change, last bool) {
+	c = store.Change{Entity: want.Entity, Version: stored.Version}
+	switch sameMeta := bytes.Equal(stored.Meta, want.Meta); {
+	case stored.Version == 0:
+		c.Op, c.Schema, c.State, c.Meta, c.Indexes = store.Put, want.Schema, want.State, want.Meta, want.Indexes
+		// A Patch or a Reindex may have grown the record beyond what one transaction holds.
+		if last = (&store.Txn{Changes: []store.Change{c}}).Size() <= store.MaxTxnSize; !last {
+			c.Meta, c.Indexes = nil, nil
+		}
+	case stored.Schema != want.Schema || !bytes.Equal(stored.State, want.State) || !sameMeta && len(stored.Meta) > 0:
+		c.Op = store.Delete // a call has written it, and a Put would keep that call's rows
+	case !sameMeta:
+		c.Op, c.Meta = store.Patch, want.Meta
+	case !slices.Equal(stored.Indexes, want.Indexes):
+		c.Op, c.Indexes = store.Reindex, want.Indexes
+	default:
+		last = true
+	}
+	return c, last
+}
+
+// checks returns a Check of the current version of each entity of items, and each entity's place among them.
+func (re *restorer) checks(ctx context.Context, items []store.Item) ([]store.Change, map[store.EntityID]int, error) {
+	var reads []store.Read
+	place := make(map[store.EntityID]int)
+	for _, item := range items {
+		if _, ok := place[item.Entity]; !ok {
+			place[item.Entity] = len(reads)
+			reads = append(reads, store.Read{Type: store.ReadRows, Entity: item.Entity}) // without the state
 		}
 	}
 	values, err := re.load(ctx, reads)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	for i := len(items); i < len(reads); i++ {
-		changes[reads[i].Entity].Version = values[i].Record.Version
+	changes := make([]store.Change, len(reads))
+	for i := range changes {
+		changes[i] = store.Change{Entity: reads[i].Entity, Version: values[i].Record.Version}
+	}
+	return changes, place, nil
+}
+
+func (re *restorer) restoreRows(ctx context.Context, items []store.Item) (done bool, err error) {
+	changes, place, err := re.checks(ctx, items)
+	if err != nil {
+		return false, err
+	}
+	slices.SortFunc(items, func(a, b store.Item) int { return strings.Compare(a.Row.Key, b.Row.Key) })
+	for _, item := range items {
+		c := &changes[place[item.Entity]]
+		c.Op, c.Rows = store.Patch, append(c.Rows, *item.Row)
+	}
+	return re.apply(ctx, re.fenced(store.Txn{Changes: changes}))
+}
+
+// restoreResults uses one transaction per entity, so that a result that expires meanwhile does not fail the whole batch.
+func (re *restorer) restoreResults(ctx context.Context, items []store.Item) (done bool, err error) {
+	changes, place, err := re.checks(ctx, items)
+	if err != nil {
+		return false, err
+	}
+	reads := make([]store.Read, len(items))
+	for i, item := range items {
+		reads[i] = store.Read{Type: store.ReadResult, Entity: item.Entity, ID: item.Result.Call}
+	}
+	values, err := re.load(ctx, reads)
+	if err != nil {
+		return false, err
 	}
 	for i, item := range items {
-		if c := changes[item.Entity]; values[i].Result == nil && item.Result.Expires.Sub(values[i].Now) > expiryMargin {
+		if c := &changes[place[item.Entity]]; values[i].Result == nil && item.Result.Expires.Sub(values[i].Now) > expiryMargin {
 			c.Results = append(c.Results, *item.Result)
 		}
 	}
 	var txns []store.Txn
-	for _, item := range items {
-		if c := changes[item.Entity]; c != nil && len(c.Results) > 0 {
-			txns = append(txns, store.Txn{Changes: []store.Change{*c}})
-			delete(changes, item.Entity)
+	for _, c := range changes {
+		if len(c.Results) > 0 {
+			txns = append(txns, store.Txn{Changes: []store.Change{c}})
 		}
 	}
-	outcomes, err := re.commit(ctx, txns)
-	for i, o := range outcomes {
-		if o.Err != nil {
-			delete(re.large, txns[i].Changes[0].Entity)
-		}
-	}
-	return outcomes, err
+	return re.apply(ctx, txns...)
 }
 
 // restoreMessages sends the missing messages, and then gives them their status and progress.
-func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) ([]store.Outcome, error) {
+func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) (done bool, err error) {
 	reads := make([]store.Read, len(items))
 	for i, item := range items {
 		reads[i] = store.Read{Type: store.ReadMessage, Entity: item.Entity, ID: item.Message.ID}
 	}
 	values, err := re.load(ctx, reads)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
 	var send store.Txn // only a shared transaction keeps the order of the messages
 	for i, item := range items {
@@ -152,10 +179,10 @@ func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) ([]
 		}
 	}
 	if _, err := re.commit(ctx, []store.Txn{re.fenced(send)}); err != nil {
-		return nil, err
+		return false, err
 	}
 	if values, err = re.load(ctx, reads); err != nil { // also detects a conflict of send
-		return nil, err
+		return false, err
 	}
 	var txns []store.Txn
 	for i, item := range items {
@@ -171,15 +198,22 @@ func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) ([]
 		u := store.Update{Target: m.Target, ID: m.ID, Seq: stored.Seq, From: store.Pending, To: m.Status, Delay: max(until.Sub(now), 0), Progress: m.Progress}
 		txns = append(txns, re.fenced(store.Txn{Updates: []store.Update{u}}))
 	}
-	return re.commit(ctx, txns)
+	return re.apply(ctx, txns...)
 }
 
-// fenced adds a check of the marker to txn, so that a delayed commit cannot change or send a
-// message after its delivery has begun.
+// apply commits txns, and reports whether none has conflicted.
+func (re *restorer) apply(ctx context.Context, txns ...store.Txn) (bool, error) {
+	outcomes, err := re.commit(ctx, txns)
+	return err == nil && !slices.ContainsFunc(outcomes, func(o store.Outcome) bool { return o.Err != nil }), err
+}
+
+// fenced adds a check of the marker to txn, so that a delayed commit changes nothing once the nodes
+// use the store again.
 func (re *restorer) fenced(txn store.Txn) store.Txn {
-	txn.Changes = []store.Change{{Entity: marker(), Version: re.version}}
-	if txn.Size() > store.MaxTxnSize {
-		txn.Changes = nil // a single message of the maximum size goes unfenced
+	checked := txn
+	checked.Changes = append(slices.Clip(txn.Changes), store.Change{Entity: marker(), Version: re.version})
+	if checked.Size() > store.MaxTxnSize {
+		return txn // a single record of the maximum size goes unfenced
 	}
-	return txn
+	return checked
 }

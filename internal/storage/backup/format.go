@@ -1,9 +1,10 @@
 // Package backup writes the records of a store.Store to a file, and restores them into any other.
 //
-// A backup is the line "meshnode backup 1" and then a Zstandard stream. The stream holds the items
+// A backup is the line "meshnode backup 2" and then a Zstandard stream. The stream holds the items
 // in the order of Store.Export, each after its length as a uvarint; then a length of 0; and then
 // the SHA-256 of all the stream's bytes before it. fields defines the encoding of an item.
 // The first item names the store, and one may hold its storeclient.Clock. Neither is restored.
+// Format 1 is the same without rows, Meta and index entries.
 package backup
 
 import (
@@ -27,7 +28,7 @@ import (
 )
 
 const (
-	magic, version = "meshnode backup ", "1\n"
+	magic, version = "meshnode backup ", "2\n"
 	// maxItem limits an encoded item. A message's request and reply come from two transactions.
 	maxItem = 2*store.MaxTxnSize + 64<<10
 	window  = 4 << 20 // the Zstandard window size, in bytes
@@ -38,6 +39,7 @@ var ErrDamaged = errors.New("the backup is damaged or incomplete")
 
 type Summary struct {
 	Entities   int           `json:"entities"`
+	Rows       int           `json:"rows"`
 	Results    int           `json:"results"`
 	Messages   int           `json:"messages"`
 	MaxVersion store.Version `json:"max_version"`
@@ -148,7 +150,7 @@ func readHeader(r io.Reader) error {
 	switch found, ok := strings.CutPrefix(string(header[:n]), magic); {
 	case !ok || n < len(header):
 		return errors.New("not a meshnode backup")
-	case found != version:
+	case found != version && found != "1\n":
 		return fmt.Errorf("the backup has the format %q, which needs a newer meshnode", strings.TrimSpace(found))
 	}
 	return nil
@@ -208,6 +210,8 @@ func (d *decoder) next() (item store.Item, more bool, err error) {
 	case item.Record != nil:
 		d.summary.Entities++
 		d.summary.MaxVersion = max(d.summary.MaxVersion, item.Record.Version)
+	case item.Row != nil:
+		d.summary.Rows++
 	case item.Result != nil:
 		d.summary.Results++
 	default:

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -33,6 +34,13 @@ func (s fixed) Export(_ context.Context, yield func(store.Item) error) error {
 }
 
 func sample() []store.Item {
+	items := format1Sample()
+	r := items[0].Record
+	r.Meta, r.Indexes = []byte("meta"), []store.IndexEntry{{Index: "a"}, {Index: "b", Value: "\x00\xff"}}
+	return slices.Insert(items, 1, store.Item{Entity: r.Entity, Row: &store.Row{Key: "\x00\xff", Value: []byte("row")}})
+}
+
+func format1Sample() []store.Item {
 	id := store.EntityID{Kind: "cart", Key: "a\x00\xff"}
 	at := func(second int) time.Time { return time.Date(2030, 1, 1, 0, 0, second, 1000, time.UTC) }
 	return []store.Item{
@@ -63,22 +71,28 @@ func backupOf(t testing.TB, s store.Store) ([]byte, Summary) {
 	return file.Bytes(), summary
 }
 
-// The file in testdata must stay readable in all later releases.
-func TestReadsFormat1(t *testing.T) {
+// The files in testdata must stay readable in all later releases.
+func TestReadsAllFormats(t *testing.T) {
 	old, err := os.ReadFile("testdata/format1.backup")
 	must(t, err)
+	second, err := os.ReadFile("testdata/format2.backup")
+	must(t, err)
 	current, _ := backupOf(t, fixed{items: sample()})
-	for _, file := range [][]byte{old, current} {
+	for _, c := range []struct {
+		file  []byte
+		items []store.Item
+		rows  int
+	}{{old, format1Sample(), 0}, {second, sample(), 1}, {current, sample(), 1}} {
 		var got []store.Item
-		summary, err := Read(bytes.NewReader(file), func(item store.Item) error {
+		summary, err := Read(bytes.NewReader(c.file), func(item store.Item) error {
 			got = append(got, item)
 			return nil
 		})
 		must(t, err)
-		if !reflect.DeepEqual(got, sample()) {
+		if !reflect.DeepEqual(got, c.items) {
 			t.Errorf("got %+v", got)
 		}
-		if want := (Summary{1, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0}); summary != want || len(summary.Checksum) != 64 {
+		if want := (Summary{1, c.rows, 1, 2, 1 << 50, summary.Checksum, summary.Store, 0}); summary != want || len(summary.Checksum) != 64 {
 			t.Errorf("got %+v", summary)
 		}
 	}
@@ -125,7 +139,7 @@ func TestOtherErrorsAreNotDamage(t *testing.T) {
 	file, _ := backupOf(t, fixed{items: sample()})
 	for want, r := range map[string]io.Reader{
 		"not a meshnode backup":  strings.NewReader("some other file of some length"),
-		"needs a newer meshnode": strings.NewReader(magic + "2\n"),
+		"needs a newer meshnode": strings.NewReader(magic + "3\n"),
 		"cannot read":            io.MultiReader(bytes.NewReader(file[:50]), iotest.ErrReader(errors.New("cannot read"))),
 	} {
 		if _, err := Verify(r); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), want) {

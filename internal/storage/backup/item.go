@@ -13,6 +13,7 @@ const (
 	tagEntity byte = iota + 1
 	tagResult
 	tagMessage
+	tagRow
 )
 
 // fields encodes or decodes the fields of an item, in the order of the format. Numbers are
@@ -24,6 +25,13 @@ func fields(c *codec, item *store.Item) {
 		number(c, &r.Version)
 		number(c, &r.Schema)
 		text(c, &r.State)
+		if len(c.data) > 0 { // in format 1, the item ends here
+			text(c, &r.Meta)
+			c.indexes(&r.Indexes)
+		}
+	case item.Row != nil:
+		text(c, &item.Row.Key)
+		text(c, &item.Row.Value)
 	case item.Result != nil:
 		text(c, &item.Result.Call)
 		text(c, &item.Result.Value)
@@ -43,6 +51,8 @@ func tagOf(item *store.Item) byte {
 	switch {
 	case item.Record != nil:
 		return tagEntity
+	case item.Row != nil:
+		return tagRow
 	case item.Result != nil:
 		return tagResult
 	}
@@ -60,6 +70,8 @@ func parseItem(data []byte) (item store.Item, err error) {
 	switch data[0] {
 	case tagEntity:
 		item.Record = new(store.Record)
+	case tagRow:
+		item.Row = new(store.Row)
 	case tagResult:
 		item.Result = new(store.Result)
 	case tagMessage:
@@ -108,6 +120,18 @@ func text[T string | []byte](c *codec, values ...*T) {
 		case n > 0:
 			*v, c.data = T(c.data[:n:n]), c.data[n:]
 		}
+	}
+}
+
+func (c *codec) indexes(entries *[]store.IndexEntry) {
+	n := uint64(len(*entries))
+	if number(c, &n); n > store.MaxIndexes {
+		c.failed = true
+	} else if c.decoding && n > 0 {
+		*entries = make([]store.IndexEntry, n)
+	}
+	for i := range *entries {
+		text(c, &(*entries)[i].Index, &(*entries)[i].Value)
 	}
 }
 

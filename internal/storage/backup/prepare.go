@@ -88,6 +88,8 @@ func (re *restorer) empty(ctx context.Context) (expired time.Time, err error) {
 			case !isData(&item):
 			case item.Record != nil:
 				txns = append(txns, store.Txn{Changes: []store.Change{{Entity: item.Entity, Version: item.Record.Version, Op: store.Delete}}})
+			case item.Row != nil:
+				return errBatch // its entity is in txns, and the next export has none of its rows
 			case item.Result != nil:
 				expired = latest(expired, item.Result.Expires)
 			case m.Status == store.Done:

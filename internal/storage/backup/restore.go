@@ -34,7 +34,7 @@ func errIncomplete() error {
 	return rpc.Errorf(rpc.FailedPrecondition, "the store holds an incomplete restore; finish it with the same file, or restore another with --force")
 }
 
-// restorer copies items into a store. It loads each batch and commits the missing items, so it can
+// restorer copies items into a store. Restoring a batch is idempotent, so it can
 // repeat any part of an earlier restore.
 //
 // Invariant: it writes records only while the marker (see storeclient.RestoreKind) holds the
@@ -48,11 +48,9 @@ type restorer struct {
 	shift    time.Duration // from the store time of the backup to that of the store
 	advanced bool          // it has moved store time forward
 
-	batch []store.Item // all of one type
-	size  int          // of batch, in bytes
-	// large holds the versions of the entities with a large state. Recording a result needs its
-	// entity's version, and a batch must not load many such states for that.
-	large map[store.EntityID]store.Version
+	batch   []store.Item // all of one type
+	size    int          // of batch, in bytes
+	encoded []byte       // the buffer in which add measures an item
 }
 
 // Restore copies the backup in r to s. want is the result of an earlier Read of the same backup. s
@@ -62,7 +60,7 @@ type restorer struct {
 // Entities get new, greater versions. Messages get a new Created, and their Attempts become 0.
 // Expired results and replies are skipped.
 func Restore(ctx context.Context, s store.Store, r io.Reader, want Summary, replace bool) (Report, error) {
-	re := &restorer{store: s, replace: replace, report: Report{Summary: want}, large: make(map[store.EntityID]store.Version)}
+	re := &restorer{store: s, replace: replace, report: Report{Summary: want}}
 	if err := re.begin(ctx); err != nil {
 		return Report{}, err
 	}

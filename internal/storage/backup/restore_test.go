@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -30,11 +32,22 @@ func put(key, state string, results ...store.Result) store.Txn {
 	return store.Txn{Changes: []store.Change{{Entity: id(key), Op: store.Put, Schema: 3, State: []byte(state), Results: results}}}
 }
 
-// populated returns a store with every type of record, and n ordered messages to one key.
+// withRows adds Meta, index entries and n rows to the result of put.
+func withRows(txn store.Txn, prefix string, n int) store.Txn {
+	c := &txn.Changes[0]
+	c.Meta, c.Indexes = []byte(prefix), []store.IndexEntry{{Index: "a", Value: prefix}, {Index: "b"}}
+	for i := range n {
+		c.Rows = append(c.Rows, store.Row{Key: fmt.Sprintf("%s%06d", prefix, i), Value: fmt.Append(nil, i)})
+	}
+	return txn
+}
+
+// populated returns a store with every type of record, n rows of one entity, and n ordered messages to one key.
 func populated(t *testing.T, n int) *store.Memory {
 	s, ctx, day := store.NewMemory(), t.Context(), time.Now().Add(24*time.Hour)
 	apply(t, s, put("small", "state", store.Result{Call: "1", Value: []byte("one"), Expires: day}, store.Result{Call: "2", Expires: day}))
-	apply(t, s, put("large", strings.Repeat("x", 2*largeState), store.Result{Call: "1", Expires: day}))
+	apply(t, s, withRows(put("many", "", store.Result{Call: "1", Expires: day}), "row", n))
+	apply(t, s, withRows(put("few", "state"), "row", 2))
 	apply(t, s, store.Txn{Changes: []store.Change{{Entity: id("deleted"), Results: []store.Result{{Call: "1", Expires: day}}}}})
 	message := func(name string) store.Message {
 		return store.Message{ID: name, Target: id("small"), Method: "M", Body: []byte(name), Header: []byte("header"), Ordered: true}
@@ -47,7 +60,7 @@ func populated(t *testing.T, n int) *store.Memory {
 		apply(t, s, store.Txn{Send: []store.Message{message(name)}})
 		values, err := s.Load(ctx, []store.Read{{Type: store.ReadMessage, ID: name}})
 		must(t, err)
-		u.ID, u.Seq, u.From = name, values[0].Message.Seq, store.Pending
+		u.Target, u.ID, u.Seq, u.From = id("small"), name, values[0].Message.Seq, store.Pending
 		apply(t, s, store.Txn{Updates: []store.Update{u}})
 	}
 	apply(t, s, store.Txn{Send: []store.Message{{ID: "timer", Target: id("small"), Method: "M", Timer: "name", Due: day}}})
@@ -61,12 +74,12 @@ func populated(t *testing.T, n int) *store.Memory {
 func contents(t *testing.T, s store.Store) (lines []string) {
 	must(t, s.Export(t.Context(), func(item store.Item) error {
 		if item.Record != nil {
-			item.Record.Version = 0
+			item.Record.Version, item.Record.State = 0, fmt.Append(nil, crc32.ChecksumIEEE(item.Record.State))
 		}
 		if m := item.Message; m != nil {
 			m.Seq, m.Created = 0, time.Time{}
 		}
-		lines = append(lines, fmt.Sprintf("%v %+v %+v %+v %v", item.Entity, item.Record, item.Result, item.Message, item.Expires))
+		lines = append(lines, fmt.Sprintf("%v %+v %+v %+v %+v %v", item.Entity, item.Record, item.Row, item.Result, item.Message, item.Expires))
 		return nil
 	}))
 	return lines
@@ -143,7 +156,8 @@ func TestRepeatOfForcedRestoreEmptiesTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source, target := populated(t, 5), store.NewMemory()
 		file, summary := backupOf(t, source)
-		apply(t, target, put("extra", "x"))
+		apply(t, target, withRows(put("extra", "x"), "row", 1))
+		apply(t, target, withRows(put("few", "state"), "row", 3))
 		afterMarker := &hooked{Store: target, before: func(n int) error { return map[int]error{2: store.ErrUnavailable}[n] }}
 		if _, err := Restore(t.Context(), afterMarker, bytes.NewReader(file), summary, true); err == nil {
 			t.Fatal("it was not interrupted")
@@ -201,12 +215,85 @@ func TestRestoreReportsOverwrittenWrites(t *testing.T) {
 		report, err := Restore(t.Context(), &hooked{Store: target, before: func(n int) error {
 			if n == 2 {
 				apply(t, target, put("small", "late"))
+				apply(t, target, withRows(put("few", "state"), "late", 1))
 			}
 			return nil
 		}}, bytes.NewReader(file), summary, false)
-		if err != nil || report.Overwritten != 1 {
+		if err != nil || report.Overwritten != 2 {
 			t.Errorf("got %+v, %v", report, err)
 		}
 		wantContents(t, target, contents(t, source))
+	})
+}
+
+func TestRestoresRecordLargerThanTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source, target := store.NewMemory(), store.NewMemory()
+		var version store.Version
+		for _, c := range []store.Change{
+			{Op: store.Put, State: make([]byte, store.MaxTxnSize-100)},
+			{Op: store.Patch, Meta: make([]byte, 100)},
+			{Op: store.Reindex, Indexes: []store.IndexEntry{{Index: "a", Value: "value"}}},
+		} {
+			c.Entity, c.Version = id("k"), version
+			outcomes, err := source.Commit(t.Context(), []store.Txn{{Changes: []store.Change{c}}})
+			must(t, errors.Join(err, outcomes[0].Err))
+			version = outcomes[0].Version
+		}
+		file, summary := backupOf(t, source)
+		if report, err := Restore(t.Context(), target, bytes.NewReader(file), summary, false); err != nil || report.Overwritten != 0 {
+			t.Fatalf("got %+v, %v", report, err)
+		}
+		wantContents(t, target, contents(t, source))
+	})
+}
+
+// rowSource exports one entity with n rows of 1 KiB, in descending order.
+type rowSource struct {
+	fixed
+	n int
+}
+
+func (s rowSource) Export(_ context.Context, yield func(store.Item) error) error {
+	err := yield(store.Item{Entity: id("k"), Record: new(store.Record)})
+	for i, value := s.n, make([]byte, 1<<10); i > 0 && err == nil; i-- {
+		err = yield(store.Item{Entity: id("k"), Row: &store.Row{Key: fmt.Sprintf("%07d", i), Value: value}})
+	}
+	return err
+}
+
+// rowSink counts the rows of valid transactions instead of storing them, and samples the live heap.
+type rowSink struct {
+	store.Store
+	rows, commits int
+	peak          uint64
+}
+
+func (s *rowSink) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	if s.commits++; s.commits%10 == 0 {
+		s.peak = max(s.peak, liveHeap())
+	}
+	if c := &txns[0].Changes[0]; txns[0].Validate() == nil {
+		s.rows, c.Rows = s.rows+len(c.Rows), nil
+	}
+	return s.Store.Commit(ctx, txns)
+}
+
+func liveHeap() uint64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return stats.HeapAlloc
+}
+
+func TestRestoresRowsInBoundedMemory(t *testing.T) {
+	n := testkit.Size(50_000, 1_000_000)
+	synctest.Test(t, func(t *testing.T) {
+		file, summary := backupOf(t, rowSource{n: n})
+		target, before := &rowSink{Store: store.NewMemory()}, liveHeap()
+		report, err := Restore(t.Context(), target, bytes.NewReader(file), summary, false)
+		if must(t, err); report.Rows != n || target.rows != n || target.commits > n/500 || target.peak > before+20<<20 {
+			t.Errorf("%d of %d rows in %d commits, with a heap that grew from %d to %d bytes", target.rows, report.Rows, target.commits, before, target.peak)
+		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const backupLong = `Writes all entities, call results, messages and timers, as of one instant, to FILE.
+const backupLong = `Writes all entities, rows, call results, messages and timers, as of one instant, to FILE.
 Calls continue meanwhile. The file is compressed and checksummed, but not encrypted; only
 you can read it. It replaces an existing FILE only once it is complete and verified. Without
 --force, FILE must be a backup of the same store, and is not replaced by an empty one.`
@@ -145,7 +145,7 @@ func restore(ctx context.Context, a *cli.App, c rpc.Caller, path string, force b
 }
 
 func counts(s backup.Summary) string {
-	return fmt.Sprintf("%s, %s and %s", render.Plural(s.Entities, "entity", "entities"),
+	return fmt.Sprintf("%s, %s, %s and %s", render.Plural(s.Entities, "entity", "entities"), render.Plural(s.Rows, "row", "rows"),
 		render.Plural(s.Results, "call result", "call results"), render.Plural(s.Messages, "message", "messages"))
 }
 
