@@ -45,12 +45,61 @@ func (g *Gateway) listKinds(w http.ResponseWriter, r *http.Request, _ url.Values
 	return writeResult(w, kinds, err)
 }
 
-func (g *Gateway) listEntities(w http.ResponseWriter, r *http.Request, q url.Values) (err error) {
-	req := entityrpc.ListRequest{Prefix: q.Get("prefix"), From: q.Get("from"), Limit: defaultEntityPage}
-	if q.Has("limit") {
-		if req.Limit, err = strconv.Atoi(q.Get("limit")); err != nil || req.Limit < 1 || req.Limit > entityrpc.PageSize {
-			return badRequest(fmt.Sprintf("the query parameter limit: want a number from 1 to %d", entityrpc.PageSize))
+func pageLimit(q url.Values) (int, error) {
+	if !q.Has("limit") {
+		return defaultEntityPage, nil
+	}
+	limit, err := strconv.Atoi(q.Get("limit"))
+	if err != nil || limit < 1 || limit > entityrpc.PageSize {
+		return 0, badRequest(fmt.Sprintf("the query parameter limit: want a number from 1 to %d", entityrpc.PageSize))
+	}
+	return limit, nil
+}
+
+// findParameters returns the query parameters that findEntities has, and listEntities has not.
+func findParameters() []string {
+	return []string{"index", "equals", "to", "type", "key_prefix", "reverse", "cursor"}
+}
+
+func (g *Gateway) findEntities(w http.ResponseWriter, r *http.Request, q url.Values) (err error) {
+	optional := func(name string) *string {
+		if !q.Has(name) {
+			return nil
 		}
+		return new(q.Get(name))
+	}
+	req := entityrpc.FindRequest{
+		Index: q.Get("index"), Equals: optional("equals"), Prefix: q.Get("prefix"), From: optional("from"), To: optional("to"),
+		Type: q.Get("type"), KeyPrefix: q.Get("key_prefix"), Cursor: q.Get("cursor"),
+	}
+	if req.Limit, err = pageLimit(q); err != nil {
+		return err
+	}
+	if q.Has("reverse") {
+		if req.Reverse, err = parseFlag(q.Get("reverse")); err != nil {
+			return badRequest("the query parameter reverse: " + err.Error())
+		}
+	}
+	methods, err := g.kindMethods(r)
+	if err != nil {
+		return err
+	}
+	matches, err := methods.Find.Call(r.Context(), g.callerFor(r), &req, rpc.Key(req.KeyPrefix))
+	return writeResult(w, matches, err)
+}
+
+func (g *Gateway) listEntities(w http.ResponseWriter, r *http.Request, q url.Values) (err error) {
+	if q.Has("index") {
+		return g.findEntities(w, r, q)
+	}
+	for _, name := range findParameters() {
+		if q.Has(name) {
+			return badRequest(fmt.Sprintf("the query parameter %s applies to an index; add index=NAME", name))
+		}
+	}
+	req := entityrpc.ListRequest{Prefix: q.Get("prefix"), From: q.Get("from")}
+	if req.Limit, err = pageLimit(q); err != nil {
+		return err
 	}
 	methods, err := g.kindMethods(r)
 	if err != nil {

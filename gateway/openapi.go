@@ -175,8 +175,10 @@ func (rt *route) queryParameter(name string) object {
 	switch {
 	case name == "after" && rt.id == "subscribe":
 		p["description"] = "Resume after the event with this id."
-	case name == "from":
+	case name == "cursor":
 		p["description"] = "The member next of the previous page."
+	case rt.id == "listEntities" && name != "limit":
+		return describeFilter(p, name)
 	case name == "n" || name == "limit" || name == "after":
 		p["schema"] = object{"type": "integer", "minimum": 1}
 	case name == "key" && rt.path == "/v1/owner":
@@ -194,6 +196,27 @@ func (rt *route) queryParameter(name string) object {
 		if param.choices != nil {
 			p["schema"], p["allowEmptyValue"] = param.schema(), true
 		}
+	}
+	return p
+}
+
+// describeFilter completes p, a parameter that selects entities.
+func describeFilter(p object, name string) object {
+	p["description"] = map[string]string{
+		"index":      "The index to search. The response is then Matches. Without it, only prefix, from and limit are allowed.",
+		"equals":     "The value to find. It excludes prefix, from and to.",
+		"prefix":     "The start of the keys, or with index, of the values.",
+		"from":       "The member next of the previous page, or with index, the lowest value.",
+		"to":         "The value before which the range ends.",
+		"type":       "The type of equals, from and to. By default they are numbers if they look like numbers and the index has any.",
+		"key_prefix": "The start of the keys. The access policy checks it as the key.",
+		"reverse":    "Start at the highest value.",
+	}[name]
+	switch name {
+	case "type":
+		p["schema"] = object{"type": "string", "enum": []string{"string", "number"}}
+	case "reverse":
+		p["schema"] = object{"type": "boolean"}
 	}
 	return p
 }

@@ -36,6 +36,7 @@ func deriveSchemas(t *testing.T) string {
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
+		"Matches": entityrpc.Matches{},
 	}
 	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
 	known := map[reflect.Type]*jsonschema.Schema{

@@ -21,8 +21,8 @@ func (g *Gateway) routes() []route {
 		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, upgrades: true, query: append(callParameters(), "message", ticketParameter), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
 		{id: "createTicket", path: "/v1/tickets", methods: post, reply: schemaRef("Ticket"), query: []string{"url", "ttl"}, serve: g.issueTicket, summary: "Get a short-lived URL with which a browser opens one stream."},
 
-		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods."},
-		{id: "listEntities", path: "/v1/entities/{kind}", methods: get, reply: schemaRef("EntityPage"), query: []string{"prefix", "from", "limit"}, serve: g.listEntities, summary: "A page of a kind's entities, sorted by key."},
+		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods and indexes."},
+		{id: "listEntities", path: "/v1/entities/{kind}", methods: get, reply: object{"anyOf": []object{schemaRef("EntityPage"), schemaRef("Matches")}}, query: append(findParameters(), "prefix", "from", "limit"), serve: g.listEntities, summary: "A page of a kind's entities, sorted by key, or of those that match in an index."},
 		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state and timers."},
 		{id: "deleteTimer", path: "/v1/entities/{kind}/{key}/timers/{name}", methods: []string{http.MethodDelete}, serve: g.deleteTimer, summary: "Delete a timer of an entity."},
 		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", ticketParameter}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},

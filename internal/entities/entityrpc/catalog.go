@@ -204,7 +204,7 @@ func (c *Catalog) refresh(service string, hosts *router.Table, old *lookup) *loo
 }
 
 // ListKinds returns the kinds of all hosts that answer, sorted by name, with the sum of their
-// Active. It fails only if there are hosts and none answers.
+// Active and the union of their Indexes. It fails only if there are hosts and none answers.
 func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 	results, err := Kinds.Gather(ctx, c, nil, rpc.Timeout(2*remoteTimeout))
 	merged := map[string]Kind{}
@@ -217,6 +217,7 @@ func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 		}
 		for _, k := range *r.Reply {
 			k.Active += merged[k.Name].Active
+			k.Indexes = mergeIndexes(k.Indexes, merged[k.Name].Indexes)
 			merged[k.Name] = k
 		}
 	}
@@ -224,4 +225,14 @@ func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 		return []Kind{}, err
 	}
 	return slices.SortedFunc(maps.Values(merged), func(a, b Kind) int { return cmp.Compare(a.Name, b.Name) }), nil
+}
+
+// mergeIndexes keeps the highest version of each index, as the node that fills it describes it.
+func mergeIndexes(a, b []Index) []Index {
+	all := slices.Concat(a, b)
+	slices.SortFunc(all, func(x, y Index) int {
+		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(y.Version, x.Version),
+			cmp.Compare(y.Missing, x.Missing), cmp.Compare(y.Error, x.Error), cmp.Compare(y.Filled, x.Filled))
+	})
+	return slices.CompactFunc(all, func(x, y Index) bool { return x.Name == y.Name })
 }
