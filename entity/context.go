@@ -37,7 +37,7 @@ func (c *Context) CallID() string { return c.run.CallID() }
 // not concurrent runs: two nodes may run handlers on the same version, and only one commits.
 func (c *Context) Version() (uint64, error) { return c.run.Version(c) }
 
-// Delete deletes the entity's state and timers if the call succeeds. The next call starts with a new state.
+// Delete deletes the entity's state, rows and timers if the call succeeds. The next call starts with a new state.
 func (c *Context) Delete() { c.run.Delete() }
 
 // CancelTimer cancels the entity's timer with that name, if there is one. Once the call has
@@ -49,7 +49,7 @@ func (c *Context) CancelTimer(name string) { _ = c.run.SetTimer(backend.Timer{Na
 //
 // A handler that calls Cache must keep the value in step with its changes to the state. Do not keep
 // pointers into the state in it: the next run has another copy, so writes through them are lost. The value is
-// dropped if a handler changes the state without calling Cache, and by a failed run, a conflict, an
+// dropped if a handler changes the state or a row without calling Cache, and by a failed run, a conflict, an
 // eviction or a move. A query always builds its own.
 func Cache[T any](ctx *Context, build func() (*T, error)) (value *T, err error) {
 	value, ok := ctx.run.Cache().(*T)

@@ -66,6 +66,7 @@ func (h *Host) handle(k *kind, m *runtime.Method) {
 	defer h.mu.Unlock()
 	var err error
 	if h.kinds[k] == nil {
+		k.served.Store(true)
 		h.kinds[k], err = h.runtime.AddKind(k.cfg)
 	}
 	if err == nil {

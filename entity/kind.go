@@ -24,6 +24,8 @@ type kind struct {
 	codec     *statecodec.Codec
 	builtin   entityrpc.Methods
 	eventType atomic.Value // the reflect.Type of NewEvents
+	indexes   []indexFunc
+	served    atomic.Bool // a host has copied cfg
 }
 
 // require panics if a declaration is invalid.
@@ -38,7 +40,7 @@ func (k *kind) require(ok bool, format string, args ...any) {
 // The kind is durable unless it has the option InMemory. It then needs a host with a store, and its keys
 // have at most 1,024 bytes. A handler may run more than once for one call, but only one run is committed.
 //
-// Each run gets a freshly decoded S, so its cost grows with the state. New panics if S cannot be encoded,
+// Each run gets a freshly decoded S, so keep what grows in a Map or a List. New panics if S cannot be encoded,
 // or has fields that would be lost, such as unexported ones. To drop a field on purpose, tag it
 // `msgpack:"-"`. If only a value shows such a loss, as with a struct in a field of type any, the call that
 // wrote it fails with Internal. Both messages name the field. These changes are not reported: a time comes back
@@ -53,7 +55,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		k.codec, err = statecodec.New[S](name)
 	}
 	k.require(err == nil, "%v", err)
-	k.builtin, k.cfg.NewState = entityrpc.Of(name), k.codec.Initial
+	k.builtin, k.cfg.NewState, k.cfg.IndexState = entityrpc.Of(name), k.codec.Initial, k.indexState
 	for _, o := range opts {
 		o(k)
 	}
@@ -74,7 +76,7 @@ type Option func(*kind)
 // when members join or leave, and are lost if their process crashes. Calls are not deduplicated.
 func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 
-// Expire deletes an entity, with its timers, once it has neither changed nor published an event for d. It
+// Expire deletes an entity, with its rows and timers, once it has neither changed nor published an event for d. It
 // applies to states that are written while the option is set, and ends when you remove the option.
 func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } }
 
@@ -109,7 +111,10 @@ func Takeovers() Option { return func(k *kind) { k.cfg.Memory.Takeovers = true }
 // modify and return either. The states may have a common history. If fn panics, both copies are
 // kept and the merge is retried.
 //
-// Without Merge, or if a state cannot be decoded or the result encoded, the newer state wins. Every
+// The entity keeps the rows of both copies, including those that one has deleted. For a key in both maps the
+// newer row wins. In a list, the rows that only the newer copy has move to the end.
+//
+// Without Merge, or if a state cannot be decoded or the result encoded, the newer state and rows win. Every
 // conflict is counted and logged.
 func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 	return func(k *kind) {

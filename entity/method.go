@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
@@ -19,7 +20,7 @@ type Method[S, Req, Reply any] struct {
 
 // NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it with the
 // entity's key. Options and panics are those of rpc.NewMethod, except that rpc.Inline does not apply. The
-// names DeleteState, DeleteTimer, InspectState, ListStates and WatchEvents are reserved.
+// names DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, opts)
 	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).CachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
@@ -105,13 +106,28 @@ func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, erro
 		if err != nil || r.Deleted() {
 			return reply, err
 		}
-		if after, changed, invalid := codec.Encode(state, before); invalid != nil {
-			err = r.StateError(invalid)
-		} else if changed {
-			err = r.SetState(after)
-		}
-		return reply, err
+		return reply, m.kind.save(r, state, before)
 	}}
+}
+
+// save adds the state that a handler has left to the effects, if it differs from before.
+func (k *kind) save(r *runtime.Run, state any, before backend.State) error {
+	after, changed, invalid := k.codec.Encode(state, before)
+	if invalid == nil && !changed {
+		// Rows of a new shape must be stored with their schema, which keeps older code away from them.
+		if r.State().Schema == k.codec.Schema || !r.WroteRows() {
+			return nil
+		}
+		after, invalid = k.codec.EncodeValue(state)
+	}
+	if invalid != nil {
+		return r.StateError(invalid)
+	}
+	entries, invalid := k.entriesOf(state)
+	if invalid != nil {
+		return r.StateError(invalid)
+	}
+	return r.SetState(after, entries)
 }
 
 // Query is a typed query of a Kind: it reads an entity without taking its turn. Queries run concurrently
@@ -130,7 +146,7 @@ func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOptio
 // CachedRead lets a query of a durable kind read the state in its owner's memory, so that it keeps
 // working while the store is down. It sees all changes made through the same node. It may miss changes made
 // through other nodes for a second, or for as long as the store is down or takes more than 100 ms
-// to respond. Any other declaration with this option panics.
+// to respond. Rows that are not cached still need the store. Any other declaration with this option panics.
 func CachedRead() rpc.MethodOption {
 	return func(s *rpc.Spec) {
 		rpcstate.OfSpec(s).CachedRead = true
@@ -149,7 +165,7 @@ func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string
 	return q.method.Call(ctx, c, key, req, opts...)
 }
 
-// Handle registers fn like Method.Handle. If fn modifies the state or a timer, or sends a message or an event,
+// Handle registers fn like Method.Handle. If fn modifies the state, a row or a timer, or sends a message or an event,
 // the query fails with FailedPrecondition. Its own calls must be safe to repeat, because queries are retried.
 func (q Query[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, req *Req) (*Reply, error)) {
 	m := q.method.untyped(fn)

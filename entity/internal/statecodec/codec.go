@@ -52,12 +52,25 @@ func New[S any](kind string) (*Codec, error) {
 
 // Initial returns the zero value, encoded.
 func (c *Codec) Initial() (backend.State, *rpc.Error) {
-	zero := reflect.New(c.Type).Interface()
-	s, invalid := c.encode(zero, 0)
+	return c.EncodeValue(reflect.New(c.Type).Interface())
+}
+
+// EncodeValue encodes a value that has no predecessor, such as a row.
+func (c *Codec) EncodeValue(value any) (backend.State, *rpc.Error) {
+	s, invalid := c.encode(value, 0)
 	if invalid != nil {
 		return s, invalid
 	}
-	return s, c.verify(zero, s.Data)
+	return s, c.verify(value, s.Data)
+}
+
+// DecodeValue decodes a value that has no schema, such as a row.
+func (c *Codec) DecodeValue(data []byte) (any, *rpc.Error) {
+	value, err := c.decode(data)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Internal, "does not fit its type: %v", err)
+	}
+	return value, nil
 }
 
 // Decode returns a new value with the content of s. It first migrates *s to the codec's schema.

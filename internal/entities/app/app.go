@@ -68,7 +68,7 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 	if err := entityrpc.CheckKind(declared.Name); err != nil {
 		return err
 	}
-	declaration := runtime.Declaration{Expire: declared.Expire, Methods: declared.Methods}
+	declaration := runtime.Declaration{Expire: declared.Expire, Methods: declared.Methods, Indexes: declared.Indexes}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if k := h.kinds[declared.Name]; k != nil {
@@ -84,7 +84,7 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 		NewState: func() (backend.State, *rpc.Error) {
 			return backend.State{Data: appproto.NewDocument([]byte("null"), 0)}, nil
 		},
-		AnyMethod: k.method,
+		IndexState: k.indexState, AnyMethod: k.method,
 	})
 	if err == nil {
 		h.kinds[k.name] = k

@@ -52,7 +52,7 @@ func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Respo
 	if resp.State == nil || schema == req.Schema && bytes.Equal(resp.State, req.State) {
 		return nil
 	}
-	return r.SetState(backend.State{Data: appproto.NewDocument(resp.State, schema), Schema: schema})
+	return r.SetState(backend.State{Data: appproto.NewDocument(resp.State, schema), Schema: schema}, resp.Indexes)
 }
 
 func invalid(array string, index int, member string, err error) error {

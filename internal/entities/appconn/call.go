@@ -49,6 +49,7 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 		return nil, appproto.ErrRetry
 	}
 	defer c.end(call)
+	req.Run.ResetRows()
 	previous, _ := req.Cache.(cacheTag)
 	if previous.conn != c.ctx.Done() {
 		previous.call = 0
@@ -147,6 +148,8 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		query, seq := line.Query, line.Seq
 		c.queries.Go(func() { c.answer(ctx, seq, sizeOf(text), c.query(ctx, query)) })
 		return nil, nil
+	case line.Rows != nil:
+		reply, err = c.rows(line.Rows)
 	case line.Chunk != nil:
 		err = c.run.SendChunk(line.Chunk)
 	case line.Emit != nil:
@@ -193,6 +196,23 @@ func (c *call) query(ctx context.Context, query *appproto.Message) string {
 			return `,"reply":` + string(reply)
 		}
 	}
+	return errorMember(err)
+}
+
+// rows returns the member of the answer, or the error that ends the call. The app need not await a write, so it
+// could miss that one has failed.
+func (c *call) rows(req *appproto.RowsRequest) (string, error) {
+	switch reply, err := c.run.Rows(req); {
+	case err != nil && !req.Writes && rpc.CodeOf(err) != rpc.Unavailable:
+		return errorMember(err), nil
+	case err != nil || reply == nil:
+		return "", err
+	default:
+		return `,"reply":` + string(reply), nil
+	}
+}
+
+func errorMember(err error) string {
 	e := rpc.AsError(err)
 	problem, _ := json.Marshal(map[string]any{"status": httpstatus.Of(e), "code": e.Code.String(), "detail": e.Message, "data": jsonpack.Printable(e.Detail)})
 	return `,"error":` + string(problem)

@@ -4,6 +4,7 @@
 package appproto
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -71,6 +73,7 @@ type Kind struct {
 	Memory  bool               // in memory, even on a node with a store; otherwise durable
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name; empty if unknown
+	Indexes []entityrpc.Index  // sorted by name
 }
 
 // maxTimeout is the longest timeout of a method.
@@ -107,6 +110,13 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 			k.Methods = append(k.Methods, method)
 		}
 		slices.SortFunc(k.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
+		for x := range o.objects("indexes") {
+			if k.Indexes, err = index.Declare(k.Indexes, x.text("name", true), cmp.Or(x.version("version"), 1)); err != nil {
+				x.fail("name", "%v", err)
+			} else if k.Memory {
+				o.fail("indexes", "only a durable kind has indexes")
+			}
+		}
 		kinds = append(kinds, k)
 	}
 	top.finish()

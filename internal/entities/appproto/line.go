@@ -14,6 +14,7 @@ type Line struct {
 	Problem     *Problem
 	Chunk, Emit []byte // MessagePack
 	Query       *Message
+	Rows        *RowsRequest
 	Committed   bool
 
 	Seq   uint64 // of a request on a connection
@@ -68,13 +69,15 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	seq, cache := o.take("seq"), o.flag("cache")
 	switch {
 	case len(o.members) != 1:
-		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query" and "committed"`)
+		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "rows" and "committed"`)
 	case o.has("emit"):
 		line.Emit = o.value("emit")
 	case o.has("query"):
 		query := p.object("query", o.take("query"))
 		line.Query = new(parseMessage(query))
 		query.finish()
+	case o.has("rows"):
+		line.Rows = parseRows(p.object("rows", o.take("rows")))
 	case o.has("committed"):
 		line.Committed = o.take("committed") != nil
 	default:

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -68,7 +70,7 @@ type member struct {
 }
 
 func (p *parser) object(path string, raw []byte) *object {
-	o := &object{parser: p, path: path, members: make([]member, 0, 3), known: make([]string, 0, 8)}
+	o := &object{parser: p, path: path, members: make([]member, 0, 3), known: make([]string, 0, 9)}
 	if path == "" && !utf8.Valid(raw) {
 		p.failAt(path, "not UTF-8")
 	}
@@ -200,6 +202,19 @@ func (o *object) count(name string) (n int) {
 		o.fail(name, "%.64s; want an integer from 1", raw)
 	}
 	return n
+}
+
+// version returns an optional version, or 0.
+func (o *object) version(name string) uint32 {
+	raw := o.optional(name)
+	if raw == nil {
+		return 0
+	}
+	n, err := strconv.ParseUint(string(raw), 10, 32)
+	if err != nil || n == 0 {
+		o.fail(name, "want an integer from 1 to %d", uint32(math.MaxUint32))
+	}
+	return uint32(n)
 }
 
 // elements iterates over the paths and values of an optional array.

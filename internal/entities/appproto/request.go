@@ -26,13 +26,17 @@ type Request struct {
 	Run      Run
 }
 
-// Run is what a handler can ask of its node. Values are MessagePack, or empty if absent. Each method first
-// waits until the run's state is committed. Only Query may be called concurrently.
+// Run is what a handler can ask of its node. Values are MessagePack, or empty if absent. The first four methods
+// wait until the run's state is committed. Only Query may be called concurrently.
 type Run interface {
 	Version(ctx context.Context) (uint64, error)
 	SendChunk(chunk []byte) error
 	Emit(event []byte) error
 	Query(ctx context.Context, query *Message) (reply []byte, err error)
+	// Rows returns the JSON text of the reply, or nil. After Unavailable, the run cannot succeed.
+	Rows(*RowsRequest) (reply []byte, err error)
+	// ResetRows discards the writes of Rows, before the handler starts over in another process.
+	ResetRows()
 }
 
 // Body returns the body of the HTTP request. It contains State unchanged, and null for an absent request.

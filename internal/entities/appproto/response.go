@@ -2,12 +2,13 @@ package appproto
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"math"
-	"strconv"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/store"
 )
 
 // Limits of a response, in bytes.
@@ -20,8 +21,9 @@ const (
 // Response holds the effects of a handler. All values but State are MessagePack, or empty if absent.
 type Response struct {
 	Reply        []byte
-	State        json.RawMessage // nil: unchanged
-	Schema       uint32          // 0: unchanged
+	State        json.RawMessage    // nil: unchanged
+	Schema       uint32             // 0: unchanged
+	Indexes      []store.IndexEntry // of State
 	Timers       []Timer
 	CancelTimers []string
 	Send         []Message
@@ -76,11 +78,9 @@ func parseEffects(o *object) *Response {
 	if len(r.State) > MaxState {
 		o.fail("state", "%d bytes; want at most %d", len(r.State), MaxState)
 	}
-	if raw := o.optional("schema"); raw != nil {
-		schema, err := strconv.ParseUint(string(raw), 10, 32)
-		if r.Schema = uint32(schema); err != nil || schema == 0 {
-			o.fail("schema", "want an integer from 1 to %d", uint32(math.MaxUint32))
-		}
+	r.Schema = o.version("schema")
+	for x := range o.objects("indexes") {
+		r.Indexes = parseIndexValue(x, r.Indexes)
 	}
 	for t := range o.objects("timers") {
 		r.Timers = append(r.Timers, parseTimer(t))
@@ -101,6 +101,23 @@ func parseEffects(o *object) *Response {
 	r.Delete = o.flag("delete")
 	o.finish()
 	return r
+}
+
+// parseIndexValue adds an element of the member "indexes" to entries.
+func parseIndexValue(o *object, entries []store.IndexEntry) []store.IndexEntry {
+	var value any
+	if raw := o.peek("value"); isNull(raw) {
+		o.take("value")
+	} else if raw[0] == '"' {
+		value = o.exactText("value")
+	} else {
+		o.decode(o.pathOf("value"), o.take("value"), &value, "a string or a finite number")
+	}
+	entries, err := index.Add(entries, o.text("name", true), cmp.Or(o.version("version"), 1), value)
+	if err != nil {
+		o.fail("value", "%v", err)
+	}
+	return entries
 }
 
 func parseTimer(o *object) Timer {

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -25,7 +26,7 @@ type Backend interface {
 	// ErrTooManyEntities, or mailbox.ErrFull if too many commits are pending.
 	Open(c *Call) (Entity, error)
 	// Read passes the last committed state to use, without waiting for the entity's turn. It is
-	// linearizable unless cached is set.
+	// linearizable unless cached is set. If a commit overtakes a read of rows, that fails, and Read calls use again.
 	Read(c *Call, cached bool, use func(Snapshot)) error
 	// LookUp returns the outcome that an earlier attempt of the call has committed, or nil.
 	LookUp(c *Call) (*Outcome, error)
@@ -110,24 +111,28 @@ type State struct {
 	Data   []byte // nil if the entity does not exist
 	Schema uint32
 	// Native means that this process has encoded Data, so it has no field that the handlers do not know.
-	Native   bool
-	Position entityrpc.Position // of the latest published event
+	Native      bool
+	Position    entityrpc.Position // of the latest published event
+	Collections *rows.Directory
 }
 
 // Snapshot is the input of a run.
 type Snapshot struct {
 	State
 	Version store.Version // the latest committed one, which is also its time in Unix microseconds; 0 in memory
+	Rows    rows.Source   // of Collections, or nil if that is; for one goroutine at a time, until the run ends
 	Cache   any           // the Effects.Cache of the run that directly precedes this one, or nil
 	Tick    *Timer        // the timer that makes the call, with At set to when it was due; or nil
 }
 
 // Effects are the output of a run. Those of a failed run have only Outcome.Err and Record.
 type Effects struct {
-	Op       store.Op // Delete also cancels all timers
-	Record   bool     // keep the Outcome for LookUp
-	State    State    // for Put
-	Timers   []Timer  // at most one per name
+	Op       store.Op           // Delete also cancels all timers
+	Record   bool               // keep the Outcome for LookUp
+	State    State              // for Put and Patch, which leaves Data and Schema as they were
+	Indexes  []store.IndexEntry // for Put
+	Rows     *rows.Writes       // for Put and Patch; may be nil
+	Timers   []Timer            // at most one per name
 	Messages []store.Message
 	Events   *feed.Batch // nil if there are none
 	Cache    any
@@ -165,8 +170,9 @@ type Limits struct {
 	MaxQueued   int // calls per entity
 }
 
-// Stats counts the entities in memory.
+// Stats counts the entities in memory, and their reads of rows.
 type Stats struct {
-	Active           atomic.Int64
-	Created, Evicted atomic.Uint64
+	Active              atomic.Int64
+	Created, Evicted    atomic.Uint64
+	RowLoads, Overtaken atomic.Uint64 // pages read from the store; runs of queries
 }

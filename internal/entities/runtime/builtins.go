@@ -17,6 +17,7 @@ import (
 func (k *Kind) serveBuiltins() error {
 	k.builtin.List.Handle(k.node, k.list)
 	k.builtin.Inspect.Handle(k.node, k.inspect)
+	k.builtin.Find.Handle(k.node, k.find)
 	k.builtin.Watch.Handle(k.node, k.watch)
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
 		return k.node.Register(k.handler(&Method{Spec: spec, NewReply: func() any { return new(struct{}) }, Handle: fn}))

@@ -108,10 +108,13 @@ func (c *call) query() (reply any, err error) {
 	}
 	c.kind.stats.queries.Add(1)
 	r := c.run
-	r.call, c.machine = c, machine{}
+	c.machine = machine{}
 	failure := c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) {
-		r.input = s
-		err = r.invoke(c.req)
+		if r.call != nil { // a commit has overtaken the previous run
+			r = new(Run)
+		}
+		r.call, r.input = c, s
+		err = r.invoke()
 	})
 	switch {
 	case failure != nil:

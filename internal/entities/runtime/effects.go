@@ -33,9 +33,7 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.returned {
-		c := r.call
-		c.kind.log.Error().Str("method", c.Info.Method).Str("key", c.Key[:min(len(c.Key), 128)]).Msg("effect rejected: the entity's handler has already returned")
-		return rpc.Errorf(rpc.FailedPrecondition, "the handler of %s has returned, so it can have no more effects; wait for its goroutines first", c.Info.Method)
+		return r.errReturned()
 	}
 	if r.call.method.Query {
 		r.effectInQuery = true
@@ -44,17 +42,17 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 	return change(&r.effects)
 }
 
-// SetState replaces the state, unless the run deletes the entity.
-func (r *Run) SetState(s backend.State) error {
+// SetState replaces the state and its index entries, unless the run deletes the entity.
+func (r *Run) SetState(s backend.State, indexes []store.IndexEntry) error {
 	return r.update(func(e *backend.Effects) error {
 		if e.Op != store.Delete {
-			e.Op, e.State = store.Put, s
+			e.Op, e.State, e.Indexes = store.Put, s, indexes
 		}
 		return nil
 	})
 }
 
-// Delete deletes the entity with its timers.
+// Delete deletes the entity with its rows and timers.
 func (r *Run) Delete() {
 	_ = r.update(func(e *backend.Effects) error {
 		e.Op, e.State = store.Delete, backend.State{}
@@ -184,7 +182,7 @@ func (r *Run) complete() error {
 		e.Timers = nil
 		return nil
 	}
-	if r.usedCache || e.Op == store.Check { // else the handler has changed the state behind the cache
+	if r.usedCache || e.Op == store.Check && !r.wroteRows { // else the handler has changed the entity behind the cache
 		e.Cache = before.Cache
 	}
 	if tick := before.Tick; tick != nil && tick.Periodic != "" && !slices.ContainsFunc(e.Timers, named(tick.Name)) {
@@ -195,21 +193,14 @@ func (r *Run) complete() error {
 			k.log.Error().Err(err).Str("method", next.Method).Str("key", r.Key()).Msg("periodic timer stopped: it has no next tick")
 		}
 	}
-	// The position of the events is stored with the state, and an entity with a timer exists.
-	creates := before.Data == nil && slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })
-	if e.Op == store.Check && (e.Events != nil || creates) {
-		e.Op, e.State = store.Put, before.State
-		if before.Data == nil {
-			var err *rpc.Error
-			if e.State, err = k.cfg.NewState(); err != nil {
-				return r.StateError(err)
-			}
-		}
+	if err := r.completeState(); err != nil || e.Op == store.Check {
+		return err
 	}
-	if e.Op != store.Put {
-		return nil
+	e.State.Position, e.State.Collections = before.Position, before.Collections
+	if r.wroteRows {
+		e.State.Collections, e.Rows = r.collections.txn.Finish()
+		k.stats.rowsWritten.Add(uint64(len(e.Rows.Rows)))
 	}
-	e.State.Position = before.Position
 	if e.Events != nil {
 		e.State.Position = e.Events.End()
 	}
@@ -217,6 +208,26 @@ func (r *Run) complete() error {
 		r.expireIn(expire)
 	}
 	return nil
+}
+
+// completeState writes an entity whose state is unchanged, if other effects need that: its record has the position of
+// its events and the directory of its rows, and an entity with a timer exists.
+func (r *Run) completeState() (err error) {
+	k, e, exists := r.call.kind, &r.effects, r.input.Data != nil
+	switch patches := e.Events != nil || r.wroteRows; {
+	case e.Op != store.Check:
+	case exists && patches:
+		e.Op, e.State = store.Patch, r.input.State
+	case !exists && (patches || slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })):
+		state, invalid := k.cfg.NewState()
+		if invalid != nil {
+			return r.StateError(invalid)
+		}
+		if e.Op, e.State = store.Put, state; len(k.declared.Load().Indexes) > 0 {
+			e.Indexes, err = k.cfg.IndexState(r.call, r.Key(), backend.Snapshot{State: state})
+		}
+	}
+	return err
 }
 
 func (r *Run) expireIn(d time.Duration) {

@@ -84,8 +84,15 @@ func (r *Run) StateError(err *rpc.Error) error {
 	return err
 }
 
+// errReturned logs and returns the error for a use of the run after its handler has returned.
+func (r *Run) errReturned() error {
+	c := r.call
+	c.kind.log.Error().Str("method", c.Info.Method).Str("key", c.Key[:min(len(c.Key), 128)]).Msg("effect rejected: the entity's handler has already returned")
+	return rpc.Errorf(rpc.FailedPrecondition, "the handler of %s has returned, so it can have no more effects; wait for its goroutines first", c.Info.Method)
+}
+
 func (r *Run) errQuery() error {
-	return rpc.Errorf(rpc.FailedPrecondition, "%s is a query, so it must not change the state, set timers, or send messages or events; declare it as a method", r.Info().Method)
+	return rpc.Errorf(rpc.FailedPrecondition, "%s is a query, so it must not change the state or rows, set timers, or send messages or events; declare it as a method", r.Info().Method)
 }
 
 func errTooLarge(what string, size, limit int) error {

@@ -64,7 +64,7 @@ func NewHost(n *node.Node, cfg HostConfig) *Host {
 // stats counts the calls of one kind.
 type stats struct {
 	backend.Stats
-	queries, emitted, rejected, shed, rollbacks, deduplicated, stateErrors atomic.Uint64
+	queries, emitted, rejected, shed, rollbacks, deduplicated, stateErrors, rowsWritten, rowErrors atomic.Uint64
 }
 
 func (h *Host) collect(s *metrics.Sink) {
@@ -80,6 +80,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		subscribers, _ := k.feeds.Stats()
 		s.Gauge(float64(subscribers), k.cfg.Name)
 	}
+	collectIndexes(s, all)
 	for _, f := range []struct {
 		name, help string
 		value      func(*Kind) uint64
@@ -90,8 +91,12 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_shed_total", "Calls shed because they could not meet their deadline, or that timed out in a mailbox. An increase indicates a hot key or slow handlers.", func(k *Kind) uint64 { return k.stats.shed.Load() }},
 		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", func(k *Kind) uint64 { return k.stats.rollbacks.Load() }},
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
-		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded or decoded, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
+		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", func(k *Kind) uint64 { return k.stats.queries.Load() }},
+		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows. Their next runs delay commits, so a high rate slows a hot key.", func(k *Kind) uint64 { return k.stats.Overtaken.Load() }},
+		{"meshnode_entities_rows_written_total", "Rows that successful handlers have set, pushed or deleted. Its rate tells how fast collections can grow.", func(k *Kind) uint64 { return k.stats.rowsWritten.Load() }},
+		{"meshnode_entities_row_loads_total", "Pages of rows that were not cached, and so were read from the store. Many per call mean that a handler should read one range instead.", func(k *Kind) uint64 { return k.stats.RowLoads.Load() }},
+		{"meshnode_entities_row_errors_total", "Operations on collections that exceeded a limit, had an invalid key, or met a row that cannot be decoded. An increase indicates a bug in a handler, or unchecked input.", func(k *Kind) uint64 { return k.stats.rowErrors.Load() }},
 		{"meshnode_entities_emitted_total", "Transient events emitted. If gaps rise with it, subscribers cannot keep up.", func(k *Kind) uint64 { return k.stats.emitted.Load() }},
 		{"meshnode_entities_gaps_total", "Gap notices sent to subscribers. They follow moves, crashes and deletions; a sustained rate indicates slow subscribers.", func(k *Kind) uint64 { _, gaps := k.feeds.Stats(); return gaps }},
 	} {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,10 +21,12 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // The defaults of backend.Limits.
@@ -40,8 +43,10 @@ type KindConfig struct {
 	backend.Limits
 	Memory memory.Options
 	Declaration
-	// NewState returns the state of an entity that a timer or an event creates.
+	// NewState returns the state of an entity that a timer, an event or a row creates.
 	NewState func() (backend.State, *rpc.Error)
+	// IndexState returns the index entries of a state that no handler has set.
+	IndexState func(ctx context.Context, key string, s backend.Snapshot) ([]store.IndexEntry, error)
 	// AnyMethod is set if an app serves the kind. It returns the method for a name that a caller has chosen.
 	AnyMethod func(*rpc.Spec) *Method
 }
@@ -50,6 +55,7 @@ type KindConfig struct {
 type Declaration struct {
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name
+	Indexes []entityrpc.Index  // sorted by name
 }
 
 // Method is a method or a query, without its types.
@@ -73,6 +79,8 @@ type Kind struct {
 	log     zerolog.Logger // rate-limited, because calls can trigger its messages
 
 	declared atomic.Pointer[Declaration] // replaces cfg.Declaration
+	backfill *index.Backfill
+	filling  sync.Once // starts backfill
 	feeds    feed.Hub
 	stats    stats
 	chainIDs atomic.Uint64 // the last call.chainID; seeded to differ between processes
@@ -91,12 +99,13 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	}
 	cfg.MaxQueued, cfg.MaxEntities = cmp.Or(cfg.MaxQueued, defaultMaxQueued), cmp.Or(cfg.MaxEntities, defaultMaxEntities)
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: ext.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
+	k.backfill = k.newBackfill()
 	k.Declare(cfg.Declaration)
 	k.chainIDs.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
 	if k.backend, err = k.newBackend(); err != nil {
 		return nil, err
 	}
-	if err := entityrpc.CatalogOf(n).Add(cfg.Name, k.Describe); err != nil {
+	if err := entityrpc.CatalogOf(n).Add(cfg.Name, k.describeWithProgress); err != nil {
 		return nil, err
 	}
 	chunks.ServeClients(n)
@@ -146,6 +155,9 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 // Declare replaces the kind's declaration.
 func (k *Kind) Declare(d Declaration) {
 	k.declared.Store(&d)
+	if len(d.Indexes) > 0 && k.host.store != nil {
+		k.filling.Do(func() { go k.backfill.Run(extension.Of(k.node).Lifetime) })
+	}
 	if k.cfg.AnyMethod != nil { // its results depend on the declaration
 		extension.Of(k.node).ResetService(k.cfg.Name)
 	}
@@ -153,7 +165,8 @@ func (k *Kind) Declare(d Declaration) {
 
 // Describe returns the kind's entry in the catalog.
 func (k *Kind) Describe() entityrpc.Kind {
-	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Methods: k.declared.Load().Methods, Active: k.stats.Active.Load()}
+	d := k.declared.Load()
+	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Methods: d.Methods, Indexes: d.Indexes, Active: k.stats.Active.Load()}
 }
 
 // Owns reports whether this node owns a partition of the kind, by its own table.

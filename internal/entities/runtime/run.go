@@ -32,8 +32,10 @@ type Run struct {
 	mu            sync.Mutex
 	returned      bool
 	usedCache     bool
+	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
 	effects       backend.Effects
+	collections   *collections      // nil until the handler uses one
 	children      map[string]uint64 // counts the handler's identical calls
 }
 
@@ -119,17 +121,10 @@ func (r *Run) fail(err error) result {
 
 func (r *Run) handle() (err error) {
 	c, codecs := r.call, rpcstate.OfSpec(r.call.method.Spec)
-	req := c.req
-	c.req = nil
-	if req == nil { // an earlier run may have modified it
-		if req, err = codecs.Request.Decode(c.Request); err != nil {
-			return rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
-		}
-	}
 	if c.Streamed {
-		err = r.invokeStreamed(req)
+		err = r.invokeStreamed()
 	} else {
-		err = r.invoke(req)
+		err = r.invoke()
 	}
 	if err != nil {
 		return err
@@ -141,18 +136,27 @@ func (r *Run) handle() (err error) {
 	return r.complete()
 }
 
-func (r *Run) invoke(req any) (err error) {
+func (r *Run) invoke() (err error) {
+	c, req := r.call, r.call.req
+	if c.req = nil; req == nil { // an earlier run may have modified it
+		if req, err = rpcstate.OfSpec(c.method.Spec).Request.Decode(c.Request); err != nil {
+			return rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
+		}
+	}
 	defer func() {
 		r.mu.Lock()
 		r.returned = true
 		r.mu.Unlock()
+		if failed := r.awaitReads(); failed != nil {
+			err = failed
+		}
 	}()
 	r.reply, err = r.call.method.Handle(r, req)
 	return err
 }
 
 // invokeStreamed succeeds only once the caller has all chunks.
-func (r *Run) invokeStreamed(req any) (err error) {
+func (r *Run) invokeStreamed() (err error) {
 	c := r.call
 	if err := r.AwaitCommits(c); err != nil { // no chunk may reveal an uncommitted state
 		return err
@@ -174,7 +178,7 @@ func (r *Run) invokeStreamed(req any) (err error) {
 	} else if err != nil {
 		return err
 	}
-	err = r.invoke(req)
+	err = r.invoke()
 	if closeErr := r.chunks.Close(); err == nil {
 		return closeErr
 	}

@@ -1,5 +1,5 @@
 // Package durable is the backend of durable kinds. The store has the entities. This package caches their
-// states, turns effects into store transactions, and pipelines the transactions of each entity.
+// states and rows, turns effects into store transactions, and pipelines the transactions of each entity.
 //
 // Invariant: the cache may be stale at any time. Only the store's version check decides a call.
 package durable
@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/store"
 )
@@ -26,6 +27,7 @@ type Backend struct {
 	store     *storeclient.Client
 	retention time.Duration // of the results of calls with an idempotency key
 	memory    memoryWatch
+	rows      rows.Cache
 
 	mu       sync.Mutex
 	entities map[string]*entity

@@ -35,6 +35,8 @@ type entity struct {
 	running  *backend.Call // has begun on the head; nil after a rollback
 	awaited  bool          // the latest run has had to wait for the commits
 	fresh    bool          // the head was loaded for the running call, so its reads need no version check
+	// hold delays the next commit, after which nextHold replaces it. Both may be nil.
+	hold, nextHold *hold
 	// committed is the latest record, for cached reads. Unlike the pipeline, it survives a rollback.
 	// checked is when it was last set or a refresh was tried; zero if never.
 	committed store.Record
@@ -64,19 +66,23 @@ func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 		if e.mailbox.Ahead(&c.Ticket) > 0 { // earlier calls were rolled back after this one got its turn
 			return backend.Snapshot{}, backend.ErrStale
 		}
+		known := e.committed
 		e.mu.Unlock() // the pipeline is idle, so no rollback can intervene
-		v, err := e.backend.load(c, store.Read{Entity: e.backend.idOf(e.key)})
+		record, err := e.backend.reload(c, known)
 		e.mu.Lock()
 		if err != nil {
 			return backend.Snapshot{}, err
 		}
-		if !p.Loaded() || v.Record.Version != p.Committed().Version {
+		if !p.Loaded() || record.Version != p.Committed().Version {
 			e.native, e.cache = false, nil
 		}
-		p.Load(v.Record)
-		e.committed, e.checked = v.Record, time.Now()
+		p.Load(record)
+		e.committed, e.checked = record, time.Now()
 	}
-	s := backend.Snapshot{State: decodeState(p.Head()), Version: p.Committed().Version, Cache: e.cache, Tick: tickOf(c)}
+	s := backend.Snapshot{State: SnapshotOf(p.Head()).State, Version: p.Committed().Version, Cache: e.cache, Tick: tickOf(c)}
+	if s.Collections != nil {
+		s.Rows = e.headRows(c)
+	}
 	s.Native, e.cache, e.running, e.awaited = e.native, nil, c, false
 	return s, nil
 }
@@ -86,7 +92,7 @@ func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Versi
 	if e.running == c && e.pipeline.Len() > 0 {
 		last := e.pipeline.Last()
 		e.awaited = true
-		e.flushLocked()
+		e.hurryLocked()
 		e.mu.Unlock()
 		select {
 		case <-last.Done:
@@ -128,7 +134,7 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 		e.backend.pin(e.key)
 		e.submitLocked()
 	} else if e.linger != nil && e.mailbox.Waiting() == 0 {
-		e.flushLocked()
+		e.hurryLocked()
 	}
 	return &run.Pending, nil
 }
@@ -138,15 +144,25 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 const lingerQueue, maxLinger = 8, 10 * time.Millisecond
 
 func (e *entity) submitLocked() {
-	if e.awaited || e.mailbox.Waiting() < lingerQueue {
+	delay := maxLinger
+	if e.hold.active() {
+		delay = maxHold
+	} else if e.awaited || e.mailbox.Waiting() < lingerQueue {
 		e.backend.store.Submit(e)
 		return
 	}
-	e.linger = time.AfterFunc(maxLinger, func() {
+	e.linger = time.AfterFunc(delay, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.flushLocked()
 	})
+}
+
+// hurryLocked is flushLocked, unless queries hold the commit back.
+func (e *entity) hurryLocked() {
+	if !e.hold.active() {
+		e.flushLocked()
+	}
 }
 
 // flushLocked submits the pipeline now, if it lingers.
@@ -192,6 +208,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 	default:
 		e.rollBackLocked(e.rejection(outcome.Err))
 	}
+	e.hold, e.nextHold = e.nextHold, nil
 	if e.pipeline.Len() > 0 {
 		e.submitLocked()
 	} else {
@@ -201,6 +218,9 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
+	if sent := e.pipeline.Sent(); len(sent.Meta) > positionSize { // it has collections
+		e.backend.rows.Advance(e.key, sent.Version, version, sent.Rows)
+	}
 	for _, run := range e.pipeline.Confirm(version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
@@ -208,7 +228,7 @@ func (e *entity) confirmLocked(version store.Version) {
 		close(run.Done)
 	}
 	e.committed, e.checked = e.pipeline.Committed(), time.Now()
-	feeds.Advance(e.key, snapshotOf(e.committed).Position)
+	feeds.Advance(e.key, SnapshotOf(e.committed).Position)
 }
 
 // rollBackLocked discards all uncommitted runs, and queues their calls again. cause is the error for

@@ -3,6 +3,7 @@ package durable
 import (
 	"slices"
 
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -27,7 +28,8 @@ type pipeline[C any] struct {
 type transaction[C any] struct {
 	store.Txn
 	calls []C
-	size  int // an upper bound of Txn.Size, without the state
+	rows  rows.Layer // becomes Change.Rows in Send
+	size  int        // an upper bound of Txn.Size, without the state
 }
 
 // Load installs the record that the store has returned. The pipeline must be idle.
@@ -39,6 +41,9 @@ func (p *pipeline[C]) Loaded() bool { return p.loaded }
 // Len returns the number of uncommitted calls. The pipeline is idle if it is 0.
 func (p *pipeline[C]) Len() int { return p.calls }
 
+// First returns the earliest uncommitted call. The pipeline must not be idle.
+func (p *pipeline[C]) First() C { return p.pending[0].calls[0] }
+
 // Last returns the latest uncommitted call. The pipeline must not be idle.
 func (p *pipeline[C]) Last() C {
 	calls := p.pending[len(p.pending)-1].calls
@@ -48,14 +53,33 @@ func (p *pipeline[C]) Last() C {
 // Committed returns the last committed record that the pipeline knows.
 func (p *pipeline[C]) Committed() store.Record { return p.committed }
 
-// Head returns the state on which the next call runs. It may be uncommitted.
-func (p *pipeline[C]) Head() (state []byte, schema uint32, exists bool) {
-	for _, t := range slices.Backward(p.pending) {
-		if c := &t.Changes[0]; c.Op != store.Check {
-			return c.State, c.Schema, c.Op == store.Put
-		}
+// Head returns the record on which the next call runs. If it is uncommitted, its Version only tells whether it exists.
+func (p *pipeline[C]) Head() store.Record {
+	head := p.committed
+	for _, t := range p.pending {
+		apply(&head, &t.Changes[0], 1)
 	}
-	return p.committed.State, p.committed.Schema, p.committed.Version != 0
+	return head
+}
+
+// apply changes a record as the store does, which gives a write this version.
+func apply(r *store.Record, c *store.Change, version store.Version) {
+	switch c.Op {
+	case store.Put:
+		*r = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State, Meta: c.Meta}
+	case store.Patch:
+		r.Version, r.Meta = version, c.Meta
+	case store.Delete:
+		*r = store.Record{Entity: c.Entity}
+	}
+}
+
+// Over returns the rows of Head, given those of Committed. It is valid until the next Append.
+func (p *pipeline[C]) Over(source rows.Source) rows.Source {
+	for _, t := range p.pending {
+		source = t.rows.Over(source)
+	}
+	return source
 }
 
 // Append adds a call that has run on Head. txn is its effect: a valid transaction with one Change,
@@ -71,7 +95,9 @@ func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
 			return false
 		}
 	}
-	p.pending = append(p.pending, &transaction[C]{Txn: txn, calls: []C{call}, size: size})
+	t := &transaction[C]{Txn: txn, calls: []C{call}, size: size}
+	t.rows.Write(txn.Changes[0].Rows...)
+	p.pending = append(p.pending, t)
 	return len(p.pending) == 1
 }
 
@@ -104,8 +130,17 @@ func (t *transaction[C]) sends(id string) int {
 // merge gives t the effect of t followed by next.
 func (t *transaction[C]) merge(next *store.Txn) {
 	own, change := &t.Changes[0], &next.Changes[0]
-	if change.Op != store.Check {
-		own.Op, own.Schema, own.State = change.Op, change.Schema, change.State
+	if change.Op == store.Patch && own.Op == store.Put {
+		own.Meta = change.Meta
+	} else if change.Op != store.Check {
+		own.Op, own.Schema, own.State, own.Meta, own.Indexes = change.Op, change.Schema, change.State, change.Meta, change.Indexes
+	}
+	if change.Op == store.Delete {
+		t.rows, own.Discard = rows.Layer{}, nil
+	}
+	t.rows.Write(change.Rows...)
+	for _, keys := range change.Discard {
+		own.Discard = rows.AppendRange(own.Discard, keys)
 	}
 	own.Results = append(own.Results, change.Results...)
 	t.Updates = append(t.Updates, next.Updates...)
@@ -127,17 +162,18 @@ func (t *transaction[C]) merge(next *store.Txn) {
 // Send returns the oldest transaction, and marks it as in flight until Confirm or Abort.
 func (p *pipeline[C]) Send() store.Txn {
 	t := p.pending[0]
-	p.inFlight, t.Changes[0].Version = true, p.committed.Version
+	p.inFlight, t.Changes[0].Version, t.Changes[0].Rows = true, p.committed.Version, t.rows.Written()
 	return t.Txn
 }
+
+// Sent returns the change that is in flight.
+func (p *pipeline[C]) Sent() *store.Change { return &p.pending[0].Changes[0] }
 
 // Confirm records that the transaction in flight has succeeded, and returns its calls. If the
 // pipeline is not idle afterwards, the caller must arrange for a call of Send.
 func (p *pipeline[C]) Confirm(version store.Version) []C {
 	t := p.pending[0]
-	if c := &t.Changes[0]; c.Op != store.Check {
-		p.committed = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State}
-	}
+	apply(&p.committed, p.Sent(), version)
 	p.pending, p.inFlight, p.calls = slices.Delete(p.pending, 0, 1), false, p.calls-len(t.calls)
 	return t.calls
 }

@@ -92,7 +92,7 @@ func TestMerging(t *testing.T) {
 func TestTranscript(t *testing.T) {
 	var p pipeline[string]
 	begin := func() string { txn := p.Send(); return fmt.Sprint(txn.Changes[0].Version, " ", format(txn)) }
-	head := func() string { state, _, exists := p.Head(); return fmt.Sprint(string(state), " ", exists) }
+	head := func() string { return fmt.Sprint(string(p.Head().State), " ", p.Head().Version != 0) }
 	p.Load(store.Record{Version: 7, State: []byte("a")})
 	for i, step := range []struct{ got, want string }{
 		{head(), "a true"},

@@ -41,14 +41,6 @@ func addLoadWait(c *backend.Call, since time.Time) {
 	rpcstate.OfInfo(c.Info).Transaction.LoadWait += time.Since(since)
 }
 
-func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
-	record, err := b.read(c, cached)
-	if err == nil {
-		use(snapshotOf(record))
-	}
-	return err
-}
-
 func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 	if cached {
 		if e := b.pin(c.Key); e != nil {
@@ -56,7 +48,22 @@ func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 			return e.readCached(c)
 		}
 	}
-	v, err := b.load(c, store.Read{Entity: b.idOf(c.Key)})
+	var known store.Record
+	if e := b.peek(c.Key); e != nil {
+		e.mu.Lock()
+		known = e.committed
+		e.mu.Unlock()
+	}
+	return b.reload(c, known)
+}
+
+// reload returns the record of the call's entity. If that is still the known one, it reads only its version.
+func (b *Backend) reload(c *backend.Call, known store.Record) (store.Record, error) {
+	v, err := b.load(c, store.Read{Entity: b.idOf(c.Key), Known: known.Version})
+	if err == nil && v.Record.Version == known.Version {
+		return known, nil
+	}
+	v.Record.Indexes = nil // only a backfill needs them
 	return v.Record, err
 }
 
@@ -109,7 +116,7 @@ func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
 	if err != nil {
 		return false
 	}
-	position := snapshotOf(v.Record).Position
+	position := SnapshotOf(v.Record).Position
 	if e := b.peek(c.Key); e == nil || e.uncommitted() == 0 {
 		sub.Advance(position, updates)
 	}

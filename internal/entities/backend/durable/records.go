@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -20,7 +21,7 @@ import (
 
 // transaction returns the store transaction for the effects of one run.
 func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.Txn {
-	change := store.Change{Entity: b.idOf(c.Key), Op: effects.Op, Schema: effects.State.Schema, State: encodeState(effects.State)}
+	change := changeOf(b.idOf(c.Key), effects)
 	if effects.Record {
 		result := store.Result{Call: c.ID.Stored(), Value: encodeResult(c, effects.Outcome), Expires: c.ID.Expires}
 		if c.ID.Explicit() {
@@ -68,33 +69,50 @@ func isReadOnly(txn *store.Txn) bool {
 	return c.Op == store.Check && len(c.Results)+len(txn.Updates)+len(txn.Remove)+len(txn.Send) == 0
 }
 
-// positionMarker starts the stored state of a durable entity that has published events. The epoch
-// and the sequence number follow, with 8 bytes each, and then the state. MessagePack never uses it.
-const positionMarker = 0xc1
+// A record's Meta is the position of its events, and then its rows.Directory. It may be empty if both are.
+// Version 0.1 put positionMarker, which MessagePack never uses, and the position before the state instead.
+const (
+	positionSize   = 8 + 8
+	positionMarker = 0xc1
+)
 
-func encodeState(s backend.State) []byte {
-	if s.Position == (entityrpc.Position{}) {
-		return s.Data
+// changeOf returns the change for the effects on the state and the rows.
+func changeOf(id store.EntityID, e *backend.Effects) store.Change {
+	change, s := store.Change{Entity: id, Op: e.Op}, &e.State
+	if !e.Op.Writes() {
+		return change
 	}
-	b := append(make([]byte, 0, 17+len(s.Data)), positionMarker)
-	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, s.Position.Epoch), s.Position.Seq), s.Data...)
+	if e.Op == store.Put {
+		change.Schema, change.State, change.Indexes = s.Schema, s.Data, e.Indexes
+	}
+	if e.Op == store.Patch || s.Collections != nil || s.Position != (entityrpc.Position{}) {
+		change.Meta = s.Collections.Append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(make([]byte, 0, 64), s.Position.Epoch), s.Position.Seq))
+	}
+	if e.Rows != nil {
+		change.Rows, change.Discard = e.Rows.Rows, e.Rows.Discard
+	}
+	return change
 }
 
-func decodeState(stored []byte, schema uint32, exists bool) backend.State {
-	s := backend.State{Data: stored, Schema: schema}
+// SnapshotOf decodes a record. It leaves Rows unset.
+func SnapshotOf(r store.Record) backend.Snapshot {
+	s := backend.State{Data: r.State, Schema: r.Schema}
 	switch {
-	case !exists:
-		return backend.State{}
-	case stored == nil:
+	case r.Version == 0:
+		return backend.Snapshot{}
+	case r.State == nil:
 		s.Data = []byte{}
-	case len(stored) >= 17 && stored[0] == positionMarker:
-		s.Data, s.Position = stored[17:], entityrpc.Position{Epoch: binary.BigEndian.Uint64(stored[1:]), Seq: binary.BigEndian.Uint64(stored[9:])}
+	case len(r.State) > positionSize && r.State[0] == positionMarker:
+		s.Data, s.Position = r.State[1+positionSize:], parsePosition(r.State[1:])
 	}
-	return s
+	if len(r.Meta) >= positionSize {
+		s.Position, s.Collections = parsePosition(r.Meta), rows.ParseDirectory(r.Meta[positionSize:])
+	}
+	return backend.Snapshot{State: s, Version: r.Version}
 }
 
-func snapshotOf(r store.Record) backend.Snapshot {
-	return backend.Snapshot{State: decodeState(r.State, r.Schema, r.Version != 0), Version: r.Version}
+func parsePosition(b []byte) entityrpc.Position {
+	return entityrpc.Position{Epoch: binary.BigEndian.Uint64(b), Seq: binary.BigEndian.Uint64(b[8:])}
 }
 
 // A stored result is the fingerprint of its call (8 bytes), then resultReply and the encoded reply,

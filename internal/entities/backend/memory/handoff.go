@@ -11,8 +11,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // errBusy makes the handoff retry. The handoff does not wait for takeover calls on its own, because
@@ -49,7 +51,7 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 // shareLocked returns the entity's record, which another node may have from now on.
 func (e *entity) shareLocked() record {
 	e.shared = true
-	return record{e.key, e.state, e.ticksLocked(), e.history}
+	return record{e.key, e.state, e.rows, e.ticksLocked(), e.history}
 }
 
 // interrupt cancels the running calls and queries of a partition that is being handed off, and rejects
@@ -102,7 +104,7 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 			sh.removeLocked(old)
 		}
 		e := sh.addLocked(r.key)
-		e.state, e.history = r.state, history{r.written, r.base, true}
+		e.state, e.rows, e.history = r.state, r.rows, history{r.written, r.base, true}
 		for _, t := range r.ticks {
 			e.armLocked(t)
 		}
@@ -119,7 +121,8 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 type record struct {
 	key   string
 	state backend.State
-	ticks []tick // encoded as MessagePack
+	rows  rows.Table // after the directory: keys and values, up to an empty key
+	ticks []tick     // encoded as MessagePack
 	history
 }
 
@@ -130,13 +133,21 @@ func (r record) appendTo(b []byte) (_ []byte, err error) {
 			return nil, err
 		}
 	}
-	b = append(binary.AppendUvarint(b, uint64(len(r.key))), r.key...)
-	b = append(binary.AppendUvarint(b, uint64(len(r.state.Data))), r.state.Data...)
-	b = append(binary.AppendUvarint(b, uint64(len(ticks))), ticks...)
+	b = appendBytes(appendBytes(appendBytes(b, r.key), r.state.Data), ticks)
 	for _, n := range [...]uint64{uint64(r.state.Schema), uint64(r.written), uint64(r.base), r.state.Position.Epoch, r.state.Position.Seq} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return b, nil
+	b = appendBytes(b, r.state.Collections.Append(nil))
+	for _, c := range r.state.Collections.All() {
+		for row := range r.rows.Rows(c) {
+			b = appendBytes(appendBytes(b, row.Key), row.Value)
+		}
+	}
+	return appendBytes(b, ""), nil
+}
+
+func appendBytes[T string | []byte](b []byte, field T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
 }
 
 // readRecords parses the output of export.
@@ -154,6 +165,10 @@ func readRecords(export io.Reader) (records []record, err error) {
 		}
 		r.state.Schema, r.written, r.base = uint32(in.number()), stamp(in.number()), stamp(in.number())
 		r.state.Position = entityrpc.Position{Epoch: in.number(), Seq: in.number()}
+		r.state.Collections = rows.ParseDirectory(in.bytes())
+		for key := in.bytes(); key != nil; key = in.bytes() {
+			r.rows.Set(store.Row{Key: string(key), Value: bytes.Clone(in.bytes())})
+		}
 		records = append(records, r)
 		if in.err != nil {
 			return nil, fmt.Errorf("entity %d of the partition: %w", len(records), in.err)

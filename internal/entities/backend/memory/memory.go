@@ -20,6 +20,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -71,6 +72,7 @@ type entity struct {
 	key     string
 	mailbox mailbox.Mailbox
 	state   backend.State
+	rows    rows.Table // only the call that holds the turn reads it without the lock
 	cache   any
 	timers  map[string]*timer // by name
 	history
@@ -161,7 +163,11 @@ func (b *Backend) view(c *backend.Call, f func(*entity)) {
 
 func (b *Backend) Read(c *backend.Call, _ bool, use func(backend.Snapshot)) error {
 	var s backend.Snapshot
-	b.view(c, func(e *entity) { s.State, e.lastUsed = e.state, b.seconds() })
+	b.view(c, func(e *entity) {
+		if s.State, e.lastUsed = e.state, b.seconds(); s.Collections != nil {
+			s.Rows = e.rows.Clone().Read
+		}
+	})
 	b.readers.Store(c, nil)
 	defer b.readers.Delete(c)
 	use(s)
@@ -208,6 +214,9 @@ func (e *entity) Begin(c *backend.Call) (s backend.Snapshot, err error) {
 		}
 	}
 	s.State, s.Cache, e.cache = e.state, e.cache, nil
+	if s.Collections != nil {
+		s.Rows = e.rows.Read
+	}
 	return s, nil
 }
 
@@ -245,8 +254,10 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	}
 	e.cache = effects.Cache
 	switch effects.Op {
-	case store.Put:
-		e.state = effects.State
+	case store.Put, store.Patch:
+		if e.state = effects.State; effects.Rows != nil {
+			e.rows.Apply(effects.Rows, e.state.Collections)
+		}
 	case store.Delete:
 		e.deleteLocked()
 	}
@@ -258,7 +269,7 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 
 func (e *entity) deleteLocked() {
 	e.cancelTimersLocked()
-	e.state = backend.State{}
+	e.state, e.rows = backend.State{}, nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
 }
 

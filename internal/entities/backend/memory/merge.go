@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -77,7 +78,9 @@ func (b *Backend) resolve(own, other record) (merged record) {
 	}
 	if b.opts.Merge != nil {
 		if state, err := b.opts.Merge(own.key, newer.state, older.state); err == nil {
-			merged.state = state
+			union := rows.Union(rows.Copy{Directory: newer.state.Collections, Table: newer.rows}, rows.Copy{Directory: older.state.Collections, Table: older.rows})
+			state.Collections = union.Directory
+			merged.state, merged.rows = state, union.Table
 		} else {
 			b.log.Error().Str("kind", b.cfg.Kind).Str("key", own.key).Str("error", "the state "+err.Message).Msg("cannot merge two copies of an entity; the newer one wins")
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -38,6 +39,18 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 		return *reply, nil
 	}
 	return nil, nil
+}
+
+func (r run) Rows(req *appproto.RowsRequest) (reply []byte, err error) {
+	access := r.ReadRows
+	if req.Writes {
+		access = r.WriteRows
+	}
+	err = access(func(t *rows.Txn) (err error) {
+		reply, err = req.Do(t)
+		return err
+	})
+	return reply, err
 }
 
 // identity returns the caller of the app's messages and queries, which is that of its calls over HTTP.

@@ -1,0 +1,159 @@
+package entity
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Index finds the entities of a durable kind by a value of their states. It is immutable.
+type Index[V cmp.Ordered] struct {
+	kind *kind
+	name string
+}
+
+// indexFunc is the declaration of an Index, without its types. value returns what index.Add takes.
+type indexFunc struct {
+	name    string
+	version uint32
+	value   func(state any) (any, error)
+}
+
+// NewIndex declares an index, which commits with each change of a state. value must depend only on the state,
+// and not modify it. It returns false to leave the entity out. A string has at most 512 bytes of UTF-8 without NUL,
+// a float is finite, and an integer is within ±2^53; otherwise the call fails with Internal.
+//
+// version starts at 1. Raise it whenever value changes its results. Existing entities are added to a new index or
+// version in the background; see Page.Incomplete.
+//
+// NewIndex panics if the kind is in memory, has 8 indexes, or has a handler already, or unless name is new and has
+// 1 to 48 letters, digits, _ and -.
+func NewIndex[V cmp.Ordered, S any](k Kind[S], name string, version uint32, value func(state *S) (V, bool)) Index[V] {
+	declared, err := index.Declare(k.kind.cfg.Indexes, name, version)
+	k.kind.require(err == nil, "%v", err)
+	k.kind.require(k.kind.cfg.Durable, "the index %s needs a durable kind", name)
+	k.kind.require(value != nil && !k.kind.served.Load(), "declare the index %s with a function, and before the kind's first Handle", name)
+	k.kind.cfg.Indexes = declared
+	k.kind.indexes = append(k.kind.indexes, indexFunc{name, version, func(state any) (any, error) {
+		if v, ok := value(state.(*S)); ok {
+			return indexValue(v)
+		}
+		return nil, nil
+	}})
+	return Index[V]{k.kind, name}
+}
+
+// indexValue converts v to a string or a float64.
+func indexValue[V cmp.Ordered](v V) (any, error) {
+	const maxExact = 1 << 53
+	switch r := reflect.ValueOf(v); {
+	case r.Kind() == reflect.String:
+		return r.String(), nil
+	case r.CanInt() && (r.Int() > maxExact || r.Int() < -maxExact), r.CanUint() && r.Uint() > maxExact:
+		return nil, fmt.Errorf("the value %v; want an integer within ±2^53", v)
+	default:
+		return r.Convert(reflect.TypeFor[float64]()).Float(), nil
+	}
+}
+
+// entriesOf returns the index entries of a decoded state. Its error continues the sentence "the state of KIND KEY".
+func (k *kind) entriesOf(state any) (entries []store.IndexEntry, _ *rpc.Error) {
+	for _, x := range k.indexes {
+		var err error
+		if entries, err = x.add(entries, state); err != nil {
+			return nil, rpc.Errorf(rpc.Internal, "cannot be indexed: %v", err)
+		}
+	}
+	return entries, nil
+}
+
+func (x indexFunc) add(entries []store.IndexEntry, state any) (_ []store.IndexEntry, err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("the function of the index %s panicked: %s", x.name, panics.New(value, nil).Text())
+		}
+	}()
+	value, err := x.value(state)
+	if err != nil {
+		return nil, fmt.Errorf("the index %s has %w", x.name, err)
+	}
+	return index.Add(entries, x.name, x.version, value)
+}
+
+// indexState implements runtime.KindConfig.IndexState.
+func (k *kind) indexState(_ context.Context, _ string, s backend.Snapshot) (entries []store.IndexEntry, _ error) {
+	state, invalid := k.codec.Decode(&s.State)
+	if invalid == nil {
+		entries, invalid = k.entriesOf(state)
+	}
+	if invalid != nil {
+		return nil, rpc.Errorf(invalid.Code, "the state %s", invalid.Message)
+	}
+	return entries, nil
+}
+
+// Filter selects a page of an Index. Set Equals, or any of Prefix, From and To. Its zero fields select all.
+type Filter[V any] struct {
+	Equals    *V
+	Prefix    string // of a string
+	From      *V     // inclusive
+	To        *V     // exclusive
+	KeyPrefix string // of the entities' keys; the access policy checks it as the key of KIND.FindStates
+	Reverse   bool   // start at the highest value
+	Limit     int    // the default and the maximum is 1,000
+	Cursor    string // the Next of the previous page
+}
+
+// Page is a result of Index.Find. Several pages are not one snapshot.
+type Page[V any] struct {
+	Entities []Row[string, V] // ordered by value, and then by key
+	Next     string           // empty on the last page
+	// Incomplete means that matches may be missing, because the index is still being filled, or an app without
+	// this version of it has written a state. Otherwise the page reflects every call that returned before Find.
+	Incomplete bool
+}
+
+// Find returns the keys of the entities that match f, with their values. The error is InvalidArgument if f is
+// invalid, or the serving node lacks the index. Others are those of rpc.Method.Call.
+func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[V], err error) {
+	text := func(bound *V) *string {
+		if bound == nil {
+			return nil
+		}
+		value, invalid := indexValue(*bound)
+		err = cmp.Or(err, invalid)
+		return new(fmt.Sprint(value))
+	}
+	req := &entityrpc.FindRequest{
+		Index: x.name, Type: "number", Equals: text(f.Equals), Prefix: f.Prefix, From: text(f.From), To: text(f.To),
+		KeyPrefix: f.KeyPrefix, Reverse: f.Reverse, Limit: f.Limit, Cursor: f.Cursor,
+	}
+	if err != nil {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "the filter has %v", err)
+	}
+	valueType := reflect.TypeFor[V]()
+	if valueType.Kind() == reflect.String {
+		req.Type = "string"
+	}
+	found, err := x.kind.builtin.Find.Call(ctx, c, req, rpc.Key(f.KeyPrefix))
+	if err != nil {
+		return nil, err
+	}
+	page := &Page[V]{Entities: make([]Row[string, V], len(found.Entities)), Next: found.Next, Incomplete: found.Incomplete}
+	for i, m := range found.Entities {
+		value := reflect.ValueOf(m.Value)
+		if !value.IsValid() || !value.CanConvert(valueType) {
+			return nil, rpc.Errorf(rpc.Internal, "the index %s has a %T for %.128q; want %v", x.name, m.Value, m.Key, valueType)
+		}
+		page.Entities[i] = Row[string, V]{m.Key, value.Convert(valueType).Interface().(V)}
+	}
+	return page, nil
+}

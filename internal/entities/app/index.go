@@ -1,0 +1,39 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// indexState asks the app for the index entries of a state, outside any call.
+func (k *kind) indexState(ctx context.Context, key string, s backend.Snapshot) (_ []store.IndexEntry, err error) {
+	req := &appproto.Request{Method: k.name + "." + entityrpc.IndexName, Key: key, Caller: *k.host.identity(), Schema: s.Schema, Run: indexRun(s.Version)}
+	req.CallID = callid.Digest(req.Method, key, strconv.FormatUint(uint64(s.Version), 10))
+	if req.State, err = jsonOf(s.Data); err != nil {
+		return nil, err
+	}
+	resp, err := k.app.Invoke(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return resp.Indexes, nil
+}
+
+// indexRun is the appproto.Run of indexState. It has only the state's version.
+type indexRun uint64
+
+var errIndexRun = errors.New("an index depends only on the state")
+
+func (r indexRun) Version(context.Context) (uint64, error)                { return uint64(r), nil }
+func (indexRun) SendChunk([]byte) error                                   { return errIndexRun }
+func (indexRun) Emit([]byte) error                                        { return errIndexRun }
+func (indexRun) Query(context.Context, *appproto.Message) ([]byte, error) { return nil, errIndexRun }
+func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error)               { return nil, errIndexRun }
+func (indexRun) ResetRows()                                               {}

@@ -1,0 +1,107 @@
+// Package index implements the indexes of durable kinds on those of package store: it encodes their values,
+// serves find, and fills an index that entities lack.
+//
+// Invariant: an entry is computed from the state that its entity has now. Each write of a state replaces all
+// entries, so an app that does not know an index leaves it incomplete, and never wrong.
+package index
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	// maxIndexes limits those of a kind. It leaves room for the entries of another version of its app.
+	maxIndexes         = store.MaxIndexes / 2
+	maxName, maxString = 48, 512 // in bytes
+	nameCharacters     = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-"
+)
+
+// A stored value starts with its type. Values then compare bytewise.
+const numberTag, stringTag = "n", "s"
+
+// Declare returns the indexes of a kind with one more, sorted by name, or why it cannot have that one.
+func Declare(declared []entityrpc.Index, name string, version uint32) ([]entityrpc.Index, error) {
+	i, exists := slices.BinarySearchFunc(declared, name, func(x entityrpc.Index, name string) int { return strings.Compare(x.Name, name) })
+	switch {
+	case name == "" || len(name) > maxName || strings.Trim(name, nameCharacters) != "":
+		return nil, fmt.Errorf("bad index name %.64q; want 1 to %d letters, digits, _ and -", name, maxName)
+	case exists:
+		return nil, fmt.Errorf("the index %s occurs twice", name)
+	case version == 0:
+		return nil, fmt.Errorf("the index %s has version 0; versions start at 1", name)
+	case len(declared) == maxIndexes:
+		return nil, fmt.Errorf("no room for the index %s; a kind has at most %d", name, maxIndexes)
+	}
+	return slices.Insert(slices.Clip(declared), i, entityrpc.Index{Name: name, Version: version}), nil
+}
+
+// storedName names one version of an index.
+func storedName(name string, version uint32) string {
+	return name + "@" + strconv.FormatUint(uint64(version), 10)
+}
+
+// Add adds the entry for a value to the sorted entries of a state. value is a string, a float64, or nil to leave
+// the entity out.
+func Add(entries []store.IndexEntry, name string, version uint32, value any) ([]store.IndexEntry, error) {
+	encoded, err := encode(value)
+	if err != nil {
+		return nil, fmt.Errorf("the index %s has %w", name, err)
+	}
+	return insert(entries, store.IndexEntry{Index: storedName(name, version), Value: encoded}), nil
+}
+
+// insert adds an entry, unless there is one for its index, or no room.
+func insert(entries []store.IndexEntry, entry store.IndexEntry) []store.IndexEntry {
+	i, exists := search(entries, entry.Index)
+	if exists || len(entries) == store.MaxIndexes {
+		return entries
+	}
+	return slices.Insert(entries, i, entry)
+}
+
+func search(entries []store.IndexEntry, name string) (int, bool) {
+	return slices.BinarySearchFunc(entries, name, func(e store.IndexEntry, name string) int { return strings.Compare(e.Index, name) })
+}
+
+func encode(value any) (string, error) {
+	switch v := value.(type) {
+	case nil:
+		return "", nil
+	case string:
+		if len(v) > maxString || !utf8.ValidString(v) || strings.Contains(v, "\x00") {
+			return "", fmt.Errorf("the value %.64q of %d bytes; want at most %d bytes of UTF-8 without NUL", v, len(v), maxString)
+		}
+		return stringTag + v, nil
+	case float64:
+		if !math.IsNaN(v) && !math.IsInf(v, 0) {
+			bits := math.Float64bits(v) | signBit // also makes -0 equal to 0
+			if v < 0 {
+				bits = ^bits
+			}
+			return string(binary.BigEndian.AppendUint64([]byte(numberTag), bits)), nil
+		}
+	}
+	return "", fmt.Errorf("the value %.64s; want a string or a finite number", fmt.Sprint(value))
+}
+
+const signBit = 1 << 63
+
+func decode(value string) any {
+	if value[:1] != numberTag || len(value) != 9 {
+		return value[1:]
+	}
+	bits := binary.BigEndian.Uint64([]byte(value[1:]))
+	if bits&signBit == 0 {
+		return math.Float64frombits(^bits)
+	}
+	return math.Float64frombits(bits &^ signBit)
+}
