@@ -1,45 +1,109 @@
 package storeclient
 
-import "sync"
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+)
+
+const (
+	// A batch is overdue after overdueFactor times the recent latency, but not before minOverdue.
+	overdueFactor = 3
+	minOverdue    = 5 * time.Millisecond
+	// initialLatency stands for the recent latency until batches have been timed.
+	initialLatency = 10 * time.Millisecond
+)
+
+// batchLimits configures a batcher.
+type batchLimits struct {
+	items      int           // per batch
+	inFlight   int           // batches
+	maxOverdue time.Duration // after which a batch is overdue, whatever the recent latency
+}
 
 // batcher groups the items that arrive while a batch is in flight. It adds no delay: an item that
-// finds it idle is sent alone. A second batch in flight would only make both smaller.
+// finds it idle is sent alone. A second batch in flight would only make both smaller, so the next one
+// waits, unless the previous one is overdue.
 //
-// Invariant: if queue is not empty, work is running.
+// Invariant: if queue is not empty, blocked is set or workers has reached limits.inFlight.
 type batcher[T any] struct {
-	spawn func(func())
-	// flush processes a prefix of items, and returns its length, which is at least 1.
-	flush func(items []T) int
+	limits batchLimits
+	spawn  func(func())
+	// flush processes items, except those that it passes to putBack. It reports whether it has used the store.
+	flush   func(items []T) bool
+	overdue metrics.Counter
 
 	mu      sync.Mutex
 	queue   []T
-	running bool
+	workers int           // each has one batch
+	blocked bool          // one of these batches is not overdue
+	latency time.Duration // a moving average
 }
 
-const maxBatch = 1024
+func newBatcher[T any](limits batchLimits, spawn func(func()), flush func([]T) bool) *batcher[T] {
+	return &batcher[T]{limits: limits, spawn: spawn, flush: flush, latency: initialLatency}
+}
 
 func (b *batcher[T]) add(item T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.queue = append(b.queue, item)
-	if !b.running {
-		b.running = true
+	b.startLocked()
+}
+
+// putBack returns the items that do not fit into a batch to the front of the queue.
+func (b *batcher[T]) putBack(items []T) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.queue = slices.Concat(items, b.queue)
+	b.startLocked()
+}
+
+func (b *batcher[T]) startLocked() {
+	if b.reserveLocked() {
 		b.spawn(b.work)
 	}
 }
 
-func (b *batcher[T]) work() {
-	for items := b.take(); items != nil; items = b.take() {
-		for len(items) > 0 {
-			items = items[b.flush(items[:min(len(items), maxBatch)]):]
-		}
+// reserveLocked reports whether the next batch may start. If so, the caller must send it.
+func (b *batcher[T]) reserveLocked() bool {
+	if len(b.queue) == 0 || b.blocked || b.workers == b.limits.inFlight {
+		return false
 	}
+	b.blocked = true
+	b.workers++
+	return true
 }
 
-// take returns all queued items. If there are none, work must return.
-func (b *batcher[T]) take() (items []T) {
+func (b *batcher[T]) work() {
+	b.mu.Lock()
+	for more := true; more; more = b.reserveLocked() {
+		items := b.queue
+		if b.queue = nil; len(items) > b.limits.items {
+			items, b.queue = items[:b.limits.items], items[b.limits.items:]
+		}
+		allowed := min(max(overdueFactor*b.latency, minOverdue), b.limits.maxOverdue)
+		b.mu.Unlock()
+		began, timer := time.Now(), time.AfterFunc(allowed, b.markOverdue)
+		sent := b.flush(items)
+		clear(items) // the queue may share their array
+		b.mu.Lock()
+		if b.workers--; timer.Stop() {
+			b.blocked = false
+		}
+		if sent { // the cap keeps one stall from hiding the next
+			b.latency += (min(time.Since(began), allowed) - b.latency) / 8
+		}
+	}
+	b.mu.Unlock()
+}
+
+func (b *batcher[T]) markOverdue() {
+	b.overdue.Add(1)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	items, b.queue, b.running = b.queue, nil, b.queue != nil
-	return items
+	b.blocked = false
+	b.startLocked()
 }

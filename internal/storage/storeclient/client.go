@@ -1,6 +1,6 @@
 // Package storeclient is a node's access to its store. It batches concurrent loads and commits,
-// bounds each operation in time, recovers from the panics of a custom store, estimates the store's
-// clock, and collects metrics.
+// keeps slow ones from delaying the rest, bounds each operation in time, recovers from the panics
+// of a custom store, estimates the store's clock, and collects metrics.
 package storeclient
 
 import (
@@ -36,9 +36,11 @@ type Client struct {
 	log   zerolog.Logger
 
 	workers *workerpool.Pool[func()] // their stacks have grown already
-	loads   batcher[*load]
-	commits batcher[Job]
 	stats   stats
+
+	loads, largeLoads     *batcher[*load]
+	commits, largeCommits *batcher[Job]
+	largeReads            largeReads
 
 	start     time.Time
 	clock     atomic.Int64          // the store's time at start, in Unix nanoseconds
@@ -58,8 +60,12 @@ func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c.clock.Store(c.start.UnixNano())
 	c.workers = workerpool.New(func(task func()) { task() })
 	context.AfterFunc(ctx, c.workers.Close)
-	c.loads.spawn, c.loads.flush = c.workers.Submit, c.flushLoads
-	c.commits.spawn, c.commits.flush = c.workers.Submit, c.flushCommits
+	ordinary := batchLimits{items: 1024, inFlight: 5, maxOverdue: timeout}
+	large := batchLimits{items: 16, inFlight: 3, maxOverdue: minOverdue} // their latencies have nothing in common
+	c.loads = newBatcher(ordinary, c.workers.Submit, c.flushLoads)
+	c.largeLoads = newBatcher(large, c.workers.Submit, c.flushLoads)
+	c.commits = newBatcher(ordinary, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.commits, jobs) })
+	c.largeCommits = newBatcher(large, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.largeCommits, jobs) })
 	return c
 }
 
@@ -153,7 +159,12 @@ type load struct {
 // Load reads one record in the next batch.
 func (c *Client) Load(ctx context.Context, read store.Read) (store.Value, error) {
 	l := &load{ctx: ctx, read: read, done: make(chan struct{})}
-	c.loads.add(l)
+	if c.largeReads.expects(&read) {
+		c.stats.largeReads.Add(1)
+		c.largeLoads.add(l)
+	} else {
+		c.loads.add(l)
+	}
 	select {
 	case <-l.done:
 		return l.value, l.err
@@ -162,7 +173,15 @@ func (c *Client) Load(ctx context.Context, read store.Read) (store.Value, error)
 	}
 }
 
-func (c *Client) flushLoads(loads []*load) int {
+// LoadAll reads records in a batch of their own.
+func (c *Client) LoadAll(ctx context.Context, reads []store.Read) ([]store.Value, error) {
+	return do(ctx, c, opLoad, func(ctx context.Context) ([]store.Value, error) {
+		values, err := c.store.Load(ctx, reads)
+		return checkLength(values, err, len(reads))
+	})
+}
+
+func (c *Client) flushLoads(loads []*load) (sent bool) {
 	live, reads := make([]*load, 0, len(loads)), make([]store.Read, 0, len(loads))
 	for _, l := range loads {
 		if l.ctx.Err() == nil {
@@ -170,7 +189,7 @@ func (c *Client) flushLoads(loads []*load) int {
 		}
 	}
 	if len(live) == 0 {
-		return len(loads)
+		return false
 	}
 	values, err := doUnlessRestoring(c, opLoad, func(ctx context.Context) ([]store.Value, error) {
 		values, err := c.store.Load(ctx, reads)
@@ -182,10 +201,11 @@ func (c *Client) flushLoads(loads []*load) int {
 	for i, l := range live {
 		if l.err = err; err == nil {
 			l.value = values[i]
+			c.largeReads.observe(&l.read, &l.value)
 		}
 		close(l.done)
 	}
-	return len(loads)
+	return true
 }
 
 // Claim calls the store's Claim, unless a restore is in progress. ctx does not abort a claim that

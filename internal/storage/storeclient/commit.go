@@ -16,18 +16,35 @@ type Job interface {
 	Finish(outcome store.Outcome, err error)
 }
 
-// Submit queues a job for the next group commit.
+// Submit queues a job for the next group commit. Jobs that are queued together may commit in any order.
 func (c *Client) Submit(job Job) { c.commits.add(job) }
 
-func (c *Client) flushCommits(queued []Job) (taken int) {
-	jobs, txns := make([]Job, 0, len(queued)), make([]store.Txn, 0, len(queued))
-	for size := 0; taken < len(queued) && size < batchBytes; taken++ {
-		if txn, ok := queued[taken].Prepare(); ok {
-			jobs, txns, size = append(jobs, queued[taken]), append(txns, txn), size+txn.Size()
+// prepare returns the next batch of from. It queues the other jobs again.
+func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) {
+	jobs, txns, total := make([]Job, 0, len(queued)), make([]store.Txn, 0, len(queued)), 0
+	for i, job := range queued {
+		if total >= batchBytes {
+			from.putBack(queued[i:])
+			break
+		}
+		txn, ok := job.Prepare()
+		if !ok {
+			continue
+		}
+		if size := txn.Size(); from == c.commits && isLarge(&txn, size) {
+			c.stats.largeTxns.Add(1)
+			c.largeCommits.add(&preparedJob{job, txn})
+		} else {
+			jobs, txns, total = append(jobs, job), append(txns, txn), total+size
 		}
 	}
+	return jobs, txns
+}
+
+func (c *Client) flushCommits(from *batcher[Job], queued []Job) (sent bool) {
+	jobs, txns := c.prepare(from, queued)
 	if len(jobs) == 0 {
-		return taken
+		return false
 	}
 	outcomes, err := doUnlessRestoring(c, opCommit, func(ctx context.Context) ([]store.Outcome, error) {
 		outcomes, err := c.store.Commit(ctx, txns)
@@ -38,7 +55,7 @@ func (c *Client) flushCommits(queued []Job) (taken int) {
 		for _, job := range jobs {
 			job.Finish(store.Outcome{}, err)
 		}
-		return taken
+		return true
 	}
 	c.observeClock(outcomes[0].Now)
 	for i, job := range jobs {
@@ -53,7 +70,7 @@ func (c *Client) flushCommits(queued []Job) (taken int) {
 		}
 		job.Finish(outcomes[i], nil)
 	}
-	return taken
+	return true
 }
 
 // commit is the Job of Client.Commit. outcome and err are set before done is closed.

@@ -40,6 +40,7 @@ type stats struct {
 	failures  [len(operations)][len(causes)]metrics.Counter
 
 	committed, conflicts, rejected, unknown metrics.Counter // transactions
+	largeReads, largeTxns                   metrics.Counter
 }
 
 func (c *Client) Collect(s *metrics.Sink) {
@@ -58,4 +59,10 @@ func (c *Client) Collect(s *metrics.Sink) {
 	s.Counter(c.stats.conflicts.Load(), "conflict")
 	s.Counter(c.stats.rejected.Load(), "rejected")
 	s.Counter(c.stats.unknown.Load(), "unknown")
+	s.Family("meshnode_store_large_requests_total", "Reads and transactions that were batched apart from the others, because they have many bytes, rows or messages.", "operation")
+	s.Counter(c.stats.largeReads.Load(), operations[opLoad])
+	s.Counter(c.stats.largeTxns.Load(), operations[opCommit])
+	s.Family("meshnode_store_overdue_batches_total", "Batches of ordinary size that took over three times the recent latency, so that the next one did not wait for them. A high share means that the store stalls.", "operation")
+	s.Counter(c.loads.overdue.Load(), operations[opLoad])
+	s.Counter(c.commits.overdue.Load(), operations[opCommit])
 }
