@@ -299,3 +299,17 @@ func TestRepeatedCrashesMakeNoDeadLetters(t *testing.T) {
 		}
 	})
 }
+
+// Each send makes the dispatcher claim, and find nothing. Its pause after that must not slow down the backlog.
+func TestBacklogDrainsWhileMessagesArrive(t *testing.T) {
+	run(t, nil, func(t *testing.T, c *cluster) {
+		via, ids := c.start("a"), numbered("m", 300)
+		c.store.Set(faultstore.Faults{Latency: time.Millisecond})
+		for _, id := range ids {
+			c.send(via, "k", id)
+		}
+		if got := c.received(""); len(got) < 75 || !slices.Equal(got, ids[:len(got)]) {
+			t.Errorf("received %q", got)
+		}
+	})
+}

@@ -30,8 +30,8 @@ type Message struct {
 	Due    time.Time `json:"due"`
 	// Blocked means that the message waits for an earlier pending message to its service and key.
 	Blocked bool `json:"blocked,omitempty"`
-	// Attempts is how often a node has claimed the message. If it is 0, the message has not run since it
-	// was sent or retried.
+	// Attempts is how often a node has claimed the message. If it is 0, the message has had no effect since it
+	// was sent or retried. A first attempt as part of a batch needs no claim, and counts only until the next.
 	Attempts    int       `json:"attempts"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"` // zero unless pending and not blocked
 	// Code and Error describe the latest failure. Code is rpc.OK if there is none.

@@ -41,11 +41,13 @@ const (
 // Invariant: at most one update of the message is in flight, so that none overtakes another.
 type attempt struct {
 	*dispatcher
+	call    context.Context // dispatcher.calls, or a child of it
 	message store.Message
 	upSince time.Time // see failure.upSince
 
 	crashes int // the stored Crashes, including this attempt's
 	loss    rpcstate.Loss
+	batchPlace
 }
 
 func (a *attempt) run(congested bool) {
@@ -64,6 +66,9 @@ func (a *attempt) run(congested bool) {
 		a.postpone(backoff(m, minBackoff, m.Attempts))
 	case m.Claimed:
 		a.deliverSuspect(header)
+	case m.Ordered:
+		a.deliverOrdered(header)
+		return
 	default:
 		a.deliver(header)
 	}
@@ -109,6 +114,7 @@ func (a *attempt) deliver(header *Header) {
 		return
 	}
 	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce, At: header.wallTime(m)}
+	receipt.Batch, receipt.Index, receipt.More = a.batch, a.index, a.next != nil
 	policy, known := a.policies.of(a.calls, m.Method, m.Target.Key)
 	call := &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
@@ -116,10 +122,22 @@ func (a *attempt) deliver(header *Header) {
 	}
 	rpcstate.OfCall(call).Loss = &a.loss
 	call.SetMetadata(rpcstate.ReceiptKey, receipt.Encode())
-	if m.Attempts == 1 {
-		a.stats.lateness.Observe(max(a.store.Now().Sub(m.Due), 0))
+	if a.previous != nil {
+		call.Timeout += queuerpc.BatchWait
 	}
-	a.withLease(func(ctx context.Context) { err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call) })
+	lateness, bystander := max(a.store.Now().Sub(m.Due), 0), false
+	a.withLease(func(ctx context.Context) {
+		err = dispatch.IsolatedCaller{Caller: a.node}.Invoke(ctx, call)
+		bystander = a.settle(call, err)
+	})
+	if bystander {
+		m.Claimed = a.loss.Exited.Load() // any message of the batch may have caused a crash
+		a.postpone(0)
+		return
+	}
+	if m.Attempts == 1 {
+		a.stats.lateness.Observe(lateness)
+	}
 	if err != nil {
 		answered := call.Peer != "" && !rpc.NotExecuted(err)
 		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && rpcstate.OfCall(call).Reached() && !a.loss.Disconnected.Load()
@@ -180,7 +198,7 @@ func (a *attempt) deadLetter(code rpc.Code, text string) store.Update {
 // withLease runs f, and renews the lease until f returns. It cancels f's context if the message
 // is no longer pending.
 func (a *attempt) withLease(f func(context.Context)) {
-	ctx, cancel := context.WithCancel(a.calls)
+	ctx, cancel := context.WithCancel(a.call)
 	defer cancel()
 	defer pause.Every(lease/3, func() {
 		outcome, _ := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{a.renewal()}})
@@ -212,10 +230,14 @@ func (a *attempt) nextTick() []store.Message {
 	return []store.Message{m}
 }
 
-// commit applies u, and retries while the store fails. The attempt keeps its slot meanwhile.
 func (a *attempt) commit(u store.Update, send ...store.Message) error {
+	return a.commitTxn(store.Txn{Updates: []store.Update{u}, Send: send})
+}
+
+// commitTxn retries while the store fails. The attempt keeps its slot meanwhile.
+func (a *attempt) commitTxn(txn store.Txn) error {
 	for {
-		outcome, err := a.store.Commit(a.ctx, store.Txn{Updates: []store.Update{u}, Send: send})
+		outcome, err := a.store.Commit(a.ctx, txn)
 		if err == nil {
 			return outcome.Err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -44,6 +45,9 @@ type dispatcher struct {
 	policies *policies
 	stats    stats
 
+	backlogs      backlogs
+	followerBytes atomic.Int64 // see maxFollowerBytes
+
 	log, deadLog zerolog.Logger // rate-limited separately, so that retries do not hide dead letters
 
 	ctx         context.Context // of store operations; done when the node closes
@@ -53,6 +57,7 @@ type dispatcher struct {
 	stopClaims  context.CancelFunc
 
 	unblocked  chan struct{} // receives a value after the delivery of an ordered message
+	backlogged chan struct{} // receives it instead if more messages probably wait behind it
 	stopped    chan struct{}
 	deliveries sync.WaitGroup
 }
@@ -61,7 +66,7 @@ func newDispatcher(n *node.Node, c *storeclient.Client) *dispatcher {
 	d := &dispatcher{
 		node: n, store: c, slots: newSlots(), policies: &policies{node: n}, ctx: extension.Of(n).Lifetime,
 		log: ratelog.Limit(n.Logger(), 2), deadLog: ratelog.Limit(n.Logger(), 10),
-		unblocked: make(chan struct{}, 1), stopped: make(chan struct{}),
+		unblocked: make(chan struct{}, 1), backlogged: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
 	d.calls, d.cancelCalls = context.WithCancel(d.ctx)
 	d.claims, d.stopClaims = context.WithCancel(d.ctx)
@@ -89,7 +94,7 @@ func (d *dispatcher) run() {
 			upSince = claims.Now
 		}
 		for i := range claims.Messages {
-			a := &attempt{dispatcher: d, message: claims.Messages[i], upSince: upSince}
+			a := &attempt{dispatcher: d, call: d.calls, message: claims.Messages[i], upSince: upSince}
 			release, congested := d.slots.acquire(a.message.Target)
 			d.deliveries.Go(func() {
 				defer release()
@@ -124,12 +129,20 @@ func (d *dispatcher) awaitCapacity() bool {
 	}
 }
 
-// sleep waits for at least gap, and then until a message may be deliverable or wait has passed.
+// sleep waits for at least gap, and then until a message may be deliverable or wait has passed. A target with
+// a backlog needs one claim after another, so it waits only for busyGap.
 func (d *dispatcher) sleep(gap, wait time.Duration) {
 	until := time.Now().Add(wait)
-	pause.For(d.ctx, gap)
-	timer := time.NewTimer(time.Until(until))
+	pause.For(d.ctx, busyGap)
+	timer := time.NewTimer(gap - busyGap)
 	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-d.backlogged:
+		return
+	case <-d.ctx.Done():
+	}
+	timer.Reset(time.Until(until))
 	for {
 		select {
 		case <-d.store.Sent():
@@ -140,6 +153,7 @@ func (d *dispatcher) sleep(gap, wait time.Duration) {
 			continue
 		case <-timer.C:
 		case <-d.unblocked:
+		case <-d.backlogged:
 		case <-d.node.Stopping():
 		}
 		return

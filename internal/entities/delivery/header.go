@@ -26,6 +26,8 @@ type Header struct {
 	// Nonce distinguishes the message from earlier ones with its id. Unlike store.Message.Seq, it
 	// survives a restore.
 	Nonce []byte `msgpack:"n,omitempty"`
+	// Size is the length of the body, which a listing omits. It is 0 for a timer, and in version 0.1.
+	Size int `msgpack:"z,omitempty"`
 }
 
 // Encode returns the stored form of h for a new message, with a new Nonce.

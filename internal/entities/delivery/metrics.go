@@ -31,7 +31,7 @@ type stats struct {
 }
 
 func (s *stats) collect(sink *metrics.Sink) {
-	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a slow target or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
+	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a slow target, an earlier message of their batch, or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good.", "outcome")
 	for i, name := range outcomes {
 		sink.Counter(s.outcomes[i].Load(), name)
 	}

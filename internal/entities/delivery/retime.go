@@ -38,17 +38,17 @@ func Retime(ctx context.Context, c *storeclient.Client, cursor uint64) (next uin
 	var wg sync.WaitGroup // so that they share batches
 	for i := range page {
 		if _, moved := retimed(&page[i], c.Now(), c.Offset()); moved {
-			wg.Go(func() { errs[i] = retime(ctx, c, page[i].ID) })
+			wg.Go(func() { errs[i] = retime(ctx, c, page[i].Target, page[i].ID) })
 		}
 	}
-	if wg.Wait(); len(page) == retimePage {
-		next = page[retimePage-1].Seq
+	if wg.Wait(); len(page) >= retimePage {
+		next = page[len(page)-1].Seq
 	}
 	return next, cmp.Or(errs...)
 }
 
-func retime(ctx context.Context, c *storeclient.Client, id string) error {
-	v, err := c.Load(ctx, store.Read{Type: store.ReadMessage, ID: id}) // a page has no bodies
+func retime(ctx context.Context, c *storeclient.Client, target store.EntityID, id string) error {
+	v, err := c.Load(ctx, store.Read{Type: store.ReadMessage, Entity: target, ID: id}) // a page has no bodies
 	if err != nil || v.Message == nil {
 		return err
 	}

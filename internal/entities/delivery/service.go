@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,6 +32,8 @@ const (
 	maxListedError       = 512
 )
 
+const canceledText = "the message was canceled"
+
 // service serves the methods of package queue. All its state is in the store.
 type service struct {
 	store     *storeclient.Client
@@ -44,7 +47,7 @@ func (s *service) register(r rpc.Registrar) {
 	methods.Show.Handle(r, s.show)
 	methods.List.Handle(r, s.list)
 	methods.Status.Handle(r, s.status)
-	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: "the message was canceled"}
+	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: canceledText}
 	methods.Cancel.Handle(r, s.updater(store.Update{To: store.Dead, Progress: canceled}))
 	methods.Retry.Handle(r, s.updater(store.Update{To: store.Pending}))
 	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done}))
@@ -87,7 +90,10 @@ func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, er
 	if outcome.Skipped == 0 {
 		return &struct{}{}, nil
 	}
-	old, err := s.load(ctx, m.ID)
+	old, err := s.load(ctx, m.Target, m.ID)
+	if errors.Is(err, rpc.NotFound) { // another target may have the id
+		old, err = s.load(ctx, store.EntityID{}, m.ID)
+	}
 	switch {
 	case errors.Is(err, rpc.NotFound):
 		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", m.ID)
@@ -108,9 +114,10 @@ func isSentBy(m *store.Message, caller *rpc.Identity) bool {
 	return dispatch.Principal(a) == dispatch.Principal(b) || a.Name != "" && a.Name == b.Name
 }
 
-func (s *service) load(ctx context.Context, id string) (*store.Message, error) {
+// load reads a message. target is zero if it is unknown.
+func (s *service) load(ctx context.Context, target store.EntityID, id string) (*store.Message, error) {
 	if id != "" && len(id) <= store.MaxName {
-		value, err := s.store.Load(ctx, store.Read{Type: store.ReadMessage, ID: id})
+		value, err := s.store.Load(ctx, store.Read{Type: store.ReadMessage, Entity: target, ID: id})
 		if err != nil {
 			return nil, storeError(err)
 		}
@@ -127,11 +134,19 @@ func (s *service) isVisible(ctx context.Context, m *store.Message) bool {
 	return ok && s.policy.Allows(info.Caller, m.Method, m.Target.Key)
 }
 
+// attemptsOf returns the Attempts of m, but at least 1 if it was delivered in a batch, which takes no claim.
+func attemptsOf(m *store.Message) int {
+	if m.Claimed || m.Status == store.Done || m.Code != 0 && m.Error != canceledText {
+		return max(m.Attempts, 1)
+	}
+	return m.Attempts
+}
+
 // describe returns the public form of m, without its request and reply.
 func (s *service) describe(m *store.Message) *queue.Message {
 	call := &queue.Message{
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
-		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: m.Attempts, Code: rpc.Code(m.Code),
+		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: attemptsOf(m), Code: rpc.Code(m.Code),
 	}
 	call.Error, call.HTTPStatus = cutStatus(m.Error)
 	if m.Status == store.Pending {
@@ -146,7 +161,7 @@ func (s *service) describe(m *store.Message) *queue.Message {
 }
 
 func (s *service) show(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
-	m, err := s.load(ctx, req.ID)
+	m, err := s.load(ctx, store.EntityID{}, req.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +202,8 @@ func (s *service) list(ctx context.Context, req *queue.Query) (*queue.Page, erro
 	}
 	page := &queue.Page{Messages: []queue.Message{}}
 	if len(messages) > limit {
-		messages, page.Next = messages[:limit], messages[limit-1].Seq
+		page.Next = messages[limit-1].Seq // which messages to other targets may share
+		messages = slices.DeleteFunc(messages, func(m store.Message) bool { return m.Seq > page.Next })
 	}
 	for i := range messages {
 		m := &messages[i]
@@ -214,7 +230,7 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 func (s *service) updater(change store.Update) func(context.Context, *rpcstate.MessageRef) (*queue.Message, error) {
 	return func(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
 		for {
-			m, err := s.load(ctx, req.ID)
+			m, err := s.load(ctx, store.EntityID{}, req.ID)
 			if err != nil {
 				return nil, err
 			}
@@ -235,14 +251,17 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 					Msg("admin changed a message")
 			}
 			// A node may have claimed the message since the load, so its Attempts may be stale.
+			attempts := attemptsOf(m)
 			if m.Status, m.Progress = u.To, u.Progress; u.To == store.Dead {
-				if current, err := s.load(ctx, m.ID); err == nil {
-					m.Attempts = current.Attempts
+				if current, err := s.load(ctx, m.Target, m.ID); err == nil {
+					attempts = max(attempts, current.Attempts)
 				} else {
-					m.Attempts++
+					attempts++
 				}
 			}
-			return s.describe(m), nil
+			changed := s.describe(m)
+			changed.Attempts = attempts
+			return changed, nil
 		}
 	}
 }

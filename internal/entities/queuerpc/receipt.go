@@ -20,7 +20,16 @@ type Receipt struct {
 	Schedule  string        `msgpack:"s,omitempty"`
 	Nonce     []byte        `msgpack:"o,omitempty"` // see delivery.Header
 	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
+
+	// The messages of a batch are sent concurrently, and the entity runs them in the order of Index. If a
+	// message's predecessor has not succeeded within BatchWait, the call fails with Aborted.
+	Batch uint64 `msgpack:"b,omitempty"` // random
+	Index int    `msgpack:"x,omitempty"`
+	More  bool   `msgpack:"m,omitempty"` // another message follows
 }
+
+// BatchWait is how long a message of a batch waits at its entity for the earlier ones.
+const BatchWait = time.Second
 
 // Encode returns the value for rpcstate.ReceiptKey.
 func (r *Receipt) Encode() string {

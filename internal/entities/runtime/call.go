@@ -31,7 +31,8 @@ type call struct {
 	run          *Run           // the latest one
 	finishStream func()         // see chunks.Running.Begin; may be nil
 	chainID      atomic.Uint64  // identifies the call in call chains; 0 until it is needed
-	first        Run            // saves an allocation
+	batch        batchPlace
+	first        Run // saves an allocation
 }
 
 // serve serves a call of a method or a query.
@@ -216,6 +217,9 @@ func (c *call) takeTurn() (_ step, err error) {
 	} else if err != nil {
 		return 0, err
 	}
+	if err := c.checkPredecessor(); err != nil {
+		return 0, err
+	}
 	if c.machine.oneWay && c.ID.Token == "" { // after the load, which has set the clock
 		c.ID = callid.New(c.kind.backend.Now().Add(time.Until(mailbox.Deadline(c))))
 	}
@@ -229,6 +233,9 @@ func (c *call) takeTurn() (_ step, err error) {
 
 // enter opens the entity, and waits for the call's first turn.
 func (c *call) enter() (err error) {
+	if err := c.awaitPredecessor(); err != nil {
+		return err
+	}
 	k := c.kind
 	c.Ticket.Call, c.Ticket.Method = c, c.Info.Method
 	if c.entity, err = k.backend.Open(&c.Call); err != nil {
@@ -280,6 +287,9 @@ func (c *call) commit() (step, error) {
 	} else if pending == nil {
 		return c.machine.committed(), nil
 	}
+	if c.run.effects.Err == nil {
+		c.notifySuccessor(pending)
+	}
 	c.reportWaiting()
 	defer c.addCommitWait(time.Now())
 	select {
@@ -324,6 +334,7 @@ func (c *call) leave(err *error) {
 	if c.entity != nil {
 		c.entity.Close(&c.Call)
 	}
+	c.leaveBatch()
 	if c.finishStream != nil {
 		c.finishStream()
 	}

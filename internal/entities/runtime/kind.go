@@ -82,6 +82,7 @@ type Kind struct {
 	backfill *index.Backfill
 	filling  sync.Once // starts backfill
 	feeds    feed.Hub
+	batches  batchLinks
 	stats    stats
 	chainIDs atomic.Uint64 // the last call.chainID; seeded to differ between processes
 }

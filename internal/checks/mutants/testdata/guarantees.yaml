@@ -373,6 +373,16 @@
       old: cmp.Or(f.header.Timeout, defaultTimeout)
       new: cmp.Or(f.header.Timeout, rolloutTimeout)
 
+- name: batch-ignores-rollback
+  why: Calls that are rolled back keep their order in the mailbox.
+  package: entity
+  test: TestRollbackKeepsBatchInOrder
+  reports: applied out of order
+  edits:
+    - file: internal/entities/runtime/batch.go
+      old: if commit.Err != nil {
+      new: if false {
+
 - name: one-attempt-too-many
   why: The limit is taken for the number of retries.
   package: queue
