@@ -18,7 +18,7 @@ type loadCounter struct {
 
 func (s *loadCounter) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
 	for _, r := range reads {
-		if r.Entity.Kind == "account" && r.Call == "" {
+		if r.Entity.Kind == "account" && r.ID == "" {
 			s.states.Add(1)
 		}
 	}
