@@ -85,6 +85,8 @@ type Info struct {
 var (
 	// ErrConflict means that a precondition of the transaction does not hold.
 	ErrConflict = errors.New("store: transaction conflict")
+	// ErrBusy means that a transaction with NoWait needs a record that is locked. Commit it again later.
+	ErrBusy = errors.New("store: a record is locked")
 	// ErrInvalid is wrapped by the errors of Txn.Validate, except for ErrTooLarge.
 	ErrInvalid = errors.New("store: invalid transaction")
 	// ErrTooLarge means that the transaction exceeds MaxTxnSize.

@@ -39,6 +39,8 @@ type Txn struct {
 	// Send lists new messages with distinct ids. A timer replaces a timer with the same id. Any
 	// other message whose id exists is skipped.
 	Send []Message
+	// NoWait lets a store with locks fail the transaction with ErrBusy, so that its wait does not delay the others in its Commit.
+	NoWait bool
 }
 
 // Op is what a Change does to its entity.
@@ -76,7 +78,7 @@ type Change struct {
 // Outcome is the result of one transaction.
 type Outcome struct {
 	// Err is nil if the transaction was applied. Otherwise it wraps ErrConflict, ErrInvalid,
-	// ErrTooLarge or ErrFull, and only Now is set.
+	// ErrTooLarge, ErrBusy or ErrFull, and only Now is set.
 	Err error
 	// Version is the one new version of all entities that the transaction has put or patched. If there are none, it
 	// is the version of its first entity afterwards.

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"encoding/binary"
 	"time"
 
@@ -42,11 +43,14 @@ type array []byte
 // next counts an element, and appends its size.
 func (a *array) next(oid uint32, size int) {
 	if *a == nil {
-		*a = appendWords(make([]byte, 0, 512), 1, 0, oid, 0, 1) // dimensions, flags, type, length, lower bound
+		*a = appendWords(make([]byte, 0, 48), 1, 0, oid, 0, 1) // dimensions, flags, type, length, lower bound
 	}
 	increase((*a)[12:], 1)
 	*a = appendWords(*a, uint32(size))
 }
+
+// len returns the number of elements, of which there must be one.
+func (a *array) len() int { return int(binary.BigEndian.Uint32((*a)[12:])) }
 
 func (a *array) string(v string) {
 	a.next(pgtype.ByteaOID, len(v))
@@ -79,6 +83,18 @@ func (r record) next(oid uint32, size int) {
 func (r record) int(v int64) record {
 	r.next(pgtype.Int8OID, 8)
 	*r.a = binary.BigEndian.AppendUint64(*r.a, uint64(v))
+	return r
+}
+
+func (r record) int32(v int) record {
+	r.next(pgtype.Int4OID, 4)
+	*r.a = appendWords(*r.a, uint32(v))
+	return r
+}
+
+func (r record) strings(v array) record {
+	r.next(pgtype.ByteaArrayOID, cmp.Or(len(v), -1))
+	*r.a = append(*r.a, v...)
 	return r
 }
 

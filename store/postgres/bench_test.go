@@ -47,7 +47,7 @@ func BenchmarkCommit(b *testing.B) {
 				id := callid.New(time.Now())
 				c.Results = append(c.Results, store.Result{Call: id.Stored(), Value: state[:16], Expires: id.Expires})
 			}
-			txns[i].Changes = []store.Change{c}
+			txns[i] = store.Txn{Changes: []store.Change{c}, NoWait: true}
 		}
 		outcomes, err := s.Commit(b.Context(), txns)
 		if err != nil {
@@ -100,7 +100,7 @@ func deliver(t testing.TB, s *Store, n int) {
 		t.Fatalf("claimed %d of %d messages: %v", len(claims.Messages), n, err)
 	}
 	for i, m := range claims.Messages {
-		txns[i] = store.Txn{Updates: []store.Update{{ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Done}}}
+		txns[i] = store.Txn{Updates: []store.Update{{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Done}}}
 	}
 	commit(t, s, txns...)
 }

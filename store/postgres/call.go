@@ -73,7 +73,7 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 	}
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 	if hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine) {
-		if err = s.migrate(ctx, false); err == nil {
+		if err = s.upgrade(ctx); err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}
 	}

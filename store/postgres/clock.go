@@ -14,7 +14,7 @@ import (
 const (
 	// confirmInterval is how often some node confirms store time.
 	confirmInterval = 500 * time.Millisecond
-	// window is how long a confirmation lasts. It is also in clock.sql. A jump of the server's clock
+	// window is how long a confirmation lasts. It is also in routines/. A jump of the server's clock
 	// within it cannot be told from the passing of time.
 	window = 1500 * time.Millisecond
 	// slack and 1/driftRatio of the elapsed time are how far the server's clock may differ from a node's

@@ -11,6 +11,9 @@ import (
 // maxBytes limits the payload of a round of Commit and of a Claim. PostgreSQL's limit is 1 GiB.
 const maxBytes = 64 << 20
 
+// Verdicts of commit_batch.
+const verdictApplied, verdictBusy = 0, 2
+
 // Commit implements store.Store. It takes one round trip, unless txns exceeds 64 MiB, or one of its
 // transactions writes an entity or message that another one uses.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
@@ -105,91 +108,38 @@ func splitRounds(txns []store.Txn, outcomes []store.Outcome) [][]int {
 // commitRound commits the transactions whose indexes are in round, and sets their outcomes.
 func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, outcomes []store.Outcome) (time.Time, error) {
 	var b batch
-	for n, i := range round {
-		b.add(int64(n+1), &txns[i])
+	for _, i := range round {
+		b.add(&txns[i])
 	}
-	a := newArgs().int(int64(len(round))).bool(b.hasPuts).
-		arrays(b.names, b.changes, b.results, b.updates, b.removals, b.sends).out(4)
 	var (
-		now        micros
-		minVersion uint64
-		applied    []bool
-		skipped    []int64
+		now               micros
+		version           uint64
+		verdicts, skipped []int32
 	)
-	if err := s.call(ctx, "CALL", "commit_batch", a, scanRow(&now, &minVersion, &applied, &skipped)); err != nil {
+	if err := s.call(ctx, "CALL", "commit_batch", b.args(), scanRow(&now, &version, &verdicts, &skipped)); err != nil {
 		return time.Time{}, err
 	}
-	if len(applied) != len(round) {
-		return time.Time{}, fmt.Errorf("postgres: %d outcomes for %d transactions", len(applied), len(round))
+	if len(verdicts) != len(round) {
+		return time.Time{}, fmt.Errorf("postgres: %d outcomes for %d transactions", len(verdicts), len(round))
 	}
 	for n, i := range round {
 		o := &outcomes[i]
 		o.Now = time.Time(now)
-		switch changes := txns[i].Changes; {
-		case !applied[n]:
+		switch changes, least := txns[i].Changes, minVersion(&txns[i]); {
+		case verdicts[n] == verdictBusy && !b.wait:
+			o.Err = store.ErrBusy
+		case verdicts[n] != verdictApplied: // after a wait, only an entity that did not exist then can be busy
 			o.Err = store.ErrConflict
-		case len(changes) == 0:
-		case changes[0].Op == store.Put:
-			o.Version = max(store.Version(minVersion), changes[0].Version+1)
-		case changes[0].Op == store.Check:
+		case least != 0:
+			o.Version = max(store.Version(version), least)
+		case len(changes) > 0 && changes[0].Op != store.Delete:
 			o.Version = changes[0].Version
 		}
 	}
 	for _, n := range skipped {
-		if n >= 1 && n <= int64(len(round)) {
+		if n >= 1 && int(n) <= len(round) {
 			outcomes[round[n-1]].Skipped++
 		}
 	}
 	return time.Time(now), nil
-}
-
-// batch holds the arguments of commit_batch. The fields of each record are those of its type in
-// writes.sql.
-type batch struct {
-	hasPuts bool
-	names   array // the names to lock; a collision only causes a wait
-
-	changes, results, updates, removals, sends array
-}
-
-func (b *batch) add(txn int64, t *store.Txn) {
-	for i := range t.Changes {
-		b.addChange(txn, &t.Changes[i], len(t.Updates)+len(t.Remove)+len(t.Send) > 0)
-	}
-	for i := range t.Updates {
-		u := &t.Updates[i]
-		b.names.string(u.ID)
-		b.updates.record().int(txn).int(int64(u.Seq)).int(int64(u.From)).int(int64(u.To)).int(u.Delay.Microseconds()).
-			int(int64(u.Crashes)).int(int64(u.Code)).bool(u.Claimed).string(u.ID).string(u.Error).bytes(u.Reply)
-	}
-	for _, id := range t.Remove {
-		b.names.string(id.ID)
-		b.removals.record().int(txn).string(id.ID)
-	}
-	for i := range t.Send {
-		m := &t.Send[i]
-		b.names.string(m.ID)
-		if m.Ordered || m.Timer != "" {
-			b.names.string(m.Target.Kind + m.Target.Key)
-		}
-		b.sends.record().int(txn).time(m.Due).int(m.Delay.Microseconds()).bool(m.Ordered).string(m.ID).
-			string(m.Target.Kind).string(m.Target.Key).string(m.Method).string(m.Timer).bytes(m.Header).bytes(m.Body)
-	}
-}
-
-// addChange encodes c and its results. Unless the transaction only reads, it requests a lock on the
-// entity's row, and also on its name if it has no row or is being deleted.
-func (b *batch) addChange(txn int64, c *store.Change, writesMessages bool) {
-	kind, key := c.Entity.Kind, c.Entity.Key
-	lock := writesMessages || c.Op != store.Check || len(c.Results) > 0
-	if lock && (c.Version == 0 || c.Op == store.Delete) {
-		b.names.string(kind + key)
-	}
-	b.hasPuts = b.hasPuts || c.Op == store.Put
-	b.changes.record().int(txn).int(int64(c.Version)).int(int64(c.Op)).int(int64(c.Schema)).bool(lock).
-		string(kind).string(key).bytes(c.State)
-	for i := range c.Results {
-		r := &c.Results[i]
-		b.results.record().int(txn).int(r.Expires.UnixMicro()).string(kind).string(key).string(r.Call).bytes(r.Value)
-	}
 }

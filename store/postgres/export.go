@@ -11,12 +11,23 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// The queries of Export take the schema and the time of the snapshot. All return a kind, a key, a
-// version or expiry, the state's schema, a call id and a value.
+// The queries of Export take the schema and the time of the snapshot. All return a kind, a key, the key of a row or
+// the id of a call, and the columns of loaded.
 const (
-	exportEntities = `SELECT kind, key, version, schema, ''::bytea, state FROM %[1]s.entities`
-	exportResults  = `SELECT kind, key, expires, 0, call, value FROM %[1]s.results WHERE expires - %[2]d > 0`
-	exportMessages = `SELECT kind, key, coalesce(expires, 0), 0, ''::bytea, record_send(m) FROM %[1]s.messages m
+	noEntity = `, NULL::bytea, NULL::bytea[], NULL::bytea[]`
+
+	exportEntities = `SELECT kind, key, ''::bytea, version, schema, state, meta, index_names, index_values FROM %[1]s.entities`
+	exportRows     = `SELECT e.kind, e.key, r.key, 0, 0, r.value` + noEntity + ` FROM %[1]s.entities e, LATERAL (
+		SELECT key, value FROM %[1]s.rows r WHERE incarnation = e.incarnation AND NOT EXISTS (
+			SELECT FROM %[1]s.garbage WHERE incarnation = e.incarnation AND r.key >= low AND r.key < high)
+		ORDER BY key OFFSET 0) r WHERE e.incarnation IS NOT NULL`
+	// The deletion of an entity copies its logged results to the table.
+	exportResults = `SELECT kind, key, call, expires, 0, value` + noEntity + ` FROM (
+		SELECT expires, kind, key, call, value FROM %[1]s.results UNION ALL
+		SELECT r.* FROM %[1]s.result_log l, unnest(l.results) r
+		WHERE r.expires > coalesce((SELECT expires FROM %[1]s.results WHERE call = r.call AND kind = r.kind AND key = r.key), 0)
+		) r WHERE expires - %[2]d > 0`
+	exportMessages = `SELECT kind, key, ''::bytea, coalesce(expires, 0), 0, record_send(m)` + noEntity + ` FROM %[1]s.messages m
 		WHERE coalesce(expires > %[2]d, true) ORDER BY status, seq`
 )
 
@@ -43,7 +54,8 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 // export leaves the transaction open if it fails. The pool then closes the connection.
 func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Item) error) error {
 	const begin = `BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
-		SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0`
+		SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0;
+		SET LOCAL max_parallel_workers_per_gather = 0` // workers would interleave the rows of entities
 	if err := conn.PgConn().Exec(ctx, begin).Close(); err != nil {
 		return err
 	}
@@ -63,7 +75,7 @@ func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Ite
 	if err != nil {
 		return err
 	}
-	for _, sql := range []string{exportEntities, exportResults, exportMessages} {
+	for _, sql := range []string{exportEntities, exportRows, exportResults, exportMessages} {
 		err := query(fmt.Sprintf(sql, s.schema, now), func(rows pgx.Rows) error {
 			item, err := scanItem(sql, rows)
 			if err != nil {
@@ -80,23 +92,22 @@ func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Ite
 
 // scanItem decodes a row of one of the queries of Export.
 func scanItem(query string, rows pgx.Rows) (item store.Item, err error) {
-	var (
-		number, schema int64
-		call           text
-		data           []byte
-	)
-	if err := rows.Scan((*text)(&item.Entity.Kind), (*text)(&item.Entity.Key), &number, &schema, &call, &data); err != nil {
+	var l loaded
+	var id text
+	if err := l.scan(rows, (*text)(&item.Entity.Kind), (*text)(&item.Entity.Key), &id); err != nil {
 		return item, err
 	}
 	switch query {
 	case exportEntities:
-		item.Record = &store.Record{Entity: item.Entity, Version: store.Version(number), Schema: uint32(schema), State: orNil(data)}
+		item.Record = new(l.record(item.Entity))
+	case exportRows:
+		item.Row = &store.Row{Key: string(id), Value: l.data}
 	case exportResults:
-		item.Result = &store.Result{Call: string(call), Value: orNil(data), Expires: time.UnixMicro(number).UTC()}
+		item.Result = l.result(string(id))
 	default:
 		item.Message = new(store.Message)
-		if *item.Message, err = decodeMessage(rows.TypeMap(), data); item.Message.Status == store.Done {
-			item.Expires = time.UnixMicro(number).UTC()
+		if *item.Message, err = decodeMessage(rows.TypeMap(), l.data); item.Message.Status == store.Done {
+			item.Expires = time.UnixMicro(l.number).UTC()
 		}
 	}
 	return item, err

@@ -9,21 +9,22 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-//go:embed *.sql
+//go:embed migrations routines
 var sqlFiles embed.FS
 
-// migration is what a schema version adds. Any change to the tables or routines of a release needs one.
+// migration is a schema version. Its file in migrations/ changes the tables and types, and then all of routines/ is
+// installed again. Any change to the tables or routines of a release needs one.
 //
 // It must add before it removes: the previous release keeps running, so a routine or column that it
 // uses may be dropped only by the migration after, which then raises oldestClient.
 type migration struct {
-	files        []string
 	oldestClient int // the oldest schema version whose release can use the result
 }
 
 var migrations = [...]migration{
-	{[]string{"tables.sql", "reads.sql", "writes.sql"}, 1},
-	{[]string{"clock.sql"}, 2}, // version 0.1 does not confirm store time
+	{1},
+	{2}, // version 0.1 does not confirm store time
+	{3}, // older releases would leave rows and index entries behind, and miss logged results
 }
 
 const schemaVersion = len(migrations)
@@ -32,6 +33,7 @@ const schemaVersion = len(migrations)
 // arguments are the schema version, the steps, the quoted schema name, and whether to create the store.
 const migrationScript = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+SET LOCAL statement_timeout = 0;
 DO $script$
 DECLARE
   installed bigint;
@@ -57,19 +59,46 @@ END $script$`
 // a mistyped schema would then be an empty store instead of an error.
 func (s *Store) Init(ctx context.Context) error { return classify(s.migrate(ctx, true)) }
 
+// upgrade migrates an existing store. The migration outlives ctx, because it may take longer than any call waits.
+func (s *Store) upgrade(ctx context.Context) error {
+	select {
+	case s.upgrading <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	done := make(chan error, 1)
+	go func() {
+		done <- s.migrate(s.closed, false)
+		<-s.upgrading
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("its tables are being migrated: %w", ctx.Err())
+	}
+}
+
 // migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each other's table
 // lock. Before that table exists, all but one fail to create it, and try again.
 func (s *Store) migrate(ctx context.Context, create bool) error {
 	var steps strings.Builder
+	execute := func(name string) {
+		sql, _ := sqlFiles.ReadFile(name) // embedded
+		fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", strings.ReplaceAll(string(sql), "meshnode.", s.schema+"."))
+	}
 	for i, m := range migrations {
 		fmt.Fprintf(&steps, "IF installed <= %d THEN\n", i)
-		for _, name := range m.files {
-			sql, _ := sqlFiles.ReadFile(name) // embedded
-			fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", strings.ReplaceAll(string(sql), "meshnode.", s.schema+"."))
-		}
+		execute(fmt.Sprintf("migrations/%d.sql", i+1))
 		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\n", s.schema, i+1)
 		if i > 0 { // the column exists
 			fmt.Fprintf(&steps, "UPDATE %s.migrations SET oldest_client = %d WHERE version = %d;\n", s.schema, m.oldestClient, i+1)
+		}
+		if i+1 == schemaVersion {
+			routines, _ := sqlFiles.ReadDir("routines")
+			for _, file := range routines {
+				execute("routines/" + file.Name())
+			}
 		}
 		steps.WriteString("END IF;\n")
 	}

@@ -29,7 +29,7 @@ var ErrNewerSchema = errors.New("postgres: the database has a newer schema versi
 // Config configures a Store.
 type Config struct {
 	// URL has the form postgres://user@host:port/database?sslmode=verify-full, with libpq's
-	// parameters and pgx's pool_max_conns. It may list several hosts; the store uses the primary.
+	// parameters and pgx's pool_max_conns (16). It may list several hosts; the store uses the primary.
 	// The PG* environment variables supply what it omits, so it may be empty.
 	URL string
 	// Password overrides that of the URL, PGPASSWORD and the password file. No password appears in
@@ -51,15 +51,20 @@ type Store struct {
 	schema string // quoted
 	log    zerolog.Logger
 
-	stop    context.CancelFunc
-	closed  context.Context // done once Close is called
-	workers sync.WaitGroup
-	clock   clockSync
+	stop      context.CancelFunc
+	closed    context.Context // done once Close is called
+	workers   sync.WaitGroup
+	clock     clockSync
+	upgrading chan struct{} // held during upgrade
 }
 
 var _ store.Store = (*Store)(nil)
 
-const connectTimeout = 5 * time.Second
+const (
+	connectTimeout = 5 * time.Second
+	// By default, the pool has room for a node's concurrent commits beside its reads, and shrinks soon after a burst.
+	maxConns, maxIdle = 16, time.Minute
+)
 
 var schemaName = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
 
@@ -83,6 +88,12 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !strings.Contains(cfg.URL, "pool_max_conns=") {
+		pc.MaxConns = maxConns
+	}
+	if !strings.Contains(cfg.URL, "pool_max_conn_idle_time=") {
+		pc.MaxConnIdleTime = maxIdle
+	}
 	pc.PingTimeout = cmp.Or(pc.PingTimeout, connectTimeout)
 	cc := pc.ConnConfig
 	cc.Password = cmp.Or(cfg.Password, cc.Password)
@@ -90,7 +101,7 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	cc.RuntimeParams["application_name"] = cmp.Or(cc.RuntimeParams["application_name"], "meshnode")
 	cc.OnNotice = onNotice
 	cc.ValidateConnect = requirePrimary
-	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger, clock: clockSync{lock: make(chan struct{}, 1)}}
+	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger, upgrading: make(chan struct{}, 1), clock: clockSync{lock: make(chan struct{}, 1)}}
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if s.pool, err = pgxpool.NewWithConfig(s.closed, pc); err != nil {
 		s.stop()

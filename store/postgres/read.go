@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -15,54 +14,6 @@ import (
 )
 
 const selectAll = "SELECT * FROM"
-
-// Load implements store.Store.
-func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
-	var kinds, keys, calls, ids array
-	for i := range reads {
-		kinds.string(reads[i].Entity.Kind)
-		keys.string(reads[i].Entity.Key)
-		id := map[store.ReadType]string{reads[i].Type: reads[i].ID}
-		calls.string(id[store.ReadResult])
-		ids.string(id[store.ReadMessage])
-	}
-	values := make([]store.Value, len(reads))
-	err := s.call(ctx, selectAll, "load", newArgs().arrays(kinds, keys, calls, ids), func(rows pgx.Rows) error {
-		var (
-			now            micros
-			number, schema int64 // number is a version, an expiry or a Seq; 0 if there is no record
-			data           []byte
-		)
-		for i, r := range reads {
-			if !rows.Next() {
-				return cmp.Or(rows.Err(), pgx.ErrNoRows)
-			}
-			if err := rows.Scan(&now, &number, &schema, &data); err != nil {
-				return err
-			}
-			v := store.Value{Now: time.Time(now)}
-			switch {
-			case r.Type <= store.ReadRows:
-				v.Record = store.Record{Entity: r.Entity, Version: store.Version(number), Schema: uint32(schema), State: orNil(data)}
-			case number == 0:
-			case r.Type == store.ReadResult:
-				v.Result = &store.Result{Call: r.ID, Value: orNil(data), Expires: time.UnixMicro(number).UTC()}
-			default:
-				m, err := decodeMessage(rows.TypeMap(), data)
-				if err != nil {
-					return err
-				}
-				v.Message = &m
-			}
-			values[i] = v
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return values, nil
-}
 
 // Claim implements store.Store. It returns fewer than limit messages if they exceed 64 MiB.
 func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
@@ -91,7 +42,7 @@ func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (stor
 // Scan implements store.Store.
 func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
 	last := q.Prefix + strings.Repeat("\xff", store.MaxKey)
-	a := newArgs().string(q.Kind).string(max(q.Prefix, q.From)).string(last).int(int64(max(q.Limit, 0)))
+	a := newArgs().string(q.Kind).string(max(q.Prefix, q.From)).string(last).string(q.Without).int(int64(max(q.Limit, 0)))
 	return collect(ctx, s, "scan", a, func(rows pgx.Rows) (store.Record, error) {
 		r := store.Record{Entity: store.EntityID{Kind: q.Kind}}
 		err := rows.Scan((*text)(&r.Entity.Key), &r.Version, &r.Schema)
@@ -99,9 +50,29 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	})
 }
 
-// Find implements store.Store. Schema 2 has no indexes.
-func (s *Store) Find(context.Context, store.FindQuery) (store.Matches, error) {
-	return store.Matches{Incomplete: true}, nil
+// Find implements store.Store.
+func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, error) {
+	start, stop := store.Match{Value: q.From}, q.To
+	if q.Reverse {
+		start, stop = store.Match{Value: q.To}, q.From
+	}
+	switch {
+	case q.After == nil:
+	case q.Reverse && q.After.Value < q.To:
+		start = *q.After
+	case !q.Reverse && q.After.Value >= q.From:
+		start = store.Match{Value: q.After.Value, Key: q.After.Key + "\x00"}
+	}
+	var found store.Matches
+	var keys, values [][]byte
+	a := newArgs().string(q.Kind).string(q.Index).bool(q.Reverse).string(start.Value).string(start.Key).string(stop).int(int64(max(q.Limit, 0)))
+	if err := s.call(ctx, selectAll, "find", a, scanRow(&found.Incomplete, &keys, &values)); err != nil {
+		return store.Matches{}, err
+	}
+	for i, key := range keys {
+		found.Page = append(found.Page, store.Match{Value: string(values[i]), Key: string(key)})
+	}
+	return found, nil
 }
 
 // Messages implements store.Store.

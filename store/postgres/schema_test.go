@@ -62,13 +62,18 @@ func testOnlyInitCreatesTheStore(t *testing.T, db *pgtest.Server) {
 	}
 }
 
+// install creates the tables of an earlier schema version.
+func install(db *pgtest.Server, version int) {
+	db.Query("DROP SCHEMA IF EXISTS meshnode CASCADE; CREATE SCHEMA meshnode; CREATE TABLE meshnode.migrations (version bigint PRIMARY KEY)")
+	for i := 1; i <= version; i++ {
+		sql, _ := sqlFiles.ReadFile(fmt.Sprintf("migrations/%d.sql", i))
+		db.Query(fmt.Sprintf("%s INSERT INTO meshnode.migrations VALUES (%d)", sql, i))
+	}
+}
+
 // Version 0.1 has left its clock standing a day ahead.
 func testMigrationFromFirstVersion(t *testing.T, db *pgtest.Server) {
-	db.Query("CREATE SCHEMA meshnode; CREATE TABLE meshnode.migrations (version bigint PRIMARY KEY); INSERT INTO meshnode.migrations VALUES (1)")
-	for _, name := range migrations[0].files {
-		sql, _ := sqlFiles.ReadFile(name)
-		db.Query(string(sql))
-	}
+	install(db, 1)
 	ahead := time.Now().Add(24 * time.Hour)
 	db.Query(fmt.Sprintf("INSERT INTO meshnode.entities VALUES (7, 0, 'kind', 'a', 'old'); UPDATE meshnode.prune_horizon SET expires = %d", ahead.UnixMicro()))
 	s := attach(t, db.URL(), "")
@@ -151,12 +156,13 @@ func testPruning(t *testing.T, db *pgtest.Server) {
 	s := openWithoutPruner(t, db.URL(), "")
 	commit(t, s, put("a", 0, "1", "live"), send("done", nil), send("dead", nil), send("retained", nil), send("pending", nil))
 	commit(t, s, store.Txn{Updates: []store.Update{
-		{ID: "done", Seq: 1, From: store.Pending, To: store.Done, Delay: time.Microsecond},
-		{ID: "dead", Seq: 2, From: store.Pending, To: store.Dead},
-		{ID: "retained", Seq: 3, From: store.Pending, To: store.Done, Delay: time.Hour},
+		{Target: entity("done"), ID: "done", Seq: 1, From: store.Pending, To: store.Done, Delay: time.Microsecond},
+		{Target: entity("dead"), ID: "dead", Seq: 2, From: store.Pending, To: store.Dead},
+		{Target: entity("retained"), ID: "retained", Seq: 3, From: store.Pending, To: store.Done, Delay: time.Hour},
 	}})
 	db.Query(fmt.Sprintf("INSERT INTO meshnode.results SELECT i, int4send(i), '', '', '' FROM generate_series(1, %d) i", 3*pruneRows))
-	const counts = "SELECT (count(*), (SELECT count(*) FROM meshnode.messages), (SELECT count(*) FROM meshnode.locks)) FROM meshnode.results"
+	db.Query("INSERT INTO meshnode.result_log (created, expires, results) VALUES (1, 1, '{}'), (1, 4e15, '{}')")
+	const counts = "SELECT (count(*), (SELECT count(*) FROM meshnode.messages), (SELECT count(*) FROM meshnode.result_log)) FROM meshnode.results"
 
 	exec, before := session(t, db), db.Query(counts)
 	exec("BEGIN; SELECT FROM meshnode.prune_horizon FOR UPDATE") // another node is pruning
@@ -167,7 +173,7 @@ func testPruning(t *testing.T, db *pgtest.Server) {
 
 	open(t, db.URL(), "")
 	open(t, db.URL(), "")
-	testkit.Eventually(t, testTimeout, "pruning", func() bool { return db.Query(counts) == "(1,3,0)" })
+	testkit.Eventually(t, testTimeout, "pruning", func() bool { return db.Query(counts) == "(1,3,1)" })
 }
 
 // A duplicate has read the clock before its id expires, and looks for the id after it is pruned.
@@ -222,13 +228,13 @@ func useEveryStatement(t *testing.T, s *Store, key string) {
 		{ID: "ordered" + key, Target: busy, Method: "M", Ordered: true, Delay: time.Hour},
 	}
 	txn.Changes[0].Version = commit(t, s, txn)
-	txn.Changes[0].Results, txn.Remove = nil, []string{"absent"}
+	txn.Changes[0].Results, txn.Remove = nil, []store.MessageID{{Target: busy, ID: "absent"}}
 	v := commit(t, s, txn)
 	values, err := s.Load(t.Context(), []store.Read{{Entity: entity(key)}, {Type: store.ReadResult, Entity: entity(key), ID: "call"}, {Type: store.ReadMessage, ID: "ordered" + key}})
 	wantError(t, err, nil)
 	commit(t, s, store.Txn{
 		Changes: []store.Change{{Entity: entity(key), Version: v, Op: store.Delete}},
-		Updates: []store.Update{{ID: "ordered" + key, Seq: values[2].Message.Seq, From: store.Pending, To: store.Done, Delay: time.Microsecond}},
+		Updates: []store.Update{{Target: busy, ID: "ordered" + key, Seq: values[2].Message.Seq, From: store.Pending, To: store.Done, Delay: time.Microsecond}},
 	})
 	deliver(t, s, 2)
 	wantError(t, s.prune(), nil)

@@ -175,7 +175,7 @@ func testStalledReceiver(t *testing.T, db *pgtest.Server) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = s.Claim(t.Context(), 1, 0) })
 	db.Await("SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'")
-	commit(t, other, store.Txn{Updates: []store.Update{{ID: "m", Seq: 1, From: store.Pending, To: store.Done}}})
+	commit(t, other, store.Txn{Updates: []store.Update{{Target: entity("m"), ID: "m", Seq: 1, From: store.Pending, To: store.Done}}})
 	p.cut()
 	wg.Wait()
 }

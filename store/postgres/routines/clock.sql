@@ -1,23 +1,8 @@
--- Migration 2: the id of the store, its clock, the routines that all calls share, and more counts of the backlog.
+-- The clock of the store, and the routines that all calls share.
 
--- The oldest schema version whose release can still use the tables.
-ALTER TABLE meshnode.migrations ADD COLUMN oldest_client bigint NOT NULL DEFAULT 1;
-
-CREATE FUNCTION meshnode.server_time() RETURNS bigint LANGUAGE sql AS $$
+CREATE OR REPLACE FUNCTION meshnode.server_time() RETURNS bigint LANGUAGE sql AS $$
   SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint
 $$;
-
--- One row. Store time is the server's time plus the correction. The nodes compare it with their monotonic
--- clocks, and confirm it about twice a second; see clock.go.
-CREATE TABLE meshnode.store (
-  id         bigint PRIMARY KEY,
-  correction bigint NOT NULL,
-  confirmed  bigint NOT NULL, -- the store time at which a node last confirmed it
-  resumed    boolean NOT NULL -- see store.Info
-) WITH (fillfactor = 10, vacuum_truncate = off);
-INSERT INTO meshnode.store
-SELECT ('x' || md5(gen_random_uuid()::text))::bit(63)::bigint, greatest(now, h.expires) - now, greatest(now, h.expires), false
-FROM meshnode.server_time() now, meshnode.prune_horizon h;
 
 -- Returns store time. It fails if that is not shortly after the last confirmation, because the server's
 -- clock may have jumped. A transaction that cannot write gets the nearest plausible time instead.
@@ -26,8 +11,8 @@ DECLARE
   at bigint;
   plausible bigint;
 BEGIN
-  SELECT now + correction, least(greatest(now + correction, confirmed), confirmed + 1500000) INTO STRICT at, plausible
-  FROM meshnode.store, meshnode.server_time() now ORDER BY id LIMIT 1;
+  SELECT meshnode.server_time() + correction, confirmed INTO STRICT at, plausible FROM meshnode.store ORDER BY confirmed DESC LIMIT 1;
+  plausible := least(greatest(at, plausible), plausible + 1500000);
   IF at <> plausible AND NOT current_setting('transaction_read_only')::boolean THEN
     RAISE 'no node has confirmed the time of the store' USING ERRCODE = 'MN003';
   END IF;
@@ -72,23 +57,23 @@ DECLARE
   unused boolean;
 BEGIN
   unused := meshnode.check_call(client);
-  RETURN greatest(meshnode.clock(), (SELECT expires FROM meshnode.prune_horizon LIMIT 1));
+  RETURN greatest(meshnode.clock(), (SELECT expires FROM meshnode.prune_horizon ORDER BY expires DESC LIMIT 1));
 END $$;
 
 -- The id covers the database cluster, the database and the table, so that a restored dump or a copy from a
 -- template is another store. A standby is the same one.
-CREATE FUNCTION meshnode.read_clock(
+CREATE OR REPLACE FUNCTION meshnode.read_clock(
   client bigint, OUT id bigint, OUT server bigint, OUT correction bigint, OUT confirmed bigint, OUT resumed boolean)
 LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM meshnode.check_call(client);
   SELECT s.id # s.tableoid::bigint # (SELECT system_identifier FROM pg_control_system())
     # (SELECT oid::bigint << 31 FROM pg_database WHERE datname = current_database()), meshnode.server_time(), s.correction, s.confirmed, s.resumed
-  INTO STRICT id, server, correction, confirmed, resumed FROM meshnode.store s ORDER BY s.id LIMIT 1;
+  INTO STRICT id, server, correction, confirmed, resumed FROM meshnode.store s ORDER BY s.confirmed DESC LIMIT 1;
 END $$;
 
 -- Does nothing if another node has changed the row since it was read.
-CREATE PROCEDURE meshnode.write_clock(
+CREATE OR REPLACE PROCEDURE meshnode.write_clock(
   client bigint, old_confirmed bigint, old_correction bigint, new_confirmed bigint, new_correction bigint, new_resumed boolean, OUT done boolean)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -98,31 +83,17 @@ BEGIN
   END IF;
   PERFORM meshnode.check_call(client);
   UPDATE meshnode.store SET confirmed = new_confirmed, correction = new_correction, resumed = new_resumed
-  WHERE id >= 0 AND confirmed = old_confirmed AND correction = old_correction; -- the first condition selects the index
+  WHERE confirmed = old_confirmed AND correction = old_correction;
   done := FOUND;
   COMMIT;
 END $$;
 
 -- Returns why this session cannot commit, or ''.
-CREATE FUNCTION meshnode.why_degraded(client bigint) RETURNS text LANGUAGE sql AS $$
+CREATE OR REPLACE FUNCTION meshnode.why_degraded(client bigint) RETURNS text LANGUAGE sql AS $$
   SELECT CASE WHEN current_setting('transaction_read_only')::boolean THEN 'its sessions are read-only' ELSE coalesce((
     SELECT format('the role %s lacks the privilege %s on %s', current_user, privilege, c.oid::regclass)
     FROM pg_class c, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) privilege
-    WHERE c.oid = ANY (ARRAY['meshnode.entities', 'meshnode.results', 'meshnode.messages', 'meshnode.locks']::regclass[])
+    WHERE c.oid = ANY (ARRAY['meshnode.entities', 'meshnode.results', 'meshnode.messages', 'meshnode.locks',
+      'meshnode.rows', 'meshnode.garbage', 'meshnode.index_entries', 'meshnode.result_log']::regclass[])
       AND NOT has_table_privilege(c.oid, privilege) LIMIT 1), '') END
 $$;
-
-DROP FUNCTION meshnode.backlog;
-CREATE INDEX messages_blocked ON meshnode.messages (seq) WHERE blocked;
-CREATE FUNCTION meshnode.backlog(
-  client bigint, max_count bigint, OUT at bigint, OUT deliverable bigint, OUT oldest bigint, OUT behind bigint, OUT scheduled bigint, OUT dead bigint)
-LANGUAGE plpgsql AS $$
-BEGIN
-  at := meshnode.begin_call(client);
-  SELECT count(*), min(ready),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE blocked LIMIT max_count) b),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE ready > at ORDER BY ready LIMIT max_count) s),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE status = 3 LIMIT max_count) d)
-  INTO deliverable, oldest, behind, scheduled, dead
-  FROM (SELECT ready FROM meshnode.messages WHERE ready <= at ORDER BY ready LIMIT max_count) r;
-END $$;
