@@ -58,6 +58,14 @@ func (l *ledger) show(ctx *entity.Context) (any, error) {
 	return fmt.Sprint(last, all), nil // the runtime must notice a failed read by itself
 }
 
+func (l *ledger) result(n *node.Node, key, action string) string {
+	reply, err := l.do.Call(l.t.Context(), n, key, &action)
+	if err != nil {
+		return err.Error()
+	}
+	return *reply
+}
+
 // want checks the result of an action as a query, and then as a method.
 func (l *ledger) want(n *node.Node, key, action, want string) {
 	l.t.Helper()
@@ -65,7 +73,7 @@ func (l *ledger) want(n *node.Node, key, action, want string) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	if done := l.mustDo(n, key, action); *asked != want || done != want {
+	if done := l.result(n, key, action); *asked != want || done != want {
 		l.t.Errorf("%s of %s: the query has %s, and the method %s; want %s", action, key, *asked, done, want)
 	}
 }
@@ -232,7 +240,7 @@ func TestReadOfRowsWhileAnotherNodeDeletesTheEntity(t *testing.T) {
 		h.mustDo(n, "y", "write")
 		h.Crash("a") // so that the method loads the state, and commits no check
 		n = h.start("b")
-		if got := h.mustDo(n, "y", "race"); got != "0[] []" {
+		if got := l.result(n, "y", "race"); got != "0[] []" {
 			t.Errorf("got %s", got)
 		}
 		h.mustDo(n, "z", "write")

@@ -21,7 +21,8 @@
 //	count, err := Add.Call(ctx, n, "alice", &item) // from any node
 //
 // An entity is created by the first call that changes it. Its methods need no locks, because only one of
-// them runs at a time. A [Query] only reads, and runs concurrently with them.
+// them runs at a time. A [Query] only reads, and runs concurrently with them. Keep what grows in a [Map]
+// or a [List], and find entities by an [Index].
 //
 // Each call is a transaction: its changes to the state, its timers, its messages and its events take
 // effect together, or not at all. A kind is durable unless it has the option [InMemory]: what was

@@ -191,6 +191,11 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 		send(`"done": {"reply": %d}`, p.id)
 	case "Cache":
 		send(`"cache": true, "done": {"reply": %v}`, call.Cache != 0)
+	case "Push":
+		send(`"seq": 1, "rows": {"list": "l", "op": "push", "value": %d}`, p.id)
+		if pause.For(p.ctx, time.Second) {
+			send(`"done": {"reply": %d}`, p.id)
+		}
 	case "Crash":
 		p.exit()
 	case "Echo": // the request holds the lines to send

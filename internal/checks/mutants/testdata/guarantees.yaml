@@ -442,3 +442,25 @@
     - file: cmd/meshnode/internal/sidecar/stop.go
       old: conns.Outdate()
       new: conns.Retire()
+
+- name: rows-of-any-version
+  why: A row read from the store seems current, whatever the version that the query began with.
+  package: entity
+  test: TestQueryReadsOneVersionBesideAHotWriter
+  reports: has read two versions
+  edits:
+    - file: internal/entities/backend/durable/rows.go
+      old: v.Record.Version != version &&
+      new: v.Record.Version < version &&
+
+- name: backfill-without-check
+  why: The backfill takes the entity's latest version, so that it has fewer conflicts.
+  package: entity
+  test: TestIndexIsIncompleteUntilItIsFilled
+  reports: the backfill
+  edits:
+    - file: internal/entities/index/backfill.go
+      old: for _, old := range v.Record.Indexes {
+      new: |-
+        v, _ = b.Store.Load(ctx, store.Read{Entity: v.Record.Entity})
+        for _, old := range v.Record.Indexes {

@@ -25,7 +25,7 @@ func parse(text string) store.Txn {
 		case "consume":
 			txn.Updates = append(txn.Updates, store.Update{ID: id})
 		case "cancel":
-			txn.Remove = append(txn.Remove, id)
+			txn.Remove = append(txn.Remove, store.MessageID{ID: id})
 		case "timer":
 			txn.Send = append(txn.Send, store.Message{ID: id, Timer: id, Body: []byte(body)})
 		case "send":
@@ -48,7 +48,7 @@ func format(txn store.Txn) string {
 		words = append(words, "consume:"+u.ID)
 	}
 	for _, id := range txn.Remove {
-		words = append(words, "cancel:"+id)
+		words = append(words, "cancel:"+id.ID)
 	}
 	for _, m := range txn.Send {
 		verb := "timer:"
