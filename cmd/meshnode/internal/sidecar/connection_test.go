@@ -27,6 +27,7 @@ func TestBadHelloIsNamedAndLeavesOthersRunning(t *testing.T) {
 			{`{"hello"`, "GET / HTTP/1.1", `"invalid-hello"`},
 			{"right", strings.Repeat("x", 1<<20), `"invalid-hello"`},
 			{`"1m"`, `"soon"`, "kinds[0].methods[0].timeout"},
+			{`"storage": ` + storageOf(e.memory), `"indexes": [{"name": "x"}]`, "differ in counter;"},
 			{"counter", "other", `"kinds-differ"`},
 			{`"query": true`, `"query": false`, "differ in counter.Get;"},
 			{`"query": true`, `"query": true, "reply_schema": {}`, `{"welcome":`},
@@ -39,7 +40,7 @@ func TestBadHelloIsNamedAndLeavesOthersRunning(t *testing.T) {
 			e.must(conn.Close())
 			e.expect(a.call("Get", "k", ""), "0")
 		}
-		e.expect(a.violations(), "map[invalid-hello:3 kinds-differ:2 unsupported-protocol:1 wrong-secret:1]")
+		e.expect(a.violations(), "map[invalid-hello:3 kinds-differ:3 unsupported-protocol:1 wrong-secret:1]")
 	})
 }
 
