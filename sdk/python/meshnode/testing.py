@@ -4,6 +4,7 @@ import asyncio
 import copy
 import json
 import secrets
+from base64 import b64decode
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from typing import Any, Generic, TypeVar, cast
@@ -13,7 +14,7 @@ from ._context import Caller
 from ._entity import Entity
 from ._errors import CallError, EntityError
 from ._harness_rows import READS, Collection, Rows, within
-from ._hints import export
+from ._hints import cached_codec_of, export
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
 from ._run import Run, Until
@@ -64,6 +65,14 @@ class Harness(Generic[S]):
     def state(self) -> S:
         """A copy of the state that the next call sees."""
         return cast(S, self._entity._load(json.loads(self._state), self._schema))
+
+    def rows(self, name: str, hint: object = Any) -> dict[Any, Any]:
+        """Return a copy of a map's values by key, or of a list's by index, in order. hint is as for Context.map."""
+        rows = copy.deepcopy(self._collections[name].rows) if name in self._collections else {}
+        return {
+            key: b64decode(row["bytes"]) if "bytes" in row else convert(cached_codec_of(hint, "state").load, row["value"], f"{name}[{key!r}]")
+            for key, row in sorted(rows.items())
+        }
 
     def find(
         self, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None, to: IndexValue | None = None,

@@ -53,7 +53,9 @@ class CollectionsTest(unittest.TestCase):
                 arguments, want = (step["method"].removeprefix("shelf."), step["request"]), step["want"]
                 with self.subTest(case["name"], step=step):
                     if "error" in want:
-                        self.assertRaisesRegex((CallError, EffectError, EntityError, JsonError), want["error"]["message"][1:], harness.call, *arguments)
+                        with self.assertRaisesRegex((CallError, EffectError, EntityError, JsonError), want["error"]["message"][1:]) as caught:
+                            harness.call(*arguments)
+                        self.assertEqual(getattr(caught.exception, "status", 500), want["error"]["status"])
                     else:
                         reply = harness.call(*arguments)
                         self.assertEqual(reply, want.get("reply", reply))
@@ -61,6 +63,7 @@ class CollectionsTest(unittest.TestCase):
     def test_a_typed_row_comes_back_and_a_mismatch_names_it(self) -> None:
         self.call(lambda ctx: [ctx.map("m", Note).set("a", Note(date.min)), ctx.map("m", bytes).set("b", b"\0")])
         self.call(lambda ctx: self.assertEqual(ctx.map("m", Note).range(to="b"), [("a", Note(date.min))]))
+        self.assertEqual(self.harness.rows("m", Note), {"a": Note(date.min), "b": b"\0"})
         for hint, key, reason in ((dict[str, int], "a", "value.day: want integer"), (bytes, "a", "want bytes"), (Note, "b", "got bytes")):
             with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, f'^map "m": row "{key}".*{reason}') as caught:
                 self.call(lambda ctx: ctx.map("m", hint).get(key))
@@ -98,7 +101,7 @@ class CollectionsTest(unittest.TestCase):
     def test_find_follows_the_committed_state(self) -> None:
         self.call(lambda ctx: setattr(ctx, "state", "enum"))
         self.assertRaisesRegex(JsonError, "^index value", self.call, lambda ctx: setattr(ctx, "state", [ctx.list("l").push(1)]))
-        self.assertEqual(self.call(lambda ctx: ctx.list("l").length()), 0)
+        self.assertEqual(self.harness.rows("l"), {})
         matching: list[Any] = [{}, {"equals": Status.PAID}, {"prefix": "p", "from_": "paid", "to": "q", "key_prefix": "t"}]
         for options in (*matching, {"equals": ""}, {"to": "paid"}, {"from_": 0}, {"prefix": "a"}, {"key_prefix": "x"}):
             self.assertEqual(self.harness.find("value", **options).entities, [Match("test", "paid")] if options in matching else [], options)
