@@ -272,7 +272,8 @@ export class Run implements Context<unknown> {
       members.push(`"delete":true`);
     } else if (this.#timers) {
       const canceled = [...this.#timers].filter(([, timer]) => !timer).map(([name]) => name);
-      members.push(`"timers":[${[...this.#timers.values()].filter(Boolean).join()}],"cancel_timers":${stringify(canceled, "cancel_timers")}`);
+      members.push(`"timers":[${[...this.#timers.values()].filter(Boolean).join()}]`);
+      if (canceled.length > 0) members.push(`"cancel_timers":${stringify(canceled, "cancel_timers")}`);
     }
     const outdated = this.#deleted || ((changed || this.#wroteRows) && !this.#usedCache);
     return { text: `{${members.join()}}`, cache: outdated ? undefined : this.#cache };
