@@ -16,11 +16,27 @@ type Summary struct {
 	Schema  uint32 `json:"schema"`  // see Schema
 }
 
-// Details is an entity with its state and timers.
+// Details is an entity with its state, collections and timers.
 type Details struct {
 	Summary
-	State  []byte      `json:"state"`  // MessagePack for rpc.Decode, or JSON if an app serves the kind
-	Timers []TimerInfo `json:"timers"` // at most 1,000
+	State       []byte           `json:"state"`       // MessagePack for rpc.Decode, or JSON if an app serves the kind
+	Collections []CollectionInfo `json:"collections"` // sorted by name
+	Timers      []TimerInfo      `json:"timers"`      // at most 1,000
+}
+
+// CollectionInfo describes a map or a list of an entity.
+type CollectionInfo struct {
+	Name   string `json:"name"`
+	List   bool   `json:"list"`
+	First  int64  `json:"first,omitempty"`  // the lowest index of a list
+	Length int64  `json:"length,omitempty"` // of a list
+}
+
+// RowInfo is a row of a collection, with its value still encoded.
+type RowInfo struct {
+	Key   string `json:"key"`            // in a list, the index in decimal
+	Value []byte `json:"value"`          // MessagePack for rpc.Decode, unless JSON is set
+	JSON  bool   `json:"json,omitempty"` // Value is an app's JSON text
 }
 
 // TimerInfo describes a timer of an entity.
@@ -57,18 +73,44 @@ func (k Kind[S]) List(ctx context.Context, c rpc.Caller, prefix string) iter.Seq
 	}
 }
 
-// Inspect returns the state and timers of an entity, without running a handler. The error is
+// Inspect returns the state, collections and timers of an entity, without running a handler. The error is
 // NotFound if the entity does not exist. The caller needs rpc.RoleAdmin.
 func (k Kind[S]) Inspect(ctx context.Context, c rpc.Caller, key string) (*Details, error) {
 	d, err := k.kind.builtin.Inspect.Call(ctx, c, nil, rpc.Key(key))
 	if err != nil {
 		return nil, err
 	}
-	details := &Details{Summary: Summary(d.Summary), State: d.State, Timers: make([]TimerInfo, len(d.Timers))}
+	details := &Details{Summary: Summary(d.Summary), State: d.State.Data, Timers: make([]TimerInfo, len(d.Timers))}
 	for i, t := range d.Timers {
 		details.Timers[i] = TimerInfo(t)
 	}
+	for _, collection := range d.Collections {
+		details.Collections = append(details.Collections, CollectionInfo(collection))
+	}
 	return details, nil
+}
+
+// InspectRows iterates over a collection of an entity, without running a handler. It reads pages, so the result
+// is not a snapshot. It stops after an error, which is NotFound if the entity or the collection does not exist.
+// The caller needs rpc.RoleAdmin.
+func (k Kind[S]) InspectRows(ctx context.Context, c rpc.Caller, key, collection string) iter.Seq2[RowInfo, error] {
+	return func(yield func(RowInfo, error) bool) {
+		for req := (entityrpc.RowsRequest{Collection: collection}); ; {
+			page, err := k.kind.builtin.InspectRows.Call(ctx, c, &req, rpc.Key(key))
+			if err != nil {
+				yield(RowInfo{}, err)
+				return
+			}
+			for _, row := range page.Rows {
+				if !yield(RowInfo{row.Key, row.Value.Data, row.Value.JSON}, nil) {
+					return
+				}
+			}
+			if req.After = page.Next; req.After == "" {
+				return
+			}
+		}
+	}
 }
 
 // Delete removes an entity like Context.Delete, but without decoding its state. Use it for a state

@@ -126,6 +126,24 @@ func (g *Gateway) entity(w http.ResponseWriter, r *http.Request, _ url.Values) e
 	return writeJSON(w, details.Printable())
 }
 
+func (g *Gateway) listRows(w http.ResponseWriter, r *http.Request, q url.Values) (err error) {
+	req := entityrpc.RowsRequest{Collection: q.Get("collection"), After: q.Get("after")}
+	if req.Limit, err = pageLimit(q); err != nil {
+		return err
+	} else if req.Collection == "" {
+		return badRequest("no collection; add ?collection=NAME")
+	}
+	methods, err := g.kindMethods(r)
+	if err != nil {
+		return err
+	}
+	page, err := methods.InspectRows.Call(r.Context(), g.callerFor(r), &req, rpc.Key(r.PathValue("key")))
+	if err != nil {
+		return writeResult(w, nil, err)
+	}
+	return writeJSON(w, page.Printable())
+}
+
 func (g *Gateway) deleteTimer(w http.ResponseWriter, r *http.Request, _ url.Values) error {
 	methods, err := g.kindMethods(r)
 	if err != nil {

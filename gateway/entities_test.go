@@ -23,7 +23,7 @@ type noteState struct {
 }
 
 // hostNotes makes all nodes but the first host the kind note. It creates an entity for each key,
-// with the timers "t" and "/".
+// with the timers "t" and "/", and the list "log". A durable kind has the index "digits".
 func hostNotes(l *harness, durable bool, keys ...string) {
 	l.t.Helper()
 	kindOpts := []entity.Option{entity.InMemory()}
@@ -31,10 +31,15 @@ func hostNotes(l *harness, durable bool, keys ...string) {
 	if durable {
 		kindOpts, hostOpts = nil, append(hostOpts, entity.WithStore(store.NewMemory()))
 	}
-	write := entity.NewMethod[uint64, struct{}](entity.New[noteState]("note", kindOpts...), "Write")
+	notes := entity.New[noteState]("note", kindOpts...)
+	write, log := entity.NewMethod[uint64, struct{}](notes, "Write"), entity.NewList[uint64](notes, "log")
+	if durable {
+		entity.NewIndex(notes, "digits", 1, func(s *noteState) (string, bool) { return fmt.Sprint(s.N), true })
+	}
 	for _, n := range l.nodes[1:] {
 		write.Handle(entity.NewHost(n, hostOpts...), func(ctx *entity.Context, s *noteState, n *uint64) (*struct{}, error) {
 			s.N = *n
+			_, _ = log.Push(ctx, *n)
 			_ = write.SetTimer(ctx, "/", entity.After(time.Hour), n)
 			return nil, write.SetTimer(ctx, "t", entity.After(time.Hour), n)
 		})
@@ -107,6 +112,77 @@ func listKeys(t *testing.T, l *harness, prefix string) (keys []string) {
 	}
 }
 
+func TestListRows(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		hostNotes(l, true, "k", "k")
+		const rows = "GET /v1/entities/note/k/rows"
+		l.expect("GET /v1/entities/note/k", 200, `"collections":[{"name":"log","list":true,"length":2}]`)
+		l.expect(rows+"?collection=log&limit=1", 200, `{"rows":[{"key":"0","value":18446744073709551615}],"next":"0"}`)
+		l.expect(rows+"?collection=log&after=0", 200, `{"rows":[{"key":"1","value":18446744073709551615}],"next":""}`)
+		l.expect(rows+"?collection=log&after=7", 200, `{"rows":[],"next":""}`)
+		l.expect(rows+"?collection=log&after=x", 400, "want the last key or index")
+		l.expect(rows+"?collection=other", 404, "no collection")
+		l.expect(rows, 400, "add ?collection")
+		l.expect("GET /v1/entities/note/absent/rows?collection=log", 404, "does not exist")
+	})
+}
+
+func TestFindEntities(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		hostNotes(l, true)
+		for key, n := range map[string]string{"a": "20", "b": "10", "c": "11", "d": "10"} {
+			l.send("POST", l.urls[0]+"/v1/call/note.Write?key="+key, n)
+		}
+		const find = "GET /v1/entities/note?index=digits&"
+		for filter, want := range map[string]string{
+			"": "bdca", "equals=10": "bd", "equals=": "", "equals=10&type=number": "", "prefix=1": "bdc", "from=11": "ca",
+			"to=11": "bd", "reverse=true": "acdb", "reverse=false": "bdca", "key_prefix=c": "c",
+		} {
+			got := ""
+			for cursor, pages := "", 0; pages == 0 || cursor != "" && pages < 9; pages++ {
+				page := decoded[entityrpc.Matches](t, l.expect(find+filter+"&limit=1&cursor="+url.QueryEscape(cursor), 200, `"incomplete":false`))
+				if cursor = page.Next; len(page.Entities) == 1 {
+					got += page.Entities[0].Key
+				}
+			}
+			if got != want {
+				t.Errorf("%s finds %q; want %q", filter, got, want)
+			}
+		}
+		for _, bad := range []string{"equal=1", "equals=1&from=1", "type=date", "type=number&equals=x", "reverse=no", "limit=0", "cursor=!"} {
+			l.expect(find+bad, 400, "")
+		}
+		for _, bad := range []string{"index=", "index=other", "equals=1", "equals=", "to=1", "type=string", "key_prefix=a", "reverse", "cursor=x"} {
+			l.expect("GET /v1/entities/note?"+bad, 400, "index")
+		}
+		text := l.expect("GET /v1/openapi.json", 200, "")
+		text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
+		doc := decoded[openAPIDocument](t, text)
+		doc.validate(t, "/v1/entities/{kind}", "GET", l.expect(find+"equals=20", 200, `[{"key":"a","value":"20"}]`))
+	})
+}
+
+func TestOnlyAdminsSeeWhichEntityCannotBeIndexed(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
+		kind := entityrpc.Kind{Name: "note", Indexes: []entityrpc.Index{{Name: "n", Missing: 1, Error: "secret"}}}
+		if err := entityrpc.CatalogOf(l.nodes[1]).Add("note", func() entityrpc.Kind { return kind }); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		for _, at := range l.urls {
+			for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
+				a := l.send("GET", at+"/v1/entities", "", bearerOf(role)...)
+				if !strings.Contains(a.body, `"missing":1,"error"`) || strings.Contains(a.body, "secret") != (role == rpc.RoleAdmin) {
+					t.Errorf("the role %s gets %s", role, a.body)
+				}
+			}
+		}
+	})
+}
+
 func TestEntityRoles(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
@@ -118,6 +194,8 @@ func TestEntityRoles(t *testing.T) {
 		}{
 			{"GET /v1/entities", rpc.RoleRead, 200},
 			{"GET /v1/entities/note", rpc.RoleCall, 200},
+			{"GET /v1/entities/note?index=digits", rpc.RoleCall, 200},
+			{"GET /v1/entities/note/%2F/rows?collection=log", rpc.RoleAdmin, 200},
 			{"GET /v1/entities/note/k", rpc.RoleAdmin, 200},
 			{"GET /v1/entities/note/%2F", rpc.RoleAdmin, 200},
 			{"DELETE /v1/entities/note/k/timers/t", rpc.RoleAdmin, 204},

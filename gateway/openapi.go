@@ -175,7 +175,7 @@ func (rt *route) queryParameter(name string) object {
 	switch {
 	case name == "after" && rt.id == "subscribe":
 		p["description"] = "Resume after the event with this id."
-	case name == "cursor":
+	case name == "cursor" || name == "after" && rt.id == "listRows":
 		p["description"] = "The member next of the previous page."
 	case rt.id == "listEntities" && name != "limit":
 		return describeFilter(p, name)
@@ -185,7 +185,7 @@ func (rt *route) queryParameter(name string) object {
 		p["schema"] = object{"type": "array", "items": stringSchema()}
 	}
 	if !rt.callsMethod() {
-		p["required"] = slices.Contains([]string{"key", "url", "id", "to"}, name) && rt.path != "/v1/queue/calls"
+		p["required"] = slices.Contains([]string{"key", "url", "id", "to", "collection"}, name) && rt.path != "/v1/queue/calls"
 		return p
 	}
 	for _, param := range parameters() {

@@ -36,7 +36,7 @@ func deriveSchemas(t *testing.T) string {
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
-		"Matches": entityrpc.Matches{},
+		"Matches": entityrpc.Matches{}, "RowPage": entityrpc.PrintableRows{},
 	}
 	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
 	known := map[reflect.Type]*jsonschema.Schema{
@@ -191,7 +191,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			{admin, 200, "GET /v1/queue/call?id=q&wait=1s"},
 			{admin, 204, "POST /v1/queue/drop?id=q2"},
 			{call, 200, "GET /v1/entities, GET /v1/entities/note, GET /v1/entities/note/k/events"},
-			{admin, 200, "GET /v1/entities/note/k"},
+			{admin, 200, "GET /v1/entities/note/k, GET /v1/entities/note/k/rows?collection=log"},
 			{admin, 204, "DELETE /v1/entities/note/k/timers/t, DELETE /v1/entities/note/k"},
 			{read, 200, "GET /v1/hotkeys"},
 			{call, 403, changeMembers},

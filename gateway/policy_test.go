@@ -31,6 +31,7 @@ import (
 var (
 	doc       = entity.New[int]("doc")
 	docEdit   = entity.NewMethod[int, int](doc, "Edit")
+	docIndex  = entity.NewIndex(doc, "all", 1, func(*int) (string, bool) { return "x", true })
 	docPeek   = rpc.NewMethod[int, int]("doc.Peek", rpc.Inline())
 	docTail   = rpc.NewStream[int, int]("doc.Tail")
 	docPolicy = &policy.Policy{Rules: []policy.Rule{
@@ -141,6 +142,10 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 		"Tail HTTP":          func() error { return p.http("GET", "/v1/stream/doc.Tail?key="+key) },
 		"WatchEvents HTTP":   func() error { return p.http("GET", "/v1/entities/doc/"+key+"/events") },
 		"ListStates HTTP":    func() error { return p.http("GET", "/v1/entities/doc?prefix="+key) },
+		"FindStates HTTP":    func() error { return p.http("GET", "/v1/entities/doc?index=all&prefix=eu-&key_prefix="+key) },
+		"FindStates msgpack": func() error {
+			return p.msgpack("doc.FindStates", "eu-routing", map[string]string{"index": "all", "key_prefix": key})
+		},
 		"Edit msgpack":       func() error { return p.msgpack("doc.Edit", key, 1) },
 		"Peek msgpack":       func() error { return p.msgpack("doc.Peek", key, 1) },
 		"ListStates msgpack": func() error { return p.msgpack("doc.ListStates", "eu-routing", map[string]string{"prefix": key}) },
@@ -167,6 +172,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 		all["Edit durable, "+name] = func() error { return errOf(docEdit.Send(ctx, c, key, nil)) }
 		all["Peek "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Key(key))) }
 		all["ListStates "+name] = func() error { return errOf(entityrpc.Of("doc").List.Call(ctx, c, list, rpc.Key("eu-routing"))) }
+		all["FindStates "+name] = func() error { return errOf(docIndex.Find(ctx, c, entity.Filter[string]{KeyPrefix: key})) }
 		all["unkeyed "+name] = func() error { return errOf(docPeek.Call(ctx, c, nil, rpc.Peer("b"))) }
 	}
 	return all
@@ -174,7 +180,7 @@ func (p *policyCaller) endpoints(ctx context.Context, key string) map[string]fun
 
 // Each caller enters at both nodes, so each call is served once locally and once remotely.
 func TestAccessMatrix(t *testing.T) {
-	const keyed = "Edit Peek Tail WatchEvents ListStates"
+	const keyed = "Edit Peek Tail WatchEvents ListStates FindStates"
 	allowed := map[string]string{
 		"eu-shop eu-1": keyed, "editor eu-1": "Edit", "editor us-1": "Edit",
 		"root eu-1": keyed + " unkeyed", "root us-1": keyed + " unkeyed",
@@ -212,6 +218,11 @@ func TestPolicyHidesTheKeysOfOthers(t *testing.T) {
 		c := newPolicyCluster(t)
 		for _, key := range []string{"eu-1", "us-1"} {
 			c.send("POST", c.urls[0]+"/v1/call/doc.Edit?durable="+key[:2]+"&key="+key, "1", "Authorization", "Bearer root")
+		}
+		for query, want := range map[string]string{"": "PermissionDenied", "&key_prefix=eu-": `{"entities":[{"key":"eu-1","value":"x"}],"next":""`} {
+			if a := c.send("GET", c.urls[0]+"/v1/entities/doc?index=all"+query, "", "Authorization", "Bearer eu-shop"); !strings.Contains(a.body, want) {
+				t.Errorf("find with %q: %s; want %s", query, a.body, want)
+			}
 		}
 		for _, path := range []string{"/v1/queue/calls?state=done", "/v1/queue/call?id=us", "/v1/hotkeys?service=doc", "/v1/mesh"} {
 			for name, want := range map[string]bool{"root": true, "eu-shop": false} {

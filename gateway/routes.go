@@ -23,7 +23,8 @@ func (g *Gateway) routes() []route {
 
 		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods and indexes."},
 		{id: "listEntities", path: "/v1/entities/{kind}", methods: get, reply: object{"anyOf": []object{schemaRef("EntityPage"), schemaRef("Matches")}}, query: append(findParameters(), "prefix", "from", "limit"), serve: g.listEntities, summary: "A page of a kind's entities, sorted by key, or of those that match in an index."},
-		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state and timers."},
+		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state, collections and timers."},
+		{id: "listRows", path: "/v1/entities/{kind}/{key}/rows", methods: get, reply: schemaRef("RowPage"), query: []string{"collection", "after", "limit"}, serve: g.listRows, summary: "A page of the rows of an entity's map or list."},
 		{id: "deleteTimer", path: "/v1/entities/{kind}/{key}/timers/{name}", methods: []string{http.MethodDelete}, serve: g.deleteTimer, summary: "Delete a timer of an entity."},
 		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", ticketParameter}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
 

@@ -120,11 +120,17 @@ func schemaOf(codec rpcstate.Codec) (text json.RawMessage) {
 	return text
 }
 
-func (c *Catalog) list(context.Context, any) (any, error) {
+func (c *Catalog) list(ctx context.Context, _ any) (any, error) {
+	info, _ := rpc.InfoFrom(ctx)
 	all := []Kind{}
 	for _, describe := range c.local.Range {
 		k := describe.(func() Kind)()
-		k.Methods = slices.Clone(k.Methods)
+		k.Methods, k.Indexes = slices.Clone(k.Methods), slices.Clone(k.Indexes)
+		for i, x := range k.Indexes {
+			if x.Error != "" && info.Caller.Role < rpc.RoleAdmin { // it names a key, and may quote a state
+				k.Indexes[i].Error = "an entity cannot be indexed; the details require the role admin"
+			}
+		}
 		for i := range k.Methods {
 			m := &k.Methods[i]
 			if derive, ok := c.schemas.Load(k.Name + "." + m.Name); ok {

@@ -49,7 +49,8 @@ func CheckKind(name string) error {
 type Methods struct {
 	List        rpc.Method[ListRequest, Page]
 	Find        rpc.Method[FindRequest, Matches] // InvalidArgument for an unknown index
-	Inspect     rpc.Method[struct{}, Details]    // NotFound if the entity does not exist
+	Inspect     Large[struct{}, Details]         // NotFound if the entity does not exist
+	InspectRows Large[RowsRequest, Rows]         // NotFound if the entity or the collection does not exist
 	Delete      rpc.Method[struct{}, struct{}]
 	DeleteTimer rpc.Method[TimerRequest, struct{}]
 	Watch       rpc.Stream[WatchRequest, Event] // see Subscribe
@@ -63,14 +64,15 @@ func Of(kind string) Methods {
 	return Methods{
 		List:        rpc.NewMethod[ListRequest, Page](kind+listName, rpc.Idempotent()),
 		Find:        rpc.NewMethod[FindRequest, Matches](kind+findName, rpc.Idempotent()),
-		Inspect:     rpc.NewMethod[struct{}, Details](kind+inspectName, rpc.Idempotent(), admin),
+		Inspect:     newLarge[struct{}, Details](kind + inspectName),
+		InspectRows: newLarge[RowsRequest, Rows](kind + rowsName),
 		Delete:      rpc.NewMethod[struct{}, struct{}](kind+deleteName, admin),
 		DeleteTimer: rpc.NewMethod[TimerRequest, struct{}](kind+deleteTimerName, admin),
 		Watch:       rpc.NewStream[WatchRequest, Event](kind + watchName),
 	}
 }
 
-// PageSize is the default and the maximum of ListRequest.Limit.
+// PageSize is the default and the maximum of the Limit of a request.
 const PageSize = 1000
 
 // ListRequest selects a page of entities, in bytewise order of their keys.
@@ -93,14 +95,6 @@ type Summary struct {
 	Key     string `json:"key"`
 	Version uint64 `json:"version"` // 0 for an in-memory entity
 	Schema  uint32 `json:"schema"`
-}
-
-// Details is an entity with its state and timers.
-type Details struct {
-	Summary
-	State  []byte  `json:"state"`          // MessagePack, or JSON if JSON is set
-	JSON   bool    `json:"json,omitempty"` // the state is an app's JSON text
-	Timers []Timer `json:"timers"`         // at most PageSize
 }
 
 // Timer describes a timer of an entity.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -16,7 +15,8 @@ import (
 // serveBuiltins registers the methods of entityrpc.Methods. None of them decodes the state.
 func (k *Kind) serveBuiltins() error {
 	k.builtin.List.Handle(k.node, k.list)
-	k.builtin.Inspect.Handle(k.node, k.inspect)
+	k.builtin.Inspect.Handle(k.node, k.maxBody, k.inspect)
+	k.builtin.InspectRows.Handle(k.node, k.maxBody, k.inspectRows)
 	k.builtin.Find.Handle(k.node, k.find)
 	k.builtin.Watch.Handle(k.node, k.watch)
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
@@ -40,13 +40,18 @@ func (k *Kind) delete(r *Run, _ any) (any, error) {
 	return new(struct{}), nil
 }
 
+func pageLimit(requested int) int {
+	if requested <= 0 {
+		return entityrpc.PageSize
+	}
+	return min(requested, entityrpc.PageSize)
+}
+
 func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc.Page, error) {
 	if err := extension.Of(k.node).Policy.CheckCaller(ctx, k.builtin.List.Name(), req.Prefix); err != nil {
 		return nil, err
 	}
-	if req.Limit <= 0 || req.Limit > entityrpc.PageSize {
-		req.Limit = entityrpc.PageSize
-	}
+	req.Limit = pageLimit(req.Limit)
 	entities, err := k.backend.List(ctx, *req)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)
@@ -56,28 +61,6 @@ func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc
 		page.Next = entities[req.Limit-1].Key + "\x00"
 	}
 	return page, nil
-}
-
-func (k *Kind) inspect(ctx context.Context, _ *struct{}) (*entityrpc.Details, error) {
-	ctx, cancel := context.WithTimeout(ctx, TimeLeft(ctx))
-	defer cancel()
-	c := &call{kind: k}
-	if err := k.admit(ctx, &c.Call); err != nil {
-		return nil, err
-	}
-	timers, err := k.backend.Timers(&c.Call)
-	if err != nil {
-		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
-	}
-	var s backend.Snapshot
-	if err := k.backend.Read(&c.Call, false, func(read backend.Snapshot) { s = read }); err != nil {
-		return nil, c.failure(err)
-	} else if s.Data == nil {
-		return nil, rpc.Errorf(rpc.NotFound, "%s does not exist", c)
-	}
-	d := &entityrpc.Details{Summary: entityrpc.Summary{Key: c.Key, Version: uint64(s.Version), Schema: s.Schema}, Timers: timers}
-	d.State, d.JSON = appproto.CutDocument(s.Data)
-	return d, nil
 }
 
 const (

@@ -20,7 +20,8 @@ func newPolicy(a *cli.App) *cobra.Command {
 		Use: "test CALLER METHOD [KEY]", Short: "Show whether a policy allows a call",
 		Long: `Evaluates a policy file for a caller with the role call, without a node. It exits with status 1 if
 the call is denied. A subscription is the method KIND.WatchEvents. A listing is KIND.ListStates,
-with its prefix as the key. No rule applies to methods that require the role read or admin.`,
+and a find is KIND.FindStates, each with the prefix of its keys as the key. No rule applies to
+methods that require the role read or admin.`,
 		Example: example,
 		Args:    cli.ArgCount(2, 3, "want a caller, a method and optionally a key"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {

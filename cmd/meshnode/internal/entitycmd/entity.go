@@ -1,4 +1,4 @@
-// Package entitycmd implements the entity command, which lists, shows, deletes and watches the
+// Package entitycmd implements the entity command, which lists, finds, shows, deletes and watches the
 // entities of any kind.
 package entitycmd
 
@@ -20,8 +20,8 @@ import (
 const entityLong = `Inspects and deletes entities, whether Go code or an app serves them, and whether they
 are durable or in memory. Any node can answer.
 
-With TLS, 'kinds' requires the role read, 'list' and 'watch' the role call, and 'show'
-and 'delete' the role admin.
+With TLS, 'kinds' requires the role read, 'list', 'find' and 'watch' the role call, and
+'show' and 'delete' the role admin.
 
 Documentation: docs/concepts/entities.md`
 
@@ -30,7 +30,7 @@ const entityExample = `  meshnode entity kinds
   meshnode entity show cart alice
   meshnode entity watch cart alice`
 
-const deleteLong = `Deletes an entity's state and all its timers, without running a handler. The next call
+const deleteLong = `Deletes an entity's state, collections and timers, without running a handler. The next call
 to the key starts with a new state. With --timer, deletes only that timer.
 
 Deleting an entity or a timer that does not exist is not an error.`
@@ -49,27 +49,16 @@ func (t *target) String() string { return t.kind + " " + render.Printable(t.key)
 
 func Commands(a *cli.App) []*cobra.Command {
 	kinds := &cobra.Command{
-		Use: "kinds", Short: "List the kinds of entities, with their methods", Args: cli.NoArgs,
+		Use: "kinds", Short: "List the kinds of entities, with their methods and indexes", Args: cli.NoArgs,
 		Example: "  meshnode entity kinds\n  meshnode entity kinds -o json | jq -r '.[].name'",
 		RunE:    a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error { return listKinds(ctx, a, c) }),
 	}
-	show := &cobra.Command{
-		Use: "show KIND KEY", Short: "Show an entity's state, version and timers, as JSON", Args: kindAndKey(),
-		Example: "  meshnode entity show cart alice\n  meshnode entity show cart alice | jq .state",
-		RunE: withTarget(a, func(ctx context.Context, t *target) error {
-			details, err := t.Inspect.Call(ctx, t.client, nil, rpc.Key(t.key))
-			if err != nil {
-				return err
-			}
-			return a.PrintJSON(details.Printable())
-		}),
-	}
-	subs := []*cobra.Command{kinds, newList(a), show, newDelete(a), newWatch(a)}
+	subs := []*cobra.Command{kinds, newList(a), newFind(a), newShow(a), newDelete(a), newWatch(a)}
 	for _, cmd := range subs {
 		a.AnyAddrFlag(cmd)
 		a.OutputFlag(cmd)
 	}
-	parent := &cobra.Command{Use: "entity", Short: "List, show, delete and watch entities", Long: entityLong, Example: entityExample}
+	parent := &cobra.Command{Use: "entity", Short: "List, find, show, delete and watch entities", Long: entityLong, Example: entityExample}
 	return []*cobra.Command{cli.Parent(parent, subs...)}
 }
 
@@ -127,7 +116,7 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 		}
 		t.Add(k.Name, state, handlers, render.Thousands(k.Active), render.Dash(strings.Join(methods, ", ")))
 	}
-	return a.Print(kinds, t.Lines()...)
+	return a.Print(kinds, append(t.Lines(), indexLines(kinds)...)...)
 }
 
 type listing struct {

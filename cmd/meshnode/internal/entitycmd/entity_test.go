@@ -128,3 +128,60 @@ func TestCallUsesDeclaredTimeout(t *testing.T) {
 	f.expect("call slow.HasMinutes --key k", 0, "true")
 	f.expect("call slow.HasMinutes --key k --timeout 5s", 0, "false")
 }
+
+// hostOrders serves the kind order, whose state is its total. Add also appends to the list items.
+func (f fixture) hostOrders() store.Store {
+	s, orders := store.NewMemory(), entity.New[int]("order")
+	entity.NewIndex(orders, "total", 2, func(total *int) (int, bool) { return *total, true })
+	items := entity.NewList[int](orders, "items")
+	entity.NewMethod[int, int](orders, "Add").Handle(entity.NewHost(f.node, entity.WithStore(s)), func(ctx *entity.Context, total, price *int) (*int, error) {
+		*total += *price
+		_, err := items.Push(ctx, *price)
+		return total, err
+	})
+	f.awaitService("order")
+	for _, call := range []string{"3 --key a", "7 --key a", "9 --key b", "25000000 --key c"} {
+		f.expect("call order.Add "+call, 0, "")
+	}
+	return s
+}
+
+func TestShowCollection(t *testing.T) {
+	f := newFixture(t)
+	f.hostOrders()
+	f.expect("entity show order a", 0, `"length": 2`)
+	f.expect("entity show order a --collection items -n 1", 0, "continue with --after 0")
+	page := clitest.Decode[entityrpc.PrintableRows](t, f.expect("entity show order a --collection items --after 0", 0, `"value": 7`))
+	if len(page.Rows) != 1 || page.Next != "" {
+		t.Errorf("the second page is %+v", page)
+	}
+	f.expect("entity show order a --collection other", cli.ExitFailure, "no collection")
+	f.expect("entity show order a --after 0", cli.ExitUsage, "needs --collection")
+}
+
+func TestFind(t *testing.T) {
+	f := newFixture(t)
+	s := f.hostOrders()
+	first := clitest.Decode[entityrpc.Matches](t, f.expect("entity find order total -n 2 -o json", 0, ""))
+	f.expect("entity find order total -n 2", 0, "continue with --cursor "+first.Next)
+	for flags, want := range map[string]string{
+		"--equals 10": " a 10", "--equals=": "", "--equals 10 --type string": "", "--from 10 --to 11": " a 10", "--prefix 1": "",
+		"--to 11 --reverse": " a 10 b 9", "--key-prefix b": " b 9", "--cursor " + first.Next: " c 25000000",
+	} {
+		if got := strings.Join(strings.Fields(f.expect("entity find order total "+flags, 0, "")), " "); got != "KEY VALUE"+want {
+			t.Errorf("%s: got %q; want %q", flags, got, want)
+		}
+	}
+	f.expect("entity find order other", cli.ExitFailure, "total")
+
+	undecodable := store.Change{Entity: store.EntityID{Kind: "order", Key: "bad"}, Op: store.Put, State: []byte("\xa1x")}
+	if _, err := s.Commit(t.Context(), []store.Txn{{Changes: []store.Change{undecodable}}}); err != nil {
+		t.Fatal(err)
+	}
+	const progress = `0 indexed, 1 to go; key "bad"`
+	clitest.WaitFor(t, func() bool { return strings.Contains(f.expect("entity kinds", 0, "BACKFILL"), progress) })
+	f.expect("entity find order total", cli.ExitFailure, "matches may be missing: 0 indexed, 1 to go")
+	if found := clitest.Decode[entityrpc.Matches](t, f.expect("entity find order total -o json", cli.ExitFailure, "")); !found.Incomplete || len(found.Entities) != 3 {
+		t.Errorf("an incomplete index has %+v", found)
+	}
+}
