@@ -1,12 +1,13 @@
 import { useEffect, useState } from 'preact/hooks'
 import { get, query } from './api'
 import { Entity } from './entity'
+import { Find, progress } from './find'
 import { count, millis } from './format'
+import { Pages, pageSize } from './pages'
 import { Failure, useGet } from './request'
 import type { EntityPage, Kind } from './types'
 
 const pollInterval = 3000 // of the kinds, in milliseconds
-const pageSize = 50
 
 const linkTo = (values: Record<string, string>) => '#entities' + query(values)
 
@@ -47,6 +48,7 @@ export function Entities({ words }: { words: URLSearchParams }) {
       </section>
     )
   }
+  const [shown, find] = [kinds.find((k) => k.name === kind), words.get('find')]
   return (
     <div class="split entities">
       <section class={'panel' + (key === null ? '' : ' wide')}>
@@ -55,9 +57,10 @@ export function Entities({ words }: { words: URLSearchParams }) {
         <ul class="kinds">{kinds.map((k) => <KindLink key={k.name} kind={k} current={k.name === kind} />)}</ul>
       </section>
       <div>
+        {key === null && shown?.indexes && <Find key={'find ' + kind} kind={kind} indexes={shown.indexes} words={words} />}
         {key === null
-          ? <KeyList key={kind} kind={kind} initialPrefix={prefix} />
-          : <Entity key={kind + ' ' + key} kind={kind} id={key} methods={kinds.find((k) => k.name === kind)?.methods ?? []} back={linkTo({ kind, ...(prefix && { prefix }) })} />}
+          ? !(find && shown?.indexes) && <KeyList key={kind} kind={kind} initialPrefix={prefix} />
+          : <Entity key={kind + ' ' + key} kind={kind} id={key} methods={shown?.methods ?? []} back={linkTo({ kind, ...(prefix && { prefix }), ...(find && { find }) })} />}
       </div>
     </div>
   )
@@ -71,6 +74,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
         <span><b class="cut">{kind.name}</b> <span class={'state' + (kind.durable ? ' good' : '')}>{kind.durable ? 'durable' : 'in memory'}</span></span>
         <small>{count(kind.active)} active, served by {kind.app ? 'an app' : 'Go handlers'}</small>
         <small>{methods.join(', ') || 'The app has not announced its methods.'}</small>
+        {kind.indexes?.map((x) => <small key={x.name}>Index {x.name}, version {x.version}{x.missing && <b>: {progress(x)}</b>}</small>)}
       </a>
     </li>
   )
@@ -78,9 +82,9 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
 
 function KeyList({ kind, initialPrefix }: { kind: string; initialPrefix: string }) {
   const [prefix, setPrefix] = useState(initialPrefix)
-  const [starts, setStarts] = useState<string[]>([]) // the parameter from of each page after the first, up to the current one
+  const [starts, setStarts] = useState<string[]>([])
   const [revision, setRevision] = useState(0)
-  const path = `v1/entities/${encodeURIComponent(kind)}` + query({ prefix, from: starts.at(-1) ?? '', limit: String(pageSize) })
+  const path = `v1/entities/${encodeURIComponent(kind)}` + query({ prefix, from: starts.at(-1) ?? '', limit: pageSize })
   const { value: page, error } = useGet<EntityPage>(path, JSON.parse, revision)
   const entities = page?.entities ?? []
   const place = { kind, ...(prefix && { prefix }) }
@@ -120,13 +124,7 @@ function KeyList({ kind, initialPrefix }: { kind: string; initialPrefix: string 
           </tbody>
         </table>
       )}
-      {(starts.length > 0 || page?.next) && (
-        <div class="buttons pages">
-          <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>Previous</button>
-          <button type="button" disabled={!page?.next} onClick={() => page!.next !== starts.at(-1) && setStarts([...starts, page!.next])}>Next</button>
-          <small role="status">Page {starts.length + 1}</small>
-        </div>
-      )}
+      <Pages starts={starts} next={page?.next} set={setStarts} />
     </section>
   )
 }

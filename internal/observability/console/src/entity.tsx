@@ -3,12 +3,14 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { follow, query, Refused, remove } from './api'
 import { Call } from './call'
 import { Confirm } from './confirm'
-import { count, day, plural, time } from './format'
-import { indent, member } from './json'
+import { day, plural, time } from './format'
+import { member } from './json'
+import { Value } from './pages'
 import { Failure, useGet } from './request'
-import type { EntityMethod, EntitySummary, EntityTimer } from './types'
+import { Collections } from './rows'
+import type { Collection, EntityMethod, EntitySummary, EntityTimer } from './types'
 
-const maxState = 100_000 // characters shown
+const maxLiveState = 1_000_000 // characters of a state that an event reloads
 const maxEvent = 2000 // characters shown
 const maxEvents = 100
 const batchDelay = 250 // between redraws of the events, in milliseconds
@@ -19,11 +21,12 @@ const reconnectDelay = 2000
 const addressable = (name: string) => !['', '.', '..'].includes(name)
 
 interface Details extends EntitySummary {
-  state: string // indented JSON
+  state: string // JSON
+  collections?: Collection[]
   timers: EntityTimer[]
 }
 
-const parseDetails = (text: string): Details => ({ ...JSON.parse(text), state: indent(member(text, 'state'), maxState) })
+const parseDetails = (text: string): Details => ({ ...JSON.parse(text), state: member(text, 'state') })
 
 export function Entity({ kind, id, methods, back }: { kind: string; id: string; methods: EntityMethod[]; back: string }) {
   const link = <a class="back" href={back}>← Keys of {kind}</a>
@@ -41,7 +44,11 @@ function Inspector({ path, kind, id, methods, link }: { path: string; kind: stri
   const { value: details, error } = useGet(path, parseDetails, revision)
   const missing = error instanceof Refused && error.status === 404 && !error.message.startsWith('unknown kind')
   const reload = () => setRevision((n) => n + 1)
-  const changed = () => (error instanceof Refused && error.status === 403) || reload()
+  // A change waits for the first load, which a reload would abort.
+  const [changes, setChanges] = useState(0)
+  const changed = () => setChanges((n) => n + 1)
+  const live = details ? details.state.length <= maxLiveState : !!error && !(error instanceof Refused && error.status === 403)
+  useEffect(() => { if (changes > 0 && live) reload() }, [changes, live])
   const apply = async (timer?: string) => {
     setAsking(undefined)
     try {
@@ -73,13 +80,14 @@ function Inspector({ path, kind, id, methods, link }: { path: string; kind: stri
         {asking && (
           <Confirm
             question={asking.timer === undefined ? 'Delete this entity?' : 'Delete this timer?'}
-            effect={asking.timer === undefined ? 'Its state and timers cannot be restored.' : 'It does not fire again. The state is unchanged.'}
+            effect={asking.timer === undefined ? 'Its state, collections and timers cannot be restored.' : 'It does not fire again. The state is unchanged.'}
             label="Delete" danger yes={() => apply(asking.timer)} no={() => setAsking(undefined)}
           >
             {asking.timer !== undefined && <><q>{asking.timer}</q> of </>}{kind} <q>{id}</q>
           </Confirm>
         )}
       </section>
+      {details?.collections && <Collections path={path + '/rows'} all={details.collections} revision={revision} />}
       {methods.length > 0 && <Call kind={kind} id={id} methods={methods} changed={changed} />}
       <LiveEvents path={path + '/events'} changed={changed} />
     </>
@@ -89,9 +97,9 @@ function Inspector({ path, kind, id, methods, link }: { path: string; kind: stri
 function Contents({ details, ask }: { details: Details; ask: (timer: string) => void }) {
   return (
     <>
-      <h3 id="state">State</h3>
-      <pre class="value" tabIndex={0} role="region" aria-labelledby="state">{details.state.slice(0, maxState)}</pre>
-      {details.state.length > maxState && <p class="hint">These are the first {count(maxState)} characters. <code>meshnode entity show</code> prints all.</p>}
+      <h3>State</h3>
+      <Value json={details.state} label="State" />
+      {details.state.length > maxLiveState && <p class="hint">This state is too large to follow its changes. Refresh to see them.</p>}
       <h3>Timers</h3>
       {details.timers.length === 0 && <small>It has no timers.</small>}
       <ul class="calls">

@@ -16,6 +16,20 @@ export function member(object: string, name: string): string {
   return 'null'
 }
 
+// elements returns the text of each element, given the valid text of an array.
+export function elements(array: string): string[] {
+  const all: string[] = []
+  let [depth, start] = [0, array.indexOf('[') + 1]
+  for (const { 0: t, index } of array.matchAll(token)) {
+    if (depth === 1 && (t === ',' || t === ']')) {
+      all.push(array.slice(start, index))
+      start = index + 1
+    }
+    depth += nesting(t)
+  }
+  return all
+}
+
 // indent puts each member and element on its own line. It stops once the result is longer than limit.
 export function indent(text: string, limit: number): string {
   let [depth, out] = [0, '']

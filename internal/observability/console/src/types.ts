@@ -170,7 +170,29 @@ export interface Kind {
   durable: boolean
   app: boolean
   methods: EntityMethod[] | null
+  indexes?: Index[]
   active: number
+}
+
+export interface Index {
+  name: string
+  version: number
+  filled?: number
+  missing?: number
+  error?: string
+}
+
+export interface Matches {
+  entities: { key: string; value: string | number }[]
+  next: string
+  incomplete: boolean
+}
+
+export interface Collection {
+  name: string
+  list: boolean
+  first?: number
+  length?: number
 }
 
 export interface EntitySummary {
