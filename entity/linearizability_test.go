@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
+	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -23,8 +24,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// TestLinearizability calls durable entities while processes, the network and the store fail. Set
-// ENTITY_SEEDS to the number of seeds for a longer run.
+// TestLinearizability calls durable entities, with and without collections, while processes, the network and
+// the store fail. Set ENTITY_SEEDS to the number of seeds for a longer run.
 func TestLinearizability(t *testing.T) { checkSeeds(t, newMemoryStores) }
 
 // checkSeeds runs one simulation for each seed.
@@ -42,6 +43,7 @@ func checkSeeds(t *testing.T, newStores func(*simulation) simulatedStores) {
 			t.Parallel()
 			r := simulate(t, seed+1, newStores)
 			t.Logf("%d acknowledged, %d other calls, %d ticks, %d messages", r.acked, r.failed, r.ticks, r.messages)
+			t.Logf("collections: %v", r.collections)
 			if err := r.Err(); err != nil {
 				t.Error(err)
 			}
@@ -77,6 +79,8 @@ type simulation struct {
 	// run or attempt of it may commit.
 	refused sync.Map
 
+	collections collections.Workload
+
 	stores  simulatedStores
 	backend store.Store // without faults; set when they are over
 }
@@ -95,8 +99,9 @@ type simulatedStores interface {
 
 type simulationResult struct {
 	linearize.Report
-	problems                       []string // with timers, messages or the health of the store
+	problems                       []string // with timers, messages, collections or the health of the store
 	acked, failed, ticks, messages int
+	collections                    map[string]int // the numbers of those calls
 }
 
 func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedStores) simulationResult {
@@ -107,7 +112,9 @@ func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedSt
 		Profile: []membership.Profile{membership.Local, membership.LAN}[seed%2],
 		Setup: func(i int, n *node.Node) {
 			openStores()
-			s.kind.serve(entity.NewHost(n, entity.WithStore(s.stores.open(i, n))), n)
+			host := entity.NewHost(n, entity.WithStore(s.stores.open(i, n)))
+			s.kind.serve(host, n)
+			collections.Serve(host)
 		},
 	}
 	var journals map[string]*journal
@@ -130,6 +137,7 @@ func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedSt
 		if s.backend, unhealthy = s.stores.settle(t); unhealthy == nil {
 			problems = s.settle(t)
 			journals = s.finalJournals(t)
+			s.collections.Finish(t.Context(), c.Node(0))
 		}
 	})
 	if unhealthy != nil {
@@ -151,6 +159,12 @@ func (s *simulation) startCalls() (stop func()) {
 				wg.Go(func() { s.randomCall(own, key) })
 			}
 			time.Sleep(randomDuration(r, 2*time.Duration(burst)*callInterval))
+		}
+	})
+	wg.Go(func() {
+		for r := rand.New(rand.NewPCG(s.seed, 101)); !stopped.Load(); time.Sleep(randomDuration(r, 3*callInterval)) {
+			own := rand.New(rand.NewPCG(r.Uint64(), 0))
+			wg.Go(func() { s.collections.Burst(own, s.randomCaller) })
 		}
 	})
 	return func() {
@@ -322,6 +336,10 @@ func (s *simulation) finalJournals(t *testing.T) map[string]*journal {
 func (s *simulation) check(journals map[string]*journal, problems []string) (r simulationResult) {
 	r.messages, r.problems = checkMessages(journals)
 	r.problems = append(problems, r.problems...)
+	var err error
+	if r.collections, err = s.collections.Check(); err != nil {
+		r.problems = append(r.problems, err.Error())
+	}
 	logs := map[string][]uint64{}
 	for key, j := range journals {
 		ticks, problems := j.checkTimers(key)

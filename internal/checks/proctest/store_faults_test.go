@@ -275,6 +275,11 @@ func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
 	if err := report.Err(); err != nil {
 		t.Error(err)
 	}
+	load.collections.Finish(t.Context(), c.n)
+	counts, err := load.collections.Check()
+	if t.Logf("collections: %v", counts); err != nil {
+		t.Error(err)
+	}
 	if dead := c.deadLetters(); len(dead) > 0 {
 		t.Errorf("%d dead letters, such as %+v", len(dead), dead[0])
 	}

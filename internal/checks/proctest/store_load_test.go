@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/linearize"
+	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,11 +24,13 @@ const (
 	logCallLimit  = 32 // concurrent calls per route
 )
 
-// logLoad calls logs and records the history.
+// logLoad calls logs and collections, and records the history.
 type logLoad struct {
 	began   time.Time
 	ids     atomic.Uint64
 	history linearize.History
+
+	collections collections.Workload
 
 	mu      sync.Mutex
 	parents []parentEntry
@@ -55,6 +58,11 @@ func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
 	defer calls.Wait()
 	slots := make(chan struct{}, logCallLimit)
 	for tick := time.Tick(logCallPeriod); ctx.Err() == nil; <-tick {
+		if rand.IntN(5) == 0 {
+			calls.Go(func() {
+				l.collections.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), func(*rand.Rand) rpc.Caller { return c })
+			})
+		}
 		select {
 		case slots <- struct{}{}:
 			calls.Go(func() { l.call(c); <-slots })

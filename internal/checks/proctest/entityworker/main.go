@@ -1,5 +1,5 @@
 // Command entityworker is a member that hosts counter entities for the process tests. It leaves
-// gracefully on SIGTERM. With -store, the counters are durable, and it also hosts logs.
+// gracefully on SIGTERM. With -store, the counters are durable, and it also hosts logs and collections.
 package main
 
 import (

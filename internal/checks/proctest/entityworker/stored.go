@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/internal/checks/proctest/workerstore"
 	"github.com/meshnode/meshnode/node"
 )
@@ -41,6 +42,7 @@ func serveStored(ctx context.Context, n *node.Node, location string) error {
 	}
 	defer db.Close()
 	host := entity.NewHost(n, entity.WithStore(db))
+	collections.Serve(host)
 	storedBump.Handle(host, add)
 	appendLog.Handle(host, appendEntry)
 	readLog.Handle(host, func(_ *entity.Context, l *Log, _ *struct{}) (*Log, error) { return l, nil })
