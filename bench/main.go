@@ -48,6 +48,8 @@ func comparisons() []comparison {
 		{"postgres", "durable entities on PostgreSQL, versus bare updates", 3, 10 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
+		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
+		{"growth", "long lists, a large index, a neighbor of 10 MB and many messages to one key, on both stores", 3, 3 * s, s, runStore},
 		{"capacity", "memory, idle CPU, restart and catch-up of a full built-in store", 1, 20 * s, 2 * s, runStore},
 		{"timers", "lateness of durable timers and table sizes on PostgreSQL", 1, 120 * s, 3 * s, runStore},
 	}
@@ -55,18 +57,18 @@ func comparisons() []comparison {
 
 // options holds the command line.
 type options struct {
-	comparison       comparison
-	callers          []int
-	peers            []string
-	rounds           int
-	window           time.Duration
-	output           string
-	quick            bool
-	stored, pending  int
-	profile          string
-	cases            []string
-	baseline, binary string
-	worker           []string
+	comparison            comparison
+	callers               []int
+	peers                 []string
+	rounds                int
+	window                time.Duration
+	output                string
+	quick                 bool
+	stored, pending, size int
+	profile               string
+	cases, stores         []string
+	baseline, binary      string
+	worker                []string
 }
 
 func parse(args []string, usage io.Writer) (options, error) {
@@ -87,8 +89,11 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.StringSliceVar(&o.peers, "peers", nil, "calls, raw, large, builtin: the peers to measure (default all)")
 	f.IntSliceVar(&o.callers, "callers", []int{1, 64, 512}, "calls, raw, large: numbers of concurrent callers")
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
-	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor (default all)")
-	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps: a commit, a source directory in which you have built ./meshnode, or none")
+	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor;\n"+
+		"commits: baseline, current or peer; growth: messages, neighbor, find or rows (default all)")
+	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both)")
+	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
+	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")
 	f.StringVar(&o.binary, "binary", "", "apps, restate: use this `file` instead of building meshnode from this tree")
 	f.IntVar(&o.stored, "stored", 0, "capacity: entities to store (default 10,000,000)")
 	f.IntVar(&o.pending, "pending", 0, "timers: pending timers (default 1,000,000)")
@@ -106,15 +111,15 @@ func parse(args []string, usage io.Writer) (options, error) {
 	}
 	o.comparison = picked[0]
 	if o.quick {
-		o.fillDefaults(1, o.comparison.quick, 100_000, 20_000)
+		o.fillDefaults(1, o.comparison.quick, 100_000, 20_000, 2000)
 	}
-	o.fillDefaults(o.comparison.rounds, o.comparison.window, 10_000_000, 1_000_000)
+	o.fillDefaults(o.comparison.rounds, o.comparison.window, 10_000_000, 1_000_000, 1_000_000)
 	return o, o.check()
 }
 
-func (o *options) fillDefaults(rounds int, window time.Duration, stored, pending int) {
+func (o *options) fillDefaults(rounds int, window time.Duration, stored, pending, size int) {
 	o.rounds, o.window = cmp.Or(o.rounds, rounds), cmp.Or(o.window, window)
-	o.stored, o.pending = cmp.Or(o.stored, stored), cmp.Or(o.pending, pending)
+	o.stored, o.pending, o.size = cmp.Or(o.stored, stored), cmp.Or(o.pending, pending), cmp.Or(o.size, size)
 }
 
 func (o options) check() error {
@@ -132,6 +137,8 @@ func (o options) check() error {
 		return fmt.Errorf("--pending: %d is not between %d and %d", o.pending, entityKeys, 1000*entityKeys)
 	case o.stored < 1 || o.stored > 1e9:
 		return fmt.Errorf("--stored: %d is not between 1 and %d", o.stored, int(1e9))
+	case o.size < 100:
+		return errors.New("--size: at least 100")
 	case o.output != "text" && o.output != "json":
 		return fmt.Errorf("--output: %q is neither text nor json", o.output)
 	}

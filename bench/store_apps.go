@@ -66,14 +66,22 @@ func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
 
 // buildBaseline takes a commit, or a source directory that contains its daemon.
 func (c *storeCluster) buildBaseline(ctx context.Context, baseline string) build {
-	daemon := filepath.Join(baseline, "meshnode")
-	if _, err := os.Stat(daemon); err == nil {
-		return c.buildTree(ctx, "baseline", baseline, daemon)
+	tree, daemon := c.baselineTree(ctx, baseline), ""
+	if tree == baseline {
+		daemon = filepath.Join(tree, "meshnode")
+	}
+	return c.buildTree(ctx, "baseline", tree, daemon)
+}
+
+// baselineTree returns the directory with the source of --baseline.
+func (c *storeCluster) baselineTree(ctx context.Context, baseline string) string {
+	if _, err := os.Stat(filepath.Join(baseline, "meshnode")); err == nil {
+		return baseline
 	}
 	archive := filepath.Join(c.dir, "source.tar")
 	c.output(exec.CommandContext(ctx, "git", "-C", "..", "archive", "--prefix", "source/", "-o", archive, baseline))
 	c.output(exec.CommandContext(ctx, "tar", "-C", c.dir, "-xf", archive))
-	return c.buildTree(ctx, "baseline", filepath.Join(c.dir, "source"), "")
+	return filepath.Join(c.dir, "source")
 }
 
 // alternate starts a cluster of each build, and loads them in turns. Short turns keep a change in the machine's

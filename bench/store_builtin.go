@@ -26,7 +26,7 @@ func (c *storeCluster) runBuiltin(ctx context.Context, o options, out io.Writer)
 		c.compare(ctx, o, out, loads)
 		return
 	}
-	etcd := c.startEtcd(ctx, out)
+	etcd := c.startEtcd(ctx, c.dir, out)
 	connections := etcd.bestConnections(ctx, max(o.window/3, time.Second), out)
 	r := c.compare(ctx, o, out, append(loads,
 		updateLoad{"etcd, " + callersText(durableCallers), func() updateRun { return etcd.puts(ctx, connections, durableCallers, o.window) }},

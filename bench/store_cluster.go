@@ -94,6 +94,10 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		c.runRestate(ctx, o, stdout)
 	case "apps":
 		c.runApps(ctx, o, stdout)
+	case "commits":
+		c.runCommits(ctx, o, stdout)
+	case "growth":
+		c.runGrowth(ctx, o, stdout)
 	case "capacity":
 		c.runCapacity(ctx, o, stdout)
 	default:

@@ -34,10 +34,15 @@ type updateRun struct {
 	updates  int64         // of entities, including the warm-up
 }
 
-// runDurable compares calls to durable entities with one PostgreSQL transaction per update.
-func (c *storeCluster) runDurable(ctx context.Context, o options, out io.Writer) {
+// createBareTable creates the table that pgbench updates.
+func (c *storeCluster) createBareTable() {
 	c.db.Query(fmt.Sprintf(`CREATE TABLE bare (key int PRIMARY KEY, version bigint NOT NULL, state bytea NOT NULL) WITH (fillfactor = 70);
 		INSERT INTO bare SELECT i, 0, repeat('x', %d)::bytea FROM generate_series(1, %d) i; ANALYZE bare`, stateBytes, entityKeys))
+}
+
+// runDurable compares calls to durable entities with one PostgreSQL transaction per update.
+func (c *storeCluster) runDurable(ctx context.Context, o options, out io.Writer) {
+	c.createBareTable()
 	r := c.compare(ctx, o, out, []updateLoad{
 		{fmt.Sprintf("bare updates, %d connections", bareConnections), func() updateRun { return c.pgbench(ctx, bareConnections, o.window) }},
 		c.entityLoad(ctx, o, "many"),
@@ -77,7 +82,7 @@ func (rounds updateRounds) median(of func(round []updateRun) float64) float64 {
 		list = append(list, of(round))
 	}
 	slices.Sort(list)
-	return list[len(list)/2]
+	return (list[(len(list)-1)/2] + list[len(list)/2]) / 2
 }
 
 // compare runs the loads in turn, checks that each update of an entity was applied once, and prints

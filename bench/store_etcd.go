@@ -21,8 +21,8 @@ type etcdCluster struct {
 	endpoints []string
 }
 
-// startEtcd builds and starts etcd. The working directory must be this package's.
-func (c *storeCluster) startEtcd(ctx context.Context, out io.Writer) *etcdCluster {
+// startEtcd builds and starts etcd, with its data in dir. The working directory must be this package's.
+func (c *storeCluster) startEtcd(ctx context.Context, dir string, out io.Writer) *etcdCluster {
 	e := &etcdCluster{storeCluster: c, program: filepath.Join(c.dir, "etcd")}
 	fmt.Fprintln(c.stderr, "building etcd; the first time takes minutes")
 	c.output(exec.CommandContext(ctx, "go", "build", "-C", "etcd", "-o", e.program))
@@ -33,7 +33,7 @@ func (c *storeCluster) startEtcd(ctx context.Context, out io.Writer) *etcdCluste
 	members := fmt.Sprintf("etcd-0=%s,etcd-1=%s,etcd-2=%s", urls[0], urls[1], urls[2])
 	for i, endpoint := range e.endpoints {
 		name := fmt.Sprint("etcd-", i)
-		c.startProcess(exec.Command(e.program, "server", "--name", name, "--data-dir", filepath.Join(c.dir, name), "--log-level", "fatal",
+		c.startProcess(exec.Command(e.program, "server", "--name", name, "--data-dir", filepath.Join(dir, name), "--log-level", "fatal",
 			"--initial-cluster", members, "--listen-peer-urls", urls[i], "--initial-advertise-peer-urls", urls[i],
 			"--listen-client-urls", endpoint, "--advertise-client-urls", endpoint))
 	}

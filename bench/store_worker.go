@@ -148,6 +148,9 @@ func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 		w.lateness.add(time.Since(*due))
 		return nil, nil
 	})
+	if os.Getenv(growthEnv) != "" {
+		w.registerRooms(n, host)
+	}
 	plainCall.Handle(n, func(_ context.Context, r *struct{}) (*struct{}, error) { return r, nil })
 	getUsage.Handle(n, w.usage)
 	fillStore.Handle(n, w.fill)
@@ -160,10 +163,16 @@ func (w *storeWorker) fill(ctx context.Context, r *fillRequest) (*struct{}, erro
 	if err != nil {
 		return nil, err
 	}
-	txns := make([]store.Txn, r.Count)
+	return w.create(ctx, accounts.Name(), r.First, r.Count, func(int) store.Change { return store.Change{Schema: 1, State: state} })
+}
+
+// create stores count entities with the keys from storedKey(first).
+func (w *storeWorker) create(ctx context.Context, kind string, first, count int, contents func(i int) store.Change) (*struct{}, error) {
+	txns := make([]store.Txn, count)
 	for i := range txns {
-		id := store.EntityID{Kind: accounts.Name(), Key: storedKey(r.First + i)}
-		txns[i].Changes = []store.Change{{Entity: id, Op: store.Put, Schema: 1, State: state}}
+		c := contents(first + i)
+		c.Entity, c.Op = store.EntityID{Kind: kind, Key: storedKey(first + i)}, store.Put
+		txns[i].Changes = []store.Change{c}
 	}
 	outcomes, err := w.store.Commit(ctx, txns)
 	for _, o := range outcomes {
