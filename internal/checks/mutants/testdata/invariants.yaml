@@ -243,3 +243,28 @@
     - file: internal/entities/backend/durable/records.go
       old: if effects.Record {
       new: if false {
+
+- name: rows-of-any-version
+  why: The store's rows are the latest, so their version needs no check.
+  package: entity
+  test: TestLinearizability
+  runs: 3
+  reports: collections of \S+ are not linearizable|has lost rows
+  edits:
+    - file: internal/entities/backend/durable/rows.go
+      old: if v.Record.Version != version &&
+      new: if false &&
+
+- name: merge-keeps-index
+  why: Merging two writes replaces the state, but keeps the index entries of the first.
+  package: entity
+  test: TestLinearizability
+  runs: 3
+  reports: is Illegal.*Type:finds
+  edits:
+    - file: internal/entities/backend/durable/pipeline.go
+      old: if change.Op == store.Patch && own.Op == store.Put {
+      new: |-
+        if change.Op == store.Put && own.Op == store.Put {
+          own.Schema, own.State, own.Meta = change.Schema, change.State, change.Meta
+        } else if change.Op == store.Patch && own.Op == store.Put {
