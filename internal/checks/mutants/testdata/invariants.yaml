@@ -244,7 +244,7 @@
       old: if effects.Record {
       new: if false {
 
-- name: rows-of-any-version
+- name: torn-row-read
   why: The store's rows are the latest, so their version needs no check.
   package: entity
   test: TestLinearizability
