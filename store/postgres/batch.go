@@ -17,7 +17,7 @@ const (
 
 	// The result log takes this many results of a change, with this many bytes, and this many bytes of a batch. To
 	// look up one result, the server reads those of its whole batch.
-	logResults, logChangeBytes, logBatchBytes = 8, 1 << 10, 64 << 10
+	logResults, logChangeBytes, logBatchBytes = 3, 1 << 10, 64 << 10
 )
 
 func hash(s string) uint32 { return crc32.ChecksumIEEE([]byte(s)) }
@@ -28,17 +28,16 @@ func callHash(call string) []byte { return binary.BigEndian.AppendUint32(nil, ha
 // batch holds the arguments of commit_batch. The fields of each record are those of its type in
 // migrations/3.sql.
 type batch struct {
-	txns     int // also the number of the one that is being added
-	wait     bool
-	payload  []byte
-	logBytes int
+	txns    int // also the number of the one that is being added
+	wait    bool
+	payload []byte
+	log     logBudget
 
 	names, changes, results, rows, discards, refs, updates, sends array
 }
 
 func (b *batch) args() *args {
-	// The last byte keeps an empty payload from being NULL.
-	return newArgs().int(int64(b.txns)).bool(b.wait).add(append(b.payload, 0)).
+	return newArgs().int(int64(b.txns)).bool(b.wait).add(b.payload).
 		arrays(b.names, b.changes, b.results, b.rows, b.discards, b.refs, b.updates, b.sends).out(4)
 }
 
@@ -119,13 +118,7 @@ func (b *batch) addChange(c *store.Change, version store.Version, lock bool) {
 	} else {
 		r.next(pgtype.ByteaOID, -1)
 	}
-	var names, values array
-	for _, entry := range c.Indexes {
-		names.string(entry.Index)
-		values.string(entry.Value)
-	}
-	expires, hashes := b.offerToLog(c)
-	r.strings(names).strings(values).time(expires).strings(hashes)
+	r.entries(c.Indexes).receipts(b.log.admit(c))
 
 	change := b.changes.len()
 	for i := range c.Results {
@@ -140,22 +133,45 @@ func (b *batch) addChange(c *store.Change, version store.Version, lock bool) {
 	}
 }
 
-// offerToLog returns the latest expiry and the hashes of the results of c, or nothing if they do not suit the log.
-func (b *batch) offerToLog(c *store.Change) (expires time.Time, hashes array) {
-	if !c.Op.Writes() || len(c.Results) > logResults {
-		return time.Time{}, nil
+// entries appends the fields index_names and index_values.
+func (r record) entries(entries []store.IndexEntry) record {
+	var names, values array
+	for _, entry := range entries {
+		names.string(entry.Index)
+		values.string(entry.Value)
 	}
+	return r.strings(names).strings(values)
+}
+
+// receipts appends the latest expiry of the results, and logResults hashes. Those without a result are NULL.
+func (r record) receipts(results []store.Result) {
+	var expires time.Time
+	for i := range results {
+		if results[i].Expires.After(expires) {
+			expires = results[i].Expires
+		}
+	}
+	r.time(expires)
+	for i := range results {
+		r.bytes(callHash(results[i].Call))
+	}
+	for range logResults - len(results) {
+		r.next(pgtype.ByteaOID, -1)
+	}
+}
+
+// logBudget counts the bytes that a batch adds to the result log.
+type logBudget struct{ used int }
+
+// admit returns the results of c, or nil if they do not suit the log.
+func (b *logBudget) admit(c *store.Change) []store.Result {
 	size := 0
 	for _, r := range c.Results {
 		size += len(c.Entity.Kind) + len(c.Entity.Key) + len(r.Call) + len(r.Value)
-		hashes.string(string(callHash(r.Call)))
-		if r.Expires.After(expires) {
-			expires = r.Expires
-		}
 	}
-	if size > logChangeBytes || b.logBytes+size > logBatchBytes {
-		return time.Time{}, nil
+	if !c.Op.Writes() || size == 0 || len(c.Results) > logResults || size > logChangeBytes || b.used+size > logBatchBytes {
+		return nil
 	}
-	b.logBytes += size
-	return expires, hashes
+	b.used += size
+	return c.Results
 }

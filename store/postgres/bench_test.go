@@ -3,6 +3,7 @@
 package postgres
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"strconv"
@@ -76,6 +77,16 @@ func BenchmarkCommit(b *testing.B) {
 		run(fmt.Sprint("Puts=", size), func(b *testing.B) { batch(b, size, store.Put, 1) })
 		run(fmt.Sprint("Checks=", size), func(b *testing.B) { batch(b, size, store.Check, 0) })
 	}
+	run("PutsAndPruning=40", func(b *testing.B) { // needs -benchtime=60s, since a result lasts for 20 s
+		if batch(b, 40, store.Put, 1); next%keys < 40 {
+			if err := s.prune(); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+	large := put("large", 0, strings.Repeat(rand.Text(), 400_000))
+	_, _ = rand.Read(large.Changes[0].State[:5<<20])
+	run("State=10MB", func(b *testing.B) { large.Changes[0].Version = commit(b, s, large) })
 	run("Results=250", func(b *testing.B) { batch(b, 1, store.Put, 250) })
 	run("SendClaimComplete=100", func(b *testing.B) { deliver(b, s, 100) })
 	db.Query("CREATE TABLE bare AS SELECT generate_series(1, 10000) id, ''::bytea state; ALTER TABLE bare ADD PRIMARY KEY (id)")
@@ -85,6 +96,9 @@ func BenchmarkCommit(b *testing.B) {
 			b.Fatal(err)
 		}
 	})
+	session(b, db)(holdSnapshot)
+	move := moveTimer(b, s)
+	run("TimerUnderOldSnapshot", func(*testing.B) { next++; move(next) })
 }
 
 // deliver sends, claims and deletes n ordered messages with different targets.

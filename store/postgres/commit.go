@@ -14,7 +14,7 @@ const maxBytes = 64 << 20
 // Verdicts of commit_batch.
 const verdictApplied, verdictBusy = 0, 2
 
-// Commit implements store.Store. It takes one round trip, unless txns exceeds 64 MiB, or one of its
+// Commit implements store.Store. It usually takes one round trip, unless txns exceeds 64 MiB, or one of its
 // transactions writes an entity or message that another one uses.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 	outcomes := make([]store.Outcome, len(txns))
@@ -107,7 +107,10 @@ func splitRounds(txns []store.Txn, outcomes []store.Outcome) [][]int {
 
 // commitRound commits the transactions whose indexes are in round, and sets their outcomes.
 func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, outcomes []store.Outcome) (time.Time, error) {
-	var b batch
+	if now, err := s.commitPuts(ctx, txns, round, outcomes); err != nil || !now.IsZero() {
+		return now, err
+	}
+	b := batch{payload: []byte{}} // nil would be NULL
 	for _, i := range round {
 		b.add(&txns[i])
 	}

@@ -149,7 +149,7 @@ func commitAsync(ctx context.Context, s *Store, txn store.Txn) <-chan error {
 }
 
 // session opens a connection for the rest of the test, and returns a function that runs SQL on it.
-func session(t *testing.T, db *pgtest.Server) func(sql string) {
+func session(t testing.TB, db *pgtest.Server) func(sql string) {
 	conn := db.Connect()
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
 	return func(sql string) {

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -56,6 +57,7 @@ type Store struct {
 	workers   sync.WaitGroup
 	clock     clockSync
 	upgrading chan struct{} // held during upgrade
+	skipPuts  atomic.Int64  // if positive, the number of rounds that skip commit_puts
 }
 
 var _ store.Store = (*Store)(nil)
@@ -178,7 +180,7 @@ func (s *Store) pruneLoop() {
 	}
 }
 
-// prune deletes expired records in steps, until none are left or another node takes over.
+// prune deletes expired records and discarded rows in steps, until none are left or another node takes over.
 func (s *Store) prune() (err error) {
 	for more := true; more && err == nil; {
 		ctx, cancel := context.WithTimeout(s.closed, pruneTimeout)

@@ -192,10 +192,15 @@ func testPruneDuringCommit(t *testing.T, db *pgtest.Server) {
 // The plans are made for empty tables, and used for large ones.
 func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
 	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
-	db.Query("VACUUM ANALYZE meshnode.entities, meshnode.results, meshnode.messages, meshnode.locks")
+	db.Query("VACUUM ANALYZE meshnode.entities, meshnode.results, meshnode.messages, meshnode.locks, meshnode.rows, meshnode.index_entries, meshnode.result_log")
 	useEveryStatement(t, s, "1")
 	db.Query(fmt.Sprintf(`CREATE TEMP VIEW n AS SELECT i, int4send(i) id, 4e15::bigint future FROM generate_series(1, %d) i;
-		INSERT INTO meshnode.entities SELECT 1, 0, 'kind', id, '' FROM n;
+		INSERT INTO meshnode.entities (version, schema, kind, key, state, index_names) SELECT 1, 0, 'kind', id, '', '{i}' FROM n;
+		UPDATE meshnode.entities SET incarnation = 0 WHERE key = int4send(1);
+		INSERT INTO meshnode.rows SELECT 0, id, 'row' FROM n;
+		INSERT INTO meshnode.index_entries SELECT 0, 'kind', 'i', 'x', id FROM n;
+		INSERT INTO meshnode.result_log (created, expires, results) SELECT i, future, '{}' FROM n;
+		INSERT INTO meshnode.locks SELECT -i FROM n;
 		INSERT INTO meshnode.results SELECT future, id, 'kind', 'a', '' FROM n;
 		INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
 		SELECT nextval('meshnode.message_seq'), 0, 0, CASE WHEN i %% 2 = 0 OR i = 1 THEN future ELSE 0 END, i %% 2 = 1, i %% 2 = 1 AND i > 1,
@@ -220,16 +225,36 @@ func rowsRead(t *testing.T, s *Store) (n int) {
 	return n
 }
 
+func readRowsAndIndexes(t *testing.T, s *Store) {
+	for _, reverse := range []bool{false, true} {
+		page := store.RowQuery{Range: store.Range{To: "z"}, Reverse: reverse, Limit: 5}
+		_, err := s.Load(t.Context(), []store.Read{{Type: store.ReadRows, Entity: entity("\x00\x00\x00\x01"), Rows: page}})
+		wantError(t, err, nil)
+		for _, to := range []string{"x", "z"} {
+			middle := &store.Match{Value: "x", Key: "\x00\x00\x20"}
+			_, err = s.Find(t.Context(), store.FindQuery{Kind: "kind", Index: "i", Range: store.Range{To: to}, Reverse: reverse, After: middle, Limit: 5})
+			wantError(t, err, nil)
+		}
+	}
+	for _, index := range []string{"i", "new"} {
+		_, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Without: index, Limit: 5})
+		wantError(t, err, nil)
+	}
+}
+
 func useEveryStatement(t *testing.T, s *Store, key string) {
 	busy := entity("busy")
-	txn := put(key, 0, "1", "call")
+	txn := withRows(withEntry(put(key, 0, "1", "call"), "x"), 0, 20)
 	txn.Send = []store.Message{
 		{ID: "timer", Target: entity(key), Method: "M", Timer: "T", Delay: time.Hour},
 		{ID: "ordered" + key, Target: busy, Method: "M", Ordered: true, Delay: time.Hour},
 	}
 	txn.Changes[0].Version = commit(t, s, txn)
 	txn.Changes[0].Results, txn.Remove = nil, []store.MessageID{{Target: busy, ID: "absent"}}
-	v := commit(t, s, txn)
+	txn.NoWait, txn.Changes[0].Rows[0].Value = true, nil
+	v := commit(t, s, withResult(txn, "logged"))
+	v = commit(t, s, withResult(withEntry(put(key, v, "2"), "x"), "plain"))
+	readRowsAndIndexes(t, s)
 	values, err := s.Load(t.Context(), []store.Read{{Entity: entity(key)}, {Type: store.ReadResult, Entity: entity(key), ID: "call"}, {Type: store.ReadMessage, ID: "ordered" + key}})
 	wantError(t, err, nil)
 	commit(t, s, store.Txn{

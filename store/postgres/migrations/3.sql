@@ -91,7 +91,7 @@ CREATE TYPE meshnode.change AS (
   txn integer, op integer, start integer, size integer, version bigint,
   min_version bigint, -- greater than the versions of all entities that the transaction writes
   schema bigint, lock boolean, has_rows boolean, kind bytea, key bytea, meta bytea, index_names bytea[], index_values bytea[],
-  expires bigint, hashes bytea[]); -- of its results, if they are small enough for the log
+  expires bigint, hash1 bytea, hash2 bytea, hash3 bytea); -- of its results, if they are small enough for the log
 CREATE TYPE meshnode.result AS (txn integer, change integer, expires bigint, hash bytea, kind bytea, key bytea, call bytea, value bytea);
 CREATE TYPE meshnode.row_write AS (txn integer, change integer, start integer, size integer, key bytea);
 CREATE TYPE meshnode.row_range AS (txn integer, change integer, low bytea, high bytea);
@@ -104,6 +104,11 @@ CREATE TYPE meshnode.message_update AS (
 CREATE TYPE meshnode.new_message AS (
   txn integer, ref integer, start integer, size integer, due bigint, delay bigint, ordered boolean, id bytea, kind bytea, key bytea,
   method bytea, timer bytea, header bytea);
+
+-- The argument of commit_puts.
+CREATE TYPE meshnode.put AS (
+  version bigint, schema bigint, kind bytea, key bytea, state bytea, meta bytea, index_names bytea[], index_values bytea[],
+  expires bigint, hash1 bytea, hash2 bytea, hash3 bytea);
 
 -- The argument of load. id is that of a call or a message.
 CREATE TYPE meshnode.read AS (

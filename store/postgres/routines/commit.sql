@@ -84,10 +84,10 @@ BEGIN
         WHEN c.version = 0 AND c.op >= 3 OR c.version <> coalesce(e.version,
           (SELECT version FROM meshnode.entities WHERE kind = c.kind AND key = c.key ORDER BY epoch DESC LIMIT 1), 0) THEN 1
         WHEN c.lock AND c.version <> 0 THEN 2 ELSE 0 END AS verdict,
-      e.receipts < 128 * 12 AND c.expires < at + 120000000 AS logged,
+      meshnode.can_log(e.receipts, c.expires - at) AS logged,
       c.op IN (1, 2, 4) AND (c.index_names, c.index_values) IS DISTINCT FROM (e.index_names, e.index_values) AS reindexed
     FROM unnest(changes) WITH ORDINALITY c LEFT JOIN LATERAL (
-      SELECT ctid, version, incarnation, index_names, index_values, length(receipts) AS receipts FROM meshnode.entities
+      SELECT ctid, version, incarnation, index_names, index_values, receipts FROM meshnode.entities
       WHERE c.lock AND kind = c.kind AND key = c.key ORDER BY epoch DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) e ON true
     WHERE verdicts[c.txn] = 0
   LOOP
@@ -187,9 +187,9 @@ BEGIN
       index_names = CASE WHEN reindexed[c.ordinality] THEN c.index_names ELSE e.index_names END,
       index_values = CASE WHEN reindexed[c.ordinality] THEN c.index_values ELSE e.index_values END,
       lifetime = CASE WHEN logged[c.ordinality] THEN greatest(e.lifetime, c.expires - at) ELSE e.lifetime END,
-      receipts = CASE WHEN logged[c.ordinality]
-        THEN (SELECT string_agg(int8send(at) || hash, '') FROM (SELECT unnest(c.hashes)) h(hash)) ELSE '' END
-        || meshnode.trim_receipts(e.receipts, at - e.lifetime)
+      receipts = CASE WHEN logged[c.ordinality] THEN meshnode.new_receipts(at, c.hash1, c.hash2, c.hash3) ELSE '' END
+        -- Only a new version drops receipts, so a duplicate that has read the clock long ago finds its own or conflicts.
+        || CASE WHEN c.op = 4 THEN e.receipts ELSE meshnode.trim_receipts(e.receipts, at - e.lifetime) END
     FROM unnest(changes) WITH ORDINALITY c WHERE e.ctid = tids[c.ordinality] AND c.op IN (1, 3, 4) AND verdicts[c.txn] = 0;
   END IF;
   IF row_writes IS NOT NULL THEN

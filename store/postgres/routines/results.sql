@@ -4,6 +4,15 @@
 --
 -- Invariant: a result that has not expired is in the table results, or its entity has a receipt for it.
 
+-- An entity has room for about 128 receipts, of results that last for less than two minutes.
+CREATE OR REPLACE FUNCTION meshnode.can_log(receipts bytea, lifetime bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT length(receipts) < 128 * 12 AND lifetime < 120000000
+$$;
+
+CREATE OR REPLACE FUNCTION meshnode.new_receipts(at bigint, hash1 bytea, hash2 bytea, hash3 bytea) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
+  SELECT int8send(at) || CASE WHEN hash2 IS NULL THEN hash1 ELSE hash1 || int8send(at) || hash2 || coalesce(int8send(at) || hash3, '') END
+$$;
+
 -- Drops expired receipts: all, or else the oldest 8, so that most updates keep the suffix. The margin of 3 s covers two
 -- steps back of the clock; see clock().
 CREATE OR REPLACE FUNCTION meshnode.trim_receipts(receipts bytea, cutoff bigint) RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
