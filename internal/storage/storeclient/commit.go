@@ -31,6 +31,7 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 		if !ok {
 			continue
 		}
+		txn.NoWait = true
 		if size := txn.Size(); from == c.commits && isLarge(&txn, size) {
 			c.stats.largeTxns.Add(1)
 			c.largeCommits.add(&preparedJob{job, txn})
@@ -63,6 +64,9 @@ func (c *Client) flushCommits(from *batcher[Job], queued []Job) (sent bool) {
 		case outcome.Err == nil:
 			c.stats.committed.Add(1)
 			c.noteMessages(&txns[i], outcome.Now)
+		case errors.Is(outcome.Err, store.ErrBusy):
+			c.retryBusy(from, job, txns[i])
+			continue
 		case errors.Is(outcome.Err, store.ErrConflict):
 			c.stats.conflicts.Add(1)
 		default:

@@ -30,7 +30,7 @@ func isLarge(txn *store.Txn, size int) bool {
 	return size+records*writeCost >= largeBytes
 }
 
-// preparedJob is a Job whose transaction has turned out to be large.
+// preparedJob is a Job whose transaction has turned out to be large or busy.
 type preparedJob struct {
 	Job
 	txn store.Txn

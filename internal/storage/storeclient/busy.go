@@ -1,0 +1,34 @@
+package storeclient
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/store"
+)
+
+// busyJob is a Job whose transaction has found a record locked.
+type busyJob struct {
+	preparedJob
+	since time.Time
+}
+
+// retryBusy queues a transaction again after half the time that it has waited so far, until the timeout. Meanwhile
+// it occupies neither a batch nor a connection.
+func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn) {
+	busy, ok := job.(*busyJob)
+	if !ok {
+		busy = &busyJob{preparedJob{job, txn}, time.Now()}
+	}
+	waited := time.Since(busy.since)
+	if waited >= timeout {
+		c.stats.unknown.Add(1)
+		job.Finish(store.Outcome{}, fmt.Errorf("%w: another session has locked a record for %v", store.ErrUnavailable, timeout))
+		return
+	}
+	c.workers.Submit(func() {
+		pause.For(c.ctx, min(max(waited/2, time.Millisecond), timeout/10))
+		to.add(busy)
+	})
+}
