@@ -3,26 +3,57 @@
 package postgres
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/storetest"
 )
 
-func conform(t *testing.T, url string) {
+// polling commits as a node does: with NoWait, and again while a transaction is busy.
+type polling struct{ *Store }
+
+func (p polling) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	txns = slices.Clone(txns)
+	for i := range txns {
+		txns[i].NoWait = true
+	}
+	outcomes, err := p.Store.Commit(ctx, txns)
+	for i := range outcomes {
+		for errors.Is(outcomes[i].Err, store.ErrBusy) {
+			pause.For(ctx, time.Millisecond)
+			again, err := p.Store.Commit(ctx, txns[i:i+1])
+			if err != nil {
+				return nil, err
+			}
+			outcomes[i] = again[0]
+		}
+	}
+	return outcomes, err
+}
+
+func conform(t *testing.T, url string, noWait bool) {
 	schemas := 0
 	storetest.Run(t, func(t *testing.T) store.Store {
 		schemas++
-		return open(t, url, fmt.Sprint("test-", schemas))
+		s := open(t, url, fmt.Sprint("test-", schemas))
+		if noWait {
+			return polling{s}
+		}
+		return s
 	})
 }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	db := pgtest.Start(t)
-	conform(t, db.URL())
+	conform(t, db.URL(), false)
 	db.Await("SELECT count(*) = 0 FROM pg_stat_activity WHERE application_name = 'meshnode'")
 	if n := db.Query("SELECT sum(deadlocks) FROM pg_stat_database"); n != "0" {
 		t.Errorf("%s deadlocks", n)
@@ -32,5 +63,5 @@ func TestConformance(t *testing.T) {
 func TestConformanceBehindPgBouncerWithUnusualDefaults(t *testing.T) {
 	t.Parallel()
 	db := pgtest.Start(t, "default_transaction_isolation = 'repeatable read'", "search_path = ''", "standard_conforming_strings = off")
-	conform(t, db.Bouncer())
+	conform(t, db.Bouncer(), true)
 }

@@ -34,6 +34,23 @@ func testWriteSkew(t *testing.T, db *pgtest.Server) {
 	}
 }
 
+// A Reindex moves the tuple of b, and keeps its version, between a commit's snapshot and its lock on b.
+func testReindexDuringCommit(t *testing.T, db *pgtest.Server) {
+	s, exec := openWithoutPruner(t, db.URL(), ""), session(t, db)
+	v := commit(t, s, both(put("a", 0, "1"), put("b", 0, "1")))
+	exec(`CREATE OR REPLACE FUNCTION meshnode.can_log(receipts bytea, lifetime bigint) RETURNS boolean LANGUAGE plpgsql STRICT
+		AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN true; END'; SELECT pg_advisory_lock(1)`)
+	txn := both(put("a", v, "2", "call"), put("b", v, "2"))
+	txn.NoWait = true
+	done := commitAsync(t.Context(), s, txn)
+	db.Await(oneWaitsForLock)
+	commit(t, s, withEntry(change("b", v, store.Reindex), "x"))
+	exec("SELECT pg_advisory_unlock(1)")
+	wantError(t, <-done, nil)
+	wantState(t, s, "b", "2")
+	wantQuery(t, db, "SELECT count(*) FROM meshnode.index_entries", "0")
+}
+
 func testLockDelaysOnlyItsTransaction(t *testing.T, db *pgtest.Server) {
 	s, exec := openWithoutPruner(t, db.URL(), ""), session(t, db)
 	timer := []store.Message{{ID: "timer", Target: entity("a"), Method: "M", Timer: "T"}}

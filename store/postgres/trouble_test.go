@@ -36,6 +36,7 @@ func TestOneServer(t *testing.T) {
 		"CostBesideLargeState":             testCostBesideLargeState,
 		"CostUnderOldSnapshot":             testCostUnderOldSnapshot,
 		"ShortcutDeclines":                 testShortcutDeclines,
+		"ReindexDuringCommit":              testReindexDuringCommit,
 		"Deadlock":                         testDeadlock,
 		"ReadOnly":                         testReadOnly,
 		"Full":                             testFull,
