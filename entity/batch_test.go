@@ -186,8 +186,6 @@ func TestRollbackKeepsBatchInOrder(t *testing.T) {
 				if m, err := queue.New(n).Cancel(t.Context(), "12"); err != nil || m.Attempts != 1 {
 					t.Errorf("canceled %+v, %v", m, err)
 				}
-			case i == 8: // the commit of 7 is in flight while the others run
-				time.Sleep(time.Millisecond)
 			case i == 10 && runs == 2:
 				return rpc.Errorf(rpc.Internal, "once")
 			}

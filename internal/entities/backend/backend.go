@@ -104,6 +104,8 @@ type Dedup struct {
 	ID      callid.ID
 	Request []byte            // encoded deterministically
 	Receipt *queuerpc.Receipt // of the message that the call delivers, or nil
+	// Followed means that the next message of a batch waits to share the call's commit.
+	Followed bool
 }
 
 // State is the encoded state of an entity. Its bytes are immutable.

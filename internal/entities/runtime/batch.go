@@ -61,7 +61,13 @@ func (b *batchLinks) join(id linkID) chan *backend.Pending {
 
 // awaitPredecessor blocks until the call may enter the mailbox.
 func (c *call) awaitPredecessor() error {
-	if !c.machine.message || c.Receipt.Index == 0 {
+	if !c.machine.message {
+		return nil
+	}
+	// Uncommitted calls count against MaxQueued, so leave half of it to direct calls.
+	window := max(c.kind.cfg.MaxQueued/2, 1)
+	c.Followed = c.Receipt.More && (c.Receipt.Index+1)%window != 0
+	if c.Receipt.Index == 0 {
 		return nil
 	}
 	c.reportWaiting()
@@ -75,8 +81,7 @@ func (c *call) awaitPredecessor() error {
 	if c.batch.predecessor == nil {
 		return c.errPostponed()
 	}
-	// Uncommitted calls count against MaxQueued, so leave half of it to direct calls.
-	if c.Receipt.Index%max(c.kind.cfg.MaxQueued/2, 1) != 0 {
+	if c.Receipt.Index%window != 0 {
 		return nil
 	}
 	select {

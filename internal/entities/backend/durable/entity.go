@@ -34,6 +34,7 @@ type entity struct {
 	cache    any           // left by the run that produced the head
 	running  *backend.Call // has begun on the head; nil after a rollback
 	awaited  bool          // the latest run has had to wait for the commits
+	followed bool          // see backend.Dedup.Followed; of the latest run in the pipeline
 	fresh    bool          // the head was loaded for the running call, so its reads need no version check
 	// hold delays the next commit, after which nextHold replaces it. Both may be nil.
 	hold, nextHold *hold
@@ -130,24 +131,25 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 		return nil, nil
 	}
 	run := &pendingRun{backend.Pending{Done: make(chan struct{})}, &c.Ticket, effects.Events}
+	e.followed = effects.Err == nil && c.Followed
 	if wasIdle := e.pipeline.Append(run, txn); wasIdle {
 		e.backend.pin(e.key)
 		e.submitLocked()
-	} else if e.linger != nil && e.mailbox.Waiting() == 0 {
+	} else if e.linger != nil && e.mailbox.Waiting() == 0 && !e.followed {
 		e.hurryLocked()
 	}
 	return &run.Pending, nil
 }
 
-// While lingerQueue calls wait for their turn, a commit waits up to maxLinger for them. A commit for every few
-// calls would take the CPU from the handler, which limits a hot key.
+// While lingerQueue calls or a batch of messages wait for their turn, a commit waits up to maxLinger for them. A commit
+// for every few calls would take the CPU from the handler, which limits a hot key.
 const lingerQueue, maxLinger = 8, 10 * time.Millisecond
 
 func (e *entity) submitLocked() {
 	delay := maxLinger
 	if e.hold.active() {
 		delay = maxHold
-	} else if e.awaited || e.mailbox.Waiting() < lingerQueue {
+	} else if e.awaited || e.mailbox.Waiting() < lingerQueue && !e.followed {
 		e.backend.store.Submit(e)
 		return
 	}
