@@ -15,13 +15,13 @@ import (
 )
 
 // batchBytes is the size at which Commit starts another log entry.
-const batchBytes = 1 << 20
+const batchBytes = state.PieceBytes
 
 // Load implements store.Store.
 func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
 	values := make([]store.Value, 0, len(reads))
 	for { // a reply is limited in size
-		reply, err := s.call(ctx, &state.Request{Op: state.Load, Reads: reads[len(values):]})
+		reply, err := s.loadInPieces(ctx, reads[len(values):])
 		if err != nil {
 			return nil, err
 		}
@@ -67,7 +67,7 @@ func (s *Store) commitBatch(ctx context.Context, txns []store.Txn, full bool) ([
 			req.Op = state.Commit
 		}
 	}
-	reply, err := s.call(ctx, &req)
+	reply, err := s.commitInPieces(ctx, &req)
 	if errors.Is(err, replica.ErrFull) && !full {
 		return s.commitBatch(ctx, txns, true)
 	} else if err != nil {
@@ -186,7 +186,7 @@ func (s *Store) call(ctx context.Context, req *state.Request) (state.Reply, erro
 	}
 	var reply []byte
 	request := req.Encode()
-	err := s.retry(ctx, req.Op.IsRead(), func(ctx context.Context, to target, _ func()) (err error) {
+	err := s.retry(ctx, req.Op.IsRepeatable(), func(ctx context.Context, to target, _ func()) (err error) {
 		reply, err = s.send(ctx, to, request)
 		return err
 	})

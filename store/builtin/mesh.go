@@ -156,6 +156,10 @@ func (m mesh) Send(ctx context.Context, node string, packet []byte) error {
 	if len(packet) <= min(m.maxBody, wire.MaxInline) { // the limit of a one-way call
 		return raftMethod.Notify(ctx, m.caller, &packet, rpc.Peer(node), rpc.Timeout(m.timeout))
 	}
+	if len(packet) <= m.maxBody { // later appends wait for one round trip, and behind a stream for several
+		_, err := raftMethod.Call(ctx, m.caller, &packet, rpc.Peer(node), rpc.Timeout(time.Minute))
+		return err
+	}
 	return m.stream(ctx, largeRaftStream, node, packet, nil, noReply)
 }
 

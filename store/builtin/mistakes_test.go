@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store/builtin/internal/state"
 )
 
 func TestMachineOfEarlierStoreReturns(t *testing.T) {
@@ -269,22 +270,22 @@ func TestFormatRisesOnlyWhenAllReplicasSupportIt(t *testing.T) {
 		upgraded := func() bool {
 			return slices.ContainsFunc(voters, func(name string) bool { return strings.Contains(c.Log(name).String(), "upgraded the format") })
 		}
-		restart("a", 2)
-		if restart("b", 2); upgraded() {
+		restart("a", state.Format+1)
+		if restart("b", state.Format+1); upgraded() {
 			t.Fatal("the format has risen beside an old replica")
 		}
-		if restart("c", 2); !upgraded() {
+		if restart("c", state.Format+1); !upgraded() {
 			t.Fatal("the format has not risen")
 		}
-		restart("c", 1)
+		restart("c", state.Format)
 		c.start("d") // an old spare must not replace it
 		time.Sleep(2 * time.Minute)
 		s := c.status("a")
-		if wantText(t, entryOf(s, "c").Problem, "format 2", "upgrade meshnode"); entryOf(s, "d").Role != "spare" || c.metric("c", `directory{condition="outdated"}`) != 1 {
+		if wantText(t, entryOf(s, "c").Problem, fmt.Sprint("format ", state.Format+1), "upgrade meshnode"); entryOf(s, "d").Role != "spare" || c.metric("c", `directory{condition="outdated"}`) != 1 {
 			t.Errorf("status: %+v", s)
 		}
 		c.stop("d")
-		restart("c", 2)
+		restart("c", state.Format+1)
 		c.elect("c")
 		c.verify("c")
 	})

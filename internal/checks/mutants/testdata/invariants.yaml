@@ -190,6 +190,9 @@
     - file: store/builtin/internal/replica/checkpoint.go
       old: r.log = log
       new: r.log, r.unsynced = log, nil
+    - file: store/builtin/internal/replica/rotation.go
+      old: r.log, r.rotation = n.log, nil
+      new: r.log, r.rotation, r.unsynced = n.log, nil, nil
 
 - name: read-without-quorum
   why: A leader seems to have the latest state.

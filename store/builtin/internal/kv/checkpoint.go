@@ -15,12 +15,13 @@ func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
 	db.active, db.frozen, db.bytes = newMemtable(len(frozen.items)), frozen, 0
 	return func() error {
 		return Guard(func() error {
-			changes, err := db.prepare(frozen, now, tight)
+			keys := slices.AppendSeq(make([]string, 0, len(frozen.items)), maps.Keys(frozen.items))
+			slices.Sort(keys)
+			keys, err := db.writeImmutable(frozen, keys, now)
 			if err != nil {
 				return err
 			}
-			key, value := []byte(metaKey), append(binary.LittleEndian.AppendUint64(nil, db.digest), meta...)
-			if err := db.file.write(append(changes, change{key, seal(key, value, 0)})); err != nil || compaction == nil {
+			if err := db.save(frozen, keys, meta, now, tight); err != nil || compaction == nil {
 				return err
 			}
 			return compaction.step(db.file, frozen, meta, now)
@@ -51,16 +52,27 @@ func (db *DB) Checkpoint(meta []byte, now int64) error {
 // the share of expired items in the table, without an index by expiry.
 const sweepRatio = 3
 
+// save writes meta and the given keys of frozen in one transaction.
+func (db *DB) save(frozen *memtable, keys []string, meta []byte, now int64, tight bool) error {
+	changes, err := db.prepare(frozen, keys, now, tight)
+	if err != nil {
+		return err
+	}
+	db.meta = meta
+	key, value := []byte(metaKey), append(binary.LittleEndian.AppendUint64(nil, db.digest), meta...)
+	return db.file.write(append(changes, change{key, seal(key, value, 0)}))
+}
+
 // prepare returns the changes to the file, and updates the digest.
-func (db *DB) prepare(frozen *memtable, now int64, tight bool) ([]change, error) {
+func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([]change, error) {
 	view, err := db.file.begin()
 	if err != nil {
 		return nil, err
 	}
 	defer view.close()
-	c, changes := view.cursor(), make([]change, 0, 2*len(frozen.items))
+	c, changes := view.cursor(), make([]change, 0, 2*len(keys))
 	var expiring [256]int // by table
-	for _, key := range slices.Sorted(maps.Keys(frozen.items)) {
+	for _, key := range keys {
 		it, next := frozen.items[key], change{key: []byte(key)}
 		k, old := seek(c, next.key)
 		exists := bytes.Equal(k, next.key)

@@ -63,12 +63,13 @@ const metaKey = "\x00"
 // DB is an open database. One goroutine must call all its methods.
 //
 // Invariant: an item's current value is in the first of active, frozen and file that has its key.
-// frozen is empty except during a checkpoint, which owns digest, sweepFrom and *compaction.
+// frozen is empty except during a checkpoint, which owns meta, digest, sweepFrom and *compaction.
 type DB struct {
 	file           file
 	active, frozen *memtable
 	bytes          int // written to active
 
+	meta      []byte          // of the latest checkpoint
 	digest    uint64          // the sum of the checksums of the file's items
 	sweepFrom map[byte][]byte // by table: where the next search for expired items starts
 
@@ -84,7 +85,7 @@ func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 	db = &DB{active: newMemtable(0), frozen: newMemtable(0), sweepFrom: make(map[byte][]byte)}
 	err = Guard(func() (err error) {
 		if db.file, err = openFile(fsys, path, false); err == nil {
-			meta, err = db.verify()
+			db.meta, err = db.verify()
 		}
 		return err
 	})
@@ -94,7 +95,7 @@ func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 		}
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return db, meta, nil
+	return db, db.meta, nil
 }
 
 func (db *DB) verify() (meta []byte, err error) {
@@ -108,7 +109,7 @@ func (db *DB) verify() (meta []byte, err error) {
 	c := view.cursor()
 	for k, v := c.Seek(nil); k != nil; k, v = c.Next() {
 		if value, _ := unseal(k, v); string(k) == metaKey {
-			want, meta = binary.LittleEndian.Uint64(value), bytes.Clone(value[8:])
+			want, meta = binary.LittleEndian.Uint64(value), append([]byte(nil), value[8:]...) // nil if empty
 		} else {
 			db.digest += checksums(v)
 		}

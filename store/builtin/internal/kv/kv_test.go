@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -71,6 +72,10 @@ func (r reference) differs(v *View, prefix, from string) error {
 	if !slices.EqualFunc(got, want, func(a, b Item) bool { return a.Key == b.Key && a.Expires == b.Expires && bytes.Equal(a.Value, b.Value) }) {
 		return fmt.Errorf("Scan(%q, %q) has %d items; want %d, or they differ", prefix, from, len(got), len(want))
 	}
+	reversed := slices.Collect(v.Range(max(prefix, from), PrefixEnd(prefix), true))
+	if slices.Reverse(reversed); !reflect.DeepEqual(reversed, got) {
+		return fmt.Errorf("the reverse of Scan(%q, %q) has %d items; want %d, or they differ", prefix, from, len(reversed), len(got))
+	}
 	return nil
 }
 
@@ -93,7 +98,7 @@ func TestMatchesMap(t *testing.T) {
 				db.Put(it)
 			}
 			view := must(db.View(now))
-			err := errors.Join(want.differs(view, "a", ""), want.differs(view, key()[:2], key()))
+			err := errors.Join(want.differs(view, "a", ""), want.differs(view, "b", ""), want.differs(view, key()[:2], key()))
 			view.Close()
 			read := snapshot.Read(func(v *View) { err = errors.Join(err, saved.differs(v, "b", "")) })
 			snapshot.Close()

@@ -53,16 +53,10 @@ func Create(fsys disk.FS, path string, records ...[]byte) (*Log, error) {
 	l, temp := new(Log), path+".tmp"
 	err := l.fill(fsys, temp, records)
 	if err == nil {
-		err = fsys.Rename(temp, path)
+		err = l.rename(fsys, temp, path)
 	}
 	if err != nil {
 		_ = fsys.Remove(temp) // it only wastes space
-		return nil, err
-	}
-	if err := fsys.SyncDir(filepath.Dir(path)); err != nil {
-		return nil, err
-	}
-	if l.file, err = fsys.Open(path, os.O_RDWR); err != nil {
 		return nil, err
 	}
 	return l, nil
@@ -95,9 +89,36 @@ func (l *Log) fill(fsys disk.FS, path string, records [][]byte) (err error) {
 
 func (l *Log) ID() uint64 { return l.id }
 
-// Append adds a record, and returns when it is durable.
-func (l *Log) Append(record []byte) error {
-	l.buf = appendRecord(l.buf[:0], record)
+// Move renames the log's file, which atomically replaces any file at the new path. After an error, the log is closed.
+func (l *Log) Move(fsys disk.FS, from, to string) error {
+	_ = l.Close() // it is synced, and Windows cannot rename an open file
+	if id, err := fsys.ID(from); err != nil || id != l.id {
+		return cmp.Or(err, fmt.Errorf("%s was replaced", from))
+	}
+	return l.rename(fsys, from, to)
+}
+
+// rename durably renames the closed file, and opens it.
+func (l *Log) rename(fsys disk.FS, from, to string) error {
+	if err := fsys.Rename(from, to); err != nil {
+		return err
+	}
+	if err := fsys.SyncDir(filepath.Dir(to)); err != nil {
+		return err
+	}
+	file, err := fsys.Open(to, os.O_RDWR)
+	if err == nil {
+		l.file = file
+	}
+	return err
+}
+
+// Append adds records, and returns when they are durable.
+func (l *Log) Append(records ...[]byte) error {
+	l.buf = l.buf[:0]
+	for _, r := range records {
+		l.buf = appendRecord(l.buf, r)
+	}
 	if _, err := l.file.WriteAt(l.buf, l.size); err != nil {
 		return err
 	}

@@ -57,6 +57,7 @@ type call struct {
 	// snapshot replaces data in a call of Snapshot. It runs on the replica's goroutine.
 	snapshot func() error
 	grows    bool // see state.Grows
+	bulk     int  // about the bytes that it writes, if it is part of a large write or of reclaiming; otherwise 0
 
 	term   uint64 // in which it was proposed
 	number uint64 // of the proposal, or of the read index request
@@ -111,7 +112,28 @@ func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
-	return r.await(&call{ctx: ctx, grows: grows, data: append(make([]byte, proposalHeader, proposalHeader+len(request)), request...)})
+	bulk := 0
+	if op := state.OpOf(request); op == state.Commit && len(request) > maxEntry {
+		blob, err := state.Upload(request, func(piece *state.Request) (state.Reply, error) { return r.call(ctx, piece) })
+		if err != nil {
+			return nil, err
+		}
+		bulk, request = len(request), (&state.Request{Op: state.CommitUpload, Blob: blob}).Encode()
+	} else if op == state.WritePiece || op == state.Reclaim {
+		bulk = len(request)
+	}
+	return r.await(&call{ctx: ctx, grows: grows, bulk: bulk, data: append(make([]byte, proposalHeader), request...)})
+}
+
+// maxEntry is the size in bytes above which a Commit enters the log in pieces, with other entries between them.
+const maxEntry = 2 * state.PieceBytes
+
+func (r *Replica) call(ctx context.Context, req *state.Request) (state.Reply, error) {
+	reply, err := r.Execute(ctx, req.Encode())
+	if err != nil {
+		return state.Reply{}, err
+	}
+	return state.DecodeReply(reply)
 }
 
 // Snapshot returns the state as of an instant during the call. It is closed when ctx is done, which
@@ -167,7 +189,7 @@ func (r *Replica) dispatch() error {
 	}
 	now, full, oldProposed, oldReads := r.now(), r.isFull(), len(r.calls.proposed), len(r.calls.reads)
 	var entries []*raftpb.Entry
-	for len(r.calls.queued) > 0 {
+	for range len(r.calls.queued) {
 		c := r.calls.queued[0]
 		writes, err := r.machine.Writes(c.request(), now)
 		if err != nil {
@@ -182,6 +204,8 @@ func (r *Replica) dispatch() error {
 			c.finish(nil, ErrTooFewVoters)
 		case full && c.grows:
 			c.finish(nil, ErrFull)
+		case r.mustYield(c):
+			r.calls.queued = append(r.calls.queued, c)
 		default:
 			r.calls.number++
 			c.term, c.number = status.GetTerm(), r.calls.number

@@ -62,6 +62,12 @@ func (r *Replica) isMemtableFull() bool {
 	return r.checkpointDone != nil && (keys >= r.limits.keys || size >= r.limits.bytes)
 }
 
+// mustYield reports whether a call must wait for the checkpoint, to leave the rest of the memtable to small writes.
+func (r *Replica) mustYield(c *call) bool {
+	keys, size := r.machine.DB.Dirty()
+	return c.bulk > 0 && r.checkpointDone != nil && (keys >= r.limits.keys/2 || size+c.bulk >= r.limits.bytes*3/4)
+}
+
 // throttleCatchUp makes a follower wait for its checkpoint once the memtable is far beyond its limit.
 // One that catches up has many entries in its log already, and would otherwise apply them all, which
 // makes the next checkpoint's memory unbounded.
@@ -94,12 +100,18 @@ func (r *Replica) maybeCheckpoint() {
 	}
 	r.makeRoom(r.reserve() / 2)
 	write, index := r.machine.DB.BeginCheckpoint(r.checkpointMeta(), r.machine.Now), r.applied.Applied
-	done := make(chan checkpointResult, 1)
+	if r.log.Size() >= r.limits.log {
+		r.rotation = r.newRotation()
+	}
+	done, rotation := make(chan checkpointResult, 1), r.rotation
 	r.checkpointDone, r.lastCheckpoint = done, time.Now()
 	r.workers.Go(func() {
 		began := time.Now()
 		err := r.detectStall(write)
 		r.cfg.Stats.Checkpoints.Observe(time.Since(began))
+		if err == nil && rotation != nil {
+			rotation.err = r.detectStall(func() error { return rotation.catchUp(r.cfg) })
+		}
 		done <- checkpointResult{index, err}
 	})
 }
@@ -125,10 +137,13 @@ func (r *Replica) finishCheckpoint(result checkpointResult) error {
 	r.machine.DB.EndCheckpoint()
 	r.saved = result.index
 	r.dropSaved()
-	if r.log.Size() < r.limits.log {
-		return nil
+	if r.rotation != nil {
+		return r.finishRotation()
 	}
-	return r.truncateLog()
+	if size := r.log.Size(); size >= 2*r.limits.log || size >= r.limits.log && r.space.low {
+		return r.truncateLog() // it cannot wait for the next checkpoint
+	}
+	return nil
 }
 
 // entries returns the stored entries from index lo up to and including hi.

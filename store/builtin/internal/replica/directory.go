@@ -33,6 +33,7 @@ var (
 // The files of a directory.
 const (
 	logFile      = "redo.log"
+	nextLogFile  = "redo.next" // see rotation
 	stateFile    = "state.db"
 	snapshotFile = "snapshot.db" // a snapshot that is being received
 	compactFile  = "compact.db"  // the result of a compaction in progress

@@ -87,7 +87,8 @@ func (r *Replica) step(in Packet) error {
 		case raftpb.MsgApp:
 			r.leaderContact = time.Now()
 			if r.isMemtableFull() {
-				continue // the leader sends it again
+				r.deferred = append(r.deferred[:min(len(r.deferred), maxDeferred-1)], m)
+				continue
 			}
 		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgTimeoutNow:
 		default: // local messages, proposals and reads are not accepted; snapshots use ReceiveSnapshot
@@ -96,6 +97,20 @@ func (r *Replica) step(in Packet) error {
 		_ = r.node.Step(m) // fails only for a sender that was removed
 	}
 	return nil
+}
+
+// maxDeferred limits Replica.deferred. The latest append is always kept, because a gap before it makes the
+// leader send the others again at once, instead of after the next heartbeat.
+const maxDeferred = 32
+
+func (r *Replica) stepDeferred() {
+	if r.isMemtableFull() {
+		return
+	}
+	for _, m := range r.deferred {
+		_ = r.node.Step(m) // fails only for a sender that was removed
+	}
+	r.deferred = nil
 }
 
 // peer is another replica: a member of the configuration, or a recent sender.

@@ -13,8 +13,8 @@ func (r *Replica) maybeReclaim() error {
 	if !r.isLeading() || r.reclaiming.Load() {
 		return nil
 	}
-	ctx, request := r.leaderCtx, (&state.Request{Op: state.Reclaim}).Encode()
-	if due, err := r.machine.Writes(request, r.now()); !due {
+	ctx, request := r.leaderCtx, &state.Request{Op: state.Reclaim}
+	if due, err := r.machine.Writes(request.Encode(), r.now()); !due {
 		return err
 	}
 	r.reclaiming.Store(true)
@@ -22,8 +22,7 @@ func (r *Replica) maybeReclaim() error {
 		defer r.reclaiming.Store(false)
 		for more := true; more; {
 			began := time.Now()
-			encoded, err := r.Execute(ctx, request)
-			reply, _ := state.DecodeReply(encoded)
+			reply, err := r.call(ctx, request)
 			more = err == nil && reply.More && pause.For(ctx, time.Since(began))
 		}
 	})

@@ -79,6 +79,7 @@ type Replica struct {
 	applied   checkpoint // its Counters are stale; see checkpointMeta
 	calls     calls
 	peers     map[uint64]*peer
+	deferred  []*raftpb.Message // appends that have arrived while the memtable was full
 	space     space
 	limits    limits // they follow the space
 	lastWrite int64  // the time of the last entry in the log at Open
@@ -90,6 +91,7 @@ type Replica struct {
 	saved          uint64 // the applied index of the latest completed checkpoint
 	lastCheckpoint time.Time
 	checkpointDone chan checkpointResult // nil unless a checkpoint is running
+	rotation       *rotation             // nil unless that checkpoint replaces the log
 	abortReceive   context.CancelFunc    // aborts the snapshot that is being received; nil if there is none
 	received       *kv.DB                // the snapshot that Raft is about to accept or ignore
 }
@@ -98,7 +100,7 @@ type Replica struct {
 // describes the data that a forced recovery could use, and is nil if there is none.
 func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err error) {
 	began := time.Now()
-	for _, name := range []string{snapshotFile, compactFile} { // they exist only after an interruption
+	for _, name := range []string{snapshotFile, compactFile, nextLogFile} { // they exist only after an interruption
 		_ = cfg.FS.Remove(cfg.path(name))
 	}
 	_ = cfg.FS.Reserve(cfg.path(ballastFile), 0) // the disk may be full
@@ -178,6 +180,7 @@ func (r *Replica) Run() error {
 	}
 	r.cancel()
 	r.workers.Wait()
+	r.abortRotation()
 	r.calls.abort()
 	r.space.notify(errInterrupted)
 	_ = r.cfg.FS.Reserve(r.cfg.path(ballastFile), 0)
@@ -250,6 +253,7 @@ func (r *Replica) advance() error {
 			return err
 		}
 		r.maybeCheckpoint()
+		r.stepDeferred()
 		if !r.node.HasReady() {
 			return nil
 		}
@@ -303,6 +307,9 @@ func (r *Replica) persist(entries []*raftpb.Entry) error {
 	r.makeRoom(int64(len(record)))
 	if err := r.log.Append(record); err != nil {
 		return err
+	}
+	if r.rotation != nil {
+		r.rotation.add(record)
 	}
 	r.cfg.Stats.Syncs.Observe(time.Since(began))
 	return r.storage.Append(entries)

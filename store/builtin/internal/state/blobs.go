@@ -34,14 +34,23 @@ func (s *session) appendBlob(b Blob, data []byte) Blob {
 	return b
 }
 
-func (s *session) readBlob(b Blob) []byte {
-	data := make([]byte, 0, b.Size)
-	for len(data) < b.Size {
-		it, ok := s.view.Get(b.key(len(data)))
+// readBlob returns the items that cover size bytes from an offset, unless the blob was deleted.
+func (s *session) readBlob(b Blob, offset, size int) (data []byte, ok bool) {
+	data = make([]byte, 0, size)
+	for len(data) < size {
+		it, ok := s.view.Get(b.key(offset + len(data)))
 		if !ok {
-			panic("a part of a large value is missing")
+			return nil, false
 		}
 		data = append(data, it.Value...)
+	}
+	return data, true
+}
+
+func (s *session) mustReadBlob(b Blob) []byte {
+	data, ok := s.readBlob(b, 0, b.Size)
+	if !ok {
+		panic("a part of a large value is missing")
 	}
 	return data
 }

@@ -7,6 +7,27 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
 
+// commitAll applies the transactions of req, unless one of its uploads is missing.
+func (s *session) commitAll(req *Request, write bool) (outcomes []store.Outcome, ok bool) {
+	s.uploaded = make(map[*store.Change]Blob, len(req.States))
+	defer func() {
+		for _, unused := range s.uploaded {
+			s.deleteBlob(unused)
+		}
+	}()
+	for _, ref := range req.States {
+		if !s.takeUpload(ref.Blob) {
+			return nil, false
+		}
+		s.uploaded[&req.Txns[ref.Index].Changes[ref.Change]] = ref.Blob
+	}
+	outcomes = make([]store.Outcome, len(req.Txns))
+	for i := range req.Txns {
+		outcomes[i] = s.commit(&req.Txns[i], write)
+	}
+	return outcomes, true
+}
+
 func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
 	if s.conflicts(t) {
 		return store.Outcome{Err: store.ErrConflict}

@@ -53,7 +53,7 @@ func (s *session) entity(id store.EntityID) (e entity) {
 func (s *session) record(e *entity) store.Record {
 	r := e.Record
 	if e.blob.Size > 0 {
-		r.State = s.readBlob(e.blob)
+		r.State = s.mustReadBlob(e.blob)
 	}
 	return r
 }
@@ -65,7 +65,8 @@ func (s *session) change(c *store.Change, old *entity) {
 	case store.Put:
 		s.deleteBlob(old.blob)
 		next.Record = store.Record{Entity: c.Entity, Version: s.Version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
-		next.blob = Blob{}
+		next.blob = s.uploaded[c]
+		delete(s.uploaded, c)
 	case store.Patch:
 		if next.Version = s.Version; len(c.Meta) > 0 {
 			next.Meta = c.Meta
@@ -85,7 +86,7 @@ func (s *session) change(c *store.Change, old *entity) {
 
 func (s *session) putEntity(e *entity) {
 	if len(e.State) > maxInline && !s.format1 {
-		e.blob, e.State = s.appendBlob(Blob{ID: s.newID()}, slices.Clone(e.State)), nil
+		e.blob, e.State = s.appendBlob(Blob{ID: s.newID()}, e.State), nil
 	}
 	table := tableEntities
 	if len(e.Indexes) > 0 {

@@ -25,7 +25,10 @@ const (
 	Info    // answered by the replica
 	Commit  // this and the following need format 2
 	Find
-	Reclaim // deletes some garbage
+	Reclaim      // deletes some garbage
+	WritePiece   // see Upload
+	ReadPiece    // see Download
+	CommitUpload // a Commit that the leader has validated, and then uploaded
 )
 
 // Format is the newest format of log entries and records that this version reads.
@@ -42,11 +45,18 @@ const BaseFormat = 2
 // ErrUnreadable means that a log entry or a snapshot needs a newer version of meshnode.
 var ErrUnreadable = errors.New("the store has data that this version cannot read")
 
-// IsRead reports whether the operation never changes the state, so that it is safe to repeat.
-func (op Op) IsRead() bool { return op != Commit && op != Claim && !op.IsInternal() }
+// IsRead reports whether the operation never changes the state.
+func (op Op) IsRead() bool {
+	return op != Commit && op != Claim && op != WritePiece && !op.IsInternal()
+}
+
+// IsRepeatable reports whether a request may be sent again when its outcome is unknown.
+func (op Op) IsRepeatable() bool { return op.IsRead() || op == WritePiece }
 
 // IsInternal reports whether the leader must reject the operation from another node.
-func (op Op) IsInternal() bool { return op == Upgrade || op == Reclaim || op == commitFormat1 }
+func (op Op) IsInternal() bool {
+	return op == Upgrade || op == Reclaim || op == CommitUpload || op == commitFormat1
+}
 
 // OpOf returns the operation of an encoded request, or 0 if it is empty.
 func OpOf(request []byte) Op {
@@ -66,7 +76,12 @@ type Request struct {
 	Scan     store.ScanQuery
 	Find     store.FindQuery
 	Messages store.MessageQuery
-	Format   int // Upgrade
+	Format   int        // Upgrade
+	States   []StateRef // Commit: uploads
+	Whole    bool       // Load: the reply must have no States
+	Blob     Blob       // WritePiece, ReadPiece and CommitUpload
+	Piece    []byte     // WritePiece
+	Offset   int        // ReadPiece
 }
 
 // smallTxn is the size in bytes up to which a transaction without a new state, row or message is accepted when
@@ -92,11 +107,11 @@ func Validate(request []byte) (grows bool, err error) {
 		}
 		grows = grows || Grows(&req.Txns[i])
 	}
-	return grows, err
+	return grows || req.Op == WritePiece, err
 }
 
 func (r *Request) Encode() []byte {
-	return encode(make([]byte, 0, 64+256*len(r.Txns)), r, (*coder).request)
+	return encode(make([]byte, 0, 64+256*len(r.Txns)+len(r.Piece)), r, (*coder).request)
 }
 
 func (c *coder) request(r *Request) {
@@ -104,11 +119,22 @@ func (c *coder) request(r *Request) {
 	case Commit, Check, commitFormat1:
 		c.format1 = r.Op == commitFormat1
 		list(c, &r.Txns, (*coder).txn)
+		if r.Op == Commit {
+			list(c, &r.States, (*coder).stateRef)
+		}
+		for _, ref := range r.States {
+			c.failed = c.failed || ref.Index >= uint32(len(r.Txns)) || ref.Change >= uint32(len(r.Txns[ref.Index].Changes))
+		}
+	case WritePiece, ReadPiece, CommitUpload:
+		c.blob(&r.Blob)
+		number(c, &r.Offset)
+		text(c, &r.Piece)
 	case Claim:
 		number(c, &r.Limit)
 		number(c, &r.Lease)
 	case Load:
 		list(c, &r.Reads, (*coder).read)
+		c.bool(&r.Whole)
 	case Scan:
 		text(c, &r.Scan.Kind)
 		text(c, &r.Scan.Prefix)
@@ -150,15 +176,25 @@ type Reply struct {
 	Dead      int
 	Resumed   bool // Info
 	Matches   store.Matches
-	More      bool // Reclaim: garbage remains
+	More      bool       // Reclaim: garbage remains
+	States    []StateRef // Load: the states that exceed PieceBytes
+	Blob      Blob       // WritePiece
+	Piece     []byte     // ReadPiece
+	blobLost  bool
 }
 
 func (r *Reply) Encode() []byte {
-	return encode(make([]byte, 0, 64+12*len(r.Outcomes)), r, (*coder).reply)
+	return encode(make([]byte, 0, 64+12*len(r.Outcomes)+len(r.Piece)), r, (*coder).reply)
 }
 
-// DecodeReply decodes a reply, whose byte slices point into data.
-func DecodeReply(data []byte) (Reply, error) { return decode(data, (*coder).reply) }
+// DecodeReply decodes a reply, whose byte slices point into data. It fails with ErrMalformed or ErrBlobLost.
+func DecodeReply(data []byte) (Reply, error) {
+	reply, err := decode(data, (*coder).reply)
+	if err == nil && reply.blobLost {
+		err = ErrBlobLost
+	}
+	return reply, err
+}
 
 func (c *coder) reply(r *Reply) {
 	c.time(&r.Now)
@@ -175,4 +211,11 @@ func (c *coder) reply(r *Reply) {
 	list(c, &r.Matches.Page, (*coder).match)
 	c.bool(&r.Matches.Incomplete)
 	c.bool(&r.More)
+	list(c, &r.States, (*coder).stateRef)
+	for _, ref := range r.States {
+		c.failed = c.failed || ref.Index >= uint32(len(r.Values)) || uint(ref.Blob.Size) > store.MaxTxnSize
+	}
+	c.blob(&r.Blob)
+	text(c, &r.Piece)
+	c.bool(&r.blobLost)
 }

@@ -1,8 +1,6 @@
 package state
 
 import (
-	"bytes"
-
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
 )
@@ -51,7 +49,7 @@ func (s *session) writeRows(e *entity, c *store.Change) {
 	}
 	prefix := rowPrefix(e.owner)
 	for _, row := range c.Rows {
-		s.DB.Put(kv.Item{Key: prefix + row.Key, Value: bytes.Clone(row.Value)}) // an empty value decodes as nil, which deletes
+		s.DB.Put(kv.Item{Key: prefix + row.Key, Value: row.Value}) // an empty value decodes as nil, which deletes
 	}
 	for _, keys := range c.Discard {
 		s.deleteRange(rowRange(e.owner, keys), discardRows)
@@ -81,10 +79,15 @@ func (s *session) deleteRange(keys store.Range, limit int) int {
 
 func garbageRange(it kv.Item) store.Range { return store.Range{From: it.Key[1:], To: string(it.Value)} }
 
-func (s *session) hasGarbage() bool { return s.first(tableGarbage, "").Key != "" }
+func (s *session) hasGarbage() bool {
+	return s.first(tableGarbage, "").Key != "" || s.abandonedUpload().ID != 0
+}
 
 // reclaim deletes a bounded part of the garbage.
 func (s *session) reclaim() {
+	if b := s.abandonedUpload(); s.takeUpload(b) {
+		s.deleteBlob(b)
+	}
 	var it kv.Item
 	for limit := reclaimRows; limit > 0; limit-- { // an empty range counts too
 		if it = s.first(tableGarbage, it.Key); it.Key == "" {

@@ -8,6 +8,7 @@
 //	j  kind, index names, key  → nothing; for each entity in i
 //	x  kind, index, value, key → nothing
 //	b  blob, offset            → part of a large value
+//	u  blob                    → size and deadline, until a commit uses the blob
 //	w  owner, row key          → value of the row
 //	g  first key of w          → end of a range that is yet to be deleted
 //	r  call, kind, key         → value of the result
@@ -36,7 +37,8 @@ const (
 	tableIndexed   = "i"
 	tableIndexSets = "j"
 	tableIndex     = "x"
-	tableBlobs     = "b"
+	tableBlobs     = kv.ImmutableTable
+	tableUploads   = "u"
 	tableRows      = "w"
 	tableGarbage   = "g"
 	tableResults   = "r"
@@ -76,8 +78,9 @@ type session struct {
 	// other replicas may have applied it.
 	format1 bool
 
-	entities []entity  // of the current transaction's changes, as they were before it
-	results  []kv.Item // that the current transaction records
+	uploaded map[*store.Change]Blob // the states of the request that no entity has taken yet
+	entities []entity               // of the current transaction's changes, as they were before it
+	results  []kv.Item              // that the current transaction records
 }
 
 // newID returns an id that is at least the time, so that a forced recovery does not repeat those that it has lost.
@@ -88,7 +91,7 @@ func (s *session) newID() uint64 {
 
 // Apply executes the request of a log entry at the time now, in Unix microseconds, and returns the
 // encoded reply. supported is the newest format that the replica reads. After ErrUnreadable, the machine
-// must not be used.
+// must not be used. It retains request, which must not change.
 func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error) {
 	m.Now = max(m.Now, now)
 	if OpOf(request) >= Commit {
@@ -153,21 +156,24 @@ func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, er
 }
 
 func (s *session) execute(req *Request, write bool) Reply {
-	reply := Reply{Now: s.now}
+	reply, ok := Reply{Now: s.now}, true
 	switch req.Op {
 	case Commit, Check, commitFormat1:
 		s.format1 = req.Op == commitFormat1
-		reply.Outcomes = make([]store.Outcome, len(req.Txns))
-		for i := range req.Txns {
-			reply.Outcomes[i] = s.commit(&req.Txns[i], write)
-		}
+		reply.Outcomes, ok = s.commitAll(req, write)
+	case CommitUpload:
+		reply.Outcomes, ok = s.commitUpload(req.Blob)
+	case WritePiece:
+		reply.Blob, ok = s.writePiece(req.Blob, req.Piece)
+	case ReadPiece:
+		reply.Piece, ok = s.readBlob(req.Blob, req.Offset, min(max(req.Blob.Size-req.Offset, 0), PieceBytes))
 	case Claim:
 		if !write {
 			req.Limit = 0
 		}
 		reply.Messages, reply.Earliest = s.claim(req.Limit, req.Lease)
 	case Load:
-		reply.Values = s.loadAll(req.Reads)
+		reply.Values, reply.States = s.loadAll(req.Reads, req.Whole)
 	case Scan:
 		reply.Records = s.scan(req.Scan)
 	case Find:
@@ -184,6 +190,7 @@ func (s *session) execute(req *Request, write bool) Reply {
 	case Backlog:
 		s.backlog(&reply)
 	}
+	reply.blobLost = !ok
 	return reply
 }
 
@@ -219,14 +226,19 @@ func mustDecode[T any](it kv.Item, layout func(*coder, *T)) T {
 	return v
 }
 
-// replyBytes is the size at which a Load or a Claim stops early.
+// replyBytes is the size at which a Claim stops early.
 const replyBytes = 4 << 20
 
 // loadAll answers a prefix of the reads, at least one.
-func (s *session) loadAll(reads []store.Read) []store.Value {
-	values := make([]store.Value, 0, len(reads))
-	for size := 0; len(values) < len(reads) && size < replyBytes; {
-		v := s.load(reads[len(values)])
+func (s *session) loadAll(reads []store.Read, whole bool) (values []store.Value, states []StateRef) {
+	values = make([]store.Value, 0, len(reads))
+	for size := 0; len(values) < len(reads) && size < store.PageBytes; {
+		v, state := s.load(reads[len(values)])
+		if state.Size > PieceBytes && !whole {
+			states = append(states, StateRef{Index: uint32(len(values)), Blob: state})
+		} else if state.Size > 0 {
+			v.Record.State = s.mustReadBlob(state)
+		}
 		values, size = append(values, v), size+len(v.Record.State)+len(v.Record.Meta)
 		for _, row := range v.Rows {
 			size += len(row.Key) + len(row.Value)
@@ -237,10 +249,11 @@ func (s *session) loadAll(reads []store.Read) []store.Value {
 			size += len(m.Body) + len(m.Header) + len(m.Reply)
 		}
 	}
-	return values
+	return values, states
 }
 
-func (s *session) load(r store.Read) (v store.Value) {
+// load answers a read, except for a state that is in a blob.
+func (s *session) load(r store.Read) (v store.Value, state Blob) {
 	switch r.Type {
 	case store.ReadMessage:
 		if m := s.message(r.ID); s.hasTarget(m, r.Entity) || r.Entity == (store.EntityID{}) {
@@ -256,10 +269,10 @@ func (s *session) load(r store.Read) (v store.Value) {
 		if r.Type == store.ReadRows {
 			v.Rows = s.readRows(e.owner, r.Rows)
 		} else if e.Version != r.Known {
-			v.Record = s.record(&e)
+			v.Record, state = e.Record, e.blob
 		}
 	}
-	return v
+	return v, state
 }
 
 // resultKey starts with the call, because generated ids sort by expiry. A checkpoint then touches

@@ -17,7 +17,7 @@ const maxKey = 4096
 func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
 	tables := []string{
 		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableReady, tableOrdered,
-		tableResults, tableStatus, tableTargets, tableRows, tableIndex,
+		tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
 	}
 	return sendChunks(snapshot, tables, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) })
 }
