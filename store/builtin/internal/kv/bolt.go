@@ -3,6 +3,7 @@
 package kv
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -117,12 +118,13 @@ func (f *boltFile) begin() (fileView, error) {
 func (f *boltFile) write(changes []change) error {
 	return disk.Classify(f.db.Update(func(tx *bbolt.Tx) (err error) {
 		b := tx.Bucket([]byte(bucket))
-		b.FillPercent = 0.8 // results and snapshots arrive in key order
+		b.FillPercent = 0.8  // results and snapshots arrive in key order
+		cursor := b.Cursor() // Bucket.Delete would allocate one for each key
 		for _, c := range changes {
-			if c.value == nil {
-				err = b.Delete(c.key)
-			} else {
+			if c.value != nil {
 				err = b.Put(c.key, c.value)
+			} else if k, _ := cursor.Seek(c.key); bytes.Equal(k, c.key) {
+				err = cursor.Delete()
 			}
 			if err != nil {
 				return err

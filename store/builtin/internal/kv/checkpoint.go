@@ -60,7 +60,7 @@ func (db *DB) save(frozen *memtable, keys []string, meta []byte, now int64, tigh
 	}
 	db.meta = meta
 	key, value := []byte(metaKey), append(binary.LittleEndian.AppendUint64(nil, db.digest), meta...)
-	return db.file.write(append(changes, change{key, seal(key, value, 0)}))
+	return db.file.write(append(changes, change{key, new(arena).seal(key, value, 0)}))
 }
 
 // prepare returns the changes to the file, and updates the digest.
@@ -70,19 +70,20 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 		return nil, err
 	}
 	defer view.close()
-	c, changes := view.cursor(), make([]change, 0, 2*len(keys))
+	file, changes := finder{cursor: view.cursor()}, make([]change, 0, 2*len(keys))
+	var memory arena
 	var expiring [256]int // by table
 	for _, key := range keys {
-		it, next := frozen.items[key], change{key: []byte(key)}
-		k, old := seek(c, next.key)
-		exists := bytes.Equal(k, next.key)
+		it, next := frozen.items[key], change{key: append(memory.alloc(len(key)), key...)}
+		old := file.find(next.key)
+		exists := old != nil
 		if exists {
 			db.digest -= checksums(old)
 		}
 		if it.live(now) {
-			next.value = seal(next.key, it.Value, it.Expires)
+			next.value = memory.seal(next.key, it.Value, it.Expires)
 		} else if tight && exists && len(old) > largeValue {
-			next.value = seal(next.key, nil, expired)
+			next.value = memory.seal(next.key, nil, expired)
 		}
 		if next.value != nil {
 			db.digest += checksums(next.value)
@@ -96,7 +97,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 	}
 	for table, n := range expiring {
 		if n > 0 {
-			changes = db.sweep(changes, c, byte(table), sweepRatio*n, frozen, now)
+			changes = db.sweep(changes, file.cursor, byte(table), sweepRatio*n, frozen, now)
 		}
 	}
 	return changes, nil
@@ -105,6 +106,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 // sweep appends the deletions of the expired items among the table's next limit items. At the end
 // of the table it stops, and the next sweep starts over.
 func (db *DB) sweep(changes []change, c cursor, table byte, limit int, frozen *memtable, now int64) []change {
+	var memory arena
 	from := db.sweepFrom[table]
 	delete(db.sweepFrom, table)
 	if from == nil {
@@ -115,9 +117,12 @@ func (db *DB) sweep(changes []change, c cursor, table byte, limit int, frozen *m
 			db.sweepFrom[table] = bytes.Clone(k)
 			break
 		}
-		if _, expires := unseal(k, stored); expires != 0 && expires <= now && frozen.items[string(k)].Key == "" {
+		if expires, _ := binary.Varint(stored[checksumsSize:]); expires > now {
+			continue // an item that stays needs no verification
+		}
+		if _, expires := unseal(k, stored); expires != 0 && frozen.items[string(k)].Key == "" {
 			db.digest -= checksums(stored)
-			changes = append(changes, change{key: bytes.Clone(k)})
+			changes = append(changes, change{key: append(memory.alloc(len(k)), k...)})
 		}
 	}
 	return changes

@@ -15,7 +15,7 @@ import (
 type View struct {
 	memtables [2]*memtable // newest first
 	file      fileView
-	lookup    cursor
+	lookup    finder
 	key       []byte // a buffer for lookup
 	now       int64
 }
@@ -26,7 +26,7 @@ func (db *DB) View(now int64) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &View{memtables: [2]*memtable{db.active, db.frozen}, file: f, lookup: f.cursor(), now: now}, nil
+	return &View{memtables: [2]*memtable{db.active, db.frozen}, file: f, lookup: finder{cursor: f.cursor()}, now: now}, nil
 }
 
 func (v *View) Close() { v.file.close() }
@@ -38,9 +38,9 @@ func (v *View) Get(key string) (it Item, ok bool) {
 		}
 	}
 	v.key = append(v.key[:0], key...)
-	if k, stored := seek(v.lookup, v.key); string(k) == key {
+	if stored := v.lookup.find(v.key); stored != nil {
 		it.Key = key
-		it.Value, it.Expires = unseal(k, stored)
+		it.Value, it.Expires = unseal(v.key, stored)
 	}
 	return it, it.live(v.now)
 }
@@ -202,8 +202,23 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 // checksums returns both CRCs of a stored value as one number. DB.digest is the sum of these.
 func checksums(stored []byte) uint64 { return binary.LittleEndian.Uint64(stored) }
 
-func seal(key, value []byte, expires int64) []byte {
-	b := make([]byte, checksumsSize, checksumsSize+binary.MaxVarintLen64+len(value))
+// arena allocates the small keys and values of a checkpoint in blocks.
+type arena []byte
+
+// alloc returns an empty slice with a capacity of n.
+func (a *arena) alloc(n int) []byte {
+	if n > largeValue {
+		return make([]byte, 0, n)
+	} else if n > len(*a) {
+		*a = make([]byte, 4*largeValue)
+	}
+	b := (*a)[:0:n]
+	*a = (*a)[n:]
+	return b
+}
+
+func (a *arena) seal(key, value []byte, expires int64) []byte {
+	b := a.alloc(checksumsSize + binary.MaxVarintLen64 + len(value))[:checksumsSize]
 	b = append(binary.AppendVarint(b, expires), value...)
 	binary.LittleEndian.PutUint32(b, checksum(key))
 	binary.LittleEndian.PutUint32(b[4:], checksum(b[checksumsSize:]))
@@ -230,13 +245,39 @@ func decode(key, stored []byte) (it Item) {
 	return it
 }
 
-// seek moves c to the first key that is at least key. If that is another key, seek verifies both
-// neighbors, because a damaged key or branch page can mislead the search past an existing item.
-func seek(c cursor, key []byte) (k, stored []byte) {
-	if k, stored = c.Seek(key); bytes.Equal(k, key) {
-		return k, stored
+// finder looks up keys in a view of the file. It remembers the gap around the latest missing key, because the
+// keys of new results and appended rows fall into the same one.
+type finder struct {
+	cursor        cursor
+	missed        bool
+	before, after []byte // the keys that bound the gap; nil at an end of the file
+}
+
+// find returns the stored value of a key, or nil.
+func (f *finder) find(key []byte) []byte {
+	if f.missed && bytes.Compare(f.before, key) < 0 && (f.after == nil || bytes.Compare(key, f.after) < 0) {
+		return nil
 	}
-	var before, storedBefore []byte
+	k, stored := f.cursor.Seek(key)
+	if bytes.Equal(k, key) {
+		return stored
+	}
+	f.missed, f.before, f.after = true, verifyGap(f.cursor, key, k, stored), k
+	return nil
+}
+
+// seek moves c to the first key that is at least key.
+func seek(c cursor, key []byte) (k, stored []byte) {
+	if k, stored = c.Seek(key); !bytes.Equal(k, key) {
+		verifyGap(c, key, k, stored)
+	}
+	return k, stored
+}
+
+// verifyGap verifies both neighbors of a missing key, because a damaged key or branch page can mislead the
+// search past an existing item. c is at the higher one, k. It returns the lower one.
+func verifyGap(c cursor, key, k, stored []byte) (before []byte) {
+	var storedBefore []byte
 	if k == nil {
 		before, storedBefore = c.Last()
 	} else if before, storedBefore = c.Prev(); before != nil {
@@ -248,5 +289,5 @@ func seek(c cursor, key []byte) (k, stored []byte) {
 		before != nil && (!isKeyIntact(before, storedBefore) || bytes.Compare(before, key) >= 0) {
 		panic("a search has reached the wrong item")
 	}
-	return k, stored
+	return before
 }

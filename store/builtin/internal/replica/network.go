@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/meshnode/meshnode/internal/storage/disk"
@@ -186,6 +188,25 @@ func (r *Replica) send(messages []*raftpb.Message, early bool) {
 			r.sendSnapshot(m, p.node)
 		}
 	}
+}
+
+// withoutCommitNotices returns the messages of rd, except for the empty appends that only announce the commit of
+// requests. With their responses, they would be half of all messages. Followers answer no reads, so they can
+// wait for the next append or heartbeat.
+func (r *Replica) withoutCommitNotices(rd *raft.Ready) []*raftpb.Message {
+	isOther := func(e *raftpb.Entry) bool { _, ok := parseProposal(e); return !ok }
+	if !r.isLeading() || len(rd.CommittedEntries) == 0 || slices.ContainsFunc(rd.CommittedEntries, isOther) {
+		return rd.Messages
+	}
+	messages := slices.Clone(rd.Messages)
+	r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if pr.State == tracker.StateReplicate && !pr.IsPaused() { // otherwise an empty append probes for a loss
+			messages = slices.DeleteFunc(messages, func(m *raftpb.Message) bool {
+				return m.GetTo() == id && m.GetType() == raftpb.MsgApp && len(m.Entries) == 0
+			})
+		}
+	})
+	return messages
 }
 
 // packetBytes is the total size of messages at which sendQueued starts another packet.

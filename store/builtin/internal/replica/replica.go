@@ -275,7 +275,7 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 	}
 	// The leader's sync overlaps those of its followers, because it counts its own copy only
 	// afterwards (Raft thesis, section 10.2.1). Committed entries are durable on a majority already.
-	r.send(rd.Messages, beforeSync)
+	r.send(r.withoutCommitNotices(&rd), beforeSync)
 	for _, e := range rd.CommittedEntries {
 		if err := r.apply(e); err != nil {
 			return err

@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -30,11 +31,18 @@ func encode[T any](buf []byte, v *T, layout func(*coder, *T)) []byte {
 }
 
 func decode[T any](data []byte, layout func(*coder, *T)) (v T, err error) {
-	c := coder{buf: data, decoding: true}
-	if layout(&c, &v); c.failed || len(c.buf) > 0 {
-		err = ErrMalformed
-	}
+	err = decodeInto(new(coder), data, &v, layout)
 	return v, err
+}
+
+// decodeInto is decode without its allocations. *v must be zero, except that its lists may have capacity,
+// for whose elements the same holds.
+func decodeInto[T any](c *coder, data []byte, v *T, layout func(*coder, *T)) error {
+	*c = coder{buf: data, decoding: true}
+	if layout(c, v); c.failed || len(c.buf) > 0 {
+		return ErrMalformed
+	}
+	return nil
 }
 
 func number[T ~int | ~int64 | ~uint8 | ~uint32 | ~uint64](c *coder, v *T) {
@@ -61,12 +69,12 @@ func text[T string | []byte](c *coder, v *T) {
 
 func list[T any](c *coder, v *[]T, element func(*coder, *T)) {
 	n := uint64(len(*v))
-	if number(c, &n); c.decoding && n > 0 {
+	if number(c, &n); c.decoding && n > uint64(cap(*v)) {
 		*v = make([]T, 0, min(n, 1024, uint64(len(c.buf)))) // n is not trusted
 	}
 	for i := uint64(0); i < n && !c.failed; i++ {
 		if c.decoding {
-			*v = append(*v, *new(T))
+			*v = slices.Grow(*v, 1)[:i+1]
 		}
 		element(c, &(*v)[i])
 	}

@@ -69,7 +69,8 @@ func (s *session) conflicts(t *store.Txn) bool {
 	s.entities, s.results = s.entities[:0], s.results[:0]
 	for i := range t.Changes {
 		c := &t.Changes[i]
-		s.entities = append(s.entities, s.entity(c.Entity))
+		s.entities = append(s.entities, entity{})
+		s.getEntity(c.Entity, &s.entities[i])
 		if s.entities[i].Version != c.Version || c.Version == 0 && (c.Op == store.Patch || c.Op == store.Reindex) {
 			return true
 		}
@@ -78,7 +79,10 @@ func (s *session) conflicts(t *store.Txn) bool {
 			if _, recorded := s.view.Get(key); recorded || !r.Expires.After(s.now) {
 				return true
 			}
-			s.results = append(s.results, kv.Item{Key: key, Value: append([]byte{}, r.Value...), Expires: r.Expires.UnixMicro()})
+			if r.Value == nil {
+				r.Value = []byte{}
+			}
+			s.results = append(s.results, kv.Item{Key: key, Value: r.Value, Expires: r.Expires.UnixMicro()})
 		}
 	}
 	for i := range t.Updates {

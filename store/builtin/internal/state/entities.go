@@ -36,17 +36,20 @@ func (c *coder) storedEntity(v *entity) {
 	list(c, &v.Indexes, (*coder).indexEntry)
 }
 
-func (s *session) entity(id store.EntityID) (e entity) {
+// getEntity reads into e, which must be zero.
+func (s *session) getEntity(id store.EntityID, e *entity) {
 	key := newKey(tableEntities, id.Kind, id.Key)
 	it, ok := s.view.Get(key)
 	if !ok {
 		it, ok = s.view.Get(tableIndexed + key[1:])
 	}
 	if ok {
-		e, key = mustDecode(it, (*coder).storedEntity), it.Key
+		if err := decodeInto(&s.coder, it.Value, e, (*coder).storedEntity); err != nil {
+			panic(err) // as in mustDecode
+		}
+		key = it.Key
 	}
 	e.Entity, e.key = id, key
-	return e
 }
 
 // record returns the entity with its whole state.
@@ -58,30 +61,30 @@ func (s *session) record(e *entity) store.Record {
 	return r
 }
 
-// change applies c to old. A write gets the version s.Version.
-func (s *session) change(c *store.Change, old *entity) {
-	next := *old
+// change applies c to e. A write gets the version s.Version.
+func (s *session) change(c *store.Change, e *entity) {
+	oldIndexes := e.Indexes
 	switch c.Op {
 	case store.Put:
-		s.deleteBlob(old.blob)
-		next.Record = store.Record{Entity: c.Entity, Version: s.Version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
-		next.blob = s.uploaded[c]
+		s.deleteBlob(e.blob)
+		e.Record = store.Record{Entity: c.Entity, Version: s.Version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
+		e.blob = s.uploaded[c]
 		delete(s.uploaded, c)
 	case store.Patch:
-		if next.Version = s.Version; len(c.Meta) > 0 {
-			next.Meta = c.Meta
+		if e.Version = s.Version; len(c.Meta) > 0 {
+			e.Meta = c.Meta
 		}
 	case store.Reindex:
-		next.Indexes = c.Indexes
+		e.Indexes = c.Indexes
 	case store.Delete:
-		s.deleteEntity(old)
+		s.deleteEntity(e)
 		return
 	default:
 		return
 	}
-	s.writeRows(&next, c)
-	s.reindex(c.Entity, old.Indexes, next.Indexes)
-	s.putEntity(&next)
+	s.writeRows(e, c)
+	s.reindex(c.Entity, oldIndexes, e.Indexes)
+	s.putEntity(e)
 }
 
 func (s *session) putEntity(e *entity) {
@@ -98,7 +101,9 @@ func (s *session) putEntity(e *entity) {
 		}
 		e.key = table + e.key[1:]
 	}
-	s.DB.Put(kv.Item{Key: e.key, Value: encode(make([]byte, 0, 32+len(e.State)+len(e.Meta)), e, (*coder).storedEntity)})
+	s.coder = coder{buf: make([]byte, 0, 32+len(e.State)+len(e.Meta))}
+	s.coder.storedEntity(e)
+	s.DB.Put(kv.Item{Key: e.key, Value: s.coder.buf})
 }
 
 func (s *session) deleteEntity(e *entity) {

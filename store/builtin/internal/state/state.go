@@ -67,6 +67,7 @@ type Machine struct {
 	// readyFrom is at most the first key of tableReady. It lets a claim skip the tombstones of
 	// delivered messages.
 	readyFrom string
+	spare     []store.Txn // see recycle
 }
 
 // session is the execution of one request.
@@ -79,8 +80,9 @@ type session struct {
 	format1 bool
 
 	uploaded map[*store.Change]Blob // the states of the request that no entity has taken yet
-	entities []entity               // of the current transaction's changes, as they were before it
+	entities []entity               // of the current transaction's changes
 	results  []kv.Item              // that the current transaction records
+	coder    coder                  // for entities; a local one would escape to the heap
 }
 
 // newID returns an id that is at least the time, so that a forced recovery does not repeat those that it has lost.
@@ -144,8 +146,9 @@ func (m *Machine) begin(now int64, f func(*session)) error {
 }
 
 func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, err error) {
-	req, err := decode(request, (*coder).request)
-	if err != nil {
+	req := Request{Txns: m.spare}
+	defer func() { m.spare = recycle(req.Txns) }()
+	if err := decodeInto(new(coder), request, &req, (*coder).request); err != nil {
 		return nil, err
 	}
 	err = m.begin(now, func(s *session) {
@@ -153,6 +156,19 @@ func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, er
 		encoded = reply.Encode()
 	})
 	return encoded, err
+}
+
+// recycle empties txns for decodeInto. It keeps the memory of the usual transaction: one change with one result.
+func recycle(txns []store.Txn) []store.Txn {
+	for i := range txns {
+		changes := txns[i].Changes
+		if txns[i] = (store.Txn{}); len(changes) == 1 && len(changes[0].Results) <= 1 {
+			clear(changes[0].Results)
+			changes[0] = store.Change{Results: changes[0].Results[:0]}
+			txns[i].Changes = changes[:0]
+		}
+	}
+	return txns[:0]
 }
 
 func (s *session) execute(req *Request, write bool) Reply {
@@ -264,7 +280,8 @@ func (s *session) load(r store.Read) (v store.Value, state Blob) {
 			v.Result = &store.Result{Call: r.ID, Value: it.Value, Expires: timeOf(it.Expires)}
 		}
 	default:
-		e := s.entity(r.Entity)
+		var e entity
+		s.getEntity(r.Entity, &e)
 		v.Record = store.Record{Entity: r.Entity, Version: e.Version}
 		if r.Type == store.ReadRows {
 			v.Rows = s.readRows(e.owner, r.Rows)
