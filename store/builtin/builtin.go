@@ -153,7 +153,7 @@ func (s *Store) openDirectory() error {
 	dir, group, err := openDirectory(&replica.Config{
 		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: extension.Of(s.node).Zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
-		Clock: &s.clock, Format: s.format, Stats: &s.stats, Log: s.log,
+		Clock: &s.clock, Format: s.format, RealLimits: hooks != nil && hooks.StoreRealLimits, Stats: &s.stats, Log: s.log,
 	})
 	if err != nil {
 		return err

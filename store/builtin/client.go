@@ -15,7 +15,7 @@ import (
 )
 
 // batchBytes is the size at which Commit starts another log entry.
-const batchBytes = state.PieceBytes
+const batchBytes = 2 * state.PieceBytes
 
 // Load implements store.Store.
 func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {

@@ -52,9 +52,11 @@ func numberedRows(from, to, size int) (rows []store.Row) {
 	return rows
 }
 
+// At worst, a commit waits for one piece on two links and a disk. The whole value takes 34 ms on each link.
 func TestLargeValuesDoNotStallOtherKeys(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {
-		const size = 2 << 20
+		const size = 4 << 20
+		c.realLimits = true
 		via, id, state := c.create("a", "b", "c")[1], entityID("large"), bytes.Repeat([]byte("12345"), size/5)
 		c.limitSpeed()
 		slowestBeside := func(f func()) time.Duration {
@@ -62,7 +64,7 @@ func TestLargeValuesDoNotStallOtherKeys(t *testing.T) {
 			f()
 			return stop()
 		}
-		alone := slowestBeside(func() { time.Sleep(time.Second) }) // includes a rotation of the logs, as the others do
+		alone := slowestBeside(func() { time.Sleep(100 * time.Millisecond) })
 		beside := []time.Duration{
 			slowestBeside(func() { c.commit(via, store.Change{Entity: id, Op: store.Put, State: state}) }),
 			slowestBeside(func() {
@@ -74,8 +76,32 @@ func TestLargeValuesDoNotStallOtherKeys(t *testing.T) {
 				c.commit(via, store.Change{Entity: entityID("rows"), Op: store.Put, Rows: numberedRows(0, 32, size/32)})
 			}),
 		}
-		if t.Logf("the slowest commit takes %v alone, and %v beside a put, a load and rows", alone, beside); slices.Max(beside) > 3*alone {
-			t.Error("want at most three times as long")
+		if t.Logf("the slowest commit takes %v alone, and %v beside a put, a load and rows", alone, beside); slices.Max(beside) > 4*alone {
+			t.Error("want at most four times as long")
+		}
+	})
+}
+
+// Each large state exceeds the small memtable of a simulated disk.
+func TestFollowerWithFullMemtableResumesBeforeNextHeartbeat(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		voters := c.create("a", "b", "c")
+		for _, name := range voters[1:] {
+			c.inject(name, func(op faulty.Op) error {
+				if op.Kind == faulty.Sync && strings.HasPrefix(op.Name, stateFile) {
+					time.Sleep(20 * time.Millisecond)
+				}
+				return nil
+			})
+		}
+		stop := c.writer(voters[0], 0)
+		for range 12 {
+			if err := c.put(voters[0], "large", 40<<10); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if pause := stop(); pause > 60*time.Millisecond {
+			t.Errorf("a commit took %v", pause)
 		}
 	})
 }

@@ -23,6 +23,8 @@ type Hooks struct {
 	Skew func() time.Duration
 	// StoreFormat, if not 0, is the newest format of the built-in store that the node supports.
 	StoreFormat int
+	// StoreRealLimits gives the built-in store the memtable and the log that it has on a real disk.
+	StoreRealLimits bool
 }
 
 // Wall reads the node's wall clock. The result has no monotonic reading.

@@ -126,7 +126,7 @@ func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 // maxEntry is the size in bytes above which a Commit enters the log in pieces, with other entries between them.
-const maxEntry = 2 * state.PieceBytes
+const maxEntry = 3 * state.PieceBytes
 
 func (r *Replica) call(ctx context.Context, req *state.Request) (state.Reply, error) {
 	reply, err := r.Execute(ctx, req.Encode())

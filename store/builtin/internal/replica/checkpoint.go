@@ -27,8 +27,8 @@ type limits struct {
 const checkpointInterval, lowSpaceInterval = time.Minute, time.Second
 
 // limitsFor returns small limits for a simulated disk, so that short tests reach them.
-func limitsFor(fsys disk.FS) limits {
-	if fsys != disk.System() {
+func limitsFor(cfg *Config) limits {
+	if cfg.FS != disk.System() && !cfg.RealLimits {
 		return limits{keys: 64, bytes: 32 << 10, log: 16 << 10, retain: 4 << 10, retainForSilent: 16 << 10, retainForActive: 1 << 20}
 	}
 	return limits{keys: 48 << 10, bytes: 16 << 20, log: 32 << 20, retain: 4 << 20, retainForSilent: 64 << 20, retainForActive: 192 << 20}

@@ -34,7 +34,8 @@ type Config struct {
 	Node, Zone string
 	Network    Network
 	Clock      *Clock
-	Format     int // the newest that the replica supports; see state.Format
+	Format     int  // the newest that the replica supports; see state.Format
+	RealLimits bool // even on a simulated disk; see limitsFor
 	// Replicas is the number of voters that must exist before the group accepts its first write.
 	Replicas        int
 	ElectionTimeout time.Duration // elections start after one to two times this
@@ -140,7 +141,7 @@ func start(cfg *Config, c *contents) (r *Replica, err error) {
 		return nil, err
 	}
 	r = &Replica{
-		cfg: cfg, id: c.head.Identity, limits: limitsFor(cfg.FS),
+		cfg: cfg, id: c.head.Identity, limits: limitsFor(cfg),
 		inbox: make(chan Packet, 1024), requests: make(chan *call, 256), tasks: make(chan func() error),
 		hard: c.hard, machine: state.Machine{DB: c.db, Counters: c.applied.Counters}, applied: c.applied,
 		peers: make(map[uint64]*peer), saved: c.applied.Applied, lastCheckpoint: time.Now(),

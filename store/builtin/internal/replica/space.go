@@ -68,7 +68,7 @@ func (r *Replica) measureSpace() {
 	}
 	s.free, s.low = available, low
 	r.machine.DB.SetTight(available < 2*reserve)
-	r.limits = limitsFor(fsys).within(min(available, reserve))
+	r.limits = limitsFor(r.cfg).within(min(available, reserve))
 	if available+s.reusable < reserve { // even a deletion copies its page, whose other values may be large
 		r.limits.keys = 1
 	}

@@ -11,7 +11,7 @@ import (
 
 // PieceBytes is how much of a large value one request writes or reads. It bounds the time for which other
 // requests wait for the network, the log and the state machine.
-const PieceBytes = 6 * blobItemBytes
+const PieceBytes = 4 * blobItemBytes
 
 // uploadTimeout is the time after its latest piece at which an upload is garbage. It is part of the format.
 const uploadTimeout = time.Minute
