@@ -104,7 +104,8 @@ func openLoop(interval, d time.Duration, call func() error) (*histogram, error) 
 		mu sync.Mutex
 		h  histogram
 	)
-	for due, end := time.Now(), time.Now().Add(d); due.Before(end); due = due.Add(interval) {
+	began := time.Now()
+	for due := began; due.Sub(began) < d; due = due.Add(interval) {
 		time.Sleep(time.Until(due))
 		g.Go(func() error {
 			err := call()
