@@ -70,8 +70,9 @@ func (b *Backfill) Run(ctx context.Context) {
 // pass counts the entities that lack an index, and then fills them. It returns false if one of them has failed.
 func (b *Backfill) pass(ctx context.Context) bool {
 	assigned, progress := b.Assigned(), map[string]entityrpc.Index{}
-	for _, x := range assigned {
+	for i, x := range assigned {
 		counted := x
+		counted.Filled = b.Progress(assigned)[i].Filled
 		if !b.scan(ctx, x, func(string) { counted.Missing++ }) {
 			return true
 		} else if counted.Missing > 0 {
