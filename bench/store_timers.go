@@ -57,7 +57,7 @@ func (c *storeCluster) runTimers(ctx context.Context, o options, out io.Writer) 
 	fmt.Fprintf(out, "each of %d timers was applied once\n", b.set)
 }
 
-var storeTables = [...]string{"entities", "results", "messages", "locks"}
+var storeTables = [...]string{"entities", "results", "result_log", "messages", "locks"}
 
 func (b *timerBench) printSizes(elapsed time.Duration) {
 	query := "SELECT ''"
