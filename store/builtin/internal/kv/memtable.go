@@ -6,15 +6,16 @@ import (
 	"github.com/google/btree"
 )
 
-// memtable holds the latest write of each key. Most keys are only looked up, so it orders a table's
-// keys only once the table is scanned.
+// memtable holds the latest write of each key. It orders a table's keys as they arrive, so that no scan has to
+// order them all. The exception is a table whose first item expires: results are many, and are only looked up.
 //
 // Invariant: each tree in sorted holds exactly the keys in items that belong to its table. A
 // checkpoint reads only items, so scans may go on during it.
 type memtable struct {
 	items   map[string]Item
 	sorted  map[byte]*btree.BTreeG[string]
-	skipped int // see DB.Skipped
+	used    [256]bool // by table: items has a key of it
+	skipped int       // see DB.Skipped
 }
 
 func newMemtable(size int) *memtable {
@@ -22,6 +23,11 @@ func newMemtable(size int) *memtable {
 }
 
 func (m *memtable) put(it Item) {
+	if table := it.Key[0]; !m.used[table] {
+		if m.used[table] = true; it.Expires == 0 {
+			m.sorted[table] = btree.NewOrderedG[string](32)
+		}
+	}
 	before := len(m.items)
 	m.items[it.Key] = it
 	if len(m.items) > before { // the key is new
@@ -33,6 +39,9 @@ func (m *memtable) put(it Item) {
 
 // next returns the key of the span that follows previous, or the first if that is empty. It returns "" if there is none.
 func (m *memtable) next(s span, previous string) (found string) {
+	if !m.used[s.from[0]] {
+		return ""
+	}
 	keys := m.sorted[s.from[0]]
 	if keys == nil {
 		keys = btree.NewOrderedG[string](32)

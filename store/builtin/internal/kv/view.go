@@ -163,6 +163,7 @@ func (db *DB) Snapshot(now int64) (*Snapshot, error) {
 	}
 	for i, m := range v.memtables {
 		v.memtables[i] = newMemtable(len(m.items))
+		v.memtables[i].used = m.used
 		maps.Copy(v.memtables[i].items, m.items)
 	}
 	s := &Snapshot{db: db, view: v}

@@ -119,7 +119,7 @@ func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
 			return nil, err
 		}
 		bulk, request = len(request), (&state.Request{Op: state.CommitUpload, Blob: blob}).Encode()
-	} else if op == state.WritePiece || op == state.Reclaim {
+	} else if len(request) > state.PieceBytes || op == state.Reclaim {
 		bulk = len(request)
 	}
 	return r.await(&call{ctx: ctx, grows: grows, bulk: bulk, data: append(make([]byte, proposalHeader), request...)})

@@ -71,7 +71,7 @@ func TestReclaimingResumesAfterCrash(t *testing.T) {
 	}
 	for first, batch := 0, make([]store.Row, 1000); first < rows; first += len(batch) {
 		for i := range batch {
-			batch[i] = store.Row{Key: fmt.Sprintf("%09d", first+i), Value: make([]byte, 100)}
+			batch[i] = store.Row{Key: fmt.Sprintf("%09d", first+i), Value: make([]byte, 128)}
 		}
 		commit(store.Put, batch)
 	}
@@ -84,6 +84,7 @@ func TestReclaimingResumesAfterCrash(t *testing.T) {
 	crash()
 
 	r, _ = runAlone(t, cfg, true)
+	must(r.call(t.Context(), &state.Request{Op: state.Info})) // waits for the replay of the log
 	began, slowest, heap := time.Now(), time.Duration(0), uint64(0)
 	testkit.Eventually(t, 5*time.Minute, "an empty database", func() bool {
 		asked := time.Now()
