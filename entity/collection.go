@@ -8,7 +8,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Row is a value with its key: that of a Map, the index in a List, or the key of an entity in an Index.
+// Row is a value with its key: that of a Map, or the index in a List.
 type Row[K, V any] struct {
 	Key   K
 	Value V

@@ -16,8 +16,9 @@ import (
 
 // Index finds the entities of a durable kind by a value of their states. It is immutable.
 type Index[V cmp.Ordered] struct {
-	kind *kind
-	name string
+	kind    *kind
+	name    string
+	version uint32
 }
 
 // indexFunc is the declaration of an Index, without its types. value returns what index.Add takes.
@@ -31,12 +32,15 @@ type indexFunc struct {
 // and not modify it. It returns false to leave the entity out. A string has at most 512 bytes of UTF-8 without NUL,
 // a float is finite, and an integer is within ±2^53; otherwise the call fails with Internal.
 //
-// version starts at 1. Raise it whenever value changes its results. Existing entities are added to a new index or
+// version starts at 1. Raise it whenever value changes its results; raising the Schema raises it too. Existing entities are added to a new index or
 // version in the background; see Page.Incomplete.
 //
 // NewIndex panics if the kind is in memory, has 8 indexes, or has a handler already, or unless name is new and has
 // 1 to 48 letters, digits, _ and -.
 func NewIndex[V cmp.Ordered, S any](k Kind[S], name string, version uint32, value func(state *S) (V, bool)) Index[V] {
+	if version > 0 {
+		version += k.kind.codec.Schema - 1 // a migration may change the values
+	}
 	declared, err := index.Declare(k.kind.cfg.Indexes, name, version)
 	k.kind.require(err == nil, "%v", err)
 	k.kind.require(k.kind.cfg.Durable, "the index %s needs a durable kind", name)
@@ -48,7 +52,7 @@ func NewIndex[V cmp.Ordered, S any](k Kind[S], name string, version uint32, valu
 		}
 		return nil, nil
 	}})
-	return Index[V]{k.kind, name}
+	return Index[V]{k.kind, name, version}
 }
 
 // indexValue converts v to a string or a float64.
@@ -112,17 +116,23 @@ type Filter[V any] struct {
 	Cursor    string // the Next of the previous page
 }
 
+// Match is an entity with its value in an Index.
+type Match[V any] struct {
+	Key   string
+	Value V
+}
+
 // Page is a result of Index.Find. Several pages are not one snapshot.
 type Page[V any] struct {
-	Entities []Row[string, V] // ordered by value, and then by key
-	Next     string           // empty on the last page
+	Entities []Match[V] // ordered by value, and then by key
+	Next     string     // empty on the last page
 	// Incomplete means that matches may be missing, because the index is still being filled, or an app without
 	// this version of it has written a state. Otherwise the page reflects every call that returned before Find.
 	Incomplete bool
 }
 
 // Find returns the keys of the entities that match f, with their values. The error is InvalidArgument if f is
-// invalid, or the serving node lacks the index. Others are those of rpc.Method.Call.
+// invalid, or no node has the index. Others are those of rpc.Method.Call.
 func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[V], err error) {
 	text := func(bound *V) *string {
 		if bound == nil {
@@ -133,7 +143,7 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 		return new(fmt.Sprint(value))
 	}
 	req := &entityrpc.FindRequest{
-		Index: x.name, Type: "number", Equals: text(f.Equals), Prefix: f.Prefix, From: text(f.From), To: text(f.To),
+		Index: x.name, Version: x.version, Type: "number", Equals: text(f.Equals), Prefix: f.Prefix, From: text(f.From), To: text(f.To),
 		KeyPrefix: f.KeyPrefix, Reverse: f.Reverse, Limit: f.Limit, Cursor: f.Cursor,
 	}
 	if err != nil {
@@ -147,13 +157,13 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 	if err != nil {
 		return nil, err
 	}
-	page := &Page[V]{Entities: make([]Row[string, V], len(found.Entities)), Next: found.Next, Incomplete: found.Incomplete}
+	page := &Page[V]{Entities: make([]Match[V], len(found.Entities)), Next: found.Next, Incomplete: found.Incomplete}
 	for i, m := range found.Entities {
 		value := reflect.ValueOf(m.Value)
 		if !value.IsValid() || !value.CanConvert(valueType) {
 			return nil, rpc.Errorf(rpc.Internal, "the index %s has a %T for %.128q; want %v", x.name, m.Value, m.Key, valueType)
 		}
-		page.Entities[i] = Row[string, V]{m.Key, value.Convert(valueType).Interface().(V)}
+		page.Entities[i] = Match[V]{m.Key, value.Convert(valueType).Interface().(V)}
 	}
 	return page, nil
 }

@@ -130,3 +130,44 @@ func TestIndexIsIncompleteUntilItIsFilled(t *testing.T) {
 		testkit.Eventually(t, time.Minute, "the repair", func() bool { return find() == "0=-9 5=-5 1=1" })
 	}, entity.Schema[Account](2, nil))
 }
+
+func TestEntityThatKeepsWritingRowsIsIndexed(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		newLedger(h)
+		x := entity.NewIndex(h.kind, "balance", 1, func(a *Account) (int, bool) { return a.Balance, true })
+		h.put(t, "x", 1, &Account{Balance: 1})
+		n := h.start("a")
+		slowStore(h)
+		for range 300 {
+			h.mustDo(n, "x", "write")
+		}
+		if got := findAll(t, n, x, entity.Filter[int]{}); got != "x=1" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+func TestIndexFollowsAMigrationBesideOlderNodes(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		balance := func(a *Account) (int, bool) { return a.Balance, true }
+		entity.NewIndex(h.kind, "balance", 1, balance)
+		old := h.start("a")
+		h.deposit(old, "x", 3)
+		kind := entity.New[Account]("account", entity.Schema(2, func(uint32, []byte) (*Account, error) { return &Account{Balance: 30}, nil }))
+		x := entity.NewIndex(kind, "balance", 1, balance)
+		entity.NewIndex(kind, "added", 1, balance)
+		if got := findAll(t, old, x, entity.Filter[int]{}); got != "?" {
+			t.Errorf("from the old node: %s", got)
+		}
+		h.Setup = func(n *node.Node) {
+			entity.NewMethod[int, int](kind, "Add").Handle(entity.NewHost(n, entity.WithStore(h.store)), func(*entity.Context, *Account, *int) (*int, error) { return nil, nil })
+		}
+		n := h.start("b")
+		h.Agree()
+		if _, err := entityrpc.Of("account").Find.Call(t.Context(), n, &entityrpc.FindRequest{Index: "added"}, rpc.Peer("a")); err != nil {
+			t.Errorf("an index that the serving node lacks: %v", err)
+		}
+		h.Crash("a")
+		testkit.Eventually(t, time.Minute, "the backfill", func() bool { return findAll(t, n, x, entity.Filter[int]{}) == "x=30" })
+	})
+}

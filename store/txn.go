@@ -96,7 +96,7 @@ func (t *Txn) Size() (size int) {
 		c := &t.Changes[i]
 		size += recordOverhead + len(c.Entity.Key) + len(c.State) + len(c.Meta)
 		for _, row := range c.Rows {
-			size += recordOverhead + len(c.Entity.Key) + len(row.Key) + len(row.Value)
+			size += recordOverhead + len(row.Key) + len(row.Value)
 		}
 		for _, keys := range c.Discard {
 			size += recordOverhead + len(keys.From) + len(keys.To)

@@ -15,7 +15,7 @@ var sqlFiles embed.FS
 // migration is a schema version. Its file in migrations/ changes the tables and types, and then all of routines/ is
 // installed again. Any change to the tables or routines of a release needs one.
 //
-// It must add before it removes: the previous release keeps running, so a routine or column that it
+// After release 0.2, it must add before it removes: the previous release keeps running, so a routine or column that it
 // uses may be dropped only by the migration after, which then raises oldestClient.
 type migration struct {
 	oldestClient int // the oldest schema version whose release can use the result

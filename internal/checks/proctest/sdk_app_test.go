@@ -137,7 +137,7 @@ func (n *scriptedNode) accept(t *testing.T) {
 	for _, want := range []string{
 		`{"hello":{"kinds":[{"expire":"1h","methods":[`, `{"name":"Get"}`, `{"name":"Peek","query":true}`,
 		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
-		`"name":"probe","storage":"durable"},{"indexes":[{"name":"value","version":1}],`,
+		`"name":"probe","storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
 		`"name":"shelf","storage":"durable"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
 	} {
 		if !strings.Contains(hello, want) {

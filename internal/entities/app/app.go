@@ -208,7 +208,11 @@ func (k *kind) report(req *appproto.Request, fault *appproto.Fault) error {
 	case appproto.Timeout:
 		return rpc.Errorf(rpc.DeadlineExceeded, "the app timed out in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
 	case appproto.Crash:
-		return rpc.Errorf(rpc.Internal, "the app crashes in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+		err := rpc.Errorf(rpc.Internal, "the app crashes in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+		if _, message := req.Metadata[rpcstate.ReceiptKey]; message && req.CallID != fault.Culprit {
+			err.RetryAfter = fault.Left // so that it uses up no attempt
+		}
+		return err
 	}
 	return rpc.Errorf(rpc.Internal, "invalid response of the app to %s for key %.128q: %s", req.Method, req.Key, fault.Message)
 }

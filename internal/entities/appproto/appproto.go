@@ -57,6 +57,9 @@ const (
 type Fault struct {
 	Cause   Cause
 	Message string
+	// For Crash: the id of the call that has crashed the app, and for how long its method and key stay rejected.
+	Culprit string
+	Left    time.Duration
 }
 
 // Error implements error.
@@ -64,7 +67,7 @@ func (f *Fault) Error() string { return f.Message }
 
 // Invalidf returns the Fault of an invalid member, such as "timers[0].cron".
 func Invalidf(member, format string, args ...any) error {
-	return &Fault{Invalid, member + ": " + fmt.Sprintf(format, args...)}
+	return &Fault{Cause: Invalid, Message: member + ": " + fmt.Sprintf(format, args...)}
 }
 
 // Kind is an app's declaration of a kind.

@@ -121,10 +121,11 @@ type State struct {
 // Snapshot is the input of a run.
 type Snapshot struct {
 	State
-	Version store.Version // the latest committed one, which is also its time in Unix microseconds; 0 in memory
-	Rows    rows.Source   // of Collections, or nil if that is; for one goroutine at a time, until the run ends
-	Cache   any           // the Effects.Cache of the run that directly precedes this one, or nil
-	Tick    *Timer        // the timer that makes the call, with At set to when it was due; or nil
+	Version store.Version      // the latest committed one, which is also its time in Unix microseconds; 0 in memory
+	Indexes []store.IndexEntry // may lack those that a backfill has added
+	Rows    rows.Source        // of Collections, or nil if that is; for one goroutine at a time, until the run ends
+	Cache   any                // the Effects.Cache of the run that directly precedes this one, or nil
+	Tick    *Timer             // the timer that makes the call, with At set to when it was due; or nil
 }
 
 // Effects are the output of a run. Those of a failed run have only Outcome.Err and Record.

@@ -97,7 +97,7 @@ func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*at
 		}
 		header, err := headerOf(m)
 		size := int64(followerOverhead + len(m.Header) + header.Size)
-		if err != nil || !isBatchable(m, kind) || reserved+size > maxBatchBytes {
+		if err != nil || header.Size == 0 || !isBatchable(m, kind) || reserved+size > maxBatchBytes {
 			break
 		}
 		if a.followerBytes.Add(size) > maxFollowerBytes {
@@ -133,7 +133,7 @@ func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool
 
 // link makes a batch of a and its followers.
 func (a *attempt) link(followers []*attempt) {
-	a.batch = rand.Uint64()
+	a.batch = rand.Uint64() //nolint:forbidigo // an id, which must differ between processes with the same seed
 	last := a
 	for i, f := range followers {
 		f.batch, f.index, f.previous = a.batch, i+1, last

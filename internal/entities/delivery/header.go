@@ -26,7 +26,7 @@ type Header struct {
 	// Nonce distinguishes the message from earlier ones with its id. Unlike store.Message.Seq, it
 	// survives a restore.
 	Nonce []byte `msgpack:"n,omitempty"`
-	// Size is the length of the body, which a listing omits. It is 0 for a timer, and in version 0.1.
+	// Size is 1 plus the length of the body, which a listing omits. It is 0 for a timer, and in version 0.1.
 	Size int `msgpack:"z,omitempty"`
 }
 

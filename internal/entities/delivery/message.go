@@ -44,7 +44,7 @@ func NewMessage(msg rpcstate.Message, sender *rpc.Identity, retention time.Durat
 	if err := validate(&msg, sender); err != nil {
 		return store.Message{}, err
 	}
-	header := Header{Metadata: msg.Metadata, Caller: sender, Timeout: max(msg.Timeout, 0), Retention: retention, Size: len(msg.Body)}
+	header := Header{Metadata: msg.Metadata, Caller: sender, Timeout: max(msg.Timeout, 0), Retention: retention, Size: 1 + len(msg.Body)}
 	m := store.Message{
 		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
 		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0,

@@ -19,9 +19,11 @@ type FindRequest struct {
 	Prefix string  `json:"prefix,omitempty"` // of a string
 	From   *string `json:"from,omitempty"`   // inclusive
 	To     *string `json:"to,omitempty"`     // exclusive
-	// Type is that of the values above: "string" or "number". If it is empty, they are numbers if they look
-	// like numbers and the index has any.
+	// Type is that of the values above: "string" or "number". If it is empty, values that look like numbers
+	// select both numbers and strings.
 	Type string `json:"type,omitempty"`
+	// Version is the lowest version of the index that the caller accepts.
+	Version uint32 `json:"version,omitempty"`
 	// KeyPrefix selects the entities whose keys start with it. The access policy checks it as the key.
 	KeyPrefix string `json:"key_prefix,omitempty"`
 	Reverse   bool   `json:"reverse,omitempty"`

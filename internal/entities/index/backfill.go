@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -41,6 +42,7 @@ type Backfill struct {
 	Entries func(context.Context, store.Record) ([]store.IndexEntry, error)
 	Log     zerolog.Logger
 
+	failed   atomic.Bool // an entity has, in the current pass
 	mu       sync.Mutex
 	progress map[string]entityrpc.Index // of the incomplete indexes, by stored name
 }
@@ -59,36 +61,35 @@ func (b *Backfill) Progress(indexes []entityrpc.Index) []entityrpc.Index {
 // Run fills the indexes until ctx is done.
 func (b *Backfill) Run(ctx context.Context) {
 	for wait := minPause; pause.For(ctx, wait); {
-		if b.pass(ctx) {
-			wait = minPause
-		} else {
+		b.failed.Store(false)
+		if b.pass(ctx); b.failed.Load() {
 			wait = min(2*wait, maxPause)
+		} else {
+			wait = minPause
 		}
 	}
 }
 
-// pass counts the entities that lack an index, and then fills them. It returns false if one of them has failed.
-func (b *Backfill) pass(ctx context.Context) bool {
+// pass counts the entities that lack an index, and then fills them.
+func (b *Backfill) pass(ctx context.Context) {
 	assigned, progress := b.Assigned(), map[string]entityrpc.Index{}
-	for i, x := range assigned {
-		counted := x
-		counted.Filled = b.Progress(assigned)[i].Filled
-		if !b.scan(ctx, x, func(string) { counted.Missing++ }) {
-			return true
-		} else if counted.Missing > 0 {
-			progress[storedName(x.Name, x.Version)] = counted
+	for i, x := range b.Progress(assigned) {
+		x.Missing = 0
+		if !b.scan(ctx, assigned[i], func(string) { x.Missing++ }) {
+			return
+		} else if x.Missing > 0 {
+			progress[storedName(x.Name, x.Version)] = x
 		}
 	}
 	b.mu.Lock()
 	b.progress = progress
 	b.mu.Unlock()
 	for i := range assigned {
-		if x := b.Progress(assigned)[i]; x.Missing > 0 {
+		if x := b.Progress(assigned)[i]; x.Missing > 0 { // filling one index may complete the next
 			b.Log.Info().Str("kind", b.Kind).Str("index", x.Name).Int64("entities", x.Missing).Msg("filling an index")
 			b.fill(ctx, assigned[i])
 		}
 	}
-	return !slices.ContainsFunc(b.Progress(assigned), func(x entityrpc.Index) bool { return x.Error != "" })
 }
 
 // scan visits the keys that lack x. It returns false if the store fails, which its client logs, or if x is no
@@ -163,6 +164,7 @@ func (b *Backfill) count(before []store.IndexEntry) {
 func (b *Backfill) fail(name, key string, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.failed.Store(true)
 	x := b.progress[name]
 	x.Error = fmt.Sprintf("key %.128q: %.512s", key, rpc.AsError(err).Message)
 	b.progress[name] = x

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,13 +21,15 @@ const afterText = "\xff"
 
 // Find serves entityrpc.Methods.Find. The reply, including its cursor, names no key outside req.KeyPrefix.
 func Find(ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
-	q, err := newQuery(s, kind, req)
-	if err != nil {
+	q, errQuery := newQuery(kind, req)
+	ranges, errRanges := rangesOf(req)
+	if err := cmp.Or(errQuery, errRanges); err != nil {
 		return nil, err
 	}
 	limit := min(cmp.Or(req.Limit, entityrpc.PageSize), entityrpc.PageSize)
 	reply, last := &entityrpc.Matches{Entities: []entityrpc.Match{}}, store.Match{}
-	for q.Limit = limit + 1; ctx.Err() == nil; q.Limit = entityrpc.PageSize {
+	for q.Limit = limit + 1; len(ranges) > 0 && ctx.Err() == nil; {
+		q.Range = ranges[0]
 		found, err := s.Find(q)
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
@@ -43,11 +46,12 @@ func Find(ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req 
 			reply.Entities, last = append(reply.Entities, entityrpc.Match{Key: m.Key, Value: decode(m.Value)}), m
 		}
 		if len(found.Page) < q.Limit {
-			return reply, nil
+			ranges = ranges[1:]
+		} else {
+			q.After, q.Limit = skipOtherKeys(found.Page[q.Limit-1], req), entityrpc.PageSize
 		}
-		q.After = skipOtherKeys(found.Page[q.Limit-1], req)
 	}
-	return nil, ctx.Err()
+	return reply, ctx.Err()
 }
 
 // skipOtherKeys returns where to continue after m. That is further on if no key up to there can have the prefix.
@@ -71,7 +75,7 @@ func invalid(format string, args ...any) error {
 	return rpc.Errorf(rpc.InvalidArgument, format, args...)
 }
 
-func newQuery(s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest) (q store.FindQuery, err error) {
+func newQuery(kind *entityrpc.Kind, req *entityrpc.FindRequest) (q store.FindQuery, err error) {
 	var names []string
 	for _, x := range kind.Indexes {
 		names = append(names, x.Name)
@@ -87,9 +91,9 @@ func newQuery(s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRe
 	case len(req.KeyPrefix) > store.MaxKey:
 		return q, invalid("a key prefix of %d bytes; want at most %d", len(req.KeyPrefix), store.MaxKey)
 	}
-	q = store.FindQuery{Kind: kind.Name, Index: storedName(req.Index, kind.Indexes[i].Version), Reverse: req.Reverse}
-	if q.Range, err = chooseRange(s, q, req); err != nil || req.Cursor == "" {
-		return q, err
+	q = store.FindQuery{Kind: kind.Name, Index: storedName(req.Index, max(kind.Indexes[i].Version, req.Version)), Reverse: req.Reverse}
+	if req.Cursor == "" {
+		return q, nil
 	}
 	first, second, ok := strings.Cut(req.Cursor, ".")
 	value, errValue := base64.RawURLEncoding.DecodeString(first)
@@ -101,27 +105,23 @@ func newQuery(s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRe
 	return q, nil
 }
 
-// chooseRange returns the stored values that req selects from the index of q.
-func chooseRange(s *storeclient.Client, q store.FindQuery, req *entityrpc.FindRequest) (store.Range, error) {
+// rangesOf returns the stored values that req selects, in its order.
+func rangesOf(req *entityrpc.FindRequest) ([]store.Range, error) {
+	numbers, errNumbers := rangeOf(req, numberTag)
+	texts, errTexts := rangeOf(req, stringTag)
 	switch {
-	case req.Type == "string":
-		return rangeOf(req, stringTag)
 	case req.Type == "number":
-		return rangeOf(req, numberTag)
+		return []store.Range{numbers}, errNumbers
+	case req.Type == "string", req.Type == "" && errNumbers != nil:
+		return []store.Range{texts}, errTexts
 	case req.Type != "":
-		return store.Range{}, invalid("bad type %.64q; want string or number", req.Type)
-	case cmp.Or(req.Equals, req.From, req.To) == nil && req.Prefix == "":
-		return store.Range{From: numberTag, To: afterText}, nil
+		return nil, invalid("bad type %.64q; want string or number", req.Type)
+	case numbers.To == texts.From: // all values
+		return []store.Range{{From: numbers.From, To: texts.To}}, nil
+	case req.Reverse:
+		return []store.Range{texts, numbers}, errTexts
 	}
-	if numbers, err := rangeOf(req, numberTag); err == nil {
-		q.Range, q.Limit = store.Range{From: numberTag, To: stringTag}, 1
-		if found, err := s.Find(q); err != nil {
-			return numbers, rpc.Errorf(rpc.Unavailable, "%v", err)
-		} else if len(found.Page) > 0 {
-			return numbers, nil
-		}
-	}
-	return rangeOf(req, stringTag)
+	return []store.Range{numbers, texts}, errTexts
 }
 
 // rangeOf returns the stored values that req selects if its values have the type of tag.
@@ -160,5 +160,5 @@ func encodeText(text, tag string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("the value %.64q; want a number", text)
 	}
-	return encode(number)
+	return encode(min(max(number, -math.MaxFloat64), math.MaxFloat64))
 }

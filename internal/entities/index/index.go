@@ -59,6 +59,14 @@ func Add(entries []store.IndexEntry, name string, version uint32, value any) ([]
 	return insert(entries, store.IndexEntry{Index: storedName(name, version), Value: encoded}), nil
 }
 
+// Covers reports whether there is an entry for each of the indexes.
+func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
+	return !slices.ContainsFunc(indexes, func(x entityrpc.Index) bool {
+		_, found := search(entries, storedName(x.Name, x.Version))
+		return !found
+	})
+}
+
 // insert adds an entry, unless there is one for its index, or no room.
 func insert(entries []store.IndexEntry, entry store.IndexEntry) []store.IndexEntry {
 	i, exists := search(entries, entry.Index)

@@ -73,13 +73,16 @@ func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page P
 	c.limitLocked(e)
 }
 
-// Advance applies the rows that a commit has written between two versions.
-func (c *Cache) Advance(key string, from, to store.Version, written []store.Row) {
+// Advance applies the writes of a commit between two versions.
+func (c *Cache) Advance(key string, from, to store.Version, w Writes) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e := c.useLocked(key); e != nil && e.version == from {
 		e.version = to
-		e.layer.Write(written...)
+		e.layer.Write(w.Rows...)
+		for _, keys := range w.Discard {
+			e.layer.forget(keys)
+		}
 		c.limitLocked(e)
 	}
 }

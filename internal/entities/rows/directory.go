@@ -12,6 +12,7 @@ package rows
 import (
 	"encoding/binary"
 
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -89,6 +90,13 @@ func (d *Directory) All() []Collection {
 		return nil
 	}
 	return d.collections
+}
+
+func (d *Directory) check() error {
+	if d != nil && d.damaged != nil {
+		return rpc.Errorf(rpc.Internal, "the stored directory of the entity's collections is damaged; restore a backup, or delete the entity")
+	}
+	return nil
 }
 
 // entrySize is the size of an encoded collection without its name: the tag, the id, First, Next and the

@@ -56,9 +56,8 @@ func (p Page) covered(q store.RowQuery) store.Range {
 	return store.Range{From: q.From, To: p.Rest.From}
 }
 
-// Immutable reports whether a page of committed rows is the same at every version that has its range: it
-// is of a list, and lacks no row.
-func (p Page) Immutable(q store.RowQuery) bool {
+// IsCompleteList reports whether the page is of a list, and has a row for each index that it covers.
+func (p Page) IsCompleteList(q store.RowQuery) bool {
 	r := p.covered(q)
 	return isListKey(r.From) && isListKey(r.To) && indexOf(r.To)-indexOf(r.From) == int64(len(p.Rows))
 }

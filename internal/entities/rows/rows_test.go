@@ -100,7 +100,7 @@ func (s *stack) finish(t *Txn, keep int) {
 	s.Directory, s.layers = ParseDirectory(d.Append(nil)), append(s.layers, l)
 	s.pending = append(s.pending, func() {
 		s.Apply(w, d)
-		s.cache.Advance("k", s.version, s.version+1, w.Rows)
+		s.cache.Advance("k", s.version, s.version+1, *w)
 		s.version++
 	})
 	for ; len(s.pending) > keep; s.pending, s.layers = s.pending[1:], s.layers[1:] {
@@ -154,7 +154,7 @@ func TestCacheIsBounded(t *testing.T) {
 	for i := range 300 {
 		key := fmt.Sprint(i / 100 * i) // first one entity, and then many
 		c.Fill(key, 1, store.RowQuery{Range: store.Range{From: "a", To: "b"}}, Page{})
-		c.Advance(key, 1, 1, []store.Row{{Key: fmt.Sprint(i), Value: value}})
+		c.Advance(key, 1, 1, Writes{Rows: []store.Row{{Key: fmt.Sprint(i), Value: value}}})
 		held := 0
 		for _, e := range c.entities {
 			held += (e.Value.(*cached).layer.size / maxValue) * maxValue
@@ -188,11 +188,12 @@ func TestUnionKeepsCommonRowsOnce(t *testing.T) {
 		_, _ = txn.Set("m", value, []byte(value)), txn.Set("m", "z", []byte(value))
 		d, w := txn.Finish()
 		table.Apply(w, d)
-		return Copy{d, table}
+		return Copy{d, table, c.Directory}
 	}
 	common := write(Copy{}, "a")
 	for want, union := range map[string]Copy{
 		"abc abcc ": Union(write(common, "c"), write(common, "b")),
+		"abb abb ":  Union(write(common, "b"), write(common, "b")),
 		"ac acc ":   Union(write(Copy{}, "c"), common),
 		"a aa ":     Union(common, Copy{}),
 	} {

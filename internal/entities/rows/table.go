@@ -77,6 +77,12 @@ func (t Table) Rows(c Collection) iter.Seq[store.Row] {
 type Copy struct {
 	*Directory
 	Table
+	Base *Directory // the latest earlier one that another copy may have too
+}
+
+// inherited reports whether the row of a list is older than the copy's own changes.
+func (c Copy) inherited(row store.Row) bool {
+	return slices.ContainsFunc(c.Base.All(), func(base Collection) bool { return base.keys().Contains(row.Key) })
 }
 
 // Union combines two copies that have both changed. A map gets the rows of both, and for a key in both that of
@@ -98,14 +104,14 @@ func Union(newer, older Copy) Copy {
 			switch {
 			case !to.List:
 				table.Set(store.Row{Key: to.prefix() + row.Key[prefixSize:], Value: row.Value})
-			case to.id == from.id && (indexOf(row.Key) < to.First || older.has(row)): // of their common history
+			case to.id == from.id && newer.inherited(row) && older.inherited(row) && (indexOf(row.Key) < to.First || older.has(row)): // of their common history
 			default:
 				table.Set(store.Row{Key: listKey(to.prefix(), to.Next), Value: row.Value})
 				to.Next++
 			}
 		}
 	}
-	return Copy{newDirectory(collections), table}
+	return Copy{Directory: newDirectory(collections), Table: table}
 }
 
 // has reports whether the table has a row with this key and value.

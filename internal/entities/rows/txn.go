@@ -89,12 +89,12 @@ func search(collections []Collection, name string) (int, bool) {
 
 // open returns a collection. If it does not exist, it is a new one that only write adds to the directory.
 func (t *Txn) open(name string, list bool) (Collection, error) {
-	if t.before != nil && t.before.damaged != nil {
-		return Collection{}, rpc.Errorf(rpc.Internal, "the stored directory of the entity's collections is damaged; restore a backup, or delete the entity")
+	if err := t.before.check(); err != nil {
+		return Collection{}, err
 	}
 	i, exists := search(t.collections, name)
 	if !exists {
-		return Collection{Name: name, List: list, id: rand.Uint64()}, CheckName(name)
+		return Collection{Name: name, List: list, id: rand.Uint64()}, CheckName(name) //nolint:forbidigo // an id, which must differ between processes with the same seed
 	}
 	if c := t.collections[i]; c.List == list {
 		return c, nil
@@ -143,7 +143,7 @@ func (t *Txn) read(c Collection, q store.RowQuery, budget int) (found []Row, exc
 		if err != nil {
 			return nil, false, err
 		}
-		if c.List && !page.Immutable(q) {
+		if c.List && !page.IsCompleteList(q) {
 			return nil, false, rpc.Errorf(rpc.Internal, "the store has lost rows of the list %q; restore a backup, or clear the list", c.Name)
 		}
 		for _, row := range page.Rows[:min(len(page.Rows), limit-len(found))] {
@@ -295,7 +295,7 @@ func (t *Txn) Trim(name string, keep int64) error {
 func (t *Txn) Page(name, cursor string, limit, budget int) (page []Row, next string, err error) {
 	i, exists := search(t.collections, name)
 	if !exists {
-		return nil, "", rpc.Errorf(rpc.NotFound, "the entity has no collection %.128q", name)
+		return nil, "", cmp.Or[error](t.before.check(), rpc.Errorf(rpc.NotFound, "the entity has no collection %.128q", name))
 	}
 	c := t.collections[i]
 	keys := c.keys()

@@ -218,6 +218,7 @@ func (r *Run) completeState() (err error) {
 	case e.Op != store.Check:
 	case exists && patches:
 		e.Op, e.State = store.Patch, r.input.State
+		r.addMissingEntries()
 	case !exists && (patches || slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })):
 		state, invalid := k.cfg.NewState()
 		if invalid != nil {

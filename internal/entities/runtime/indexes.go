@@ -2,7 +2,9 @@ package runtime
 
 import (
 	"context"
+	"slices"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -29,13 +31,31 @@ func (k *Kind) newBackfill() *index.Backfill {
 	}
 }
 
+// addMissingEntries turns a Patch into a Put if the entity lacks an index. The backfill would lose every conflict with
+// an entity that keeps writing rows or events. It does report a state that cannot be indexed.
+func (r *Run) addMissingEntries() {
+	k := r.call.kind
+	if declared := k.declared.Load().Indexes; !index.Covers(r.input.Indexes, declared) {
+		if entries, err := k.cfg.IndexState(r.call, r.Key(), r.input); err == nil {
+			r.effects.Op, r.effects.Indexes = store.Put, entries
+		}
+	}
+}
+
 func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
 	if err := extension.Of(k.node).Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	} else if !k.cfg.Durable {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is in memory; only durable kinds have indexes", k.cfg.Name)
 	}
-	return index.Find(ctx, k.host.store, new(k.Describe()), req)
+	kind := k.Describe()
+	if !slices.ContainsFunc(kind.Indexes, func(x entityrpc.Index) bool { return x.Name == req.Index }) { // a newer app may have it
+		all, _ := entityrpc.ListKinds(ctx, dispatch.IsolatedCaller{Caller: k.node})
+		if i := slices.IndexFunc(all, func(other entityrpc.Kind) bool { return other.Name == kind.Name }); i >= 0 {
+			kind = all[i]
+		}
+	}
+	return index.Find(ctx, k.host.store, &kind, req)
 }
 
 // describeWithProgress is Describe for the catalog.

@@ -8,18 +8,15 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// busyJob is a Job whose transaction has found a record locked.
-type busyJob struct {
-	preparedJob
-	since time.Time
-}
-
 // retryBusy queues a transaction again after half the time that it has waited so far, until the timeout. Meanwhile
 // it occupies neither a batch nor a connection.
 func (c *Client) retryBusy(to *batcher[Job], job Job, txn store.Txn) {
-	busy, ok := job.(*busyJob)
+	busy, ok := job.(*preparedJob)
 	if !ok {
-		busy = &busyJob{preparedJob{job, txn}, time.Now()}
+		busy = &preparedJob{Job: job, txn: txn}
+	}
+	if busy.since.IsZero() {
+		busy.since = time.Now()
 	}
 	waited := time.Since(busy.since)
 	if waited >= timeout {

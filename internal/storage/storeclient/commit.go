@@ -34,7 +34,7 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 		txn.NoWait = true
 		if size := txn.Size(); from == c.commits && isLarge(&txn, size) {
 			c.stats.largeTxns.Add(1)
-			c.largeCommits.add(&preparedJob{job, txn})
+			c.largeCommits.add(&preparedJob{Job: job, txn: txn})
 		} else {
 			jobs, txns, total = append(jobs, job), append(txns, txn), total+size
 		}

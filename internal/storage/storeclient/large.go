@@ -33,7 +33,8 @@ func isLarge(txn *store.Txn, size int) bool {
 // preparedJob is a Job whose transaction has turned out to be large or busy.
 type preparedJob struct {
 	Job
-	txn store.Txn
+	txn   store.Txn
+	since time.Time // when it was first busy, or zero
 }
 
 func (j *preparedJob) Prepare() (store.Txn, bool) {

@@ -12,7 +12,7 @@ from itertools import repeat
 from typing import Any
 
 from ._errors import JsonError
-from ._json import dumps, step
+from ._json import Pair, dumps, step
 
 Convert = Callable[[Any], Any]
 
@@ -75,7 +75,7 @@ def dump_or_plain(codec: Codec, value: Any, root: str) -> Any:
 
 def expect(kind: Any, value: Any) -> Any:
     """Return a value of exactly this type. A subclass would lose its type."""
-    if type(value) is not kind:
+    if type(value) is not kind and not (kind is tuple and type(value) is Pair):
         names: dict[Any, str] = {**SCALARS, list: "array", dict: "object"}
         raise Invalid(f"want {names.get(kind, kind.__name__)}, got {names.get(type(value), type(value).__name__)}")
     return value

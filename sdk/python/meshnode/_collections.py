@@ -9,7 +9,7 @@ from ._codec import ANY, Codec, Invalid, convert, expect
 from ._entity import present
 from ._errors import EntityError, JsonError, log
 from ._hints import cached_codec_of
-from ._json import dumps
+from ._json import Pair, dumps
 
 if TYPE_CHECKING:
     from ._run import Run
@@ -39,7 +39,7 @@ class _Collection:
 
     def _range(self, bounds: dict[str, Any], limit: int | None, reverse: bool) -> Any:
         options = present(limit=None if limit is None else self._integer("limit", limit, 1, MAX_ROWS), reverse=bool(reverse) or None)
-        return self._read({"op": "range", **bounds, **options}, lambda rows: [(row["key"], self._decode(row)) for row in rows or ()])
+        return self._read({"op": "range", **bounds, **options}, lambda rows: [Pair((row["key"], self._decode(row))) for row in rows or ()])
 
     def _read(self, members: dict[str, Any], then: Callable[[Any], Any]) -> Any:
         self._run.check_running(f"ctx.{self._shape}")

@@ -99,7 +99,7 @@ class Entity(Generic[S]):
             self._check_new(f"{self.kind}: index {name}", name in self._indexes)
             if len(self._indexes) == _MAX_INDEXES:
                 raise ValueError(f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes")
-            self._indexes[name] = function, version
+            self._indexes[name] = function, version + self.schema - 1  # a migration may change the values
             return function
 
         return register

@@ -29,6 +29,10 @@ _ZERO_DIGITS = bytes.maketrans(b"123456789", b"000000000")
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False, allow_nan=False).encode
 
 
+class Pair(tuple[Any, Any]):
+    """A key and a value from a range. Unlike other tuples, it may become an array, so that a handler can return a page."""
+
+
 def dumps(value: Any, root: str = "value") -> bytes:
     """Encode a value, or raise JsonError if JSON would change it. root starts the path in the error."""
     if _orjson:
@@ -102,7 +106,7 @@ def _check(value: Any, depth: int) -> str | None:
         return None if math.isfinite(value) else f": JSON cannot hold {value}"
     if kind is bool or value is None:
         return None
-    if kind is not list and kind is not dict:
+    if kind is not list and kind is not dict and kind is not Pair:
         hint = "encode it as base64" if kind in (bytes, bytearray, memoryview) else "convert it to plain data, or declare its type"
         return f": JSON cannot hold a value of type {kind.__name__}; {hint}"
     if depth == _MAX_DEPTH:

@@ -45,6 +45,10 @@ class CollectionsTest(unittest.TestCase):
         self.handler = handler
         return self.harness.call("Run")
 
+    def test_a_handler_can_return_a_page(self) -> None:
+        self.harness.call("Push")
+        self.assertEqual(self.call(lambda ctx: ctx.list("l").range()), [[0, 1]])
+
     def test_the_harness_passes_the_cases_of_a_node(self) -> None:
         shelf = runpy.run_path(str(CONFORMANCE / "app.py"))["shelf"]
         for case in json.loads((CONFORMANCE / "cases/rows.json").read_bytes()):

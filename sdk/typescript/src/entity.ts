@@ -87,19 +87,19 @@ export function entity<K extends string, S, M, Q = {}, R = {}, MN extends string
   if (storage !== "durable" && storage !== "memory") throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   if (!Number.isInteger(schema) || schema < 1) throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
   if (schema > 1 && !migrate) throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
-  const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) => indexOf(`${kind}: indexes.${name}`, name, index));
+  const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) => indexOf(`${kind}: indexes.${name}`, name, index, schema));
   if (indexes.length > maxIndexes) throw new RangeError(`${kind}: ${indexes.length} indexes; want at most ${maxIndexes}`);
   if (indexes.length > 0 && storage === "memory") throw new TypeError(`${kind}: an in-memory kind cannot have indexes; make it durable`);
   return { kind, state: parse(stringify(state, "state")), storage, expire: duration(expire), schema, migrate, indexes, handlers: handlersOf(kind, definition) };
 }
 
-function indexOf(where: string, name: string, index: any): Index {
+function indexOf(where: string, name: string, index: any, schema: number): Index {
   const { version = 1, value, ...unknown } = typeof index === "function" ? { value: index } : { ...index };
   if (typeof value !== "function") throw new TypeError(`${where}: want a function of the state, or { version, value }`);
   rejectOptions(where, unknown);
   if (!/^[\w-]{1,48}$/.test(name)) throw new TypeError(`${where}: want a name of 1 to 48 letters, digits, _ and -`);
   if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32) throw new RangeError(`${where}: version ${version}: want a 32-bit integer from 1`);
-  return { name, version, value };
+  return { name, version: version + schema - 1, value }; // a migration may change the values
 }
 
 function handlersOf(kind: string, definition: Record<string, any>): Map<string, Handler> {

@@ -1,4 +1,5 @@
--- Migration 3: rows, indexes, the result log, and locks that leave no dead tuples. It rewrites no table.
+-- Migration 3: rows, indexes, the result log, and locks that leave no dead tuples. It rewrites no table, but blocks all access
+-- while it indexes the entities and the messages.
 --
 -- While an old snapshot is open, an index keeps every version of a record. So the key of a record that changes often
 -- ends with a column that grows, and a lookup takes the first match in descending order. The key is unique without that

@@ -29,7 +29,8 @@ END $$;
 -- 0 Check, 1 Put, 2 Delete, 3 Patch and 4 Reindex.
 --
 -- A transaction that writes locks all that it checks, and one that only checks reads one snapshot. Locks are taken in a fixed
--- order: names, entities, messages, the version floor. Unless wait is set, a transaction that finds one taken is busy.
+-- order: names, entities, messages, the version floor. Unless wait is set, a transaction that finds one taken is busy. It still
+-- waits for the version floor, an index entry, or the message that it unblocks.
 CREATE OR REPLACE PROCEDURE meshnode.commit_batch(
   client bigint, txns bigint, wait boolean,
   payload bytea, -- the large values, which each unnest would otherwise copy to a temporary file

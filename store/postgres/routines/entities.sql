@@ -2,13 +2,13 @@
 
 -- Deletes rows from the start of a range while the budget lasts: each costs 1, and 1 more for every 2 KiB. Sets low to the
 -- first key that remains, or to null. It never waits for a lock.
-CREATE OR REPLACE FUNCTION meshnode.delete_rows(owner bigint, INOUT low bytea, high bytea, INOUT budget bigint) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION meshnode.delete_rows(of_incarnation bigint, INOUT low bytea, high bytea, INOUT budget bigint) LANGUAGE plpgsql AS $$
 DECLARE
   item record;
   tids tid[];
 BEGIN
   FOR item IN
-    SELECT ctid, length(value) AS size FROM meshnode.rows WHERE incarnation = owner AND key >= low AND key < high
+    SELECT ctid, length(value) AS size FROM meshnode.rows WHERE incarnation = of_incarnation AND key >= low AND key < high
     ORDER BY key LIMIT budget FOR UPDATE SKIP LOCKED
   LOOP
     tids := tids || item.ctid;
@@ -16,15 +16,15 @@ BEGIN
     EXIT WHEN budget <= 0;
   END LOOP;
   DELETE FROM meshnode.rows WHERE ctid = ANY (tids);
-  low := (SELECT key FROM meshnode.rows WHERE incarnation = owner AND key >= low AND key < high ORDER BY key LIMIT 1);
+  low := (SELECT key FROM meshnode.rows WHERE incarnation = of_incarnation AND key >= low AND key < high ORDER BY key LIMIT 1);
 END $$;
 
 -- Deletes a few rows of a range, and leaves the rest to prune.
-CREATE OR REPLACE FUNCTION meshnode.discard(owner bigint, low bytea, high bytea) RETURNS void LANGUAGE plpgsql STRICT AS $$
+CREATE OR REPLACE FUNCTION meshnode.discard(of_incarnation bigint, low bytea, high bytea) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
-  low := (meshnode.delete_rows(owner, low, high, 16)).low;
+  low := (meshnode.delete_rows(of_incarnation, low, high, 16)).low;
   IF low IS NOT NULL THEN
-    INSERT INTO meshnode.garbage (incarnation, low, high) VALUES (owner, low, high);
+    INSERT INTO meshnode.garbage (incarnation, low, high) VALUES (of_incarnation, low, high);
   END IF;
 END $$;
 

@@ -307,3 +307,20 @@ func TestHotKeyIsPipelinedButRequestsAwaitCommits(t *testing.T) {
 		e.expect(answer, fmt.Sprintf(`"reply":%d}`, d.Version))
 	})
 }
+
+func TestCrashingMessageCostsLaterOnesNoAttempts(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		if e.memory {
+			return // the node has no store for messages
+		}
+		a := e.startSDK("a", 1)
+		a.kinds.Store(strings.Replace(sdkKinds, `"timeout"`, `"attempts": 2, "timeout"`, 1))
+		a.signal(1, syscall.SIGKILL)
+		time.Sleep(10 * time.Second)
+		for _, request := range []string{"crash", "", "", ""} {
+			_, err := entity.NewMethod[string, int](counters, "Add").Send(e.Context(), a.Node, "k", &request)
+			e.must(err)
+		}
+		testkit.Eventually(e, time.Minute, "the other messages", func() bool { return a.call("Get", "k", "") == "3" })
+	})
+}

@@ -182,7 +182,7 @@ func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *app
 	if e.rejected.Load() {
 		return nil, appproto.ErrRetry
 	}
-	err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, func() (err error) {
+	err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, req.CallID, func() (err error) {
 		if e.overConnection() {
 			resp, err = e.pool.Invoke(ctx, req)
 		} else {

@@ -184,6 +184,10 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 	}
 	switch strings.TrimPrefix(call.Method, "counter.") {
 	case "Add":
+		if call.Request == "crash" {
+			p.exit()
+			return
+		}
 		send(`"done": {"state": %d, "reply": %[1]d}`, call.State+1)
 	case "Get":
 		send(`"done": {"reply": %d}`, call.State)

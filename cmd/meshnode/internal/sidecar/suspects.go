@@ -54,6 +54,7 @@ type suspect struct {
 	age        time.Duration // for how long it had run then
 	drift      time.Duration // between that and the age at the previous crash, or 0
 	quarantine time.Duration // the latest one; 0 if there was none
+	callID     string        // of the latest crash
 }
 
 func (s suspect) fault() error {
@@ -61,7 +62,7 @@ func (s suspect) fault() error {
 	if left <= 0 {
 		return nil
 	}
-	return &appproto.Fault{Cause: appproto.Crash, Message: fmt.Sprintf(
+	return &appproto.Fault{Cause: appproto.Crash, Culprit: s.callID, Left: left, Message: fmt.Sprintf(
 		"it exited or closed the connection during %d such calls in a row, so they are rejected for %v", s.crashes, left.Round(time.Second))}
 }
 
@@ -76,7 +77,7 @@ type attempt struct {
 
 // invoke calls send when it is the call's turn. It replaces appproto.ErrBroken by appproto.ErrRetry or an
 // *appproto.Fault.
-func (s *suspects) invoke(ctx context.Context, key callKey, send func() error) error {
+func (s *suspects) invoke(ctx context.Context, key callKey, callID string, send func() error) error {
 	a := s.enqueue(key)
 	if a != nil {
 		defer s.release(a)
@@ -92,7 +93,7 @@ func (s *suspects) invoke(ctx context.Context, key callKey, send func() error) e
 	began := time.Now()
 	err := send()
 	if err == appproto.ErrBroken {
-		return s.blame(key, a, time.Since(began))
+		return s.blame(key, callID, a, time.Since(began))
 	}
 	if a != nil && err != appproto.ErrRetry && ctx.Err() == nil {
 		s.mu.Lock()
@@ -188,7 +189,7 @@ func (s suspect) turn(n int) time.Duration {
 }
 
 // blame records that a call's connection broke after age. a is nil unless the call was a suspect.
-func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
+func (s *suspects) blame(key callKey, callID string, a *attempt, age time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	alone := slices.Contains(s.running, a) && !slices.ContainsFunc(s.running, func(other *attempt) bool { return other.key != key })
@@ -206,7 +207,7 @@ func (s *suspects) blame(key callKey, a *attempt, age time.Duration) error {
 	} else if since < crashWindow { // a concurrent query has recorded this crash
 		return cmp.Or(known.fault(), appproto.ErrRetry)
 	}
-	known = suspect{crashes: known.crashes + 1, crashed: time.Now(), age: age, drift: (age - known.age).Abs(), quarantine: known.quarantine}
+	known = suspect{crashes: known.crashes + 1, crashed: time.Now(), age: age, drift: (age - known.age).Abs(), quarantine: known.quarantine, callID: callID}
 	// A long call can see two unrelated crashes.
 	if alone && (age < firstTurn || known.crashes > 2) || latest && known.crashes >= maxCrashes {
 		known.quarantine = min(max(2*known.quarantine, minQuarantine), maxQuarantine)

@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -80,7 +81,8 @@ func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 		p.Load(record)
 		e.committed, e.checked = record, time.Now()
 	}
-	s := backend.Snapshot{State: SnapshotOf(p.Head()).State, Version: p.Committed().Version, Cache: e.cache, Tick: tickOf(c)}
+	s := SnapshotOf(p.Head())
+	s.Version, s.Cache, s.Tick = p.Committed().Version, e.cache, tickOf(c)
 	if s.Collections != nil {
 		s.Rows = e.headRows(c)
 	}
@@ -221,7 +223,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
 	if sent := e.pipeline.Sent(); len(sent.Meta) > positionSize { // it has collections
-		e.backend.rows.Advance(e.key, sent.Version, version, sent.Rows)
+		e.backend.rows.Advance(e.key, sent.Version, version, rows.Writes{Rows: sent.Rows, Discard: sent.Discard})
 	}
 	for _, run := range e.pipeline.Confirm(version) {
 		if run.events != nil {

@@ -66,7 +66,7 @@ func (p *pipeline[C]) Head() store.Record {
 func apply(r *store.Record, c *store.Change, version store.Version) {
 	switch c.Op {
 	case store.Put:
-		*r = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State, Meta: c.Meta}
+		*r = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
 	case store.Patch:
 		r.Version, r.Meta = version, c.Meta
 	case store.Delete:

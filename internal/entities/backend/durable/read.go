@@ -63,7 +63,6 @@ func (b *Backend) reload(c *backend.Call, known store.Record) (store.Record, err
 	if err == nil && v.Record.Version == known.Version {
 		return known, nil
 	}
-	v.Record.Indexes = nil // only a backfill needs them
 	return v.Record, err
 }
 

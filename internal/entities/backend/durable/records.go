@@ -108,7 +108,7 @@ func SnapshotOf(r store.Record) backend.Snapshot {
 	if len(r.Meta) >= positionSize {
 		s.Position, s.Collections = parsePosition(r.Meta), rows.ParseDirectory(r.Meta[positionSize:])
 	}
-	return backend.Snapshot{State: s, Version: r.Version}
+	return backend.Snapshot{State: s, Version: r.Version, Indexes: r.Indexes}
 }
 
 func parsePosition(b []byte) entityrpc.Position {

@@ -14,10 +14,12 @@ import (
 var errOvertaken = errors.New("the entity has changed during the query; it runs again")
 
 // rowsAt returns the committed rows of the call's entity at a version. Its error may be errOvertaken.
+//
+// The rows of a list never change, so a later version counts too if it still has them all. An earlier one does
+// not, because a restore may lie between.
 func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 	return func(q store.RowQuery) (rows.Page, error) {
-		// An older version does not count even for a list, because a restore may lie between.
-		if page, cached, ok := b.rows.Read(c.Key, q); ok && (cached == version || cached > version && page.Immutable(q)) {
+		if page, cached, ok := b.rows.Read(c.Key, q); ok && (cached == version || cached > version && page.IsCompleteList(q)) {
 			return page, nil
 		}
 		b.cfg.Stats.RowLoads.Add(1)
@@ -26,12 +28,24 @@ func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 			return rows.Page{}, err
 		}
 		page := rows.PageOf(q, v.Rows)
-		b.rows.Fill(c.Key, v.Record.Version, q, page)
-		if v.Record.Version != version && !page.Immutable(q) {
+		if !b.peek(c.Key).mayBeCommitting(v.Record.Version) { // else Fill would drop what that commit is about to advance
+			b.rows.Fill(c.Key, v.Record.Version, q, page)
+		}
+		if v.Record.Version != version && !page.IsCompleteList(q) {
 			return rows.Page{}, errOvertaken
 		}
 		return page, nil
 	}
+}
+
+// mayBeCommitting reports whether a version may be that of a commit in flight. e may be nil.
+func (e *entity) mayBeCommitting(version store.Version) bool {
+	if e == nil {
+		return false
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.pipeline.Len() > 0 && version > e.pipeline.Committed().Version
 }
 
 // headRows returns the rows for the call that holds the turn. Its error may be backend.ErrStale.

@@ -1,7 +1,7 @@
 package memory
 
 import (
-	"bytes"
+	"bufio"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -38,10 +38,7 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 		if e.state.Data == nil {
 			continue
 		}
-		if buf, err = e.shareLocked().appendTo(buf[:0]); err != nil {
-			return err
-		}
-		if _, err := w.Write(buf); err != nil {
+		if buf, err = e.shareLocked().writeTo(w, buf[:0]); err != nil {
 			return err
 		}
 	}
@@ -104,7 +101,7 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 			sh.removeLocked(old)
 		}
 		e := sh.addLocked(r.key)
-		e.state, e.rows, e.history = r.state, r.rows, history{r.written, r.base, true}
+		e.state, e.rows, e.history = r.state, r.rows, history{r.written, r.base, r.baseCollections, true}
 		for _, t := range r.ticks {
 			e.armLocked(t)
 		}
@@ -121,12 +118,16 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 type record struct {
 	key   string
 	state backend.State
-	rows  rows.Table // after the directory: keys and values, up to an empty key
+	rows  rows.Table // after both directories: keys and values, up to an empty key
 	ticks []tick     // encoded as MessagePack
 	history
 }
 
-func (r record) appendTo(b []byte) (_ []byte, err error) {
+// flushSize is the size in bytes at which writeTo passes on the rows that it has encoded.
+const flushSize = 64 << 10
+
+// writeTo uses b as its buffer, and returns it.
+func (r record) writeTo(w io.Writer, b []byte) (_ []byte, err error) {
 	var ticks []byte
 	if len(r.ticks) > 0 {
 		if ticks, err = rpc.Encode(nil, r.ticks); err != nil {
@@ -137,13 +138,20 @@ func (r record) appendTo(b []byte) (_ []byte, err error) {
 	for _, n := range [...]uint64{uint64(r.state.Schema), uint64(r.written), uint64(r.base), r.state.Position.Epoch, r.state.Position.Seq} {
 		b = binary.AppendUvarint(b, n)
 	}
-	b = appendBytes(b, r.state.Collections.Append(nil))
+	b = appendBytes(appendBytes(b, r.baseCollections.Append(nil)), r.state.Collections.Append(nil))
 	for _, c := range r.state.Collections.All() {
 		for row := range r.rows.Rows(c) {
-			b = appendBytes(appendBytes(b, row.Key), row.Value)
+			if b = appendBytes(appendBytes(b, row.Key), row.Value); len(b) >= flushSize {
+				if _, err := w.Write(b); err != nil {
+					return nil, err
+				}
+				b = b[:0]
+			}
 		}
 	}
-	return appendBytes(b, ""), nil
+	b = appendBytes(b, "")
+	_, err = w.Write(b)
+	return b, err
 }
 
 func appendBytes[T string | []byte](b []byte, field T) []byte {
@@ -152,12 +160,8 @@ func appendBytes[T string | []byte](b []byte, field T) []byte {
 
 // readRecords parses the output of export.
 func readRecords(export io.Reader) (records []record, err error) {
-	var buf bytes.Buffer
-	if _, err := io.Copy(&buf, export); err != nil {
-		return nil, err
-	}
-	for in := (recordReader{rest: buf.Bytes()}); len(in.rest) > 0; {
-		r := record{key: string(in.bytes()), state: backend.State{Data: bytes.Clone(in.bytes())}}
+	for in := (recordReader{from: bufio.NewReader(export)}); in.more(); {
+		r := record{key: string(in.bytes()), state: backend.State{Data: in.bytes()}}
 		if encoded := in.bytes(); encoded != nil {
 			var ticks []tick
 			in.err = rpc.Decode(encoded, &ticks)
@@ -165,9 +169,9 @@ func readRecords(export io.Reader) (records []record, err error) {
 		}
 		r.state.Schema, r.written, r.base = uint32(in.number()), stamp(in.number()), stamp(in.number())
 		r.state.Position = entityrpc.Position{Epoch: in.number(), Seq: in.number()}
-		r.state.Collections = rows.ParseDirectory(in.bytes())
+		r.baseCollections, r.state.Collections = rows.ParseDirectory(in.bytes()), rows.ParseDirectory(in.bytes())
 		for key := in.bytes(); key != nil; key = in.bytes() {
-			r.rows.Set(store.Row{Key: string(key), Value: bytes.Clone(in.bytes())})
+			r.rows.Set(store.Row{Key: string(key), Value: in.bytes()})
 		}
 		records = append(records, r)
 		if in.err != nil {
@@ -179,29 +183,38 @@ func readRecords(export io.Reader) (records []record, err error) {
 
 // recordReader parses an exported partition. After an error, it returns zero values.
 type recordReader struct {
-	rest []byte
+	from *bufio.Reader
 	err  error
 }
 
 var errTruncated = errors.New("the export is truncated")
 
+func (r *recordReader) more() bool {
+	_, err := r.from.Peek(1)
+	return err != io.EOF
+}
+
 func (r *recordReader) number() uint64 {
-	n, size := binary.Uvarint(r.rest)
-	if size <= 0 && r.err == nil {
+	n, err := binary.ReadUvarint(r.from)
+	if err != nil && r.err == nil {
 		r.err = errTruncated
 	}
 	if r.err != nil {
 		return 0
 	}
-	r.rest = r.rest[size:]
 	return n
 }
 
+// bytes returns a new slice. It allocates in steps, because the length may be damaged.
 func (r *recordReader) bytes() (b []byte) {
-	if n := r.number(); n > uint64(len(r.rest)) {
-		r.err = errTruncated
-	} else if n > 0 {
-		b, r.rest = r.rest[:n:n], r.rest[n:]
+	const step = 4 << 20
+	for left := r.number(); left > 0; left -= min(left, step) {
+		read := len(b)
+		b = append(b, make([]byte, min(left, step))...)
+		if _, err := io.ReadFull(r.from, b[read:]); err != nil {
+			r.err = errTruncated
+			return nil
+		}
 	}
 	return b
 }

@@ -252,6 +252,9 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	if effects.Events != nil {
 		sh.cfg.Feeds.Publish(e.key, effects.Events)
 	}
+	if effects.Op != store.Check || len(effects.Timers) > 0 {
+		e.recordWrite(sh.stampAfter(e.written, time.Now()), e.state.Collections)
+	}
 	e.cache = effects.Cache
 	switch effects.Op {
 	case store.Put, store.Patch:
@@ -260,9 +263,6 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 		}
 	case store.Delete:
 		e.deleteLocked()
-	}
-	if effects.Op != store.Check || len(effects.Timers) > 0 {
-		e.recordWrite(sh.stampAfter(e.written, time.Now()))
 	}
 	return nil
 }

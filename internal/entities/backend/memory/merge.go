@@ -23,14 +23,16 @@ func (b *Backend) stampAfter(before stamp, when time.Time) stamp {
 
 // history tells whether one copy of an entity descends from another.
 type history struct {
-	written stamp
-	base    stamp // the latest write before written that another node may also have
-	shared  bool  // another node may have the latest write
+	written         stamp
+	base            stamp           // the latest write before written that another node may also have
+	baseCollections *rows.Directory // at base
+	shared          bool            // another node may have the latest write
 }
 
-func (h *history) recordWrite(s stamp) {
+// recordWrite records a write to an entity that had these collections.
+func (h *history) recordWrite(s stamp, before *rows.Directory) {
 	if h.shared {
-		h.base, h.shared = h.written, false
+		h.base, h.baseCollections, h.shared = h.written, before, false
 	}
 	h.written = s
 }
@@ -62,6 +64,10 @@ func (sh *shard) mergeLocked(a *node.Arrival, theirs []record) (install []record
 	return install, nil
 }
 
+func (r record) collections() rows.Copy {
+	return rows.Copy{Directory: r.state.Collections, Table: r.rows, Base: r.baseCollections}
+}
+
 // resolve combines two copies that have both changed. It keeps the timers of both; for a name that both
 // have, the newer copy wins.
 func (b *Backend) resolve(own, other record) (merged record) {
@@ -78,7 +84,7 @@ func (b *Backend) resolve(own, other record) (merged record) {
 	}
 	if b.opts.Merge != nil {
 		if state, err := b.opts.Merge(own.key, newer.state, older.state); err == nil {
-			union := rows.Union(rows.Copy{Directory: newer.state.Collections, Table: newer.rows}, rows.Copy{Directory: older.state.Collections, Table: older.rows})
+			union := rows.Union(newer.collections(), older.collections())
 			state.Collections = union.Directory
 			merged.state, merged.rows = state, union.Table
 		} else {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -16,9 +17,9 @@ const maxInline = 4 << 10
 // Invariant: State is empty if blob is set, and exceeds maxInline only if format 1 has written it.
 type entity struct {
 	store.Record
-	key   string // of the item
-	blob  Blob   // holds a large state
-	owner uint64 // the id in the keys of its rows, new for each incarnation; 0 before the first row
+	key         string // of the item
+	blob        Blob   // holds a large state
+	incarnation uint64 // the id in the keys of its rows; 0 before the first row
 }
 
 // storedEntity omits the entity's id, which is in the key. The fields that format 2 has added are absent if
@@ -27,12 +28,12 @@ func (c *coder) storedEntity(v *entity) {
 	number(c, &v.Version)
 	number(c, &v.Schema)
 	text(c, &v.State)
-	if c.decoding && len(c.buf) == 0 || !c.decoding && len(v.Meta)+len(v.Indexes)+v.blob.Size == 0 && v.owner == 0 {
+	if c.decoding && len(c.buf) == 0 || !c.decoding && len(v.Meta)+len(v.Indexes)+v.blob.Size == 0 && v.incarnation == 0 {
 		return
 	}
 	text(c, &v.Meta)
 	c.blob(&v.blob)
-	number(c, &v.owner)
+	number(c, &v.incarnation)
 	list(c, &v.Indexes, (*coder).indexEntry)
 }
 
@@ -82,6 +83,9 @@ func (s *session) change(c *store.Change, e *entity) {
 	default:
 		return
 	}
+	if c.Op != store.Put && len(e.State) > maxInline { // it points into the view, which its new blob outlives
+		e.State = bytes.Clone(e.State)
+	}
 	s.writeRows(e, c)
 	s.reindex(c.Entity, oldIndexes, e.Indexes)
 	s.putEntity(e)
@@ -113,8 +117,8 @@ func (s *session) deleteEntity(e *entity) {
 	s.deleteBlob(e.blob)
 	s.reindex(e.Entity, e.Indexes, nil)
 	s.removeTimers(e.Entity)
-	if e.owner != 0 {
-		s.deleteRange(store.Range{From: rowPrefix(e.owner), To: rowPrefix(e.owner + 1)}, discardRows)
+	if e.incarnation != 0 {
+		s.deleteRange(store.Range{From: rowPrefix(e.incarnation), To: rowPrefix(e.incarnation + 1)}, discardRows)
 	}
 }
 

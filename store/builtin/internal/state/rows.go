@@ -14,20 +14,20 @@ const (
 
 const rowPrefixSize = len(tableRows) + 8
 
-// rowPrefix precedes the keys of an owner's rows. It is itself the key of the item that names their entity.
-func rowPrefix(owner uint64) string { return tableRows + sortable(owner) }
+// rowPrefix precedes the keys of an incarnation's rows. It is itself the key of the item that names their entity.
+func rowPrefix(incarnation uint64) string { return tableRows + sortable(incarnation) }
 
 // rowRange converts a range of row keys to one of tableRows.
-func rowRange(owner uint64, keys store.Range) store.Range {
-	prefix := rowPrefix(owner)
+func rowRange(incarnation uint64, keys store.Range) store.Range {
+	prefix := rowPrefix(incarnation)
 	return store.Range{From: prefix + max(keys.From, nul), To: prefix + keys.To}
 }
 
-func (s *session) readRows(owner uint64, q store.RowQuery) (page []store.Row) {
-	if owner == 0 || q.Limit <= 0 {
+func (s *session) readRows(incarnation uint64, q store.RowQuery) (page []store.Row) {
+	if incarnation == 0 || q.Limit <= 0 {
 		return nil
 	}
-	keys, size := rowRange(owner, q.Range), 0
+	keys, size := rowRange(incarnation, q.Range), 0
 	for it := range s.view.Range(keys.From, keys.To, q.Reverse) {
 		row := store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}
 		page, size = append(page, row), size+len(row.Key)+len(row.Value)
@@ -38,21 +38,21 @@ func (s *session) readRows(owner uint64, q store.RowQuery) (page []store.Row) {
 	return page
 }
 
-// writeRows applies c.Rows and c.Discard, and sets e.owner if necessary.
+// writeRows applies c.Rows and c.Discard, and sets e.incarnation if necessary.
 func (s *session) writeRows(e *entity, c *store.Change) {
-	if e.owner == 0 {
+	if e.incarnation == 0 {
 		if len(c.Rows) == 0 {
 			return
 		}
-		e.owner = s.newID()
-		s.DB.Put(kv.Item{Key: rowPrefix(e.owner), Value: encode(nil, &c.Entity, (*coder).entity)})
+		e.incarnation = s.newID()
+		s.DB.Put(kv.Item{Key: rowPrefix(e.incarnation), Value: encode(nil, &c.Entity, (*coder).entity)})
 	}
-	prefix := rowPrefix(e.owner)
+	prefix := rowPrefix(e.incarnation)
 	for _, row := range c.Rows {
 		s.DB.Put(kv.Item{Key: prefix + row.Key, Value: row.Value}) // an empty value decodes as nil, which deletes
 	}
 	for _, keys := range c.Discard {
-		s.deleteRange(rowRange(e.owner, keys), discardRows)
+		s.deleteRange(rowRange(e.incarnation, keys), discardRows)
 	}
 }
 

@@ -9,7 +9,7 @@
 //	x  kind, index, value, key → nothing
 //	b  blob, offset            → part of a large value
 //	u  blob                    → size and deadline, until a commit uses the blob
-//	w  owner, row key          → value of the row
+//	w  incarnation, row key          → value of the row
 //	g  first key of w          → end of a range that is yet to be deleted
 //	r  call, kind, key         → value of the result
 //	m  id                      → message
@@ -54,7 +54,7 @@ type Counters struct {
 	Now     int64         `json:"now"`              // the time of the latest write, in Unix microseconds
 	Version store.Version `json:"version"`          // the highest entity version assigned so far
 	Seq     uint64        `json:"seq"`              // the highest message Seq assigned so far
-	ID      uint64        `json:"id,omitempty"`     // the highest id of a blob or an owner of rows assigned so far
+	ID      uint64        `json:"id,omitempty"`     // the highest id of a blob or an incarnation of rows assigned so far
 	Format  int           `json:"format,omitempty"` // of the entries and records that may be written; 0 means 1
 }
 
@@ -284,7 +284,7 @@ func (s *session) load(r store.Read) (v store.Value, state Blob) {
 		s.getEntity(r.Entity, &e)
 		v.Record = store.Record{Entity: r.Entity, Version: e.Version}
 		if r.Type == store.ReadRows {
-			v.Rows = s.readRows(e.owner, r.Rows)
+			v.Rows = s.readRows(e.incarnation, r.Rows)
 		} else if e.Version != r.Known {
 			v.Record, state = e.Record, e.blob
 		}

@@ -121,6 +121,18 @@ func TestEntityOfFormat1IsConvertedByItsFirstWrite(t *testing.T) {
 	}
 }
 
+// bbolt may unmap or reuse the memory of an item once its view is closed.
+func TestConvertedStateSharesNoMemoryWithItsOldItem(t *testing.T) {
+	m, large := newMachine(t), bytes.Repeat([]byte("s"), 2*maxInline)
+	mustApply(t, m, &Request{Op: commitFormat1, Txns: []store.Txn{{Changes: []store.Change{{Entity: room(), Op: store.Put, State: large}}}}})
+	var old entity
+	_ = m.begin(start, func(s *session) { s.getEntity(room(), &old) })
+	write(t, m, store.Change{Op: store.Patch})
+	if clear(old.State); len(old.State) == 0 || !bytes.Equal(loadRoom(t, m).State, large) {
+		t.Error("the state differs")
+	}
+}
+
 func TestApplyStopsAtWhatItCannotRead(t *testing.T) {
 	for name, entry := range map[string][]byte{
 		"a newer format":       (&Request{Op: Upgrade, Format: Format + 1}).Encode(),

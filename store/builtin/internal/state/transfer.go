@@ -57,9 +57,9 @@ func Export(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
 
 // rowFilter follows a scan of tableRows, to tell the rows from the garbage.
 type rowFilter struct {
-	prefix    string // of the latest owner whose entity exists
+	prefix    string // of the latest incarnation whose entity exists
 	entity    store.EntityID
-	discarded []store.Range // the owner's ranges that the scan has not passed, ordered by From
+	discarded []store.Range // the incarnation's ranges that the scan has not passed, ordered by From
 }
 
 // accept reports whether the next item is a row of f.entity.
