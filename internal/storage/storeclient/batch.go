@@ -14,6 +14,8 @@ const (
 	minOverdue    = 5 * time.Millisecond
 	// initialLatency stands for the recent latency until batches have been timed.
 	initialLatency = 10 * time.Millisecond
+	// After a batch of minGather items or more, the next one waits for up to the recent latency, but at most maxGather.
+	minGather, maxGather = 16, 10 * time.Millisecond
 )
 
 // batchLimits configures a batcher.
@@ -21,9 +23,10 @@ type batchLimits struct {
 	items      int           // per batch
 	inFlight   int           // batches
 	maxOverdue time.Duration // after which a batch is overdue, whatever the recent latency
+	gather     bool          // see gatherLocked
 }
 
-// batcher groups the items that arrive while a batch is in flight. It adds no delay: an item that
+// batcher groups the items that arrive while a batch is in flight. An item that
 // finds it idle is sent alone. A second batch in flight would only make both smaller, so the next one
 // waits, unless the previous one is overdue.
 //
@@ -35,11 +38,13 @@ type batcher[T any] struct {
 	flush   func(items []T) bool
 	overdue metrics.Counter
 
-	mu      sync.Mutex
-	queue   []T
-	workers int           // each has one batch
-	blocked bool          // one of these batches is not overdue
-	latency time.Duration // a moving average
+	mu       sync.Mutex
+	queue    []T
+	workers  int           // each has one batch
+	blocked  bool          // one of these batches is not overdue, or its worker gathers the next
+	latency  time.Duration // a moving average
+	gathered chan struct{} // closed when queue has wanted items; nil unless a worker waits for that
+	wanted   int
 }
 
 func newBatcher[T any](limits batchLimits, spawn func(func()), flush func([]T) bool) *batcher[T] {
@@ -49,7 +54,10 @@ func newBatcher[T any](limits batchLimits, spawn func(func()), flush func([]T) b
 func (b *batcher[T]) add(item T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.queue = append(b.queue, item)
+	if b.queue = append(b.queue, item); b.gathered != nil && len(b.queue) >= b.wanted {
+		close(b.gathered)
+		b.gathered = nil
+	}
 	b.startLocked()
 }
 
@@ -90,14 +98,35 @@ func (b *batcher[T]) work() {
 		sent := b.flush(items)
 		clear(items) // the queue may share their array
 		b.mu.Lock()
-		if b.workers--; timer.Stop() {
-			b.blocked = false
-		}
 		if sent { // the cap keeps one stall from hiding the next
 			b.latency += (min(time.Since(began), allowed) - b.latency) / 8
 		}
+		if timer.Stop() {
+			b.gatherLocked(len(items))
+			b.blocked = false
+		}
+		b.workers--
 	}
 	b.mu.Unlock()
+}
+
+// gatherLocked lets the next batch grow under load, because a batch costs a store about as much as 30 of its items. It
+// waits for most callers of the finished items to return, and releases the lock meanwhile.
+func (b *batcher[T]) gatherLocked(finished int) {
+	b.wanted = min((len(b.queue)+finished)*3/4, b.limits.items/4)
+	if !b.limits.gather || finished < minGather || len(b.queue) >= b.wanted {
+		return
+	}
+	gathered, limit := make(chan struct{}), time.NewTimer(min(b.latency, maxGather))
+	defer limit.Stop()
+	b.gathered = gathered
+	b.mu.Unlock()
+	select {
+	case <-gathered:
+	case <-limit.C:
+	}
+	b.mu.Lock()
+	b.gathered = nil
 }
 
 func (b *batcher[T]) markOverdue() {

@@ -65,6 +65,7 @@ func New(ctx context.Context, s store.Store, log zerolog.Logger) *Client {
 	c.loads = newBatcher(ordinary, c.workers.Submit, c.flushLoads)
 	c.largeLoads = newBatcher(large, c.workers.Submit, c.flushLoads)
 	c.commits = newBatcher(ordinary, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.commits, jobs) })
+	c.commits.limits.gather = true
 	c.largeCommits = newBatcher(large, c.workers.Submit, func(jobs []Job) bool { return c.flushCommits(c.largeCommits, jobs) })
 	return c
 }
