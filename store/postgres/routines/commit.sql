@@ -18,6 +18,16 @@ BEGIN
       ELSE (SELECT true FROM meshnode.locks l WHERE l.slot = n.slot FOR UPDATE SKIP LOCKED) END IS NULL);
 END $$;
 
+-- Is lock_names without wait, but first waits about as long as another node's commit takes. The senders to one target
+-- contend all the time, and their retries would cost more.
+CREATE OR REPLACE FUNCTION meshnode.try_lock_names(names meshnode.name_lock[]) RETURNS integer[]
+LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
+BEGIN
+  RETURN meshnode.lock_names(names, true);
+EXCEPTION WHEN lock_not_available THEN
+  RETURN meshnode.lock_names(names, false);
+END $$;
+
 -- Locks a message, unless another session has.
 CREATE OR REPLACE FUNCTION meshnode.try_lock_message(message tid) RETURNS boolean LANGUAGE plpgsql STRICT AS $$
 BEGIN
@@ -72,7 +82,9 @@ BEGIN
 
   -- Lock, and check the preconditions.
   IF names IS NOT NULL THEN
-    FOREACH i IN ARRAY meshnode.lock_names(names, wait) LOOP verdicts[i] := 2; END LOOP;
+    FOREACH i IN ARRAY (CASE WHEN wait THEN meshnode.lock_names(names, true) ELSE meshnode.try_lock_names(names) END) LOOP
+      verdicts[i] := 2;
+    END LOOP;
   END IF;
   IF wait THEN
     PERFORM (SELECT true FROM meshnode.entities e WHERE e.kind = c.kind AND e.key = c.key ORDER BY epoch DESC LIMIT 1 FOR NO KEY UPDATE)
