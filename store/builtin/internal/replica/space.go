@@ -148,7 +148,7 @@ func (r *Replica) Compact(ctx context.Context) error {
 func (r *Replica) isCompactionDue() bool {
 	s, size := &r.space, r.machine.DB.Size()
 	used := size - s.reusable
-	return (s.deleted || size >= r.limits.log && used < size/2 && used+r.reserve()/2 < s.free) && !time.Now().Before(s.retryAt)
+	return (s.deleted || size >= 4*r.limits.log && used < size/2 && used+r.reserve()/2 < s.free) && !time.Now().Before(s.retryAt)
 }
 
 // maybeCompact starts, completes or aborts a compaction. The checkpoints in between do its work.
