@@ -64,7 +64,10 @@ func testLockDelaysOnlyItsTransaction(t *testing.T, db *pgtest.Server) {
 		table string
 		txn   func(store.Version) store.Txn
 	}{
-		{"entities", write}, {"rows", write}, {"messages", write}, {"locks", write},
+		{"entities", write},
+		{"rows", write},
+		{"messages", write},
+		{"locks", write},
 		{"messages", func(v store.Version) store.Txn { return change("a", v, store.Delete) }},
 	} {
 		exec("BEGIN; SELECT FROM meshnode." + c.table + " FOR UPDATE")

@@ -35,5 +35,6 @@ func (r indexRun) Version(context.Context) (uint64, error)                { retu
 func (indexRun) SendChunk([]byte) error                                   { return errIndexRun }
 func (indexRun) Emit([]byte) error                                        { return errIndexRun }
 func (indexRun) Query(context.Context, *appproto.Message) ([]byte, error) { return nil, errIndexRun }
-func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error)               { return nil, errIndexRun }
-func (indexRun) ResetRows()                                               {}
+
+func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error) { return nil, errIndexRun }
+func (indexRun) ResetRows()                                 {}
