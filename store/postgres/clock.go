@@ -99,6 +99,10 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*reading, e
 			return nil, err
 		}
 		r.id, r.received = uint64(id)|1<<63, time.Now() // an id is never 0
+		if first := s.clock.firstID.Load(); first != 0 && first != r.id { // confirming its time would admit the calls in flight
+			s.clock.latest.Store(&r)
+			return &r, nil
+		}
 		next := reconcile(s.clock.latest.Load(), r)
 		if !advanceTo.IsZero() {
 			now := max(next.now(), advanceTo.UnixMicro())

@@ -68,4 +68,7 @@ func testRestoredDumpIsAnotherStore(t *testing.T, db *pgtest.Server) {
 	db.Query("UPDATE meshnode.store SET id = id + 1, confirmed = confirmed - 10000000")
 	_, err := original.Load(t.Context(), []store.Read{{Type: store.ReadMessage, ID: "m"}})
 	wantError(t, err, store.ErrUnavailable)
+	if stale := db.Query("SELECT (meshnode.server_time() + correction - confirmed > 5000000)::text FROM meshnode.store"); stale != "true" {
+		t.Error("the node has confirmed the time of the other store")
+	}
 }
