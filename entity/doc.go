@@ -25,6 +25,6 @@
 // or a [List], and find entities by an [Index].
 //
 // Each call is a transaction: its changes to the state, its timers, its messages and its events take
-// effect together, or not at all. A kind is durable unless it has the option [InMemory]: what was
+// effect together, or not at all. [Participants] extends that to other entities. A kind is durable unless it has the option [InMemory]: what was
 // acknowledged is never lost or applied twice. See docs/concepts/entities.md.
 package entity

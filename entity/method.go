@@ -2,14 +2,17 @@ package entity
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // Method is a typed method of a Kind: it may change its entity. It is immutable.
@@ -32,6 +35,7 @@ func declare[Req, Reply, S any](k Kind[S], name string, opts []rpc.MethodOption)
 	ofKind := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = k.kind.cfg.Durable }
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.Name()+"."+name, append([]rpc.MethodOption{ofKind}, opts...)...)}
 	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).Inline, "%s cannot be inline, because its calls may wait", name)
+	k.kind.checkParticipants(m.rpc.Spec(), reflect.TypeFor[Req]())
 	return m
 }
 
@@ -50,6 +54,9 @@ func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
 // Handlers should pass their ctx to the calls that they make. A call that cycles back to an entity
 // blocked on it then fails with FailedPrecondition instead of timing out.
 func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
+	if r, ok := ctx.Value(callid.ParentKey{}).(*runtime.Run); ok && r.HasParticipant(store.EntityID{Kind: m.kind.cfg.Name, Key: key}) {
+		return m.callParticipant(ctx, r, key, req, opts)
+	}
 	if len(opts) == 0 {
 		return m.rpc.Call(ctx, c, req, rpc.Key(key))
 	}
@@ -90,7 +97,7 @@ func (m Method[S, Req, Reply]) Handle(h *Host, fn func(ctx *Context, state *S, r
 func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, error)) *runtime.Method {
 	m.kind.require(fn != nil, "the handler of %s is nil", m.Name())
 	codec := m.kind.codec
-	return &runtime.Method{Spec: m.rpc.Spec(), NewReply: func() any { return new(Reply) }, Handle: func(r *runtime.Run, req any) (any, error) {
+	handle := func(r *runtime.Run, req any) (any, error) {
 		before := r.State()
 		state, invalid := codec.Decode(&before)
 		if invalid != nil {
@@ -107,7 +114,9 @@ func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, erro
 			return reply, err
 		}
 		return reply, m.kind.save(r, state, before)
-	}}
+	}
+	spec := m.rpc.Spec()
+	return &runtime.Method{Spec: spec, NewReply: func() any { return new(Reply) }, Handle: handle, Participants: rpcstate.OfSpec(spec).Participants, KeysOf: keysOf}
 }
 
 // save adds the state that a handler has left to the effects, if it differs from before.

@@ -19,6 +19,8 @@ type Descriptor struct {
 	Durable bool
 	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
 	CachedRead bool
+	// Participants is set by entity.Participants.
+	Participants []Participant
 
 	Policy   Policy // zero fields are not set
 	Priority uint8  // an rpc.Priority
@@ -29,6 +31,12 @@ type Descriptor struct {
 	Backoff  time.Duration
 
 	Request, Reply Codec
+}
+
+// Participant declares that a field of a method's request holds one or more keys of a kind.
+type Participant struct {
+	Field string `json:"field"`
+	Kind  string `json:"kind"`
 }
 
 // Policy converts to and from rpc.CallPolicy, which documents the fields.

@@ -140,8 +140,10 @@ type InfoState struct {
 type TransactionStats struct {
 	LoadWait     time.Duration // for reads from the store, including their retries
 	CommitWait   time.Duration // for commits, including the backoff after a failed one
+	LoanWait     time.Duration // for the participants, including their loads
 	Runs         int32         // of the handler
-	Deduplicated bool          // the store showed that the call had been applied
+	Participants uint8
+	Deduplicated bool // the store showed that the call had been applied
 }
 
 // Key returns the call's key. It copies a borrowed key.

@@ -117,7 +117,7 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	declared := k.find(spec.Name())
 	// Admission control would mistake slow methods for overload.
 	rpcstate.OfSpec(spec).Unlimited = declared.Timeout > node.DefaultCallTimeout
-	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle}
+	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
 	if err := appproto.CheckMethod(k.name, spec.Name()[len(k.name)+1:]); err != nil {
 		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
 	}
@@ -129,11 +129,14 @@ func (k *kind) find(method string) entityrpc.Method {
 	return m
 }
 
-func (k *kind) handle(r *runtime.Run, request any) (reply any, err error) {
+func (k *kind) handle(r *runtime.Run, request any) (any, error) { return k.handleIn(nil, r, request) }
+
+// handleIn runs a handler in the given process, or if that is nil, in the one of its key.
+func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (reply any, err error) {
 	info := r.Info()
 	req := &appproto.Request{
 		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
-		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host},
+		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host}, Process: process,
 	}
 	if !utf8.ValidString(req.Key) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)

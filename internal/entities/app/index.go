@@ -36,5 +36,9 @@ func (indexRun) SendChunk([]byte) error                                   { retu
 func (indexRun) Emit([]byte) error                                        { return errIndexRun }
 func (indexRun) Query(context.Context, *appproto.Message) ([]byte, error) { return nil, errIndexRun }
 
+func (indexRun) Call(context.Context, *appproto.Message, appproto.Process) ([]byte, error) {
+	return nil, errIndexRun
+}
+
 func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error) { return nil, errIndexRun }
-func (indexRun) ResetRows()                                 {}
+func (indexRun) Restart()                                   {}

@@ -44,12 +44,12 @@ type cacheTag struct {
 func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	call := &call{conn: c, run: req.Run, fail: fail, wake: make(chan struct{}, 1)}
-	if !c.begin(call) {
+	if !c.begin(call, req.Process != nil) {
 		fail(nil)
 		return nil, appproto.ErrRetry
 	}
 	defer c.end(call)
-	req.Run.ResetRows()
+	req.Run.Restart()
 	previous, _ := req.Cache.(cacheTag)
 	if previous.conn != c.ctx.Done() {
 		previous.call = 0
@@ -75,11 +75,11 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 	}
 }
 
-// begin gives a call its id, unless the connection takes no more calls.
-func (c *conn) begin(call *call) bool {
+// begin gives a call its id, unless the connection takes no more calls. A participant's belongs to one that it has taken.
+func (c *conn) begin(call *call, participant bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.retired.Load() {
+	if c.retired.Load() && !participant {
 		return false
 	}
 	c.pingLocked(busyPing)
@@ -146,8 +146,10 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		err = line.Problem
 	case line.Query != nil:
 		query, seq := line.Query, line.Seq
-		c.queries.Go(func() { c.answer(ctx, seq, sizeOf(text), c.query(ctx, query)) })
+		c.queries.Go(func() { c.answer(ctx, seq, sizeOf(text), replyMember(c.run.Query(ctx, query))) })
 		return nil, nil
+	case line.Call != nil:
+		reply = replyMember(c.run.Call(ctx, line.Call, c.invokeParticipant))
 	case line.Rows != nil:
 		reply, err = c.rows(line.Rows)
 	case line.Chunk != nil:
@@ -186,9 +188,18 @@ func (c *call) tryAnswer(line callLine, size int) bool {
 	return true
 }
 
-// query calls another entity, and returns the member of the answer.
-func (c *call) query(ctx context.Context, query *appproto.Message) string {
-	reply, err := c.run.Query(ctx, query)
+// invokeParticipant implements appproto.Process. If the process is lost, the whole transaction starts over.
+func (c *call) invokeParticipant(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
+	resp, err := c.conn.invoke(ctx, req)
+	if err == appproto.ErrRetry || err == appproto.ErrBroken {
+		c.fail(err)
+		err = context.Canceled
+	}
+	return resp, err
+}
+
+// replyMember returns the member of the answer to a call of another entity.
+func replyMember(reply []byte, err error) string {
 	if err == nil && len(reply) == 0 {
 		return ""
 	} else if err == nil {

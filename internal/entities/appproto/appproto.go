@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/rpc"
@@ -103,6 +104,11 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 		for m := range o.objects("methods") {
 			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
 			method.Query, method.RequestSchema, method.ReplySchema = m.flag("query"), m.schema("request_schema"), m.schema("reply_schema")
+			for x := range m.objects("participants") {
+				if method.Participants = append(method.Participants, rpcstate.Participant{Field: x.text("field", true), Kind: x.text("kind", true)}); k.Memory {
+					m.fail("participants", "only a durable kind has participants")
+				}
+			}
 			if err := CheckMethod(k.Name, method.Name); err != nil {
 				m.fail("name", "%v", err)
 			} else if slices.ContainsFunc(k.Methods, func(other entityrpc.Method) bool { return other.Name == method.Name }) {

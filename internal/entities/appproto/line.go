@@ -13,7 +13,7 @@ type Line struct {
 	Done        *Response
 	Problem     *Problem
 	Chunk, Emit []byte // MessagePack
-	Query       *Message
+	Query, Call *Message
 	Rows        *RowsRequest
 	Committed   bool
 
@@ -69,13 +69,17 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	seq, cache := o.take("seq"), o.flag("cache")
 	switch {
 	case len(o.members) != 1:
-		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "rows" and "committed"`)
+		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "call", "rows" and "committed"`)
 	case o.has("emit"):
 		line.Emit = o.value("emit")
 	case o.has("query"):
 		query := p.object("query", o.take("query"))
 		line.Query = new(parseMessage(query))
 		query.finish()
+	case o.has("call"):
+		call := p.object("call", o.take("call"))
+		line.Call = new(parseMessage(call))
+		call.finish()
 	case o.has("rows"):
 		line.Rows = parseRows(p.object("rows", o.take("rows")))
 	case o.has("committed"):

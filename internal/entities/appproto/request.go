@@ -24,7 +24,12 @@ type Request struct {
 	Request  json.RawMessage // nil: absent
 	Cache    any             // the Response.Cache of the run's direct predecessor
 	Run      Run
+	Process  Process // nil unless the entity is a participant
 }
+
+// Process runs a participant's handler in the process of its transaction, so both use the same code, even while that
+// process is being replaced. Its errors are those of App.Invoke without ErrRetry, but the handler's is a *Problem.
+type Process func(context.Context, *Request) (*Response, error)
 
 // Run is what a handler can ask of its node. Values are MessagePack, or empty if absent. The first four methods
 // wait until the run's state is committed. Only Query may be called concurrently.
@@ -33,10 +38,12 @@ type Run interface {
 	SendChunk(chunk []byte) error
 	Emit(event []byte) error
 	Query(ctx context.Context, query *Message) (reply []byte, err error)
+	// Call calls a participant.
+	Call(ctx context.Context, call *Message, in Process) (reply []byte, err error)
 	// Rows returns the JSON text of the reply, or nil. After Unavailable, the run cannot succeed.
 	Rows(*RowsRequest) (reply []byte, err error)
-	// ResetRows discards the writes of Rows, before the handler starts over in another process.
-	ResetRows()
+	// Restart discards the effects of Call and Rows, before the handler starts over in another process.
+	Restart()
 }
 
 // Body returns the body of the HTTP request. It contains State unchanged, and null for an absent request.

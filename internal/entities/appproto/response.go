@@ -44,7 +44,7 @@ type Timer struct {
 	Cron, Zone string
 }
 
-// Message is an element of the member "send", or a query.
+// Message is an element of the member "send", a query, or a call to a participant.
 type Message struct {
 	Method, Key string
 	Request     []byte

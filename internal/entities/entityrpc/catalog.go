@@ -39,6 +39,8 @@ type Method struct {
 	Name    string        `json:"name"`                 // without the kind, such as "Add"
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
 	Query   bool          `json:"query,omitempty"`
+	// Participants make it a transaction over several entities.
+	Participants []rpcstate.Participant `json:"participants,omitempty"`
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
 	Attempts int           `json:"attempts,omitempty"`
 	Backoff  time.Duration `json:"backoff_ns,omitempty"`

@@ -88,31 +88,31 @@ func (f *feed) resumeAt(i int) entityrpc.Position {
 	return p
 }
 
-// Batch holds the events of one call, with consecutive positions after from.
+// Batch holds the events of one call, with consecutive positions after From.
 type Batch struct {
-	from   entityrpc.Position
-	epoch  uint64
-	events [][]byte
+	From   entityrpc.Position
+	Epoch  uint64
+	Events [][]byte
 	size   int
 }
 
 // NewBatch returns an empty batch. If from is zero, its events start an epoch that is derived from now.
 func NewBatch(from entityrpc.Position, now time.Time) *Batch {
-	return &Batch{from: from, epoch: cmp.Or(from.Epoch, uint64(now.UnixMicro()))}
+	return &Batch{From: from, Epoch: cmp.Or(from.Epoch, uint64(now.UnixMicro()))}
 }
 
 // Add appends an encoded event.
-func (b *Batch) Add(data []byte) { b.events, b.size = append(b.events, data), b.size+len(data) }
+func (b *Batch) Add(data []byte) { b.Events, b.size = append(b.Events, data), b.size+len(data) }
 
 // Len returns the number of events, and their size in bytes.
-func (b *Batch) Len() (count, size int) { return len(b.events), b.size }
+func (b *Batch) Len() (count, size int) { return len(b.Events), b.size }
 
 func (b *Batch) after(count int) entityrpc.Position {
-	return entityrpc.Position{Epoch: b.epoch, Seq: b.from.Seq + uint64(count)}
+	return entityrpc.Position{Epoch: b.Epoch, Seq: b.From.Seq + uint64(count)}
 }
 
 // End returns the position of the batch's last event.
-func (b *Batch) End() entityrpc.Position { return b.after(len(b.events)) }
+func (b *Batch) End() entityrpc.Position { return b.after(len(b.Events)) }
 
 // Merged returns the position of an entity whose two copies have diverged. It starts another epoch,
 // so that every subscriber gets a gap, and continues the sequence numbers of the newer copy.
@@ -129,11 +129,11 @@ func (h *Hub) Publish(key string, b *Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feedLocked(key)
-	h.advanceLocked(f, b.from)
-	for i, data := range b.events {
+	h.advanceLocked(f, b.From)
+	for i, data := range b.Events {
 		h.appendLocked(f, b.after(i+1), data)
 	}
-	keep, limit := f.share(len(b.events))
+	keep, limit := f.share(len(b.Events))
 	h.trimLocked(key, f, func() bool { return len(f.entries) > keep && h.size > limit })
 }
 

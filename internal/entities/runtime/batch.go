@@ -81,7 +81,7 @@ func (c *call) awaitPredecessor() error {
 	if c.batch.predecessor == nil {
 		return c.errPostponed()
 	}
-	if c.Receipt.Index%window != 0 {
+	if c.Receipt.Index%window != 0 && !c.hasParticipants() { // a transaction is in no pipeline, so it would miss a rollback
 		return nil
 	}
 	select {
@@ -117,6 +117,17 @@ func (c *call) notifySuccessor(commit *backend.Pending) {
 	select {
 	case c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, c.Receipt.Index + 1}) <- commit:
 	default: // a duplicate of this call has opened the link
+	}
+}
+
+// notifyIfCommitted is notifySuccessor for a transaction, whose loan may end before its commit does.
+func (c *call) notifyIfCommitted(commit *backend.Pending) {
+	select {
+	case <-commit.Done:
+		if commit.Err == nil {
+			c.notifySuccessor(commit)
+		}
+	default:
 	}
 }
 

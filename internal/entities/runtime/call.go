@@ -27,7 +27,7 @@ type call struct {
 	method       *Method
 	machine      machine
 	req          any            // nil once a run has consumed it
-	entity       backend.Entity // nil before the first turn, and in a query
+	entity       backend.Entity // nil before the first turn, in a query, and with participants
 	run          *Run           // the latest one
 	finishStream func()         // see chunks.Running.Begin; may be nil
 	chainID      atomic.Uint64  // identifies the call in call chains; 0 until it is needed
@@ -110,13 +110,19 @@ func (c *call) query() (reply any, err error) {
 	c.kind.stats.queries.Add(1)
 	r := c.run
 	c.machine = machine{}
-	failure := c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) {
+	use := func(s backend.Snapshot, t *transaction) {
 		if r.call != nil { // a commit has overtaken the previous run
 			r = new(Run)
 		}
-		r.call, r.input = c, s
+		r.call, r.input, r.txn = c, s, t
 		err = r.invoke()
-	})
+	}
+	var failure error
+	if c.hasParticipants() {
+		failure = c.readWithParticipants(use)
+	} else {
+		failure = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) { use(s, nil) })
+	}
 	switch {
 	case failure != nil:
 		return nil, c.failure(failure)
@@ -182,7 +188,11 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 			err = cmp.Or(c.run.effects.Err, rpc.Errorf(rpc.Unavailable, "the call cannot run again, because it has sent chunks or its id has expired"))
 		}
 		if err == backend.ErrStale {
-			c.entity.Mailbox().Requeue(&c.Ticket)
+			if c.hasParticipants() {
+				c.run.txn.Close()
+			} else {
+				c.entity.Mailbox().Requeue(&c.Ticket)
+			}
 			next, err = c.machine.rolledBack(), nil
 		}
 	}
@@ -199,20 +209,10 @@ func (c *call) lookUp() (*backend.Outcome, error) {
 }
 
 // takeTurn waits in the mailbox, and runs the handler on the latest state.
-func (c *call) takeTurn() (_ step, err error) {
-	if c.entity == nil {
-		err = c.enter()
-	} else {
-		c.run, err = new(Run), c.awaitTurn(nil)
-	}
-	if err != nil {
-		return 0, err
-	}
+func (c *call) takeTurn() (step, error) {
+	err := c.begin()
 	state, r := rpcstate.OfInfo(c.Info), c.run
-	if state.Queued != nil {
-		state.Queued.Running()
-	}
-	if r.input, err = c.entity.Begin(&c.Call); err == backend.ErrTimerGone {
+	if err == backend.ErrTimerGone {
 		return reply, nil
 	} else if err != nil {
 		return 0, err
@@ -229,6 +229,30 @@ func (c *call) takeTurn() (_ step, err error) {
 		return 0, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}
 	return c.machine.ran(result), nil
+}
+
+// begin waits for the turn, and sets the input of a new run.
+func (c *call) begin() (err error) {
+	switch {
+	case c.hasParticipants():
+		err = c.borrow()
+	case c.entity == nil:
+		err = c.enter()
+	default:
+		c.run, err = new(Run), c.awaitTurn(nil)
+	}
+	if err != nil {
+		return err
+	}
+	if queued := c.queued(); queued != nil {
+		queued.Running()
+	}
+	if r := c.run; r.txn != nil {
+		r.input, err = r.txn.Snapshot(c.entityID(), &c.Call)
+	} else {
+		r.input, err = c.entity.Begin(&c.Call)
+	}
+	return err
 }
 
 // enter opens the entity, and waits for the call's first turn.
@@ -269,8 +293,17 @@ func (c *call) awaitTurn(holder *mailbox.Ticket) error {
 	return err
 }
 
+// queued returns where the call reports its progress, or nil. A one-way transaction reports none: it has no place
+// in a mailbox, so its sender's next call must wait for its end.
+func (c *call) queued() rpcstate.Queued {
+	if c.machine.oneWay && c.hasParticipants() {
+		return nil
+	}
+	return rpcstate.OfInfo(c.Info).Queued
+}
+
 func (c *call) reportWaiting() {
-	if queued := rpcstate.OfInfo(c.Info).Queued; queued != nil {
+	if queued := c.queued(); queued != nil {
 		queued.Waiting()
 	}
 }
@@ -278,7 +311,7 @@ func (c *call) reportWaiting() {
 // commit passes the effects to the backend, which releases the turn, and waits for the outcome.
 func (c *call) commit() (step, error) {
 	c.run.effects.Record = c.machine.record
-	pending, err := c.entity.Commit(&c.Call, &c.run.effects)
+	pending, err := c.run.commit()
 	if invalid, ok := err.(backend.InvalidEffects); ok && c.run.effects.Err == nil {
 		c.kind.stats.rejected.Add(1)
 		return c.machine.revised(c.run.fail(invalid.Err)), nil
@@ -287,7 +320,9 @@ func (c *call) commit() (step, error) {
 	} else if pending == nil {
 		return c.machine.committed(), nil
 	}
-	if c.run.effects.Err == nil {
+	if succeeded := c.run.effects.Err == nil; succeeded && c.hasParticipants() {
+		defer c.notifyIfCommitted(pending)
+	} else if succeeded {
 		c.notifySuccessor(pending)
 	}
 	c.reportWaiting()
@@ -333,6 +368,8 @@ func (c *call) leave(err *error) {
 	k := c.kind
 	if c.entity != nil {
 		c.entity.Close(&c.Call)
+	} else if c.run.txn != nil {
+		c.run.txn.Close()
 	}
 	c.leaveBatch()
 	if c.finishStream != nil {

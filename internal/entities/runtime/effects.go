@@ -160,10 +160,13 @@ func (r *Run) Publish(event []byte) error {
 	})
 }
 
-// Emit sends a transient event, once the earlier calls are committed.
+// Emit sends a transient event, once the earlier calls are committed. That of a participant waits for its own call too.
 func (r *Run) Emit(event []byte) error {
 	if len(event) > maxEventSize {
 		return errTooLarge("an event", len(event), maxEventSize)
+	}
+	if r.isParticipant() {
+		return r.emitLater(event)
 	}
 	if err := r.AwaitCommits(r); err != nil {
 		return err
@@ -171,6 +174,21 @@ func (r *Run) Emit(event []byte) error {
 	return r.update(func(*backend.Effects) error {
 		r.call.kind.stats.emitted.Add(1)
 		r.call.kind.feeds.Emit(r.Key(), event)
+		return nil
+	})
+}
+
+func (r *Run) emitLater(event []byte) error {
+	return r.update(func(*backend.Effects) error {
+		size := len(event)
+		for _, earlier := range r.txn.emitted {
+			size += len(earlier)
+		}
+		if len(r.txn.emitted) == maxEvents || size > maxEventsSize {
+			return rpc.Errorf(rpc.ResourceExhausted, "too many events; a participant's call may emit %d, with %d bytes together", maxEvents, maxEventsSize).After(rpc.NeverRetry)
+		}
+		r.call.kind.stats.emitted.Add(1)
+		r.txn.emitted = append(r.txn.emitted, event)
 		return nil
 	})
 }

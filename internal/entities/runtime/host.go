@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/loan"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/backup"
@@ -40,7 +42,10 @@ type Host struct {
 	node      *node.Node
 	store     *storeclient.Client // nil without a store
 	streams   *chunks.Running     // nil without a store
+	loans     *loan.Service       // nil without a store
 	retention time.Duration
+	byName    sync.Map // of the kinds
+	methods   sync.Map // full name → *Method, from Kind.Handle
 
 	mu    sync.Mutex
 	kinds []*Kind
@@ -57,8 +62,23 @@ func NewHost(n *node.Node, cfg HostConfig) *Host {
 		monitor.Start(n, h.store, cfg.Store, cfg.IDFile, delivery.Retime)
 		delivery.Start(n, h.store, h.retention)
 		backup.Serve(n, cfg.Store)
+		h.loans = loan.Serve(n, h.store, h.durableBackend)
 	}
 	return h
+}
+
+// kindOf returns nil if the host does not serve the kind.
+func (h *Host) kindOf(name string) *Kind {
+	found, _ := h.byName.Load(name)
+	k, _ := found.(*Kind)
+	return k
+}
+
+func (h *Host) durableBackend(kind string) (b *durable.Backend) {
+	if k := h.kindOf(kind); k != nil {
+		b, _ = k.backend.(*durable.Backend)
+	}
+	return b
 }
 
 // stats counts the calls of one kind.
@@ -93,7 +113,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", func(k *Kind) uint64 { return k.stats.queries.Load() }},
-		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows. Their next runs delay commits, so a high rate slows a hot key.", func(k *Kind) uint64 { return k.stats.Overtaken.Load() }},
+		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows or participants. Their next runs may delay commits, so a high rate slows a hot key.", func(k *Kind) uint64 { return k.stats.Overtaken.Load() }},
 		{"meshnode_entities_rows_written_total", "Rows that successful handlers have set, pushed or deleted. Its rate tells how fast collections can grow.", func(k *Kind) uint64 { return k.stats.rowsWritten.Load() }},
 		{"meshnode_entities_row_loads_total", "Pages of rows that were not cached, and so were read from the store. Many per call mean that a handler should read one range instead.", func(k *Kind) uint64 { return k.stats.RowLoads.Load() }},
 		{"meshnode_entities_row_errors_total", "Operations on collections that exceeded a limit, had an invalid key, or met a row that cannot be decoded. An increase indicates a bug in a handler, or unchecked input.", func(k *Kind) uint64 { return k.stats.rowErrors.Load() }},

@@ -66,6 +66,10 @@ type Method struct {
 	// Handle takes a pointer to the request, and returns one to the reply. If it fails or panics, the
 	// run has no effects.
 	Handle func(r *Run, req any) (reply any, err error)
+	// Participants is empty unless the kind is durable. KeysOf returns the keys in one of their fields, or false
+	// if that is missing or has another type.
+	Participants []rpcstate.Participant
+	KeysOf       func(req any, field string) (keys []string, ok bool)
 }
 
 // Kind serves the entities of one kind on one node. It is safe for concurrent use.
@@ -92,7 +96,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	n, ext := h.node, extension.Of(h.node)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if slices.ContainsFunc(h.kinds, func(k *Kind) bool { return k.cfg.Name == cfg.Name }) {
+	if h.kindOf(cfg.Name) != nil {
 		return nil, fmt.Errorf("two kinds are called %q", cfg.Name)
 	}
 	if err := ext.Storage.DeclareStorage(cfg.Name, cfg.Durable); err != nil {
@@ -116,6 +120,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 		}
 	}
 	h.kinds = append(h.kinds, k)
+	h.byName.Store(cfg.Name, k)
 	go k.sweep()
 	return k, k.serveBuiltins()
 }
@@ -136,10 +141,12 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 func (k *Kind) Handle(m *Method) error {
 	d, spec := *k.declared.Load(), rpcstate.OfSpec(m.Spec)
 	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
-		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Timeout: spec.Policy.Timeout, Attempts: spec.Attempts, Backoff: spec.Backoff,
+		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Participants: m.Participants,
+		Timeout: spec.Policy.Timeout, Attempts: spec.Attempts, Backoff: spec.Backoff,
 	})
 	slices.SortFunc(d.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
 	k.Declare(d)
+	k.host.methods.Store(m.Spec.Name(), m)
 	return k.node.Register(k.handler(m))
 }
 

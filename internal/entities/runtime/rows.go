@@ -63,8 +63,13 @@ func (r *Run) WroteRows() bool {
 	return r.wroteRows
 }
 
-// ResetRows discards the run's writes of rows, before its handler starts over. Nothing may use them meanwhile.
-func (r *Run) ResetRows() {
+// Restart discards the run's writes of rows and its calls to participants, before its handler starts over. Nothing
+// may use them meanwhile.
+func (r *Run) Restart() {
+	if r.calledParticipants() {
+		r.txn.Discard()
+		clear(r.txn.calls)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.collections, r.wroteRows = nil, false

@@ -26,6 +26,7 @@ type Run struct {
 	call        *call
 	input       backend.Snapshot
 	chunks      *chunks.Writer // nil unless the caller wants chunks
+	txn         *transaction   // nil without participants
 	reply       any
 	replyBuffer [16]byte // saves an allocation
 
@@ -62,6 +63,9 @@ func (r *Run) State() backend.State { return r.input.State }
 // CallID is the same in each run of a call, and in each delivery of a message.
 func (r *Run) CallID() string {
 	c := r.call
+	if r.isParticipant() {
+		return r.participantCallID()
+	}
 	if receipt, _ := queuerpc.ReceiptOf(c.Info.Metadata); receipt != nil {
 		return receipt.CallID()
 	}
@@ -77,10 +81,12 @@ func (r *Run) CallID() string {
 // Version waits until the run's state is committed, and returns its version.
 func (r *Run) Version(ctx context.Context) (uint64, error) {
 	c := r.call
-	if c.method.Query {
-		return uint64(r.input.Version), nil
+	version, err := r.input.Version, error(nil)
+	if r.txn != nil {
+		version, err = r.txn.AwaitCommits(c.entityID())
+	} else if !c.method.Query {
+		version, err = c.entity.AwaitCommits(ctx, &c.Call)
 	}
-	version, err := c.entity.AwaitCommits(ctx, &c.Call)
 	if err != nil {
 		return 0, rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
 	}
@@ -103,7 +109,7 @@ func (r *Run) execute() result {
 	if err := r.handle(); err != nil {
 		return r.fail(err)
 	}
-	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 {
+	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 && !r.calledParticipants() {
 		return unchanged
 	}
 	return changed
@@ -136,17 +142,35 @@ func (r *Run) handle() (err error) {
 	return r.complete()
 }
 
-func (r *Run) invoke() (err error) {
-	c, req := r.call, r.call.req
-	if c.req = nil; req == nil { // an earlier run may have modified it
-		if req, err = rpcstate.OfSpec(c.method.Spec).Request.Decode(c.Request); err != nil {
-			return rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
+// commit is backend.Entity.Commit for the run's effects.
+func (r *Run) commit() (*backend.Pending, error) {
+	if r.txn != nil {
+		return r.txn.Commit(&r.effects)
+	}
+	return r.call.entity.Commit(&r.call.Call, &r.effects)
+}
+
+// request returns the request for the next run.
+func (c *call) request() (_ any, err error) {
+	if c.req == nil {
+		if c.req, err = rpcstate.OfSpec(c.method.Spec).Request.Decode(c.Request); err != nil {
+			return nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
 		}
 	}
+	return c.req, nil
+}
+
+func (r *Run) invoke() (err error) {
+	req, err := r.call.request()
+	if err != nil {
+		return err
+	}
+	r.call.req = nil // the handler may modify it
 	defer func() {
 		r.mu.Lock()
 		r.returned = true
 		r.mu.Unlock()
+		r.awaitParticipants()
 		if failed := r.awaitReads(); failed != nil {
 			err = failed
 		}

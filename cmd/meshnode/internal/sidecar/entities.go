@@ -179,17 +179,21 @@ func (a *App) connectionsOf(worker int) appconn.Conns {
 }
 
 func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *appproto.Response, err error) {
-	if e.rejected.Load() {
-		return nil, appproto.ErrRetry
+	switch {
+	case req.Process != nil: // a crash counts against its transaction
+		resp, err = req.Process(ctx, req)
+	case e.rejected.Load():
+		err = appproto.ErrRetry
+	default:
+		err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, req.CallID, func() (err error) {
+			if e.overConnection() {
+				resp, err = e.pool.Invoke(ctx, req)
+			} else {
+				resp, err = e.post(ctx, req)
+			}
+			return err
+		})
 	}
-	err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, req.CallID, func() (err error) {
-		if e.overConnection() {
-			resp, err = e.pool.Invoke(ctx, req)
-		} else {
-			resp, err = e.post(ctx, req)
-		}
-		return err
-	})
 	if p, ok := err.(*appproto.Problem); ok {
 		err = statusError(&http.Response{StatusCode: p.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, p.Body)
 	}

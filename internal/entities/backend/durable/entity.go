@@ -4,13 +4,13 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
-	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -39,6 +39,7 @@ type entity struct {
 	fresh    bool          // the head was loaded for the running call, so its reads need no version check
 	// hold delays the next commit, after which nextHold replaces it. Both may be nil.
 	hold, nextHold *hold
+	lent           chan struct{} // closed when the entity's loan ends; nil without one
 	// committed is the latest record, for cached reads. Unlike the pipeline, it survives a rollback.
 	// checked is when it was last set or a refresh was tried; zero if never.
 	committed store.Record
@@ -58,6 +59,13 @@ func (e *entity) uncommitted() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.pipeline.Len()
+}
+
+// settled reports whether this node has seen the outcome of all commits that it has allowed.
+func (e *entity) settled() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.pipeline.Len() == 0 && e.lent == nil
 }
 
 func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
@@ -123,7 +131,7 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 	case canceled != nil:
 		return nil, canceled
 	case invalid != nil:
-		return nil, backend.InvalidEffects{Err: e.rejection(invalid)}
+		return nil, backend.InvalidEffects{Err: rejection(e.backend.idOf(e.key), invalid)}
 	case effects.Op != store.Check:
 		e.native = effects.State.Native
 	}
@@ -210,7 +218,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 	case errors.Is(outcome.Err, store.ErrConflict):
 		e.rollBackLocked(backend.ErrRolledBack)
 	default:
-		e.rollBackLocked(e.rejection(outcome.Err))
+		e.rollBackLocked(rejection(e.backend.idOf(e.key), outcome.Err))
 	}
 	e.hold, e.nextHold = e.nextHold, nil
 	if e.pipeline.Len() > 0 {
@@ -222,9 +230,7 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
-	if sent := e.pipeline.Sent(); len(sent.Meta) > positionSize { // it has collections
-		e.backend.rows.Advance(e.key, sent.Version, version, rows.Writes{Rows: sent.Rows, Discard: sent.Discard})
-	}
+	e.backend.advanceRows(e.pipeline.Sent(), version)
 	for _, run := range e.pipeline.Confirm(version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
@@ -254,8 +260,12 @@ func (e *entity) rollBackLocked(cause error) {
 }
 
 // rejection returns the caller's error for a transaction that the store does not accept.
-func (e *entity) rejection(cause error) *rpc.Error {
-	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", e.backend.cfg.Kind, e.key, cause)
+func rejection(id store.EntityID, cause error) *rpc.Error {
+	return rejected(fmt.Sprintf("%s %.128q was not changed", id.Kind, id.Key), cause)
+}
+
+func rejected(what string, cause error) *rpc.Error {
+	err := rpc.Errorf(rpc.InvalidArgument, "%s: %v", what, cause)
 	switch {
 	case errors.Is(cause, store.ErrFull):
 		err.Code = rpc.Unavailable

@@ -38,6 +38,13 @@ func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 	}
 }
 
+// advanceRows applies a committed change to the cache.
+func (b *Backend) advanceRows(c *store.Change, version store.Version) {
+	if len(c.Meta) > positionSize { // it has collections
+		b.rows.Advance(c.Entity.Key, c.Version, version, rows.Writes{Rows: c.Rows, Discard: c.Discard})
+	}
+}
+
 // mayBeCommitting reports whether a version may be that of a commit in flight. e may be nil.
 func (e *entity) mayBeCommitting(version store.Version) bool {
 	if e == nil {
@@ -76,6 +83,9 @@ func (e *entity) headRows(c *backend.Call) rows.Source {
 
 // A query that a commit has overtaken runs up to heldRuns more times. Each run delays a commit by at most maxHold.
 const heldRuns, maxHold = 3, 250 * time.Millisecond
+
+// maxHoldWait limits the wait for a hold to begin. A loan lasts as long as its handler, which may be waiting for this query.
+const maxHoldWait = time.Second
 
 func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
 	err := b.readOnce(c, cached, use)
@@ -116,7 +126,7 @@ type hold struct{ queries int }
 
 func (h *hold) active() bool { return h != nil && h.queries > 0 }
 
-// readHeld is readOnce between two commits of this node.
+// readHeld is readOnce between two commits or loans of this node.
 func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
 	e := b.pin(c.Key)
 	if e == nil { // the entity is not in memory, so it has no commits here
@@ -134,6 +144,7 @@ func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
 	if begins != nil {
 		select {
 		case <-begins:
+		case <-time.After(maxHoldWait):
 		case <-c.Done():
 			return backend.ErrStoreTimeout
 		}
@@ -148,6 +159,8 @@ func (e *entity) joinHold() (h *hold, begins <-chan struct{}) {
 	joined := &e.hold
 	if e.pipeline.Len() > 0 {
 		joined, begins = &e.nextHold, e.pipeline.First().Done
+	} else if e.lent != nil {
+		joined, begins = &e.nextHold, e.lent
 	}
 	if *joined == nil {
 		*joined = new(hold)

@@ -1,0 +1,81 @@
+package entity
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Participants makes a method a transaction over several entities, or lets a query read them as one snapshot. field
+// is the Go name of a field of the request, a string or a slice of strings, that holds keys of the kind k. Repeat the
+// option for more fields. All kinds must be durable, and served by the same Host.
+//
+// When the handler calls a participant with its context, that call runs on the same node, takes no options, and
+// commits together with the handler's own effects or not at all. If it fails, it has no effect, and the handler may
+// go on. Transactions are strictly serializable, never deadlock, and do not nest.
+//
+// A call fails with InvalidArgument if a key is empty or longer than 1,024 bytes, if there are more than 100
+// participants, or if a method names its own entity. A repeated key is one participant. All effects together have at most
+// 16 MiB. NewMethod and NewQuery panic if the field or a kind does not qualify.
+func Participants[S any](k Kind[S], field string) rpc.MethodOption {
+	return func(s *rpc.Spec) {
+		spec := rpcstate.OfSpec(s)
+		k.kind.require(k.kind.cfg.Durable && spec.Durable, "%s and its participants must belong to durable kinds", s.Name())
+		spec.Participants = append(spec.Participants, rpcstate.Participant{Field: field, Kind: k.Name()})
+	}
+}
+
+// checkParticipants panics unless keysOf can read the fields that a method names.
+func (k *kind) checkParticipants(s *rpc.Spec, request reflect.Type) {
+	for _, p := range rpcstate.OfSpec(s).Participants {
+		k.require(!rpcstate.OfSpec(s).CachedRead, "%s has participants, so CachedRead does not apply", s.Name())
+		k.require(request.Kind() == reflect.Struct, "%s has participants, so its request must be a struct", s.Name())
+		field, ok := request.FieldByName(p.Field)
+		if ok && field.Type.Kind() == reflect.Slice {
+			field.Type = field.Type.Elem()
+		}
+		k.require(ok && field.IsExported() && field.Type.Kind() == reflect.String, "%s: %v needs an exported field %s of type string or []string", s.Name(), request, p.Field)
+	}
+}
+
+// keysOf implements runtime.Method.KeysOf.
+func keysOf(req any, name string) (keys []string, ok bool) {
+	request := reflect.ValueOf(req).Elem()
+	declared, _ := request.Type().FieldByName(name)
+	field, err := request.FieldByIndexErr(declared.Index)
+	if err != nil { // it belongs to an embedded pointer that is nil
+		return nil, false
+	} else if field.Kind() == reflect.String {
+		return []string{field.String()}, true
+	}
+	for i := range field.Len() {
+		keys = append(keys, field.Index(i).String())
+	}
+	return keys, true
+}
+
+// callParticipant is Call within the transaction of r. The request and the reply pass through their encodings.
+func (m Method[S, Req, Reply]) callParticipant(ctx context.Context, r *runtime.Run, key string, req *Req, opts []rpc.CallOption) (*Reply, error) {
+	method, codecs := r.MethodOf(m.Name()), rpcstate.OfSpec(m.rpc.Spec())
+	if len(opts) > 0 {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: a call to a participant is part of the transaction, so it takes no options", m.Name())
+	} else if method == nil {
+		return nil, rpc.Errorf(rpc.Unimplemented, "%s has no handler on the node that runs %s", m.Name(), r.Info().Method)
+	}
+	data, err := codecs.Request.Encode(nil, cmp.Or(req, new(Req)), 0)
+	if err == nil {
+		data, err = r.CallParticipant(ctx, method, key, data)
+	}
+	if err != nil {
+		return nil, err
+	}
+	reply, err := codecs.Reply.Decode(data)
+	if err != nil {
+		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.Name(), err)
+	}
+	return reply.(*Reply), nil
+}

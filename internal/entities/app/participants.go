@@ -1,0 +1,50 @@
+package app
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/codec/jsonscan"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// keysOf implements runtime.Method.KeysOf. It reads the same JSON text as the app.
+func keysOf(request any, field string) (keys []string, ok bool) {
+	text, err := jsonpack.ToJSON(*request.(*[]byte))
+	if err != nil {
+		return nil, false
+	}
+	err = jsonscan.Members(text, func(name string, value []byte) error {
+		if name != field {
+			return nil
+		} else if keys, ok = make([]string, 1), true; value[0] == '[' {
+			return json.Unmarshal(value, &keys)
+		}
+		return json.Unmarshal(value, &keys[0])
+	})
+	return keys, ok && err == nil
+}
+
+// Call implements appproto.Run. The access policy checks the call like a message from the app.
+func (r run) Call(ctx context.Context, call *appproto.Message, process appproto.Process) ([]byte, error) {
+	h := r.host
+	h.mu.Lock()
+	k := h.kinds[wire.ServiceOf(call.Method)]
+	h.mu.Unlock()
+	spec, err := dispatch.Untyped(call.Method)
+	if err != nil || k == nil || k.find(call.Method).Name == "" {
+		return nil, rpc.Errorf(rpc.Unimplemented, "the app on node %s has no method %.128q", h.node.Name(), call.Method)
+	} else if denied := extension.Of(h.node).Policy.Check(*h.identity(), call.Method, call.Key); denied != nil {
+		return nil, denied
+	}
+	declared := k.find(call.Method)
+	m := &runtime.Method{Spec: spec, Query: declared.Query, Participants: declared.Participants}
+	m.Handle = func(r *runtime.Run, request any) (any, error) { return k.handleIn(process, r, request) }
+	return r.CallParticipant(ctx, m, call.Key, call.Request)
+}

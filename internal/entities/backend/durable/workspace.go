@@ -1,0 +1,163 @@
+package durable
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/rows"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Workspace holds copies of entities, on which transactions run one after another. Each collects its effects in
+// a Draft. It is not safe for concurrent use.
+//
+// Invariant: a copy may be stale, whoever has provided it. Only the version checks of Commit decide.
+type Workspace struct {
+	store     *storeclient.Client
+	copies    map[store.EntityID]*workingCopy
+	accepted  Draft // uncommitted
+	overtaken bool
+}
+
+type workingCopy struct {
+	backend *Backend
+	record  *store.Record // the last committed one, and immutable; nil before Load
+	news    Settlement    // what the lender does not know yet
+}
+
+// NewWorkspace returns a workspace without entities.
+func NewWorkspace(s *storeclient.Client) *Workspace {
+	return &Workspace{store: s, copies: map[store.EntityID]*workingCopy{}}
+}
+
+// Put adds an entity of b's kind. If record is nil, Load must follow.
+func (w *Workspace) Put(b *Backend, key string, record *store.Record) {
+	w.copies[b.idOf(key)] = &workingCopy{backend: b, record: record}
+}
+
+// Load reads the missing records.
+func (w *Workspace) Load(ctx context.Context) (failure error) {
+	var loads sync.WaitGroup
+	var once sync.Once
+	for id, c := range w.copies {
+		if c.record == nil {
+			loads.Go(func() {
+				if v, err := w.store.Load(ctx, store.Read{Entity: id}); err != nil {
+					once.Do(func() { failure = err })
+				} else {
+					c.record, c.news.Record = &v.Record, &v.Record
+				}
+			})
+		}
+	}
+	loads.Wait()
+	return failure
+}
+
+// Snapshot returns the state of the call's entity after the accepted drafts and d, and makes d check its version.
+func (w *Workspace) Snapshot(d *Draft, id store.EntityID, c *backend.Call) backend.Snapshot {
+	entity, own := w.copies[id], d.include(id)
+	head := *entity.record
+	if p := w.accepted.find(id); p != nil {
+		apply(&head, p.change(), 1)
+	}
+	apply(&head, own.change(), 1)
+	s := SnapshotOf(head)
+	if s.Version, s.Tick = entity.record.Version, tickOf(c); s.Collections == nil {
+		return s
+	}
+	s.Rows = own.rows.Over(func(q store.RowQuery) (rows.Page, error) {
+		source := entity.backend.rowsAt(c, entity.record.Version)
+		if p := w.accepted.find(id); p != nil {
+			source = p.rows.Over(source)
+		}
+		page, err := source(q)
+		w.overtaken = w.overtaken || err == errOvertaken
+		return page, err
+	})
+	return s
+}
+
+// Overtaken reports whether a read of rows has failed, because a copy is no longer current.
+func (w *Workspace) Overtaken() bool { return w.overtaken }
+
+// Version returns the last committed version of a copy.
+func (w *Workspace) Version(id store.EntityID) store.Version { return w.copies[id].record.Version }
+
+// Stage adds the effects and the transient events of a run to d, or fails with backend.InvalidEffects.
+func (w *Workspace) Stage(d *Draft, id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte) error {
+	return d.add(w.copies[id].backend.transaction(c, effects), effects.Events, emitted)
+}
+
+// Accept adds d to the next Commit. It returns false if the drafts before it must be committed first.
+func (w *Workspace) Accept(d *Draft) bool {
+	ok := w.accepted.accepts(d)
+	if ok {
+		w.accepted.merge(d)
+	}
+	return ok
+}
+
+// Verify is a Commit without effects. It proves that all copies were current at one instant.
+func (w *Workspace) Verify(ctx context.Context) error {
+	for id := range w.copies {
+		w.accepted.include(id)
+	}
+	return w.Commit(ctx)
+}
+
+// Commit commits the accepted drafts as one transaction. Its error is that of a backend.Pending; only
+// TakeSettlement may follow one.
+func (w *Workspace) Commit(ctx context.Context) error {
+	parts := w.accepted.parts
+	txn := store.Txn{Changes: make([]store.Change, 0, len(parts)), Send: w.accepted.messages}
+	w.accepted = Draft{}
+	for _, p := range parts {
+		change := p.change()
+		change.Version, change.Rows = w.Version(change.Entity), p.rows.Written()
+		txn.Changes = append(txn.Changes, *change)
+		txn.Updates, txn.Remove, txn.Send = append(txn.Updates, p.Updates...), append(txn.Remove, p.Remove...), append(txn.Send, p.Send...)
+	}
+	outcome, err := w.store.Commit(ctx, txn)
+	for _, p := range parts {
+		if id := p.change().Entity; cmp.Or(err, outcome.Err) != nil {
+			w.Distrust(id)
+		} else {
+			w.copies[id].confirm(p, outcome.Version)
+		}
+	}
+	switch {
+	case err != nil:
+		return backend.ErrUnknown
+	case errors.Is(outcome.Err, store.ErrConflict):
+		return backend.ErrRolledBack
+	case outcome.Err != nil: // it names no entity, because its callers may differ
+		return rejected("the transaction was not applied", outcome.Err)
+	}
+	return nil
+}
+
+func (c *workingCopy) confirm(p *part, version store.Version) {
+	if change := p.change(); change.Op != store.Check {
+		c.backend.advanceRows(change, version)
+		c.record = new(*c.record)
+		apply(c.record, change, version)
+		c.news.Record = c.record
+	}
+	c.news.Events, c.news.Emitted = append(c.news.Events, p.events...), append(c.news.Emitted, p.emitted...)
+}
+
+// Distrust makes the lender of an entity reload it.
+func (w *Workspace) Distrust(id store.EntityID) { w.copies[id].news.Stale = true }
+
+// TakeSettlement returns what has happened to an entity since the previous call.
+func (w *Workspace) TakeSettlement(id store.EntityID) (s Settlement) {
+	c := w.copies[id]
+	s, c.news = c.news, Settlement{}
+	s.Entity = id
+	return s
+}

@@ -1,0 +1,197 @@
+package loan
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/rows"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Txn is one run of a transaction. Close must follow. It is safe for concurrent use. Its methods fail with
+// backend.ErrStale if it has ended, or builds on a commit that has failed.
+//
+// Invariant: nothing that it stages has any effect before Commit.
+type Txn struct {
+	call      *backend.Call
+	entities  []store.EntityID // distinct; the first is the called one
+	rollbacks int
+	begun     chan error
+	ended     chan struct{}
+	batch     *batch // set before begun receives nil
+
+	// batch.lock guards these.
+	draft  durable.Draft
+	closed bool
+}
+
+// Begin waits until the call has the turn of all entities. They must be distinct, of kinds that this node serves,
+// and begin with the called one. rollbacks counts the call's earlier runs that have failed to commit. Begin fails with
+// mailbox.ErrFull if maxQueued transactions wait for the same batch.
+func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, maxQueued int) (*Txn, error) {
+	defer func(began time.Time) {
+		waited := time.Since(began)
+		s.stats.wait.Observe(waited)
+		rpcstate.OfInfo(c.Info).Transaction.LoanWait += waited
+	}(time.Now())
+	for retries := 0; ; retries++ {
+		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, begun: make(chan error), ended: make(chan struct{})}
+		if !s.enqueue(t, maxQueued) {
+			return nil, mailbox.ErrFull
+		}
+		select {
+		case err := <-t.begun:
+			if err == nil {
+				s.stats.runs.Add(1)
+				return t, nil
+			} else if errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries) {
+				return nil, rpc.Errorf(rpc.Unavailable, "cannot load the participants of %s: %v", c.Info.Method, err)
+			}
+		case <-c.Done():
+			return nil, rpc.Errorf(rpc.CodeOf(c.Err()), "%s has waited in vain for its entity and its participants, which are busy with other calls", c.Info.Method)
+		}
+	}
+}
+
+func (s *Service) enqueue(t *Txn, maxQueued int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.queue.blocker(t); g != nil && len(g.waiting) >= maxQueued {
+		if g.waiting = slices.DeleteFunc(g.waiting, (*Txn).abandoned); len(g.waiting) >= maxQueued {
+			return false
+		}
+	}
+	s.start(s.queue.add(t))
+	return true
+}
+
+// Read passes use a transaction without loans, on states that were all current at one instant. Do not commit it. Read
+// returns false if other commits have interfered, before or during use, or if the store has failed.
+func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn)) bool {
+	b := s.newBatch(nil)
+	for _, id := range entities {
+		b.workspace.Put(s.backendOf(id.Kind), id.Key, nil)
+	}
+	if b.workspace.Load(c) != nil || b.workspace.Verify(c) != nil {
+		return false
+	}
+	t := &Txn{call: c, entities: entities, ended: make(chan struct{}), batch: b}
+	use(t)
+	t.Close()
+	return !b.workspace.Overtaken()
+}
+
+func (t *Txn) abandoned() bool { return t.call.Err() != nil }
+
+// begin lets Begin return, and reports whether it was still waiting.
+func (t *Txn) begin(err error) bool {
+	select {
+	case t.begun <- err:
+		return true
+	case <-t.call.Done():
+		return false
+	}
+}
+
+// locked runs f, unless the transaction cannot commit any more.
+func (t *Txn) locked(f func(*durable.Workspace) error) error {
+	t.batch.acquire()
+	defer t.batch.release()
+	if t.closed || t.batch.failed {
+		return backend.ErrStale
+	}
+	return f(t.batch.workspace)
+}
+
+// Snapshot returns the input for the run c of one of the entities. It includes what is staged.
+func (t *Txn) Snapshot(id store.EntityID, c *backend.Call) (s backend.Snapshot, err error) {
+	err = t.locked(func(w *durable.Workspace) error {
+		s = w.Snapshot(&t.draft, id, c)
+		return nil
+	})
+	if source := s.Rows; source != nil {
+		s.Rows = func(q store.RowQuery) (page rows.Page, err error) {
+			err = t.locked(func(*durable.Workspace) (err error) {
+				page, err = source(q)
+				return err
+			})
+			return page, err
+		}
+	}
+	return s, err
+}
+
+// AwaitCommits commits the earlier transactions of the batch, and returns an entity's version.
+func (t *Txn) AwaitCommits(id store.EntityID) (version store.Version, err error) {
+	err = t.locked(func(w *durable.Workspace) error {
+		err := t.batch.flushEarly()
+		version = w.Version(id)
+		return err
+	})
+	return version, err
+}
+
+// Stage adds the effects and the transient events of a participant's run, or fails with backend.InvalidEffects.
+func (t *Txn) Stage(id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte) error {
+	return t.locked(func(w *durable.Workspace) error { return w.Stage(&t.draft, id, c, effects, emitted) })
+}
+
+// Discard drops what is staged.
+func (t *Txn) Discard() {
+	_ = t.locked(func(*durable.Workspace) error {
+		t.draft.Discard()
+		return nil
+	})
+}
+
+// Commit is backend.Entity.Commit for the effects of the called entity's run, and unless that has failed, for what
+// is staged. After a failed Pending, the call must Begin again.
+func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err error) {
+	if err := t.call.Err(); err != nil {
+		return nil, err
+	} else if effects.Err != nil {
+		t.Discard()
+	}
+	b := t.batch
+	err = t.locked(func(w *durable.Workspace) error {
+		if err := w.Stage(&t.draft, t.entities[0], t.call, effects, nil); err != nil {
+			return err
+		}
+		for !w.Accept(&t.draft) {
+			if err := b.flushEarly(); err != nil {
+				return err
+			}
+		}
+		if b.pending == nil {
+			b.pending = &backend.Pending{Done: make(chan struct{})}
+		}
+		pending, t.closed = b.pending, true
+		close(t.ended)
+		return nil
+	})
+	return pending, err
+}
+
+// Close ends a transaction that has not reached Commit.
+func (t *Txn) Close() {
+	select {
+	case <-t.ended: // so it need not wait for the lock
+		return
+	default:
+	}
+	t.batch.acquire()
+	defer t.batch.release()
+	if !t.closed {
+		for _, id := range t.entities { // a stale state may have caused the failure
+			t.batch.workspace.Distrust(id)
+		}
+		t.closed = true
+		close(t.ended)
+	}
+}

@@ -1,0 +1,266 @@
+package runtime
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/loan"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	maxParticipants = 100
+	// optimisticReads is how often a query with participants tries to do without loans. It would starve beside a hot key.
+	optimisticReads = 2
+)
+
+// transaction is a run's share in a transaction with participants.
+//
+// Invariant: one participant runs at a time, and only until the run of the called entity has ended.
+type transaction struct {
+	*loan.Txn
+
+	// In the run of the called entity:
+	participants []store.EntityID // sorted and distinct
+	turn         chan struct{}    // held while a participant runs; guards calls
+	calls        []int            // of each participant so far
+
+	// In the run of a participant:
+	parent  *Run
+	number  int      // of this call among the parent's calls to the participant
+	emitted [][]byte // they travel to the owner with the commit; Run.mu guards them
+}
+
+func (c *call) hasParticipants() bool { return len(c.method.Participants) > 0 }
+
+func (c *call) entityID() store.EntityID { return store.EntityID{Kind: c.kind.cfg.Name, Key: c.Key} }
+
+// newTransaction reads the participants from the request. It also returns all entities, the called one first.
+func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error) {
+	req, err := c.request()
+	if err != nil {
+		return nil, nil, err
+	}
+	var ids []store.EntityID
+	for _, p := range c.method.Participants {
+		if err := c.checkKind(p.Kind); err != nil {
+			return nil, nil, err
+		}
+		keys, ok := c.method.KeysOf(req, p.Field)
+		if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
+			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
+		}
+		for _, key := range keys {
+			ids = append(ids, store.EntityID{Kind: p.Kind, Key: key})
+		}
+	}
+	slices.SortFunc(ids, loan.Compare)
+	if ids = slices.Compact(ids); len(ids) > maxParticipants {
+		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s has %d participants; want at most %d, so use several calls or messages", c.Info.Method, len(ids), maxParticipants)
+	}
+	all = append(make([]store.EntityID, 0, 1+len(ids)), c.entityID())
+	for _, id := range ids {
+		if id != all[0] {
+			all = append(all, id)
+		} else if !c.method.Query { // the handler's own copy of the state would overwrite the participant's
+			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: %s cannot be its own participant; name another key", c.Info.Method, c)
+		}
+	}
+	rpcstate.OfInfo(c.Info).Transaction.Participants = uint8(len(ids))
+	return &transaction{participants: ids, turn: make(chan struct{}, 1), calls: make([]int, len(ids))}, all, nil
+}
+
+// checkKind returns an error unless this node can run participants of the kind.
+func (c *call) checkKind(name string) error {
+	n := c.kind.node
+	switch k, why := c.kind.host.kindOf(name), extension.Of(n).Storage.Refusal(name); {
+	case k == nil:
+		return rpc.Errorf(rpc.Unimplemented, "%s has participants of the kind %s, which node %s does not serve; serve both kinds in one app", c.Info.Method, name, n.Name())
+	case !k.cfg.Durable:
+		return rpc.Errorf(rpc.FailedPrecondition, "%s has participants of the kind %s, which is in memory; make it durable", c.Info.Method, name)
+	case why != "":
+		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", n.Name(), why)
+	}
+	return nil
+}
+
+// borrow waits for the turn of the entity and its participants, and gives a new run its transaction.
+func (c *call) borrow() error {
+	if c.run.txn != nil {
+		c.run = new(Run)
+	}
+	t, all, err := c.newTransaction()
+	if err == nil && c.machine.rollbacks == 0 {
+		err = c.awaitPredecessor()
+	}
+	if err == nil {
+		c.reportWaiting()
+		t.Txn, err = c.kind.host.loans.Begin(&c.Call, all, int(c.machine.rollbacks), c.kind.cfg.MaxQueued)
+	}
+	if err == nil {
+		c.run.txn = t
+	}
+	return err
+}
+
+// readWithParticipants is Backend.Read for a query with participants.
+func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) error {
+	for tries := 0; ; tries++ {
+		t, all, err := c.newTransaction()
+		if err != nil {
+			return err
+		}
+		run := func(txn *loan.Txn) {
+			if s, err := txn.Snapshot(all[0], &c.Call); err == nil { // or its commit fails too
+				t.Txn = txn
+				use(s, t)
+			}
+		}
+		done := false
+		if tries < optimisticReads {
+			done = c.kind.host.loans.Read(&c.Call, all, run)
+		} else {
+			done, err = c.readBorrowed(all, tries-optimisticReads, run)
+		}
+		if done || err != nil {
+			return err
+		}
+		c.kind.stats.Overtaken.Add(1)
+	}
+}
+
+// readBorrowed runs a query as a transaction without effects, and reports whether that has committed.
+func (c *call) readBorrowed(all []store.EntityID, rollbacks int, run func(*loan.Txn)) (bool, error) {
+	if rollbacks > 0 && !durable.BackOff(c, rollbacks-1) {
+		return false, backend.ErrStoreTimeout
+	}
+	txn, err := c.kind.host.loans.Begin(&c.Call, all, rollbacks, c.kind.cfg.MaxQueued)
+	if err != nil {
+		return false, err
+	}
+	defer txn.Close()
+	run(txn)
+	pending, err := txn.Commit(&backend.Effects{Outcome: backend.Outcome{Err: new(rpc.Error)}}) // an error consumes no message
+	if err != nil {
+		return false, c.Err()
+	}
+	select {
+	case <-pending.Done:
+		return pending.Err == nil, nil
+	case <-c.Done():
+		return false, backend.ErrStoreTimeout
+	}
+}
+
+// HasParticipant reports whether the handler can reach an entity with CallParticipant.
+func (r *Run) HasParticipant(id store.EntityID) bool {
+	return r.txn != nil && slices.Contains(r.txn.participants, id)
+}
+
+// MethodOf returns what Kind.Handle has registered on this node under a full name, or nil.
+func (r *Run) MethodOf(name string) *Method {
+	m, _ := r.call.kind.host.methods.Load(name)
+	method, _ := m.(*Method)
+	return method
+}
+
+// CallParticipant runs m on a participant, and returns the encoded reply. The effects become part of r's, unless the
+// call fails. Concurrent calls run one at a time. ctx must derive from r.
+func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, request []byte) ([]byte, error) {
+	name, t := m.Spec.Name(), r.txn
+	id := store.EntityID{Kind: rpcstate.OfSpec(m.Spec).Service, Key: key}
+	switch {
+	case !r.HasParticipant(id):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s %.128q is not a participant of %s; declare it, or send it a message", id.Kind, key, r.Info().Method)
+	case len(m.Participants) > 0:
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s has participants of its own, and transactions do not nest; declare them all in %s", name, r.Info().Method)
+	}
+	t.turn <- struct{}{}
+	defer func() { <-t.turn }()
+	if r.hasReturned() {
+		return nil, r.errReturned()
+	} else if !m.Query {
+		if err := r.update(func(*backend.Effects) error { return nil }); err != nil { // r may be a query
+			return nil, err
+		}
+	}
+	c, i := r.participantCall(ctx, m, id, request), slices.Index(t.participants, id)
+	t.calls[i]++
+	c.run.txn = &transaction{Txn: t.Txn, parent: r, number: t.calls[i]}
+	err := c.run.participate()
+	if invalid, ok := err.(backend.InvalidEffects); ok {
+		c.kind.stats.rejected.Add(1)
+		return nil, invalid.Err
+	} else if err == backend.ErrStale {
+		return nil, rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
+	}
+	return c.run.effects.Reply, err
+}
+
+// participantCall returns a call with the caller and the metadata of r's.
+func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID, request []byte) *call {
+	c, of := &call{kind: r.call.kind.host.kindOf(id.Kind), method: m}, r.Info()
+	c.Context, c.Info = rpc.WithInfo(ctx, rpc.Info{
+		Method: m.Spec.Name(), Caller: of.Caller, Peer: of.Peer, Metadata: of.Metadata, Attempt: of.Attempt, Priority: of.Priority,
+		Keyed: true, Partition: c.kind.node.TableOf(id.Kind).Partition(id.Key),
+	}, id.Key)
+	c.Key, c.Dedup, c.run, c.first.call = id.Key, &backend.Dedup{Request: request}, &c.first, c
+	return c
+}
+
+// participate runs a participant's handler, and stages its effects.
+func (r *Run) participate() (err error) {
+	c := r.call
+	defer func() { // this may be a goroutine of the calling handler, which nothing else guards
+		if value := recover(); value != nil {
+			p := panics.New(value, nil)
+			c.kind.log.Error().Str("method", c.Info.Method).Str("panic", p.Text()).Bytes("stack", p.Stack).Msg("a participant's handler panicked")
+			err = rpc.Errorf(rpc.Internal, "%s panicked; the log of node %s has the stack", c.Info.Method, c.kind.node.Name())
+		}
+	}()
+	if r.input, err = r.txn.Snapshot(c.entityID(), &c.Call); err != nil {
+		return err
+	}
+	switch r.execute(); {
+	case r.effects.Err != nil:
+		return r.effects.Err
+	case r.effectInQuery:
+		return r.errQuery()
+	case c.method.Query:
+		return nil
+	}
+	return r.txn.Stage(c.entityID(), &c.Call, &r.effects, r.txn.emitted)
+}
+
+func (r *Run) isParticipant() bool { return r.txn != nil && r.txn.parent != nil }
+
+func (r *Run) participantCallID() string {
+	return callid.Digest(r.Kind(), r.Key(), r.txn.parent.CallID(), strconv.Itoa(r.txn.number))
+}
+
+// calledParticipants reports whether the run may have changed other entities. The handler must have returned.
+func (r *Run) calledParticipants() bool {
+	return r.txn != nil && slices.ContainsFunc(r.txn.calls, func(n int) bool { return n > 0 })
+}
+
+// awaitParticipants waits for the call of a participant that outlasts the handler.
+func (r *Run) awaitParticipants() {
+	if r.txn != nil && !r.isParticipant() {
+		r.txn.turn <- struct{}{}
+		<-r.txn.turn
+	}
+}
+
+func (r *Run) hasReturned() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.returned
+}
