@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
+	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -24,8 +25,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// TestLinearizability calls durable entities, with and without collections, while processes, the network and
-// the store fail. Set ENTITY_SEEDS to the number of seeds for a longer run.
+// TestLinearizability calls durable entities, also with collections and participants, while processes, the network
+// and the store fail. Set ENTITY_SEEDS to the number of seeds for a longer run.
 func TestLinearizability(t *testing.T) { checkSeeds(t, newMemoryStores) }
 
 // checkSeeds runs one simulation for each seed.
@@ -44,6 +45,7 @@ func checkSeeds(t *testing.T, newStores func(*simulation) simulatedStores) {
 			r := simulate(t, seed+1, newStores)
 			t.Logf("%d acknowledged, %d other calls, %d ticks, %d messages", r.acked, r.failed, r.ticks, r.messages)
 			t.Logf("collections: %v", r.collections)
+			t.Logf("transactions: %v", r.transactions)
 			if err := r.Err(); err != nil {
 				t.Error(err)
 			}
@@ -79,7 +81,8 @@ type simulation struct {
 	// run or attempt of it may commit.
 	refused sync.Map
 
-	collections collections.Workload
+	collections  collections.Workload
+	transactions transactions.Workload
 
 	stores  simulatedStores
 	backend store.Store // without faults; set when they are over
@@ -99,9 +102,9 @@ type simulatedStores interface {
 
 type simulationResult struct {
 	linearize.Report
-	problems                       []string // with timers, messages, collections or the health of the store
+	problems                       []string // with timers, messages, collections, transactions or the health of the store
 	acked, failed, ticks, messages int
-	collections                    map[string]int // the numbers of those calls
+	collections, transactions      map[string]int // the numbers of those calls
 }
 
 func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedStores) simulationResult {
@@ -115,6 +118,7 @@ func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedSt
 			host := entity.NewHost(n, entity.WithStore(s.stores.open(i, n)))
 			s.kind.serve(host, n)
 			collections.Serve(host)
+			transactions.Serve(host)
 		},
 	}
 	var journals map[string]*journal
@@ -138,6 +142,7 @@ func simulate(t *testing.T, seed uint64, newStores func(*simulation) simulatedSt
 			problems = s.settle(t)
 			journals = s.finalJournals(t)
 			s.collections.Finish(t.Context(), c.Node(0))
+			s.transactions.Finish(t.Context(), c.Node(0))
 		}
 	})
 	if unhealthy != nil {
@@ -161,12 +166,14 @@ func (s *simulation) startCalls() (stop func()) {
 			time.Sleep(randomDuration(r, 2*time.Duration(burst)*callInterval))
 		}
 	})
-	wg.Go(func() {
-		for r := rand.New(rand.NewPCG(s.seed, 101)); !stopped.Load(); time.Sleep(randomDuration(r, 3*callInterval)) {
+	repeat := func(stream uint64, maxPause time.Duration, burst func(*rand.Rand, func(*rand.Rand) rpc.Caller)) {
+		for r := rand.New(rand.NewPCG(s.seed, stream)); !stopped.Load(); time.Sleep(randomDuration(r, maxPause)) {
 			own := rand.New(rand.NewPCG(r.Uint64(), 0))
-			wg.Go(func() { s.collections.Burst(own, s.randomCaller) })
+			wg.Go(func() { burst(own, s.randomCaller) })
 		}
-	})
+	}
+	wg.Go(func() { repeat(101, 3*callInterval, s.collections.Burst) })
+	wg.Go(func() { repeat(102, 6*callInterval, s.transactions.Burst) })
 	return func() {
 		stopped.Store(true)
 		wg.Wait()
@@ -338,6 +345,9 @@ func (s *simulation) check(journals map[string]*journal, problems []string) (r s
 	r.problems = append(problems, r.problems...)
 	var err error
 	if r.collections, err = s.collections.Check(); err != nil {
+		r.problems = append(r.problems, err.Error())
+	}
+	if r.transactions, err = s.transactions.Check(); err != nil {
 		r.problems = append(r.problems, err.Error())
 	}
 	logs := map[string][]uint64{}

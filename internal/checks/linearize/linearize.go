@@ -10,6 +10,7 @@ package linearize
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -43,6 +45,15 @@ func OutcomeOf(err error) Outcome {
 		return Rejected
 	}
 	return Unknown
+}
+
+// Retry calls f until it succeeds or ctx is done, and returns its last error.
+func Retry(ctx context.Context, f func() error) error {
+	for delay := 10 * time.Millisecond; ; delay = min(2*delay, time.Second) {
+		if err := f(); err == nil || !pause.For(ctx, delay) {
+			return err
+		}
+	}
 }
 
 // Op is one call, as its caller saw it. Appends with the same Key and ID are attempts of one

@@ -280,6 +280,12 @@ func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
 	if t.Logf("collections: %v", counts); err != nil {
 		t.Error(err)
 	}
+	load.transactions.Finish(t.Context(), c.n)
+	checking := time.Now()
+	counts, err = load.transactions.Check()
+	if t.Logf("transactions, checked in %.2f s: %v", time.Since(checking).Seconds(), counts); err != nil {
+		t.Error(err)
+	}
 	if dead := c.deadLetters(); len(dead) > 0 {
 		t.Errorf("%d dead letters, such as %+v", len(dead), dead[0])
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
+	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -24,13 +25,14 @@ const (
 	logCallLimit  = 32 // concurrent calls per route
 )
 
-// logLoad calls logs and collections, and records the history.
+// logLoad calls logs, collections and transactions, and records the history.
 type logLoad struct {
 	began   time.Time
 	ids     atomic.Uint64
 	history linearize.History
 
-	collections collections.Workload
+	collections  collections.Workload
+	transactions transactions.Workload
 
 	mu      sync.Mutex
 	parents []parentEntry
@@ -57,11 +59,13 @@ func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	slots := make(chan struct{}, logCallLimit)
+	caller := func(*rand.Rand) rpc.Caller { return c }
 	for tick := time.Tick(logCallPeriod); ctx.Err() == nil; <-tick {
 		if rand.IntN(5) == 0 {
-			calls.Go(func() {
-				l.collections.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), func(*rand.Rand) rpc.Caller { return c })
-			})
+			calls.Go(func() { l.collections.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), caller) })
+		}
+		if rand.IntN(15) == 0 {
+			calls.Go(func() { l.transactions.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), caller) })
 		}
 		select {
 		case slots <- struct{}{}:

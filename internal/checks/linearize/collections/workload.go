@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -179,13 +178,13 @@ func (w *Workload) Finish(ctx context.Context, c rpc.Caller) {
 
 func (w *Workload) collect(ctx context.Context, c rpc.Caller, g *group, i int) error {
 	var last *operation
-	if err := retry(ctx, func() error {
+	if err := linearize.Retry(ctx, func() error {
 		last = &operation{Type: write, Entity: i, Request: request{Steps: []step{{Op: "tag"}, {Op: "range"}, {Op: "last", N: allRows}}, Delete: true}}
 		return w.call(c, g, last, 10*time.Second)
 	}); err != nil {
 		return err
 	}
-	return retry(ctx, func() error {
+	return linearize.Retry(ctx, func() error {
 		archive, err := readArchive.Call(ctx, c, g.key(i), nil)
 		if err != nil {
 			return err
@@ -195,14 +194,6 @@ func (w *Workload) collect(ctx context.Context, c rpc.Caller, g *group, i int) e
 		}
 		return nil
 	})
-}
-
-func retry(ctx context.Context, f func() error) error {
-	for delay := 10 * time.Millisecond; ; delay = min(2*delay, time.Second) {
-		if err := f(); err == nil || !pause.For(ctx, delay) {
-			return err
-		}
-	}
 }
 
 // Check counts the answered operations by type. It fails if they are too few or not linearizable, or if

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
+	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
 	"github.com/meshnode/meshnode/internal/checks/proctest/workerstore"
 	"github.com/meshnode/meshnode/node"
 )
@@ -43,6 +44,7 @@ func serveStored(ctx context.Context, n *node.Node, location string) error {
 	defer db.Close()
 	host := entity.NewHost(n, entity.WithStore(db))
 	collections.Serve(host)
+	transactions.Serve(host)
 	storedBump.Handle(host, add)
 	appendLog.Handle(host, appendEntry)
 	readLog.Handle(host, func(_ *entity.Context, l *Log, _ *struct{}) (*Log, error) { return l, nil })
