@@ -19,7 +19,7 @@ from ._errors import CallError
 from ._hints import cached_codec_of, export
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
-from ._run import await_committed
+from ._run import await_committed, current_run
 from ._transport import Endpoint, problem_error
 
 _MAX_DEADLINE_LAG = 1.0  # lets the node report a timeout first, because it may know the outcome
@@ -101,29 +101,40 @@ class AsyncClient:
             endpoint.close()
 
     async def call(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any,
+        independent: bool = False,
     ) -> Any:
         """Call a method, such as "counter.Add", and return its reply. Raise CallError if the call fails.
 
         timeout is in seconds, and includes retries. Without it, the method's own timeout applies to
         each attempt. A durable entity applies only the first call with an idempotency_key in 24 h.
         returns is a type hint, to which the reply is converted.
+
+        A running handler can call only queries and plain services, unless the call is independent. Such a call is not
+        rolled back, can deadlock until its deadline, and repeats with the handler unless it has an idempotency_key.
         """
         codec = cached_codec_of(returns, "reply")
-        messages = self._post(method, key, request, timeout, {"accept": "application/json"}, idempotency_key)
+        messages = self._post(method, key, request, timeout, _call_headers("application/json", independent), idempotency_key)
         return convert(codec.load, [message async for message in messages][-1]["reply"], "reply")
 
-    def stream(self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None) -> AsyncStream:
+    def stream(
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None,
+        independent: bool = False,
+    ) -> AsyncStream:
         """Like call, but yield the chunks. It never retries after the first chunk."""
-        return AsyncStream(self._post(method, key, request, timeout, {"accept": _NDJSON}, idempotency_key))
+        return AsyncStream(self._post(method, key, request, timeout, _call_headers(_NDJSON, independent), idempotency_key))
 
     async def send(
-        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None
+        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None,
+        independent: bool = False,
     ) -> str:
         """Send a message, which the cluster delivers despite crashes, and return its id.
 
         It needs a store. Sending the same id again adds no second call; the default is random.
+        A running handler uses ctx.send instead, unless the message is independent of its commit.
         """
+        if not independent and (run := current_run()):
+            raise run.refusal("client.send was used in a handler, and would not be rolled back with it; use ctx.send, or pass independent=True")
         id = id or secrets.token_hex(16)
         headers = {"mesh-durable": _escape(id, "id"), "prefer": "respond-async"}
         if after:
@@ -264,6 +275,10 @@ async def _notices(lines: AsyncIterator[bytes]) -> AsyncIterator[Notice]:
                 yield Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"), transient=data.get("transient", False))
             elif event in (None, b"transient"):
                 yield Notice("event", id, int(id.rpartition("-")[2]), data, transient=event is not None)
+
+
+def _call_headers(accept: str, independent: bool) -> dict[str, str]:
+    return {"accept": accept, "mesh-from-handler": "true"} if current_run() and not independent else {"accept": accept}
 
 
 def _call_id(lifetime: float) -> str:

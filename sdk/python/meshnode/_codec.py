@@ -12,7 +12,7 @@ from itertools import repeat
 from typing import Any
 
 from ._errors import JsonError
-from ._json import Pair, dumps, step
+from ._json import Pair, dumps, python_name, step
 
 Convert = Callable[[Any], Any]
 
@@ -223,11 +223,15 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
 def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
     """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
     declared, validates = dataclasses.fields(kind), hasattr(kind, "__post_init__")
-    members = record(fields, {f.name for f in declared if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING})
+    to_json = {name: name[:-1] for name in fields if python_name(name[:-1]) == name}
+    required = [f.name for f in declared if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING]
+    members = record({to_json.get(name, name): field for name, field in fields.items()}, {to_json.get(name, name) for name in required})
     assigned, names = [f.name for f in declared if not f.init], fields.keys()
 
     def load(data: Any) -> Any:
         arguments = members.load(data)
+        if to_json:
+            arguments = {python_name(name): member for name, member in arguments.items()}
         rest = [(name, arguments.pop(name)) for name in assigned if name in arguments] if assigned else []
         try:
             value = kind(**arguments)
@@ -241,11 +245,11 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
         attributes = getattr(expect(kind, value), "__dict__", {})
         if attributes.keys() != names:  # slots, a cached property, or an attribute that would be lost
             attributes = {name: getattr(value, name) for name in (*names, *attributes) if name in names or not hasattr(kind, name)}
-        data = members.dump(attributes)
+        data = members.dump({to_json.get(name, name): member for name, member in attributes.items()} if to_json else attributes)
         if validates:
             loaded = load(data)
             for name, field in fields.items():
-                if (member := getattr(loaded, name)) != attributes[name] and field.dump(member) != data[name]:  # a class may lack __eq__
+                if (member := getattr(loaded, name)) != attributes[name] and field.dump(member) != data[to_json.get(name, name)]:  # a class may lack __eq__
                     raise Invalid(f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere", name)
         return data
 

@@ -147,7 +147,7 @@ class _Call:
                     future.set_exception(run.late(detail, stack=False) if until == "reply" else EffectError(f"{detail} after the handler returned"))
                     future.exception()  # asyncio then logs it only if it ends a task
         except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
-            result = b"" if self._cancelled else b'"error":' + _problem(error, call)
+            result = b"" if self._cancelled else b'"error":' + problem(error, call)
         self._run = None  # frees the state without the cycle collector
         if not self._cancelled:
             self._finish(result)
@@ -216,7 +216,7 @@ def _complete(future: "asyncio.Future[Any]") -> None:
         future.set_result(None)
 
 
-def _problem(error: BaseException, call: dict[str, Any]) -> bytes:
+def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     """Return the JSON of a handler's error, and log it unless it has a status."""
     causes = getattr(error, "exceptions") if type(error).__name__ == "ExceptionGroup" else [error]  # of a TaskGroup
     if all(isinstance(cause, (EntityError, CallError)) for cause in causes):

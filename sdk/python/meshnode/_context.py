@@ -1,3 +1,4 @@
+import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -125,18 +126,30 @@ class Context(Generic[S]):
         if len(when) != 1:
             raise ValueError(f"timer {name}: want exactly one of after, every, at and cron")
         text = self._deliverable(f"timer {name}", f"{self._run.entity.kind}.{method}", request)
-        self._run.timers[name] = _with_request(dumps(present(name=name, method=method, zone=zone, **when), "timer"), text)
+        self._run.timers[name] = with_request(dumps(present(name=name, method=method, zone=zone, **when), "timer"), text)
 
     def cancel_timer(self, name: str) -> None:
         """Cancel the timer of that name, if there is one."""
         self._run.check_effect("ctx.cancel_timer")
         self._run.timers[name] = None
 
-    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None) -> None:
-        """Send a message to a method such as "stock.Reserve" after the commit. after needs a durable kind."""
+    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, reply_to: str | None = None) -> None:
+        """Send a message to a method such as "stock.Reserve" after the commit. after and reply_to need a durable kind.
+
+        reply_to names a method of this entity, which is then called exactly once with the message's Outcome.
+        """
         self._run.check_effect("ctx.send")
-        text = self._deliverable(f"send[{len(self._run.messages)}]", method, request)
-        self._run.messages.append(_with_request(dumps(present(method=method, key=key, after=duration(after)), "message"), text))
+        effect = f"send[{len(self._run.messages)}]"
+        text = self._deliverable(effect, method, request)
+        if reply_to is not None:
+            if self._run.entity.storage != "durable":
+                raise self._run.refusal(f"{effect}: reply_to needs a durable kind")
+            if reply_to not in self._run.entity._methods:
+                raise self._run.refusal(f"{effect}: reply_to: {self._run.entity.kind} has no method {reply_to}")
+            # A method that rejects the report of a failure could never compensate for it.
+            failed = dumps({"method": method, "key": key, "error": {"status": 500, "code": "Internal", "detail": ""}}, "message")
+            self._deliverable(f"{effect}: reply_to", f"{self._run.entity.kind}.{reply_to}", json.loads(with_request(failed, text)))
+        self._run.messages.append(with_request(dumps(present(method=method, key=key, after=duration(after), reply_to=reply_to), "message"), text))
 
     def publish(self, event: Any) -> None:
         """Send an event to the entity's subscribers after the commit."""
@@ -165,7 +178,7 @@ class Context(Generic[S]):
         """
         target = self._target(method)
         codec = target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
-        text = _with_request(dumps({"method": method, "key": _key(key)}, "query"), _encode(target, request))
+        text = with_request(dumps({"method": method, "key": _key(key)}, "query"), encode_request(target, request))
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
 
     def committed(self) -> Any:
@@ -187,7 +200,7 @@ class Context(Generic[S]):
             raise self._run.refusal(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
         if kind in self._run.entities and (target is None or target.is_query):
             raise self._run.refusal(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
-        text = _encode(target, request)
+        text = encode_request(target, request)
         try:
             if target:
                 target.arguments(json.loads(text) if text else ABSENT)
@@ -196,17 +209,24 @@ class Context(Generic[S]):
         return text
 
 
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 def _key(key: object) -> str:
     if not isinstance(key, str) or not key:
         raise JsonError(f"key: want a non-empty string, got {key!r}")
     return key
 
 
-def _encode(target: Method | None, request: Any) -> bytes | None:
+def encode_request(target: Method | None, request: Any) -> bytes | None:
     if request is ABSENT:
         return None
     return target.encode_request(request) if target else export(request, "request")
 
 
-def _with_request(members: bytes, request: bytes | None) -> bytes:
+def with_request(members: bytes, request: bytes | None) -> bytes:
     return b'%b,"request":%b}' % (members[:-1], request) if request else members

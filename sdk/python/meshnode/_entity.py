@@ -1,7 +1,7 @@
 import copy
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar, get_args
@@ -67,20 +67,29 @@ class Entity(Generic[S]):
         self._handlers: dict[str, tuple[Callable[..., Any], dict[str, Any]]] = {}  # with their options, as in the manifest
         self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
 
-    def method(self, name: str, *, timeout: Duration | None = None, attempts: int | None = None, backoff: Duration | None = None) -> Callable[[F], F]:
+    def method(
+        self, name: str, *, participants: Mapping[str, str] | None = None, timeout: Duration | None = None, attempts: int | None = None,
+        backoff: Duration | None = None,
+    ) -> Callable[[F], F]:
         """Register a handler, which takes a Context and optionally the request, and returns the reply.
 
         A plain function runs in a thread, and a coroutine on the event loop. A generator of either
         kind yields chunks. Type hints validate and convert the request and the reply. The default timeout is 5 s.
 
+        participants makes it a transaction. It maps fields of the request, which hold a key or a list of keys, to
+        kinds. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
+
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
         0.1 s and doubles. Unavailable nodes and the status 503 do not count.
         """
-        return self._register(name, present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)))
+        return self._register(name, participants, present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)))
 
-    def query(self, name: str, *, timeout: Duration | None = None) -> Callable[[F], F]:
-        """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method."""
-        return self._register(name, present(query=True, timeout=duration(timeout)))
+    def query(self, name: str, *, participants: Mapping[str, str] | None = None, timeout: Duration | None = None) -> Callable[[F], F]:
+        """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
+
+        It reads its participants, which are declared as for a method, as one snapshot.
+        """
+        return self._register(name, participants, present(query=True, timeout=duration(timeout)))
 
     def index(self, name: str, *, version: int = 1) -> Callable[[I], I]:
         """Register a function of the state, by whose result Client.find selects entities.
@@ -110,9 +119,15 @@ class Entity(Generic[S]):
         if "_methods" in vars(self):
             raise RuntimeError(f"{label} is defined after the kind was first used")
 
-    def _register(self, name: str, options: dict[str, Any]) -> Callable[[F], F]:
+    def _register(self, name: str, participants: Mapping[str, str] | None, options: dict[str, Any]) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
+        if participants:
+            if not isinstance(participants, Mapping) or not all(isinstance(text, str) and text for pair in participants.items() for text in pair):
+                raise TypeError(f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}')
+            if self.storage != "durable":
+                raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
+            options["participants"] = [{"field": field, "kind": kind} for field, kind in participants.items()]
 
         def register(handler: F) -> F:
             self._check_new(f"{self.kind}.{name}", name in self._handlers)

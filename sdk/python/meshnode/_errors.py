@@ -3,12 +3,12 @@ from typing import Any, Literal
 
 log = logging.getLogger("meshnode")
 
-Outcome = Literal["not-executed", "answered", "unknown"]
+CallOutcome = Literal["not-executed", "answered", "unknown"]
 """Whether a failed call ran: never, up to an error, or possibly to its commit."""
 
 
 class EntityError(Exception):
-    """Raise this in a handler to fail the call with an HTTP status. The call then changes nothing."""
+    """Raise this in a handler to fail the call with an HTTP status. The call then changes nothing. A participant's failed call raises it too."""
 
     def __init__(self, status: int, message: str, data: Any = None) -> None:
         if not 400 <= status <= 599:
@@ -32,7 +32,7 @@ class CallError(Exception):
     as "NotFound", and data is the data of the handler's error.
     """
 
-    def __init__(self, message: str, outcome: Outcome = "unknown", status: int = 0, code: str | None = None, data: Any = None) -> None:
+    def __init__(self, message: str, outcome: CallOutcome = "unknown", status: int = 0, code: str | None = None, data: Any = None) -> None:
         super().__init__(message)
         self.outcome, self.status, self.code, self.data = outcome, status, code, data
         self._retry_after = 0.0

@@ -29,7 +29,7 @@ class Rows:
     def __init__(self, committed: dict[str, Collection]) -> None:
         self.collections, self._committed = dict(committed), committed
         self._written: dict[tuple[object, Any], int] = {}  # the rows' sizes by collection id and key
-        self._written_bytes = 0
+        self.written_bytes = 0
 
     def serve(self, request: dict[str, Any]) -> Any:
         """Return the reply to a rows request, or raise CallError."""
@@ -57,9 +57,9 @@ class Rows:
             return None
         row = {"key": collection.next_index, **{name: request[name] for name in ("key", "value", "bytes") if name in request}}
         address, size = (collection.id, row["key"]), _size(row)
-        self._written_bytes += size - self._written.get(address, 0)
+        self.written_bytes += size - self._written.get(address, 0)
         self._written[address] = size
-        if len(self._written) > MAX_ROWS or self._written_bytes > _MAX_BYTES:
+        if len(self._written) > MAX_ROWS or self.written_bytes > _MAX_BYTES:
             raise _exhausted(f"{label}: a call writes at most {MAX_ROWS} rows and 8 MiB; continue in a message")
         collection.rows[row["key"]] = row
         if request["op"] == "delete":

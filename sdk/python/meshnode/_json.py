@@ -1,6 +1,7 @@
 """Plain JSON, which refuses every value that would not come back as it is."""
 
 import json
+import keyword
 import math
 import re
 from collections.abc import Callable
@@ -53,6 +54,11 @@ def loads(text: bytes) -> Any:
         with suppress(ValueError):
             return _orjson.loads(text)
     return json.loads(text.decode())
+
+
+def python_name(member: str) -> str:
+    """Return the name of a JSON member as a parameter or a field: from_ for from."""
+    return member + "_" if keyword.iskeyword(member) else member
 
 
 def step(key: object) -> str:

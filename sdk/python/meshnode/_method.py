@@ -7,7 +7,7 @@ from typing import Any, NoReturn, get_args, get_origin, get_type_hints
 from ._codec import ANY, Invalid, convert, dump_or_plain
 from ._errors import EntityError
 from ._hints import codec_of, export
-from ._json import ABSENT
+from ._json import ABSENT, python_name
 
 _STREAMS = (abc.Generator, abc.Iterator, abc.Iterable, abc.AsyncGenerator, abc.AsyncIterator, abc.AsyncIterable)
 
@@ -18,12 +18,13 @@ class Method:
     def __init__(self, handler: abc.Callable[..., Any], options: dict[str, Any]) -> None:
         self.handler, self.is_query = handler, "query" in options
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
+        self.participants: dict[str, str] = {p["field"]: p["kind"] for p in options.get("participants", ())}
         signature = inspect.signature(handler)
         parameters = [p for p in signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)]
         try:
-            signature.bind(None, *parameters[1:2])
+            signature.bind(None, *parameters[1:2], **dict.fromkeys(map(python_name, self.participants)))
         except TypeError as error:
-            raise TypeError(f"a handler takes a context, and optionally one request: {error}") from None
+            raise TypeError(f"a handler takes a context, optionally one request, and any participants as keyword arguments: {error}") from None
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
         self._needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL

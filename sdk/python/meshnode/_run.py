@@ -5,27 +5,38 @@ import concurrent.futures
 import contextvars
 import inspect
 import weakref
-from collections.abc import Callable, Generator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Generator, Mapping
 from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol
 
-from ._context import Context
+from ._context import Context, running_loop
 from ._entity import Entity
 from ._errors import EffectError, EntityError, log
 from ._json import ABSENT, LARGE, dumps, loads
 from ._method import Method
+from ._participants import Transaction
 
 Until = Literal["written", "reply", "optional-reply"]
 """When a request's future completes. A handler may return without waiting for an optional reply."""
 
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
-_MAX_THREADS = 1024
+_MAX_THREADS = 1024  # of each pool
 _INDEX_STATE = Method(lambda ctx: None, {"query": True})  # the node calls it to fill an index
 
-# Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest.
-_threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
-_in_threads: set["Run"] = set()
+
+class _Pool:
+    """Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest."""
+
+    def __init__(self) -> None:
+        self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
+        self.runs: set[Run] = set()
+
+
+# By whether a handler has participants, and whether it is a query. Transactions wait for participants, which
+# have none of their own, and methods for queries. In one pool, the waiting handlers could hold all threads.
+_pools: defaultdict[tuple[bool, bool], _Pool] = defaultdict(_Pool)
 
 
 class Node(Protocol):
@@ -46,13 +57,6 @@ class Scope:
 scope: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("meshnode", default=None)
 
 
-def running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
-
-
 class Run:
     """Invariant: it accepts no effect once it has returned or is cancelled."""
 
@@ -68,14 +72,18 @@ class Run:
         self.messages: list[bytes] = []
         self.events: list[bytes] = []
         self.state_at_delete = b""  # empty unless the handler has called delete
-        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = self._reported_late = False
+        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = False
+        self.first_late: EffectError | None = None
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
-        self._refused: list[asyncio.Task[Any]] = []
+        self.children: list[asyncio.Future[Any]] = []  # their errors fail the call, unless they are retrieved
 
     async def execute(self) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
         ctx: Context[Any] = Context(self)
-        arguments, schema = self.method.arguments(self.call.pop("request", ABSENT)), self.call["schema"]
+        request, schema = self.call.pop("request", ABSENT), self.call["schema"]
+        transaction = Transaction(self) if self.method.participants else None
+        handles = transaction.handles(request) if transaction else {}
+        arguments = self.method.arguments(request)
         self.state = self.entity._load(self.call.pop("state", None), schema)
         if self.method is _INDEX_STATE:
             return dumps({"indexes": self.entity._index_entries(self.state)})
@@ -83,13 +91,15 @@ class Run:
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())
         try:
-            reply = await self._invoke(ctx, arguments)
+            reply = await self._invoke(ctx, arguments, handles)
         finally:
             self.returned = True
             scope.reset(token)
-        while self._refused:
+        if transaction:
+            await transaction.settle()
+        while self.children:
             # Only this private flag tells whether nobody has retrieved a task's exception.
-            if (task := self._refused.pop()).done() and getattr(task, "_log_traceback", True):
+            if (task := self.children.pop()).done() and getattr(task, "_log_traceback", True):
                 task.result()
         state = self.entity._encode(self.state)
         before = self.state_at_delete or migrated
@@ -98,17 +108,18 @@ class Run:
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
         return result
 
-    async def _invoke(self, ctx: Context[Any], arguments: tuple[Any, ...]) -> Any:
+    async def _invoke(self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]) -> Any:
         if self.method.is_async:
-            result = self.method.handler(ctx, *arguments)
+            result = self.method.handler(ctx, *arguments, **handles)
         else:
-            if len(_in_threads) >= _MAX_THREADS and all(run.cancelled for run in _in_threads.copy()):
+            pool = _pools[bool(handles), self.method.is_query]
+            if len(pool.runs) >= _MAX_THREADS and all(run.cancelled for run in pool.runs.copy()):
                 detail = f"all {_MAX_THREADS} threads are stuck in cancelled handlers; give blocking calls a timeout, or poll ctx.cancelled"
                 log.error("%s: %s", self.call["method"], detail)
                 raise EntityError(503, detail)
             variables = contextvars.copy_context()
             # The executor's callbacks would otherwise keep the scope alive.
-            result = await contextvars.Context().run(lambda: self.loop.run_in_executor(_threads, variables.run, self._in_thread, ctx, arguments))
+            result = await contextvars.Context().run(lambda: self.loop.run_in_executor(pool.threads, variables.run, self._in_thread, pool, ctx, arguments, handles))
         if inspect.isasyncgen(result):
             async with aclosing(result):
                 async for chunk in result:
@@ -116,10 +127,10 @@ class Run:
             return None
         return await result if inspect.isawaitable(result) else result
 
-    def _in_thread(self, ctx: Context[Any], arguments: tuple[Any, ...]) -> Any:
-        _in_threads.add(self)
+    def _in_thread(self, pool: _Pool, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]) -> Any:
+        pool.runs.add(self)
         try:
-            result = self.method.handler(ctx, *arguments)
+            result = self.method.handler(ctx, *arguments, **handles)
             if not isinstance(result, Generator):
                 return result
             with closing(result):
@@ -131,7 +142,7 @@ class Run:
         except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:  # a future cannot carry these
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error
         finally:
-            _in_threads.remove(self)
+            pool.runs.remove(self)
             scope.set(None)
 
     def _differs_from_stored(self, state: bytes) -> bool:
@@ -183,9 +194,9 @@ class Run:
     def late(self, what: str, stack: bool = True) -> Exception:
         """Return the error of an effect after the handler has returned. Report only the first, because a loop would flood the logs."""
         detail = f"{what} after the handler returned, which has no effect; await every task that the handler starts"
-        if self._reported_late:
+        if self.first_late:
             return EffectError(detail)
-        self._reported_late = True
+        self.first_late = EffectError(detail)
         log.error("%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack)
         if not self.loop.is_closed():
             self.loop.call_soon_threadsafe(self._node.report_late, {"method": self.call["method"], "key": self.call["key"], "detail": detail})
@@ -194,7 +205,7 @@ class Run:
     def refusal(self, detail: str) -> EffectError:
         """Return an error that fails the call even if it ends a task that nobody awaits."""
         if running_loop() and (task := asyncio.current_task()):
-            self._refused.append(task)
+            self.children.append(task)
         return EffectError(detail)
 
     def check_running(self, name: str) -> None:
@@ -221,8 +232,12 @@ class Run:
         async def on_loop() -> Any:
             return await self.request(member, text, until)
 
-        future = contextvars.Context().run(lambda: asyncio.run_coroutine_threadsafe(on_loop(), self.loop))
+        future = self.submit(on_loop())
         return asyncio.wrap_future(future) if loop else future.result()
+
+    def submit(self, coroutine: Coroutine[Any, Any, Any]) -> "concurrent.futures.Future[Any]":
+        """Run a coroutine on the event loop from another thread, outside the handler's scope."""
+        return contextvars.Context().run(lambda: asyncio.run_coroutine_threadsafe(coroutine, self.loop))
 
     def ask(self, member: str, text: bytes, then: Callable[[Any], Any]) -> Any:
         """Like request, but convert the reply, and return a coroutine instead of a future."""
@@ -248,8 +263,15 @@ class Run:
         return self.ask("committed", b"true", remember)
 
 
+def current_run() -> Run | None:
+    """Return the run of the calling handler. A task that outlives the handler is no part of its call."""
+    current = scope.get()
+    return current.run if current and (current.run.cancelled or not current.run.returned) else None
+
+
 async def await_committed() -> None:
-    """Inside a handler, wait until its state is committed. A task that outlives the handler is no part of its call."""
-    if (current := scope.get()) and (current.run.cancelled or not current.run.returned and not current.run.is_committed):
-        current.run.check_running("a client")
-        await current.run.committed()
+    """Inside a handler, wait until its state is committed."""
+    if run := current_run():
+        run.check_running("a client")
+        if not run.is_committed:
+            await run.committed()

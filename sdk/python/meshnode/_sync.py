@@ -8,10 +8,11 @@ from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Seq
 from typing import Any, TypeVar
 
 from ._client import AsyncClient, AsyncStream, Notice
+from ._context import running_loop
 from ._entity import Duration
 from ._index import IndexValue, Page
 from ._json import ABSENT
-from ._run import running_loop, scope
+from ._run import scope
 
 T = TypeVar("T")
 
@@ -93,18 +94,25 @@ class Client:
         _wait(self._client.aclose())
 
     def call(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any,
+        independent: bool = False,
     ) -> Any:
         """Call a method and return its reply. See AsyncClient.call."""
-        return _wait(self._client.call(method, key, request, timeout=timeout, idempotency_key=idempotency_key, returns=returns))
+        return _wait(self._client.call(method, key, request, timeout=timeout, idempotency_key=idempotency_key, returns=returns, independent=independent))
 
-    def stream(self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None) -> Stream:
+    def stream(
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None,
+        independent: bool = False,
+    ) -> Stream:
         """Call a method and yield its chunks. See AsyncClient.stream."""
-        return Stream(self._client.stream(method, key, request, timeout=timeout, idempotency_key=idempotency_key))
+        return Stream(self._client.stream(method, key, request, timeout=timeout, idempotency_key=idempotency_key, independent=independent))
 
-    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None) -> str:
+    def send(
+        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None,
+        independent: bool = False,
+    ) -> str:
         """Send a message and return its id. See AsyncClient.send."""
-        return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout))
+        return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout, independent=independent))
 
     def find(
         self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,

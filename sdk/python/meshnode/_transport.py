@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from ._errors import CallError, Outcome
+from ._errors import CallError, CallOutcome
 from ._http import BROKEN, MAX_BODY, MAX_HEAD, read_body, read_head, read_parts
 
 T = TypeVar("T")
@@ -23,7 +23,7 @@ _MAX_IDLE_TIME = 10.0  # below the node's idle timeout, so that a call does not 
 _MAX_IDLE_CONNECTIONS = 64
 
 
-def problem_error(problem: Any, outcome: Outcome) -> CallError:
+def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
     """Convert a problem. outcome applies if the problem states none."""
     return CallError(problem.get("detail", ""), problem.get("outcome", outcome), problem.get("status", 0), problem.get("code"), problem.get("data"))
 

@@ -1,46 +1,64 @@
-"""Unit-test an entity without a node."""
+"""Unit-test entities without a node."""
 
 import asyncio
 import copy
 import json
-import secrets
 from base64 import b64decode
-from collections.abc import Callable, Mapping
-from dataclasses import asdict
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 from ._codec import convert, dump_or_plain
 from ._context import Caller
 from ._entity import Entity
 from ._errors import CallError, EntityError
-from ._harness_rows import READS, Collection, Rows, within
-from ._hints import cached_codec_of, export
+from ._harness_node import Call, Stored, failure_of
+from ._harness_rows import within
+from ._hints import cached_codec_of
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
-from ._run import Run, Until
+from ._method import Method
 
 __all__ = ["Harness"]
 
 S = TypeVar("S")
+T = TypeVar("T")
+
+_APP = Caller("app@test", "call", True)  # the caller of messages
+_MAX_DELIVERIES = 10_000
+
+
+@dataclass
+class _App:
+    """What the harnesses of one app share. Invariant: one of their methods runs at a time, apart from its participants."""
+
+    kinds: dict[str, Entity[Any]]
+    queries: Mapping[str, Callable[..., Any]]
+    harnesses: dict[tuple[str, str], "Harness[Any]"]  # by kind and key
+    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(default_factory=list)  # undelivered, with their senders
+    turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(default_factory=WeakKeyDictionary)  # a lock works on only one loop
 
 
 class Harness(Generic[S]):
     """One entity without a node. Values make the same JSON round trip as in production.
 
     It starts as a new entity, or with state. Give an older schema to test a migration. A call
-    that raises changes nothing except chunks and emitted. queries answers ctx.query for other
-    entities: each function, under a name such as "stock.Level", takes the key and any request.
+    that raises changes nothing except chunks and emitted.
+
+    entities are the app's other kinds, for participants, queries and messages. queries answers ctx.query in
+    their place: each function, under a name such as "stock.Level", takes the key and any request.
     """
 
     def __init__(
-        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None,
+        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None, entities: Iterable[Entity[Any]] = (),
         queries: Mapping[str, Callable[..., Any]] | None = None, caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
     ) -> None:
         self.caller, self.metadata = caller, metadata or {}
         self.timers: dict[str, dict[str, Any]] = {}
         """The pending timers by name, as the node receives them."""
         self.sent: list[dict[str, Any]] = []
-        """The messages of all calls. They are not delivered."""
+        """The messages of all calls. Only deliver runs them."""
         self.events: list[Any] = []
         """The events of all calls."""
         self.chunks: list[Any] = []
@@ -49,26 +67,40 @@ class Harness(Generic[S]):
         """The transient events of all calls."""
         self.late: list[str] = []
         """The effects that were tried after their handler had returned."""
-        self._entity, self._key, self._queries = entity, key, queries or {}
-        self._schema = 0 if state is None else schema or entity.schema
-        self._state = dumps(dump_or_plain(entity._codec, state, "state") if self._schema == entity.schema else state, "state")
-        self._version = int(self.exists)
-        self._collections: dict[str, Collection] = {}
         self.cache: Any = None
+        self._entity, self._key, self._stored = entity, key, Stored()
+        self._app = _App({kind.kind: kind for kind in (*entities, entity)}, queries or {}, {(entity.kind, key): self})
+        self._prepare(state, schema)
+
+    def _prepare(self, state: Any, schema: int | None) -> None:
+        if state is not None:
+            entity, schema = self._entity, schema or self._entity.schema
+            text = dumps(dump_or_plain(entity._codec, state, "state") if schema == entity.schema else state, "state")
+            self._stored, self.cache = Stored(text, schema, self._stored.version + 1, self._stored.collections), None
+
+    def entity(self, kind: Entity[T], key: str, *, state: Any = None, schema: int | None = None) -> "Harness[T]":
+        """Return the harness of another entity of the same app, which then serves that kind. A state replaces its own."""
+        if self._app.kinds.setdefault(kind.kind, kind) is not kind:
+            raise ValueError(f"the kind {kind.kind} is defined twice")
+        if (other := self._app.harnesses.get((kind.kind, key))) is None:
+            other = self._app.harnesses[kind.kind, key] = Harness(kind, key, caller=self.caller, metadata=self.metadata)
+            other._app = self._app
+        other._prepare(state, schema)
+        return other
 
     @property
     def exists(self) -> bool:
         """Whether a state is stored."""
-        return self._schema > 0
+        return self._stored.schema > 0
 
     @property
     def state(self) -> S:
         """A copy of the state that the next call sees."""
-        return cast(S, self._entity._load(json.loads(self._state), self._schema))
+        return cast(S, self._entity._load(json.loads(self._stored.state), self._stored.schema))
 
     def rows(self, name: str, hint: object = Any) -> dict[Any, Any]:
         """Return a copy of a map's values by key, or of a list's by index, in order. hint is as for Context.map."""
-        rows = copy.deepcopy(self._collections[name].rows) if name in self._collections else {}
+        rows = copy.deepcopy(self._stored.collections[name].rows) if name in self._stored.collections else {}
         return {
             key: b64decode(row["bytes"]) if "bytes" in row else convert(cached_codec_of(hint, "state").load, row["value"], f"{name}[{key!r}]")
             for key, row in sorted(rows.items())
@@ -97,43 +129,23 @@ class Harness(Generic[S]):
 
     async def acall(self, method: str, request: Any = ABSENT) -> Any:
         """Like call, on the running event loop."""
-        if (target := self._entity._methods.get(method)) is None:
-            raise EntityError(501, f"{self._entity.kind} has no method {method}")
-        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)))
-        return convert(target.reply.load, reply, "reply")
+        target = self._method(method)
+        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)), self.caller)
+        return convert(target.reply.load, None if reply is ABSENT else reply, "reply")
 
-    async def _execute(self, method: str, request: Any) -> Any:
-        call = {
-            "method": f"{self._entity.kind}.{method}", "key": self._key, "call_id": secrets.token_hex(16), "caller": asdict(self.caller),
-            "metadata": self.metadata, "schema": self._schema, "state": json.loads(self._state),
-        }
-        node = _Node(self)
-        run = Run({self._entity.kind: self._entity}, {**call, "request": request}, b'{"call":{"state":%b}}' % self._state, node)
-        if run.method.is_query:
-            return json.loads(await run.execute()).get("reply")
-        self.chunks, run.cache, self.cache = [], self.cache, None
-        try:
-            done = json.loads(await run.execute())
-        except asyncio.CancelledError:
-            run.cancelled = True
-            raise
-        finally:
-            if node.failed_write:  # whether or not the handler has awaited or caught it
-                raise node.failed_write
-        self.cache = run.cache
-        if done.get("delete"):
-            self._state, self._schema, self._version, self._collections = b"null", 0, 0, {}
-            self.timers.clear()
-        elif "state" in done or run.wrote_rows:
-            self._version, self._collections = self._version + 1, node.rows.collections
-            if "state" in done:
-                self._state, self._schema = dumps(done["state"]), done["schema"]
-        for name in done.get("cancel_timers", ()):
-            self.timers.pop(name, None)
-        self.timers.update((timer["name"], timer) for timer in done.get("timers", ()))
-        self.sent += done.get("send", ())
-        self.events += done.get("publish", ())
-        return done.get("reply")
+    def _method(self, name: str) -> Method:
+        if name not in self._entity._methods:
+            raise EntityError(501, f"{self._entity.kind} has no method {name}")
+        return self._entity._methods[name]
+
+    async def _execute(self, method: str, request: Any, caller: Caller) -> Any:
+        if self._method(method).is_query:
+            return await Call(self, method, caller).execute(request)
+        async with self._app.turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+            call = Call(self, method, caller)
+            reply = await call.execute(request)
+            call.commit()
+            return reply
 
     async def afire(self, name: str) -> Any:
         """Like fire, on the running event loop."""
@@ -145,45 +157,34 @@ class Harness(Generic[S]):
             del self.timers[name]
         return reply
 
+    def deliver(self) -> None:
+        """Deliver the messages to the harness's kinds in order, with their outcomes and any messages that follow.
 
-class _Node:
-    """Answers the requests of one call."""
+        Delayed ones come last. Each gets one attempt. If one without reply_to fails, it is dropped, and this raises its error.
+        """
+        asyncio.run(self.adeliver())
 
-    def __init__(self, harness: Harness[Any]) -> None:
-        self._harness, self.rows = harness, Rows(harness._collections)
-        self.failed_write: CallError | None = None
+    async def adeliver(self) -> None:
+        """Like deliver, on the running event loop."""
+        app = self._app
+        for _ in range(_MAX_DELIVERIES):
+            if not app.messages:
+                return
+            sender, message = app.messages.pop(next((i for i, (_, pending) in enumerate(app.messages) if "after" not in pending), 0))
+            message.pop("after", None)
+            await sender._deliver(message)
+        raise RuntimeError(f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle")
 
-    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
-        harness, value = self._harness, json.loads(text)
-        if member == "query":
-            return asyncio.ensure_future(self._query(**value))
-        future = asyncio.get_running_loop().create_future()
-        if member == "committed":
-            future.set_result(harness._version if harness._entity.storage == "durable" else 0)
-        elif member == "rows":
-            try:
-                future.set_result(copy.deepcopy(self.rows.serve(value)))
-            except CallError as error:
-                if value["op"] not in READS:
-                    self.failed_write = self.failed_write or error
-                    raise
-                future.set_exception(error)
-        else:
-            (harness.chunks if member == "chunk" else harness.emitted).append(value)
-            future.set_result(None)
-        return future
-
-    async def _query(self, method: str, key: str, request: Any = ABSENT) -> Any:
-        harness, (kind, _, name) = self._harness, method.rpartition(".")
-        own = harness._entity._methods.get(name) if (kind, key) == (harness._entity.kind, harness._key) else None
+    async def _deliver(self, message: dict[str, Any]) -> None:
+        (kind, _, name), reply_to = message["method"].rpartition("."), message.pop("reply_to", None)
+        outcome = copy.deepcopy(message)  # the handler may change its request
         try:
-            if own and own.is_query:
-                return await harness._execute(name, request)
-            if answer := harness._queries.get(method):
-                return json.loads(export(answer(key) if request is ABSENT else answer(key, request), "reply"))
-            raise EntityError(501, f"{method} is not in the harness's queries")
-        except EntityError as error:
-            raise CallError(str(error), "answered", error.status, data=error.data) from error
-
-    def report_late(self, report: dict[str, str]) -> None:
-        self._harness.late.append(report["detail"])
+            reply = await self.entity(self._app.kinds[kind], message["key"])._execute(name, message.get("request", ABSENT), _APP)
+            if reply is not ABSENT:
+                outcome["reply"] = reply
+        except Exception as error:
+            if not reply_to:
+                raise
+            outcome["error"] = failure_of(error, message["method"], message["key"])
+        if reply_to:
+            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome}))

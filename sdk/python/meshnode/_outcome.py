@@ -1,0 +1,26 @@
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar, cast
+
+Req = TypeVar("Req")
+Reply = TypeVar("Reply")
+
+
+@dataclass(frozen=True)
+class Failure:
+    """The final failure of a message. status is the HTTP status, and code the mesh's error code, such as "NotFound"."""
+
+    status: int
+    code: str
+    detail: str = ""
+    data: Any = None
+
+
+@dataclass(frozen=True)
+class Outcome(Generic[Req, Reply]):
+    """The request of a reply_to method: a message, and its reply or else its error. An absent request or reply is None."""
+
+    method: str
+    key: str
+    request: Req = cast(Any, None)
+    reply: Reply | None = None
+    error: Failure | None = None
