@@ -32,12 +32,16 @@ export class App {
   /** Returns the kinds of the manifest. */
   kinds(): unknown[] {
     return Array.from(this.#entities.values(), ({ kind, expire, storage, handlers, indexes }) => {
-      const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, request }]) => {
-        return { name, query: query || undefined, timeout, attempts, backoff, request_schema: jsonSchemaOf(request) };
+      const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, participants, request }]) => {
+        return { name, query: query || undefined, timeout, attempts, backoff, participants, request_schema: jsonSchemaOf(request) };
       });
       const versions = indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
       return { name: kind, expire, storage, methods, indexes: versions };
     });
+  }
+
+  entity(kind: string): Entity | undefined {
+    return this.#entities.get(kind);
   }
 
   /** Reports whether the app has the kind of a full name. */

@@ -1,4 +1,4 @@
-import { EffectError, isError } from "./errors.js";
+import { EffectError, isDeliberate, problemOf } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import type { Envelope, Host, Run } from "./run.js";
 import { problemError } from "./transport.js";
@@ -10,7 +10,7 @@ const maxQueued = 100_000;
 const maxQueuedBytes = 16 << 20;
 
 interface Request {
-  type: "chunk" | "emit" | "committed" | "query" | "rows";
+  type: "chunk" | "emit" | "committed" | "query" | "call" | "rows";
   hasReply: boolean; // otherwise it resolves once it is sent
   line: string;
   bytes: number;
@@ -105,18 +105,16 @@ export class Call implements Host {
     this.#advance();
   }
 
-  /** Finishes the call with a handler's error. Only the SDK's own errors reveal their message. */
+  /** Finishes the call with a handler's error. */
   fail(error: unknown): void {
     if (this.finished) return;
-    if (isError(error, "EntityError") || isError(error, "CallError")) {
-      try {
-        return this.finish(problem(error.status >= 400 ? error.status : 503, error.message, error.data));
-      } catch (invalidData) {
-        return this.fail(invalidData);
-      }
+    if (!isDeliberate(error)) console.error(`${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`, error);
+    const { status, detail, data } = problemOf(error);
+    try {
+      this.finish(problem(status, detail, data));
+    } catch (invalidData) {
+      this.fail(invalidData);
     }
-    console.error(`${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`, error);
-    this.finish(problem(500, isError(error, "JsonError") || isError(error, "EffectError") ? error.message : "the handler failed; see the app's log"));
   }
 
   cancel() {
@@ -151,6 +149,7 @@ export class Call implements Host {
 export const canceled = `"error":{"status":499}`;
 
 function nameOf(type: Request["type"]): string {
+  if (type === "call") return "a call to a participant";
   return type === "rows" ? "ctx.map or ctx.list" : `ctx.${type}`;
 }
 

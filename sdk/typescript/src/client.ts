@@ -1,9 +1,9 @@
 import type { Duration } from "./context.js";
 import { duration, rejectOptions, type Entity } from "./entity.js";
-import { CallError } from "./errors.js";
+import { CallError, EffectError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
 import { parse, randomToken, stringify } from "./json.js";
-import { shared } from "./shared.js";
+import { runningHandler } from "./shared.js";
 import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
 
@@ -23,6 +23,11 @@ export interface CallOptions {
   timeout?: number;
   /** A durable entity applies only the first call with this key in 24 h, and repeats its result. */
   idempotencyKey?: string;
+  /**
+   * Lets a handler call another entity's method, or send it a message, outside its own commit. That is not rolled back,
+   * repeats if the handler runs again unless it has a fixed id such as `ctx.callId`, and can deadlock until its deadline.
+   */
+  independent?: boolean;
   /** Cancels the call, which then throws the signal's reason. Its outcome is unknown. */
   signal?: AbortSignal;
 }
@@ -112,12 +117,15 @@ export class Client<E extends Entity = Entity> {
 
   /** Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a store. */
   async send<N extends MethodName<E, "methods">>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, SendOptions>): Promise<string> {
-    const { id = randomToken(), after, timeout, signal, ...unknown } = args[1] ?? {};
+    const { id = randomToken(), after, timeout, signal, independent, ...unknown } = args[1] ?? {};
     rejectOptions("send", unknown);
+    if (!independent && runningHandler()) {
+      throw new EffectError(`client.send of ${method} would not be rolled back with this handler; use ctx.send, or pass { independent: true }`);
+    }
     if (!id) throw new TypeError("the id is empty");
     const headers: Record<string, string> = { "mesh-durable": escape(id, "id"), prefer: "respond-async" };
     if (after) headers["mesh-delay"] = escape(duration(after)!, "after");
-    await this.#post(method, key, args[0], { timeout, signal }, headers).next();
+    await this.#post(method, key, args[0], { timeout, signal, independent }, headers).next();
     return id;
   }
 
@@ -125,7 +133,7 @@ export class Client<E extends Entity = Entity> {
   async find<K extends E["kind"], N extends keyof IndexesOf<E, K> & string>(
     kind: K,
     index: N,
-    { timeout, signal, ...filter }: Filter<IndexesOf<E, K>[N]> & Omit<CallOptions, "idempotencyKey"> = {},
+    { timeout, signal, ...filter }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal"> = {},
   ): Promise<Page<IndexesOf<E, K>[N]>> {
     let path = `/v1/entities/${escape(kind, "kind")}?index=${escape(index, "index")}`;
     for (const [name, value] of Object.entries(parametersOf(filter))) if (value !== undefined) path += `&${name}=${escape(`${value}`, name)}`;
@@ -165,7 +173,7 @@ export class Client<E extends Entity = Entity> {
   }
 
   #post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
-    const { timeout, idempotencyKey, signal, ...rest } = options;
+    const { timeout, idempotencyKey, signal, independent, ...rest } = options;
     rejectOptions(method, rest);
     const path = `/v1/call/${escape(method, "method")}?key=${escape(key, "key")}`;
     const body = request === undefined ? undefined : stringify(request, "request");
@@ -175,8 +183,10 @@ export class Client<E extends Entity = Entity> {
   /** Makes the attempts of one request. It yields the chunks, and returns the reply. */
   async *#request(method: "GET" | "POST", path: string, body: string | undefined, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
     const { timeout = this.#timeout, idempotencyKey, signal } = options;
-    await shared.current?.getStore()?.beforeClientCall();
+    const run = runningHandler();
+    await run?.committed(); // the call must not reveal uncommitted state
     const headers = new Headers({ ...this.#authorization, ...extra });
+    if (run && method === "POST" && !options.independent) headers.set("mesh-from-handler", "true");
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);
     const retryFor = Math.min(this.#retryFor, timeout ?? Infinity);

@@ -4,6 +4,7 @@ import { Cache } from "./cache.js";
 import { Call, canceled, type Output } from "./call.js";
 import { EntityError } from "./errors.js";
 import { parse } from "./json.js";
+import { watchRejections } from "./process.js";
 import { Run, type Result } from "./run.js";
 import { shared } from "./shared.js";
 
@@ -117,6 +118,7 @@ export class Connection implements Output {
     try {
       if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0) throw new EntityError(400, "the line is not a call to an entity");
       const route = this.app.route(method);
+      if (route.handler.participants) watchRejections();
       const cached = route.handler.query ? undefined : this.#cache.take(route.entity.kind, key, envelope.cache);
       const run = (call.run = new Run(this.app, route, envelope, call, cached));
       const succeed = ({ text, cache }: Result) => {

@@ -1,4 +1,4 @@
-import type { Arguments, ReplyOf, Target, TargetName, TimerRequest } from "./types.js";
+import type { Arguments, ReplyOf, ReplyTo, Target, TargetName, TimerRequest } from "./types.js";
 
 /** Milliseconds, or a string such as "90s", "1h30m" or "7d". */
 export type Duration = number | string;
@@ -12,6 +12,12 @@ export interface Caller {
   readonly role: string;
   readonly verified: boolean;
 }
+
+/** What the `replyTo` method of a message receives: the message, with its reply or its final failure. */
+export type Outcome<Request = any, Reply = any> = { method: string; key: string; request: Request } & (
+  | { reply: Reply; error?: undefined }
+  | { reply?: undefined; error: { status: number; code: string; detail: string; data?: unknown } }
+);
 
 /** Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages. */
 export interface ListRange {
@@ -110,8 +116,15 @@ export interface Context<S, K extends string = any, Own extends string = any> ex
   /** Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that name. */
   setTimer<N extends Own & string>(name: string, method: N, options: Schedule & TimerRequest<K, N>): void;
   cancelTimer(name: string): void;
-  /** Sends a message to a method such as "stock.Reserve" after the commit. `after` needs a durable kind. */
-  send<N extends string>(method: TargetName<N, "methods">, key: string, ...args: Arguments<Target<N>, { after?: Duration }>): void;
+  /**
+   * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names a method of this entity, which
+   * gets the Outcome exactly once. Both options need a durable kind.
+   */
+  send<N extends string, To extends Own & string = never>(
+    method: TargetName<N, "methods">,
+    key: string,
+    ...args: Arguments<Target<N>, { after?: Duration; replyTo?: ReplyTo<K, To, Target<N>> }>
+  ): void;
   /** Sends an event to the entity's subscribers after the commit. */
   publish(event: unknown): void;
   /** Sends a transient event to the entity's subscribers at once. Await it to keep pace with the node. */

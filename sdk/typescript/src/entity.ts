@@ -1,7 +1,7 @@
 import type { Context, Duration, QueryContext } from "./context.js";
 import { parse, stringify } from "./json.js";
-import type { OutputOf, Schema } from "./schema.js";
-import type { IndexValues, Signatures } from "./types.js";
+import type { InputOf, OutputOf, Schema } from "./schema.js";
+import type { Handles, IndexValues, OwnHandle, Signatures, ValidParticipants } from "./types.js";
 
 const maxIndexes = 8;
 
@@ -10,19 +10,31 @@ export type IndexValue = string | number;
 
 type IndexFunction<S> = (state: S) => IndexValue | null | undefined;
 type Indexes<S> = Record<string, IndexFunction<S> | { version?: number; value: IndexFunction<S> }>;
-type Handlers<Ctx, Names extends string, R> = { [N in Names]: (ctx: Ctx, request: N extends keyof R ? OutputOf<R[N]> : any) => unknown };
+type Participants = Record<string, Record<string, string | Entity>>;
+type Handlers<Ctx, Names extends string, R, P, K, Own> = {
+  [N in Names]: (
+    ctx: Ctx,
+    request: N extends keyof R ? OutputOf<R[N]> : any,
+    participants: N extends keyof P ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, Own> : undefined,
+  ) => unknown;
+};
 
 /**
  * The state, handlers and options of a kind. The names of the methods M and the queries Q are the separate parameters
  * MN and QN, because the compiler needs them for the handlers' arguments, before it can infer M and Q.
  */
-export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN extends string = string, QN extends string = string, I = {}> {
+export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN extends string = string, QN extends string = string, I = {}, P = {}> {
   /** The state of a new entity. Each entity gets a copy. */
   state: S;
   /** Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. */
-  methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R>;
+  methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R, P, K, OwnHandle<K, MN | QN, R>>;
   /** Handlers that read an entity, concurrently and without waiting for its methods. */
-  queries?: Q & Handlers<QueryContext<S>, QN, R>;
+  queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
+  /**
+   * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
+   * their kind, by name or as its entity. The handler's third argument has a handle, or an array of them, per field.
+   */
+  participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
   /**
    * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When you change a
    * function, raise its `version`, which starts at 1.
@@ -49,8 +61,9 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
 
 /** A method or a query, with its options. */
 export interface Handler {
-  readonly run: (ctx: any, request: unknown) => any;
+  readonly run: (ctx: any, request: unknown, participants: unknown) => any;
   readonly query: boolean;
+  readonly participants?: readonly { field: string; kind: string }[];
   readonly request?: Schema;
   readonly timeout?: string;
   readonly attempts?: number;
@@ -79,9 +92,9 @@ export interface Entity<K extends string = string, S = any, M = any, Q = any, I 
 }
 
 /** Defines a kind of entity. Pass the result to `serve`. */
-export function entity<K extends string, S, M, Q = {}, R = {}, MN extends string = never, QN extends string = never, I = {}>(
+export function entity<K extends string, S, M, Q = {}, R = {}, MN extends string = never, QN extends string = never, I = {}, const P extends Participants = {}>(
   kind: K,
-  definition: Definition<S, M, Q, R, K, MN, QN, I>,
+  definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
 ): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
   const { state, storage = "durable", expire, schema = 1, migrate } = definition;
   if (storage !== "durable" && storage !== "memory") throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
@@ -103,7 +116,7 @@ function indexOf(where: string, name: string, index: any, schema: number): Index
 }
 
 function handlersOf(kind: string, definition: Record<string, any>): Map<string, Handler> {
-  const { state, storage, expire, schema, migrate, indexes, methods = {}, queries = {}, requests = {}, timeouts = {}, retries = {}, ...unknown } = definition;
+  const { state, storage, expire, schema, migrate, indexes, methods = {}, queries = {}, requests = {}, timeouts = {}, retries = {}, participants = {}, ...unknown } = definition;
   rejectOptions(kind, unknown);
   const handlers = new Map<string, Handler>();
   for (const group of [methods, queries]) {
@@ -114,16 +127,28 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
       const { attempts, backoff, ...misspelled } = retries[name] ?? {};
       rejectOptions(`${kind}: retries.${name}`, misspelled);
       const options = { request: requests[name], timeout: duration(timeouts[name]), attempts, backoff: duration(backoff) };
-      handlers.set(name, { run: group[name].bind(group), query: group === queries, ...options });
+      const fields = participantsOf(`${kind}: participants.${name}`, participants[name], storage);
+      handlers.set(name, { run: group[name].bind(group), query: group === queries, participants: fields, ...options });
     }
   }
-  for (const [option, byName] of Object.entries({ requests, timeouts, retries })) {
+  for (const [option, byName] of Object.entries({ requests, timeouts, retries, participants })) {
     for (const name of Object.keys(byName)) {
       const handler = handlers.get(name);
       if (!handler || (handler.query && option === "retries")) throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
     }
   }
   return handlers;
+}
+
+function participantsOf(where: string, fields: Participants[string] = {}, storage?: string): Handler["participants"] {
+  if (typeof fields !== "object" || Array.isArray(fields)) throw new TypeError(`${where}: want kinds by field, such as { to: "account" }`);
+  const participants = Object.entries(fields).map(([field, value]) => {
+    const kind = typeof value === "string" ? value : value?.kind;
+    if (!kind) throw new TypeError(`${where}.${field}: want the name of a kind, or its entity`);
+    if (storage === "memory") throw new TypeError(`${where}: an in-memory kind cannot have participants; make it durable`);
+    return { field, kind };
+  });
+  return participants.length > 0 ? participants : undefined;
 }
 
 /** Throws for the options that remain after the known ones, because ignoring them would hide a mistake. */

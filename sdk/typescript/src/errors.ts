@@ -33,7 +33,7 @@ export class EffectError extends Error {
 }
 
 /** Whether a failed call ran: never, up to an error, or possibly to its commit. */
-export type Outcome = "not-executed" | "answered" | "unknown";
+export type CallOutcome = "not-executed" | "answered" | "unknown";
 
 /** A call or a query failed. The outcome is "unknown" if that of any attempt was. */
 export class CallError extends Error {
@@ -47,7 +47,7 @@ export class CallError extends Error {
 
   constructor(
     message: string,
-    public outcome: Outcome,
+    public outcome: CallOutcome,
     details: { status?: number; code?: string; data?: unknown; cause?: unknown } = {},
   ) {
     super(message, "cause" in details ? { cause: details.cause } : undefined);
@@ -55,6 +55,17 @@ export class CallError extends Error {
     this.code = details.code;
     this.data = details.data ?? undefined;
   }
+}
+
+/** Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message. */
+export function problemOf(error: unknown): { status: number; detail: string; data?: unknown } {
+  if (isDeliberate(error)) return { status: error.status >= 400 ? error.status : 503, detail: error.message, data: error.data };
+  return { status: 500, detail: isError(error, "JsonError") || isError(error, "EffectError") ? error.message : "the handler failed; see the app's log" };
+}
+
+/** Reports whether an error is an answer to the caller, and not a bug to log. */
+export function isDeliberate(error: unknown): error is EntityError | CallError {
+  return isError(error, "EntityError") || isError(error, "CallError");
 }
 
 for (const [value, { prototype }] of Object.entries({ EntityError, JsonError, EffectError, CallError })) {

@@ -1,16 +1,16 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
 export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
-export type { Caller, Context, Duration, ListRange, MapRange, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
+export type { Caller, Context, Duration, ListRange, MapRange, Outcome, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
 export { entity, type Definition, type Entity, type IndexValue } from "./entity.js";
-export { CallError, EffectError, EntityError, JsonError, type Outcome } from "./errors.js";
+export { CallError, EffectError, EntityError, JsonError, type CallOutcome } from "./errors.js";
 export type { Filter, Page } from "./find.js";
 export { parse, stringify } from "./json.js";
 export type { Schema } from "./schema.js";
-export type { IndexValues, Signatures } from "./types.js";
+export type { IndexValues, Participant, Signatures } from "./types.js";
 
 /**
- * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`
- * to a kind that is written in another language.
+ * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query`, `ctx.setTimer` and participants. Give the
+ * type `Entity` to a kind that is written in another language.
  *
  *     declare module "meshnode" {
  *       interface Kinds { cart: typeof cart; stock: typeof stock }

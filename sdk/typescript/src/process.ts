@@ -23,6 +23,16 @@ function surviveLateEffect(error: Error, origin: string) {
   process.exit(1);
 }
 
+/** Lets runs see their unhandled rejections even if the app listens for those, so that they are no uncaught exceptions. */
+export function watchRejections() {
+  const listeners = process.listeners("unhandledRejection");
+  if (listeners.length > 0 && !listeners.includes(absorbRejection)) process.on("unhandledRejection", absorbRejection);
+}
+
+function absorbRejection(error: unknown) {
+  if (!shared.current!.getStore()?.absorb(error as Error, true) && process.listenerCount("unhandledRejection") === 1) throw error;
+}
+
 function drainOnSignal() {
   const drains = new Set<() => Promise<void>>();
   const terminate = async () => {

@@ -2,9 +2,10 @@ import { indexState, type App, type Route } from "./app.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import type { Caller, Context, Duration } from "./context.js";
 import { duration, rejectOptions } from "./entity.js";
-import { EffectError, isError } from "./errors.js";
+import { EffectError, EntityError, isError } from "./errors.js";
 import { encodeIndexes } from "./indexes.js";
 import { stringify } from "./json.js";
+import { ParticipantCalls } from "./participants.js";
 import { validate } from "./schema.js";
 import { containersOf, isFrozenError, loadState, readOnly } from "./state.js";
 
@@ -29,7 +30,7 @@ export interface Host {
   stored(): unknown;
   /** Resolves once there is room for the value. It throws if too many are waiting, and never rejects. */
   push(type: "chunk" | "emit" | "rows", value: string): Promise<void>;
-  ask(type: "committed" | "query" | "rows", value: string): Promise<any>;
+  ask(type: "committed" | "query" | "call" | "rows", value: string): Promise<any>;
   late(error: Error): void;
 }
 
@@ -162,11 +163,12 @@ export class Run implements Context<unknown> {
     (this.#timers ??= new Map()).set(name, null);
   }
 
-  send(method: string, key: string, ...[request, options]: [unknown?, { after?: Duration }?]) {
+  send(method: string, key: string, ...[request, options]: [unknown?, { after?: Duration; replyTo?: string }?]) {
     this.#checkEffect("ctx.send");
-    const { after, ...unknown } = options ?? {};
+    const { after, replyTo, ...unknown } = options ?? {};
     rejectOptions("ctx.send", unknown);
-    const message = stringify({ method, key, request, after: duration(after) }, "message");
+    if (replyTo !== undefined) this.#checkReplyTo(replyTo);
+    const message = stringify({ method, key, request, after: duration(after), reply_to: replyTo }, "message");
     this.#app.checkDelivery(`send[${this.#messages?.length ?? 0}]`, method, message);
     (this.#messages ??= []).push(message);
   }
@@ -198,12 +200,15 @@ export class Run implements Context<unknown> {
     const { entity, handler } = this.#route;
     try {
       if (handler === indexState) return { text: `{${encodeIndexes(entity.indexes, this.#state)}}` };
+      const calls = handler.participants && new ParticipantCalls();
+      const handles = calls && this.#handles(calls); // before a schema can change the request
       let request = handler.request ? validate(handler.request, this.#call.request) : this.#call.request;
       if (request instanceof Promise) request = await request;
       this.#checkRunning("the handler");
-      let reply = handler.run(this, request);
+      let reply = handler.run(this, request, handles);
       if (typeof reply?.then === "function") reply = await reply;
       if (typeof reply?.next === "function" && typeof reply.return === "function") reply = await this.#drain(reply);
+      if (calls) await calls.settle();
       if (this.#failure) throw this.#failure;
       return this.#result(reply);
     } finally {
@@ -220,9 +225,9 @@ export class Run implements Context<unknown> {
     this.#abort?.abort();
   }
 
-  /** Keeps a Client from acting on uncommitted state. A task that outlives the handler is no part of its call. */
-  beforeClientCall(): Promise<unknown> | undefined {
-    return this.#returned ? undefined : this.committed();
+  /** Whether the handler has returned. A task that outlives it is no part of its call. */
+  get returned(): boolean {
+    return this.#returned;
   }
 
   /** Handles an uncaught error of a task that the handler has started, and reports whether the process can go on. */
@@ -232,6 +237,36 @@ export class Run implements Context<unknown> {
     if (!ended) this.#failure ??= error;
     else if (!this.#canceled) this.#host.late(error);
     return true;
+  }
+
+  /** Returns the handler's third argument. The node has checked the kinds and the keys. */
+  #handles(calls: ParticipantCalls): object {
+    const fields = this.#route.handler.participants!.map(({ field, kind }) => {
+      const keys = (this.#call.request as Record<string, string | string[]>)[field]!;
+      return [field, Array.isArray(keys) ? keys.map((key) => this.#handle(calls, kind, key)) : this.#handle(calls, kind, keys)];
+    });
+    return Object.fromEntries(fields);
+  }
+
+  #handle(calls: ParticipantCalls, kind: string, key: string): object {
+    const entity = this.#app.entity(kind);
+    if (!entity) throw new EntityError(501, `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`);
+    const handle: Record<string, unknown> = {};
+    for (const [name, { query }] of entity.handlers) {
+      handle[name] = (request: unknown) => {
+        const method = `${kind}.${name}`;
+        if (query) this.#checkRunning(`a call to ${method}`);
+        else this.#checkEffect(`a call to ${method}`);
+        return calls.add(this.#host.ask("call", stringify({ method, key, request }, "call")));
+      };
+    }
+    return Object.assign(handle, { key });
+  }
+
+  #checkReplyTo(method: string) {
+    const { kind, handlers, storage } = this.#route.entity;
+    if (handlers.get(method)?.query !== false) throw new EffectError(`ctx.send: replyTo: ${kind} has no method ${method}`);
+    if (storage === "memory") throw new EffectError(`ctx.send: replyTo: ${kind} is in memory; make it durable`);
   }
 
   #requestRows(where: string, op: string, request: string): Promise<any> {

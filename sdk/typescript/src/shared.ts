@@ -8,4 +8,10 @@ interface Shared {
   register?: (drain: () => Promise<void>) => () => void;
 }
 
+/** Returns the run whose handler the current task belongs to. */
+export function runningHandler(): Run | undefined {
+  const run = shared.current?.getStore();
+  return run?.returned ? undefined : run;
+}
+
 export const shared: Shared = ((globalThis as any)[Symbol.for("meshnode.shared")] ??= {});

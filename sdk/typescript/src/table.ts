@@ -33,6 +33,11 @@ export class Table {
     return this.#written.size > 0;
   }
 
+  /** The bytes of the written rows. */
+  get size(): number {
+    return this.#size;
+  }
+
   /** Answers the JSON text of a `rows` request. */
   async serve(text: string): Promise<any> {
     const request = parse(text);

@@ -1,8 +1,9 @@
-import { App } from "./app.js";
+import { App, type Route } from "./app.js";
 import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
 import type { Caller, RowList, RowMap } from "./context.js";
+import { Draft, failureOf, participantsOf, type Snapshot } from "./draft.js";
 import type { Entity } from "./entity.js";
-import { CallError, isError } from "./errors.js";
+import { CallError, EntityError, isError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
 import { indexValue } from "./indexes.js";
 import { parse, randomToken, stringify } from "./json.js";
@@ -10,6 +11,24 @@ import { Run, type Host } from "./run.js";
 import { loadState } from "./state.js";
 import { compare, Table } from "./table.js";
 import type { ReplyOf, RequestOf } from "./types.js";
+
+const maxDeliveries = 10_000;
+
+/** A message, as the node receives it. */
+export interface Message {
+  method: string;
+  key: string;
+  request?: unknown;
+  after?: string;
+  reply_to?: string;
+}
+
+/** What the harnesses of one test share. */
+interface Cluster {
+  readonly app: App;
+  readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
+  readonly undelivered: { message: Message; sender: Harness<any, any, any> }[];
+}
 
 /** A pending timer, as the node receives it. */
 export interface Timer {
@@ -31,7 +50,9 @@ export interface HarnessOptions {
   schema?: number;
   caller?: Caller;
   metadata?: Record<string, string>;
-  /** Answers `ctx.query` for other entities, by a name such as "stock.Level". */
+  /** The app's other kinds, for participants, messages and queries. */
+  entities?: Entity[];
+  /** Answers `ctx.query` in place of other entities, by a name such as "stock.Level". */
   queries?: Record<string, (key: string, request: any) => unknown>;
 }
 
@@ -42,8 +63,8 @@ export interface HarnessOptions {
 export class Harness<S, M, Q = {}, I = any> {
   /** The pending timers by name. */
   readonly timers = new Map<string, Timer>();
-  /** The messages of all calls. They are not delivered. */
-  readonly sent: { method: string; key: string; request?: unknown; after?: string }[] = [];
+  /** The messages of all calls. Only `deliver` delivers them. */
+  readonly sent: Message[] = [];
   /** The events of all calls. */
   readonly events: unknown[] = [];
   /** The transient events of all calls. */
@@ -53,31 +74,41 @@ export class Harness<S, M, Q = {}, I = any> {
   /** The chunks of the last method. */
   chunks: unknown[] = [];
   #entity: Entity;
-  #app: App;
+  #cluster: Cluster;
   #options: HarnessOptions;
   #key: string;
-  #stored?: { text: string; schema: number };
-  #rows = new Table();
-  #version = 0;
+  #committed: Snapshot = { rows: new Table(), version: 0 };
 
   /** Starts with a new entity, or with `state`. */
   constructor(entity: Entity<string, S, M, Q, I>, options: HarnessOptions = {}) {
-    this.#app = new App(entity);
     this.#options = options;
     this.#entity = entity;
     this.#key = options.key ?? "test";
-    if (options.state !== undefined) this.#stored = { text: stringify(options.state, "state"), schema: options.schema ?? entity.schema };
-    if (this.#stored) this.#version = 1;
+    const app = new App([...new Set([entity, ...(options.entities ?? [])])]);
+    this.#cluster = { app, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [] };
+    this.#prepare(options);
+  }
+
+  /** Returns the harness of another entity in this test, and gives it `state` if you pass one. */
+  entity<S, M, Q, I>(entity: Entity<string, S, M, Q, I>, key: string, options: Pick<HarnessOptions, "state" | "schema"> = {}): Harness<S, M, Q, I> {
+    const { app, entities } = this.#cluster;
+    if (app.entity(entity.kind) !== entity) throw new TypeError(`the harness does not serve ${entity.kind}: add it to the option entities`);
+    const id = `${entity.kind} ${key}`;
+    const other: Harness<any, any, any> = entities.get(id) ?? new Harness(entity, { ...this.#options, key, state: undefined, entities: [] });
+    entities.set(id, other);
+    other.#cluster = this.#cluster;
+    other.#prepare(options);
+    return other;
   }
 
   /** Whether a state is stored. */
   get exists(): boolean {
-    return this.#stored !== undefined;
+    return this.#committed.state !== undefined;
   }
 
   /** A copy of the state that the next call sees. */
   get state(): S {
-    return loadState(this.#entity, this.#load()) as S;
+    return loadState(this.#entity, load(this.#committed)) as S;
   }
 
   /** Returns a map, whose rows you can check or prepare between calls. */
@@ -108,33 +139,30 @@ export class Harness<S, M, Q = {}, I = any> {
 
   /** Runs a method or a query and returns its reply, or throws its error. */
   async call<Name extends keyof (M & Q) & string>(method: Name, request?: RequestOf<(M & Q)[Name]>): Promise<ReplyOf<(M & Q)[Name]>> {
-    const route = this.#app.route(`${this.#entity.kind}.${method}`);
-    const { caller, metadata } = this.#options;
-    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request: copy(request, "request"), ...this.#load() };
-    const rows = new Table(this.#rows);
-    if (route.handler.query) return parse((await new Run(this.#app, route, call, this.#host(rows)).execute()).text).reply;
-    const run = new Run(this.#app, route, call, this.#host(rows), this.cache);
-    this.chunks = [];
-    this.cache = undefined;
-    const { text, cache } = await run.execute().finally(() => {
-      if (rows.failure) throw rows.failure;
-    });
-    const done = parse(text);
-    this.cache = cache;
-    this.#rows = done.delete ? new Table() : rows;
-    if (done.delete) {
-      this.#stored = undefined;
-      this.#version = 0;
-      this.timers.clear();
-    } else if ("state" in done || rows.changed) {
-      if ("state" in done) this.#stored = { text: stringify(done.state), schema: done.schema };
-      this.#version++;
+    return this.#call(this.#cluster.app.route(`${this.#entity.kind}.${method}`), request);
+  }
+
+  /**
+   * Delivers the messages among this test's entities, and their replies, until none is left; delayed ones come last.
+   * The first failure of a message is final. Without `replyTo`, it is thrown.
+   */
+  async deliver(): Promise<void> {
+    const { app, undelivered } = this.#cluster;
+    for (let count = 0; undelivered.length > 0; count++) {
+      if (count === maxDeliveries) throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
+      const next = undelivered.findIndex(({ message }) => !message.after);
+      const { message, sender } = undelivered.splice(Math.max(next, 0), 1)[0]!;
+      const { method, key, request, reply_to } = message;
+      const route = app.route(method);
+      const outcome: Record<string, unknown> = { method, key, request };
+      try {
+        outcome.reply = await this.entity(route.entity, key).#call(route, request);
+      } catch (error) {
+        if (!reply_to) throw error;
+        outcome.error = failureOf(method, error);
+      }
+      if (reply_to) undelivered.push({ message: { method: `${sender.#entity.kind}.${reply_to}`, key: sender.#key, request: outcome }, sender });
     }
-    for (const name of done.cancel_timers ?? []) this.timers.delete(name);
-    for (const timer of done.timers ?? []) this.timers.set(timer.name, timer);
-    this.sent.push(...(done.send ?? []));
-    this.events.push(...(done.publish ?? []));
-    return done.reply;
   }
 
   /** Fires a pending timer now. It stays pending if it is periodic, or if its handler throws. */
@@ -148,45 +176,113 @@ export class Harness<S, M, Q = {}, I = any> {
 
   /** Commits each of the test's own operations by itself. */
   #channel: RowChannel = (_where, _op, request) => {
-    const rows = new Table(this.#rows);
+    const { state = { text: stringify(this.#entity.state), schema: this.#entity.schema }, version } = this.#committed;
+    const rows = new Table(this.#committed.rows);
     const reply = rows.serve(request);
-    if (rows.changed && !rows.failure) {
-      this.#rows = rows;
-      this.#stored ??= { text: stringify(this.#entity.state), schema: this.#entity.schema };
-      this.#version++;
-    }
+    if (rows.changed && !rows.failure) this.#committed = { state, rows, version: version + 1 };
     return reply;
   };
 
-  #host(rows: Table): Host {
-    const stored = this.#stored?.text ?? "null";
-    const version = this.#entity.storage === "memory" ? 0 : this.#version;
+  #prepare({ state, schema = this.#entity.schema }: HarnessOptions) {
+    if (state === undefined) return;
+    this.#committed = { rows: this.#committed.rows, state: { text: stringify(state, "state"), schema }, version: this.#committed.version + 1 };
+    this.cache = undefined;
+  }
+
+  async #call(route: Route, request: unknown): Promise<any> {
+    const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(([entity, key]) => this.entity(entity, key));
+    const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])));
+    if (!route.handler.query) this.chunks = [];
+    const reply = await this.#run(draft, route, request, { chunk: this.chunks, emit: this.emitted });
+    draft.commit();
+    return reply;
+  }
+
+  /** Runs a handler, and adds its effects to the draft unless it fails. */
+  async #run(draft: Draft, route: Route, request: unknown, output: Record<"chunk" | "emit", unknown[]>): Promise<unknown> {
+    const { caller, metadata } = this.#options;
+    const { query } = route.handler;
+    const before = draft.snapshot(this);
+    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request: copy(request, "request"), ...load(before) };
+    const rows = new Table(before.rows);
+    const run = new Run(this.#cluster.app, route, call, this.#host(draft, rows, output), query ? undefined : this.cache);
+    if (!query) this.cache = undefined;
+    const { text, cache } = await run.execute().finally(() => {
+      if (rows.failure) throw rows.failure;
+    });
+    const done = parse(text);
+    if (query) return done.reply;
+    const after = draft.stage(this, `${this.#entity.kind} "${this.#key}"`, done, rows);
+    draft.onCommit(() => {
+      this.#committed = after;
+      this.cache = cache;
+      this.#record(done);
+    });
+    return done.reply;
+  }
+
+  #record(done: any) {
+    if (done.delete) this.timers.clear();
+    for (const name of done.cancel_timers ?? []) this.timers.delete(name);
+    for (const timer of done.timers ?? []) this.timers.set(timer.name, timer);
+    for (const message of done.send ?? []) {
+      this.sent.push(message);
+      if (this.#cluster.app.serves(message.method)) this.#cluster.undelivered.push({ message, sender: this });
+    }
+    this.events.push(...(done.publish ?? []));
+  }
+
+  #host(draft: Draft, rows: Table, output: Record<"chunk" | "emit", unknown[]>): Host {
+    const stored = draft.snapshot(this).state?.text ?? "null";
+    const version = this.#entity.storage === "memory" ? 0 : this.#committed.version;
     return {
       isStored: (state) => state === stored,
       stored: () => parse(stored),
       push: async (type, value) => {
         if (type === "rows") await rows.serve(value).catch(() => {}); // it becomes rows.failure
-        else (type === "chunk" ? this.chunks : this.emitted).push(parse(value));
+        else output[type].push(parse(value));
       },
-      ask: async (type, value) => (type === "rows" ? rows.serve(value) : type === "query" ? this.#query(parse(value)) : version),
+      ask: async (type, value) => {
+        if (type === "call") return draft.inTurn(() => this.#callParticipant(draft, parse(value)));
+        return type === "rows" ? rows.serve(value) : type === "query" ? this.#query(parse(value)) : version;
+      },
       late() {}, // the error itself fails the test
     };
   }
 
-  async #query({ method, key, request }: { method: string; key: string; request: never }): Promise<unknown> {
+  async #callParticipant(draft: Draft, { method, key, request }: Message): Promise<unknown> {
+    const route = this.#cluster.app.route(method);
+    if (route.handler.participants) throw new EntityError(412, `${method} has participants of its own, and transactions do not nest`);
+    const participant = this.entity(route.entity, key);
+    const output = { chunk: [], emit: [] };
+    try {
+      const reply = await participant.#run(draft, route, request, output);
+      draft.onCommit(() => participant.emitted.push(...output.emit));
+      return reply;
+    } catch (error) {
+      const { status, detail, data } = failureOf(method, error);
+      throw new EntityError(status, detail, copy(data, "data"));
+    }
+  }
+
+  async #query({ method, key, request }: Message): Promise<unknown> {
+    const { app } = this.#cluster;
+    const route = app.serves(method) ? app.route(method) : undefined;
+    const target = route && this.entity(route.entity, key);
     const answer = this.#options.queries?.[method];
     try {
-      if (key === this.#key && this.#app.serves(method)) return await this.call(method.slice(this.#entity.kind.length + 1) as never, request);
-      if (answer) return copy(await answer(key, request), "reply");
+      if (answer && target !== this) return copy(await answer(key, request), "reply");
+      if (route && !route.handler.query) throw new EntityError(501, `${method} is not a query`);
+      if (target) return await target.#call(route, request);
     } catch (error) {
       throw isError(error, "EntityError") ? new CallError(error.message, "answered", error) : error;
     }
-    throw new Error(`the harness cannot answer ${method}: add it to the option queries`);
+    throw new Error(`the harness cannot answer ${method}: add it to the option queries, or its kind to entities`);
   }
+}
 
-  #load() {
-    return { state: parse(this.#stored?.text ?? "null"), schema: this.#stored?.schema ?? 0 };
-  }
+function load({ state }: Snapshot) {
+  return { state: parse(state?.text ?? "null"), schema: state?.schema ?? 0 };
 }
 
 function copy(value: unknown, root: string): unknown {

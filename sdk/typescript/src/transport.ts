@@ -1,4 +1,4 @@
-import { CallError, type Outcome } from "./errors.js";
+import { CallError, type CallOutcome } from "./errors.js";
 import { parse } from "./json.js";
 
 const maxLine = 64 << 20;
@@ -6,7 +6,7 @@ const connectErrors = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNEC
 const retryAfter = new WeakMap<CallError, number>(); // milliseconds
 
 /** Converts a problem. `outcome` applies if the problem states none. */
-export function problemError(problem: any, outcome: Outcome): CallError {
+export function problemError(problem: any, outcome: CallOutcome): CallError {
   return new CallError(problem.detail, problem.outcome ?? outcome, problem);
 }
 

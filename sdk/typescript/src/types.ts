@@ -1,4 +1,5 @@
 // Derives the types of calls from the definitions of entities.
+import type { Outcome } from "./context.js";
 import type { Entity, IndexValue } from "./entity.js";
 import type { Kinds } from "./index.js";
 import type { InputOf } from "./schema.js";
@@ -54,6 +55,47 @@ export type Target<Name> = Name extends unknown ? (Locate<Name> extends [unknown
 
 export type TimerRequest<K extends string, N extends string> = RequestOption<string extends K ? any : RequestOf<Target<`${K}.${N}`>>>;
 type RequestOption<Request> = undefined extends Request ? { request?: Request } : { request: Request };
+
+/** The method To of the kind K, if it accepts the outcome of the handler H. */
+export type ReplyTo<K extends string, To extends string, H> = To extends unknown
+  ? Outcome<RequestOf<H>, ReplyOf<H>> extends (string extends K ? any : RequestOf<Target<`${K}.${To}`>>)
+    ? To
+    : never
+  : never;
+
+/** The handle of a participant of the kind E, such as `Participant<typeof stock>`. A failed call throws an EntityError. */
+export type Participant<E = Entity> = { readonly key: string } & {
+  readonly [N in NamesIn<E, Group>]: string extends N ? any : Stub<Member<E, N>>;
+};
+
+type Stub<H> = (...args: undefined extends RequestOf<H> ? [request?: RequestOf<H>] : [request: RequestOf<H>]) => Promise<ReplyOf<H>>;
+
+/** A handle of the kind K in its own definition, where only its Names and its schemas R are inferred yet. */
+export type OwnHandle<K extends string, Names extends string, R> = { readonly key: string } & {
+  readonly [N in Names]: Stub<K extends keyof Kinds ? Target<`${K}.${N}`> : N extends keyof R ? (request: InputOf<R[N]>) => any : AnyHandler>;
+};
+
+/** The handles for a handler's participant Fields, in the kind K whose handle is Own. */
+export type Handles<Fields, Request, K, Own> = {
+  [F in keyof Fields]: Shaped<HandleOf<Fields[F], K, Own>, F extends keyof Request ? Request[F] : unknown>;
+};
+
+type HandleOf<Kind, K, Own> = Kind extends K ? Own : Participant<Kind extends keyof Kinds ? Kinds[Kind] : Kind extends string ? Entity : Kind>;
+
+// The compiler types a handler's third parameter before it reads the annotation of the second. So only a schema can
+// tell a key from a list.
+type Shaped<Handle, Keys> = unknown extends Keys ? Handle & Handle[] : Keys extends string ? Handle : Handle[];
+
+/** Constrains the participants P to the Names, and to the fields that hold keys in the requests of the Signatures H. */
+export type ValidParticipants<P, Names, H> = {
+  [N in keyof P]: N extends Names ? { [F in keyof P[N]]: KeyField<N extends keyof H ? RequestOf<H[N]> : unknown, F> } : never;
+};
+
+type KeyField<Request, F extends PropertyKey> = unknown extends Request
+  ? unknown
+  : [Request] extends [Record<F, string | readonly string[]>]
+    ? unknown
+    : { error: "the request must have this field, with a key or a list of keys" };
 
 /** A request that each of the handlers H accepts. */
 export type RequestOf<H> = [H] extends [(request: infer Request) => unknown] ? Request : never;
