@@ -1,4 +1,5 @@
 // The conformance app in JavaScript. See README.md.
+import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, entity, EntityError } from "meshnode";
 import { serve } from "meshnode/node";
@@ -52,7 +53,7 @@ const probe = entity("probe", {
     Key: (ctx) => ctx.key,
     Delete: (ctx) => ctx.delete(),
     Publish: (ctx, events) => events.forEach((event) => ctx.publish(event)),
-    Send: (ctx, { method, key, request, after }) => ctx.send(method, key ?? ctx.key, request, { after }),
+    Send: (ctx, { method, key, request, after, reply_to }) => ctx.send(method, key ?? ctx.key, request, { after, replyTo: reply_to }),
     Timers(ctx, changes) {
       for (const { cancel, name, method, ...options } of changes) cancel ? ctx.cancelTimer(cancel) : ctx.setTimer(name, method, options);
     },
@@ -82,7 +83,8 @@ const probe = entity("probe", {
     Order: (ctx, { items }) => items.reduce((sum, item) => sum + item.qty, 0),
     Version: (ctx) => ctx.committed(),
     Ask: (ctx, { method, key, request }) => ctx.query(method, key, request),
-    Call: (ctx, { address, method, key, request }) => new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request),
+    Call: (ctx, { address, method, key, request, independent }) =>
+      new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request, { independent }),
     Emit(ctx, { event, times }) {
       for (let i = 0; i < times; i++) ctx.emit(event);
     },
@@ -138,7 +140,7 @@ function indexed(value) {
 const version = Number(process.env.SCALE);
 const scaled = version ? { scaled: { version, value: ({ value }) => (typeof value === "number" ? value * version : indexed("throw")) } } : {};
 
-export const shelf = entity("shelf", {
+const shelf = entity("shelf", {
   state: { value: null },
   storage: process.env.STORAGE,
   schema: 2,
@@ -154,4 +156,48 @@ export const shelf = entity("shelf", {
   },
 });
 
-if (process.env.MESHNODE_APP_SOCKET) await serve([probe, shelf]); // harness.mjs imports this file
+function caught(error) {
+  if (!(error instanceof EntityError)) throw error;
+  return [error.status, error.message, error.data];
+}
+
+async function callParticipants(ctx, { calls, fail }, { to, shelf }) {
+  const handles = [to, shelf].flat();
+  const results = [];
+  for (const { at = 0, method, request, mode } of calls) {
+    const reply = method ? handles[at][method](request) : handles[at].key;
+    results.push(mode === "forget" ? null : await (mode === "catch" ? reply.catch(caught) : reply));
+  }
+  if (fail) throw new EntityError(409, "refused");
+  return printable(results);
+}
+
+function transact(ctx, request, participants) {
+  ctx.state.value++;
+  return callParticipants(ctx, request, participants);
+}
+
+const deal = entity("deal", {
+  state: { value: 0 },
+  schema: Number(process.env.SCHEMA ?? 1),
+  migrate: (state) => state,
+  timeouts: { Deal: "25s", Pause: "25s" },
+  participants: {
+    Probe: { to: "probe" }, Shelf: { to: shelf }, Deal: { to: "deal" }, Note: { to: "note" }, Absent: { to: "absent" },
+    Both: { to: "probe", shelf }, Read: { to: "probe" },
+  },
+  queries: { Get: (ctx) => ctx.state.value, Read: callParticipants },
+  methods: {
+    Probe: transact, Shelf: transact, Deal: transact, Note: transact, Absent: transact, Both: transact,
+    Add: (ctx) => ++ctx.state.value,
+    async Pause(ctx, file) {
+      console.error(`paused ${process.pid}.`);
+      while (!existsSync(file)) await sleep(10);
+    },
+  },
+});
+
+const note = entity("note", { state: null, storage: "memory", methods: { Get() {} } });
+
+export const entities = process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, note];
+if (process.env.MESHNODE_APP_SOCKET) await serve(entities); // harness.mjs imports this file

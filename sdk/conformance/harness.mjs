@@ -1,21 +1,25 @@
-// Checks that the collections of the TypeScript test harness behave like those of a node.
+// Checks that the collections, transactions and replies of the TypeScript test harness behave like those of a node.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { parse } from "meshnode";
 import { Harness } from "meshnode/testing";
-import { shelf } from "./app.mjs";
+import { entities } from "./app.mjs";
 
-for (const { name, steps } of parse(readFileSync(new URL("cases/rows.json", import.meta.url), "utf8"))) {
+const cases = ["rows", "transactions"].flatMap((file) => parse(readFileSync(new URL(`cases/${file}.json`, import.meta.url), "utf8")));
+
+for (const { name, steps } of cases) {
   test(name, async () => {
-    const harness = new Harness(shelf);
-    for (const { method, request, want } of steps) {
-      const reply = harness.call(method.replace("shelf.", ""), request);
-      if (!want.error) assert.deepEqual(await reply, want.reply ?? (await reply));
+    const harness = new Harness(entities[0], { entities });
+    for (const { method, suffix = "", request, want, eventually } of steps) {
+      if (eventually) await harness.deliver();
+      const [kind, name] = method.split(".");
+      const reply = harness.entity(entities.find((entity) => entity.kind === kind), `$KEY${suffix}`).call(name, request);
+      if (!want.error) assert.deepEqual(await reply, "reply" in want ? want.reply : await reply);
       else {
-        const { message, status = 500 } = await reply.then(() => assert.fail(`${request} succeeded`), (error) => error);
+        const { message, status = 500, data } = await reply.then(() => assert.fail(`${request} succeeded`), (error) => error);
         assert.match(message, new RegExp(want.error.message.replace(/^~(\(\?i\))?/, ""), "i"));
-        assert.equal(status, want.error.status);
+        assert.deepEqual({ status, data, message }, { status, data, ...want.error, message });
       }
     }
   });

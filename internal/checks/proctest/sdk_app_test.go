@@ -29,6 +29,7 @@ func TestSDKApp(t *testing.T) {
 	forEachSDK(t, func(t *testing.T, s sdk) {
 		runTranscripts(t, s, "calls", "unix", filepath.Join(t.TempDir(), "s"))
 		runTranscripts(t, s, "rows", "unix", filepath.Join(t.TempDir(), "s"))
+		runTranscripts(t, s, "transactions", "unix", filepath.Join(t.TempDir(), "s"))
 		runTranscripts(t, s, "connection", "tcp", sdkAddrs(t, 1)[0])
 	})
 }
@@ -138,7 +139,8 @@ func (n *scriptedNode) accept(t *testing.T) {
 		`{"hello":{"kinds":[{"expire":"1h","methods":[`, `{"name":"Get"}`, `{"name":"Peek","query":true}`,
 		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
 		`"name":"probe","storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
-		`"name":"shelf","storage":"durable"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
+		`"name":"shelf","storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
+		`"name":"note","storage":"memory"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
 	} {
 		if !strings.Contains(hello, want) {
 			t.Fatalf("the hello lacks %s: %s", want, hello)

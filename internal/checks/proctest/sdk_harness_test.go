@@ -149,7 +149,7 @@ func (d *sdkDriver) run(t *testing.T, client object, steps []object) {
 	d.do(t, connect)
 	for i, given := range steps {
 		step := object{"op": "call", "key": t.Name()}
-		maps.Copy(step, given)
+		maps.Copy(step, decodeExact[object](t, bytes.ReplaceAll(encodeJSON(given), []byte("$KEY"), []byte(t.Name()))))
 		if suffix, ok := step["suffix"]; ok {
 			step["key"] = fmt.Sprint(step["key"], suffix)
 		}
