@@ -200,7 +200,11 @@ def refuse(ctx, status):
 
 shelf = Entity("shelf", state={"value": None}, schema=2, migrate=lambda state, _: {"value": state}, **storage)
 shelf.method("Get")(lambda ctx: ctx.state["value"])
-shelf.method("Set")(set_value)
+
+
+@shelf.method("Set")
+def set_shelf(ctx, value) -> None:
+    ctx.state["value"] = value
 
 
 @shelf.method("Effect")
@@ -266,5 +270,54 @@ if shelf.storage == "durable":
     if scale := int(os.environ.get("SCALE") or 0):
         shelf.index("scaled", version=scale)(lambda state: float(state["value"]) * scale)
 
+deal = Entity("deal", state={"value": 0}, schema=int(os.environ.get("SCHEMA") or 1), migrate=lambda state, _: state)
+deal.query("Get")(lambda ctx: ctx.state["value"])
+deal.method("Add")(lambda ctx: add(ctx, 1))
+
+
+async def call_participant(handle, call):
+    if "method" not in call:
+        return handle.key
+    method = getattr(handle, call["method"])
+    reply = method(call["request"]) if "request" in call else method()
+    try:
+        return reply.close() if call.get("mode") == "forget" else await reply  # close only silences Python's warning
+    except EntityError as error:
+        if call.get("mode") != "catch":
+            raise
+        return [error.status, str(error), error.data]
+
+
+@deal.query("Read", participants={"to": "probe"})
+async def call_participants(ctx, request, *, to, shelf=None):
+    handles = [*to, shelf] if isinstance(to, list) else [to, shelf]
+    results = [await call_participant(handles[call.get("at", 0)], call) for call in request["calls"]]
+    if request.get("fail"):
+        raise EntityError(409, "refused")
+    return results
+
+
+@deal.method("Probe", participants={"to": "probe"})
+@deal.method("Shelf", participants={"to": "shelf"})
+@deal.method("Deal", participants={"to": "deal"}, timeout="25s")
+@deal.method("Note", participants={"to": "note"})
+@deal.method("Absent", participants={"to": "absent"})
+@deal.method("Both", participants={"to": "probe", "shelf": "shelf"})
+async def transact(ctx, request, **participants):
+    ctx.state["value"] += 1
+    return await call_participants(ctx, request, **participants)
+
+
+@deal.method("Pause", timeout="25s")
+async def pause(ctx, file) -> None:
+    print(f"paused {os.getpid()}.", file=sys.stderr)
+    while not os.path.exists(file):
+        await asyncio.sleep(0.01)
+
+
+note = Entity("note", state=None, storage="memory")
+note.method("Get")(lambda ctx: None)
+entities = [probe, shelf, deal, note] if probe.storage == "durable" else [probe, shelf]
+
 if __name__ == "__main__":  # the tests of the harness import it
-    serve(probe, shelf)
+    serve(*entities)

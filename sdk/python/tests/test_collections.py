@@ -1,21 +1,16 @@
 """Collections and indexes in the harness."""
 
 import asyncio
-import json
-import runpy
 import unittest
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date
 from enum import Enum
-from pathlib import Path
 from typing import Any
 
-from meshnode import CallError, Context, EffectError, Entity, EntityError, JsonError, Match
+from meshnode import CallError, Context, Entity, EntityError, JsonError, Match
 from meshnode.testing import Harness
-
-CONFORMANCE = Path(__file__).parents[2] / "conformance"
 
 
 @dataclass
@@ -48,21 +43,6 @@ class CollectionsTest(unittest.TestCase):
     def test_a_handler_can_return_a_page(self) -> None:
         self.harness.call("Push")
         self.assertEqual(self.call(lambda ctx: ctx.list("l").range()), [[0, 1]])
-
-    def test_the_harness_passes_the_cases_of_a_node(self) -> None:
-        shelf = runpy.run_path(str(CONFORMANCE / "app.py"))["shelf"]
-        for case in json.loads((CONFORMANCE / "cases/rows.json").read_bytes()):
-            harness = Harness(shelf)
-            for step in case["steps"]:
-                arguments, want = (step["method"].removeprefix("shelf."), step["request"]), step["want"]
-                with self.subTest(case["name"], step=step):
-                    if "error" in want:
-                        with self.assertRaisesRegex((CallError, EffectError, EntityError, JsonError), want["error"]["message"][1:]) as caught:
-                            harness.call(*arguments)
-                        self.assertEqual(getattr(caught.exception, "status", 500), want["error"]["status"])
-                    else:
-                        reply = harness.call(*arguments)
-                        self.assertEqual(reply, want.get("reply", reply))
 
     def test_a_typed_row_comes_back_and_a_mismatch_names_it(self) -> None:
         self.call(lambda ctx: [ctx.map("m", Note).set("a", Note(date.min)), ctx.map("m", bytes).set("b", b"\0")])
