@@ -30,15 +30,20 @@ type teller struct {
 	rich    entity.Index[int]
 }
 
+func newTeller(plain *harness) *teller {
+	h, to := &teller{harness: plain}, entity.Participants(plain.kind, "To")
+	h.pay, h.total = entity.NewMethod[payment, string](h.kind, "Pay", to), entity.NewQuery[payment, int](h.kind, "Total", to)
+	h.audit = entity.NewMethod[payment, string](h.kind, "Audit", entity.Participants(entity.New[int]("auditor"), "To"))
+	h.rich = entity.NewIndex(h.kind, "rich", 1, func(a *Account) (int, bool) { return a.Balance, a.Balance > 0 })
+	h.define("", func(*entity.Context) error { return nil })
+	h.define("fail", func(*entity.Context) error { return rpc.Errorf(rpc.NotFound, "no") })
+	h.extra = h.serveTransactions
+	return h
+}
+
 func runTeller(t *testing.T, test func(t *testing.T, h *teller)) {
 	runDurable(t, func(t *testing.T, plain *harness) {
-		h, to := &teller{harness: plain}, entity.Participants(plain.kind, "To")
-		h.pay, h.total = entity.NewMethod[payment, string](h.kind, "Pay", to), entity.NewQuery[payment, int](h.kind, "Total", to)
-		h.audit = entity.NewMethod[payment, string](h.kind, "Audit", entity.Participants(entity.New[int]("auditor"), "To"))
-		h.rich = entity.NewIndex(h.kind, "rich", 1, func(a *Account) (int, bool) { return a.Balance, a.Balance > 0 })
-		h.define("", func(*entity.Context) error { return nil })
-		h.define("fail", func(*entity.Context) error { return rpc.Errorf(rpc.NotFound, "no") })
-		h.extra = h.serveTransactions
+		h := newTeller(plain)
 		h.a, h.b, h.c = h.start("a"), h.start("b"), h.start("c")
 		h.Agree()
 		test(t, h)

@@ -28,6 +28,9 @@ type Message struct {
 	State  State     `json:"state"`
 	Sent   time.Time `json:"enqueued"`
 	Due    time.Time `json:"due"`
+	// ReplyTo and ReplyKey are the method and the key that get the message's outcome; see rpc.ReplyTo.
+	ReplyTo  string `json:"reply_to,omitempty"`
+	ReplyKey string `json:"reply_key,omitempty"`
 	// Blocked means that the message waits for an earlier pending message to its service and key.
 	Blocked bool `json:"blocked,omitempty"`
 	// Attempts is how often a node has claimed the message. If it is 0, the message has had no effect since it

@@ -87,6 +87,8 @@ func (q *Queue) Status(ctx context.Context) (*Status, error) {
 // Cancel makes a pending message a dead letter, and returns it. A durable entity then does not apply
 // it. Any other handler may have run, or still be running, unless Attempts is 0. Cancel needs
 // rpc.RoleAdmin, and fails with FailedPrecondition if the message is not pending.
+//
+// A message with a ReplyTo is deleted instead, and its sender gets the error Canceled.
 func (q *Queue) Cancel(ctx context.Context, id string) (*Message, error) {
 	return methods.Cancel.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
 }

@@ -32,16 +32,23 @@ type progress struct {
 
 // transaction is the running call of an entity, which its handler's context carries.
 type transaction interface {
-	SendMessage(m rpcstate.Message, caller *Identity) (id string, err error)
+	SendMessage(m rpcstate.Message, caller *Identity, spec *Spec, replyTo string) (id string, err error)
 }
 
 // After delays a message by d, if that is positive. The message does not block other messages to its
 // key meanwhile.
 func After(d time.Duration) CallOption { return CallOption{kind: optAfter, timeout: d} }
 
+// ReplyTo lets the handler of a durable entity ask for the reply to its message. method is an entity.Method of the
+// same kind, and takes the entity.Outcome of the message's types; Send checks both. It is applied to the sender exactly
+// once, with the reply or the final failure. The message never becomes a dead letter.
+func ReplyTo(method interface{ Name() string }) CallOption {
+	return CallOption{kind: optReplyTo, val: method.Name()}
+}
+
 // Send stores a message in the cluster's store, and returns its id. The message is delivered to the
 // owner of its Key, and retried until it succeeds or becomes a dead letter; see package queue. The other
-// options that apply are IdempotencyKey, Timeout (how long delivery is retried), After, WithMetadata and
+// options that apply are IdempotencyKey, Timeout (how long delivery is retried), After, ReplyTo, WithMetadata and
 // OnBehalf. A nil req means the zero Req.
 //
 // If ctx derives from the context of an entity's handler, the message joins that call's transaction:
@@ -66,19 +73,25 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 		return "", err
 	}
 	msg := rpcstate.Message{Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
+	replyTo := ""
 	for i := range opts {
-		if opts[i].kind == optAfter {
+		switch opts[i].kind {
+		case optAfter:
 			msg.Delay = max(opts[i].timeout, 0)
+		case optReplyTo:
+			replyTo = opts[i].val
 		}
 	}
 	if key := rpcstate.OfCall(&call).ID; key != nil {
 		msg.ID = key.ID.Token
 	}
 	tx, ok := ctx.Value(callid.ParentKey{}).(transaction)
-	if !ok {
+	if !ok && replyTo != "" {
+		return "", reject(InvalidArgument, "%s: rpc.ReplyTo needs the context of an entity's handler; elsewhere, use Await", m.spec.name)
+	} else if !ok {
 		return storeMessage(ctx, c, msg, call.For)
 	}
-	if id, err = tx.SendMessage(msg, call.For); err != nil {
+	if id, err = tx.SendMessage(msg, call.For, m.spec, replyTo); err != nil {
 		return "", AsError(err)
 	}
 	return id, nil

@@ -30,7 +30,7 @@ func (q *fakeQueue) Invoke(_ context.Context, call *Call) error {
 	return nil
 }
 
-func (q *fakeQueue) SendMessage(m rpcstate.Message, _ *Identity) (string, error) {
+func (q *fakeQueue) SendMessage(m rpcstate.Message, _ *Identity, _ *Spec, _ string) (string, error) {
 	q.call = m
 	return "joined", nil
 }

@@ -24,6 +24,7 @@ const (
 	optID
 	optOnBehalf
 	optAfter
+	optReplyTo
 )
 
 // operation is a set of the ways to make a call.
@@ -67,6 +68,7 @@ var options = [...]struct {
 	optID:        {"IdempotencyKey", opCall | opNotify | opSend | opGather},
 	optOnBehalf:  {"OnBehalf", opAll},
 	optAfter:     {"After", opSend},
+	optReplyTo:   {"ReplyTo", opSend},
 }
 
 // CallOption configures one call. An option that does not apply, or a second destination, fails the call

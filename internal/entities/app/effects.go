@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -59,9 +60,13 @@ func invalid(array string, index int, member string, err error) error {
 	return appproto.Invalidf(strings.TrimSuffix(fmt.Sprintf("%s[%d].%s", array, index, member), "."), "%s", rpc.AsError(err).Message)
 }
 
+func (k *kind) fullName(method string) string {
+	return k.name + "." + strings.TrimPrefix(method, k.name+".")
+}
+
 // setTimer sets a timer, or returns an error and the name of the invalid field.
 func (k *kind) setTimer(r *runtime.Run, t *appproto.Timer) (member string, err error) {
-	timer := backend.Timer{Name: t.Name, Method: k.name + "." + strings.TrimPrefix(t.Method, k.name+"."), Body: t.Request}
+	timer := backend.Timer{Name: t.Name, Method: k.fullName(t.Method), Body: t.Request}
 	switch t.When {
 	case "every":
 		member = t.When
@@ -97,7 +102,16 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 	if denied := extension.Of(k.host.node).Policy.Check(*sender, m.Method, m.Key); denied != nil {
 		return "", denied
 	}
-	_, err = r.SendMessage(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender)
+	var replyTo *queuerpc.ReplyTo
+	if m.ReplyTo != "" {
+		method := k.fullName(m.ReplyTo)
+		if err := k.checkMethod(r, method); err != nil {
+			return "reply_to", err
+		} else if replyTo, err = r.ReplyTo(method); err != nil {
+			return "reply_to", err
+		}
+	}
+	_, err = r.Send(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender, replyTo)
 	switch rpc.CodeOf(err) {
 	case rpc.ResourceExhausted:
 		member = "request"

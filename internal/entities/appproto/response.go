@@ -49,6 +49,7 @@ type Message struct {
 	Method, Key string
 	Request     []byte
 	After       time.Duration
+	ReplyTo     string
 }
 
 // ParseResponse parses the body of a 2xx response. Its error is a *Fault.
@@ -92,7 +93,7 @@ func parseEffects(o *object) *Response {
 	}
 	for m := range o.objects("send") {
 		message := parseMessage(m)
-		message.After = m.duration("after")
+		message.After, message.ReplyTo = m.duration("after"), m.text("reply_to", false)
 		r.Send = append(r.Send, message)
 	}
 	for path, raw := range o.elements("publish") {

@@ -114,7 +114,7 @@ func (a *attempt) deliver(header *Header) {
 		return
 	}
 	receipt := queuerpc.Receipt{ID: m.ID, Seq: m.Seq, Timer: m.Timer, Due: m.Due, Retention: header.Retention, Schedule: header.Schedule, Nonce: header.Nonce, At: header.wallTime(m)}
-	receipt.Batch, receipt.Index, receipt.More = a.batch, a.index, a.next != nil
+	receipt.Batch, receipt.Index, receipt.More, receipt.ReplyTo = a.batch, int32(a.index), a.next != nil, header.ReplyTo
 	policy, known := a.policies.of(a.calls, m.Method, m.Target.Key)
 	call := &rpc.Call{
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
@@ -152,7 +152,7 @@ func (a *attempt) deliver(header *Header) {
 	if p, ok := call.Reply.(*[]byte); ok && p != nil {
 		reply = *p
 	}
-	a.record(receipt.Complete(m.Target, reply), outcomeDelivered)
+	a.record(receipt.Complete(m.Target, reply), outcomeDelivered, reportSuccess(m, header, reply)...)
 }
 
 // fail records a failed call. answered means that its error comes from the handler.
@@ -247,10 +247,14 @@ func (a *attempt) commitTxn(txn store.Txn) error {
 	}
 }
 
-// record commits the outcome of the attempt. A conflict means that the message was completed,
-// canceled or replaced meanwhile.
-func (a *attempt) record(u store.Update, result outcome) {
-	var next []store.Message
+// record commits the outcome of the attempt, with the messages in next. A conflict means that the message was
+// completed, canceled or replaced meanwhile.
+func (a *attempt) record(u store.Update, result outcome, next ...store.Message) {
+	if u.To == store.Dead {
+		if next = reportFailure(&a.message, &u); next != nil {
+			result = outcomeReported
+		}
+	}
 	if u.To == store.Dead && result != outcomePoison { // its next tick could crash the next process
 		if next = a.nextTick(); next != nil {
 			result = outcomeSkipped
@@ -260,16 +264,22 @@ func (a *attempt) record(u store.Update, result outcome) {
 	if errors.Is(err, store.ErrTooLarge) {
 		u, result = a.deadLetter(rpc.ResourceExhausted, "the handler has run, but its reply is too large to store"), outcomeDead
 		err = a.commit(u)
+	} else if errors.Is(err, store.ErrFull) && next != nil { // an expired claim would count as a crash
+		a.postpone(lease)
 	}
 	if err != nil {
 		return
 	}
 	a.stats.outcomes[result].Add(1)
-	m, cause := &a.message, &rpc.Error{Code: rpc.Code(u.Code), Message: u.Error}
+	text, _ := cutStatus(u.Error)
+	m, cause := &a.message, &rpc.Error{Code: rpc.Code(u.Code), Message: text}
 	switch {
 	case result == outcomeSkipped:
 		a.deadLog.Error().Err(cause).Str("timer", m.Timer).Str("method", m.Method).Str("key", m.Target.Key).
 			Msg("gave up a tick of a periodic timer; it goes on with the next")
+	case result == outcomeReported:
+		a.log.Warn().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
+			Msg("gave up a message; its sender gets the error")
 	case u.To == store.Dead:
 		a.deadLog.Error().Err(cause).Str("id", m.ID).Str("method", m.Method).Str("key", m.Target.Key).
 			Msg("message or timer became a dead letter")

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -28,6 +29,8 @@ type Header struct {
 	Nonce []byte `msgpack:"n,omitempty"`
 	// Size is 1 plus the length of the body, which a listing omits. It is 0 for a timer, and in version 0.1.
 	Size int `msgpack:"z,omitempty"`
+	// ReplyTo is nil unless the sender gets an Outcome.
+	ReplyTo *queuerpc.ReplyTo `msgpack:"p,omitempty"`
 }
 
 // Encode returns the stored form of h for a new message, with a new Nonce.

@@ -8,7 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"strings"
-	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -38,21 +39,29 @@ func TimerID(target store.EntityID, name string) string {
 // the spans of the delivery to it.
 const sentBy = "mesh-enqueued-by"
 
-// NewMessage returns the stored form of msg, with a random id unless it has one. It is delivered on behalf
-// of sender; nil means a member. NewMessage fails with InvalidArgument if msg can never be delivered.
-func NewMessage(msg rpcstate.Message, sender *rpc.Identity, retention time.Duration) (store.Message, error) {
-	if err := validate(&msg, sender); err != nil {
+// NewMessage returns the stored form of msg, with a random id unless it has one. It completes header, in which
+// Caller, Retention and ReplyTo may be set. It fails if msg or its outcome can never be delivered.
+func NewMessage(msg rpcstate.Message, header Header) (store.Message, error) {
+	if err := validate(&msg, header.Caller); err != nil {
 		return store.Message{}, err
 	}
-	header := Header{Metadata: msg.Metadata, Caller: sender, Timeout: max(msg.Timeout, 0), Retention: retention, Size: 1 + len(msg.Body)}
-	m := store.Message{
+	if msg.ID == "" {
+		msg.ID = rand.Text()
+	}
+	if header.ReplyTo == nil {
+		return storedForm(&msg, header), nil
+	}
+	header.ReplyTo.RequestHash = xxhash.Sum64(msg.Body)
+	m := storedForm(&msg, header)
+	return m, outcomeOf(&m, header.ReplyTo).checkRoom()
+}
+
+func storedForm(msg *rpcstate.Message, header Header) store.Message {
+	header.Metadata, header.Timeout, header.Size = msg.Metadata, max(msg.Timeout, 0), 1+len(msg.Body)
+	return store.Message{
 		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
 		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0,
 	}
-	if m.ID == "" {
-		m.ID = rand.Text()
-	}
-	return m, nil
 }
 
 func validate(msg *rpcstate.Message, sender *rpc.Identity) error {

@@ -50,7 +50,7 @@ func (s *service) register(r rpc.Registrar) {
 	canceled := store.Progress{Code: uint64(rpc.Canceled), Error: canceledText}
 	methods.Cancel.Handle(r, s.updater(store.Update{To: store.Dead, Progress: canceled}))
 	methods.Retry.Handle(r, s.updater(store.Update{To: store.Pending}))
-	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done}))
+	methods.Drop.Handle(r, s.updater(store.Update{To: store.Done, Progress: canceled}))
 }
 
 // storeError converts an error of the store, or of one transaction, for a caller.
@@ -76,7 +76,7 @@ func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, er
 		sender = new(info.Caller)
 		ContinueTrace(req, info.Metadata)
 	}
-	m, err := NewMessage(*req, sender, s.retention)
+	m, err := NewMessage(*req, Header{Caller: sender, Retention: s.retention})
 	if err != nil {
 		return nil, err
 	}
@@ -154,8 +154,12 @@ func (s *service) describe(m *store.Message) *queue.Message {
 			call.NextAttempt = s.store.ToWall(m.NextAttempt)
 		}
 	}
-	if header, err := headerOf(m); err == nil && header.Caller != nil {
+	header, err := headerOf(m)
+	if err == nil && header.Caller != nil {
 		call.Caller = header.Caller.String()
+	}
+	if err == nil && header.ReplyTo != nil {
+		call.ReplyTo, call.ReplyKey = header.ReplyTo.Method, header.ReplyTo.Key
 	}
 	return call
 }
@@ -239,7 +243,11 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 			}
 			u := change
 			u.Target, u.ID, u.Seq, u.From = m.Target, m.ID, m.Seq, m.Status
-			outcome, err := s.store.Commit(ctx, store.Txn{Updates: []store.Update{u}})
+			var report []store.Message
+			if m.Status == store.Pending {
+				report = reportFailure(m, &u)
+			}
+			outcome, err := s.store.Commit(ctx, store.Txn{Updates: []store.Update{u}, Send: report})
 			if errors.Is(outcome.Err, store.ErrConflict) {
 				continue
 			}
@@ -252,7 +260,7 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 			}
 			// A node may have claimed the message since the load, so its Attempts may be stale.
 			attempts := attemptsOf(m)
-			if m.Status, m.Progress = u.To, u.Progress; u.To == store.Dead {
+			if m.Status, m.Progress = u.To, u.Progress; change.To == store.Dead {
 				if current, err := s.load(ctx, m.Target, m.ID); err == nil {
 					attempts = max(attempts, current.Attempts)
 				} else {

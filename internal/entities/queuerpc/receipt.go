@@ -20,12 +20,26 @@ type Receipt struct {
 	Schedule  string        `msgpack:"s,omitempty"`
 	Nonce     []byte        `msgpack:"o,omitempty"` // see delivery.Header
 	At        time.Time     `msgpack:"a,omitempty"` // the wall time of the tick; zero if the timer follows store time
+	ReplyTo   *ReplyTo      `msgpack:"p,omitempty"`
 
 	// The messages of a batch are sent concurrently, and the entity runs them in the order of Index. If a
 	// message's predecessor has not succeeded within BatchWait, the call fails with Aborted.
 	Batch uint64 `msgpack:"b,omitempty"` // random
-	Index int    `msgpack:"x,omitempty"`
+	Index int32  `msgpack:"x,omitempty"`
 	More  bool   `msgpack:"m,omitempty"` // another message follows
+}
+
+// ReplyTo says where and in which form the sender of a message wants its outcome.
+type ReplyTo struct {
+	Method string `msgpack:"m"` // a full name
+	Key    string `msgpack:"k"`
+	Limit  int    `msgpack:"l"` // on the encoded outcome, in bytes
+	// The sender has declared these as []byte, so they are binary even if they happen to be valid MessagePack.
+	RawRequest bool `msgpack:"q,omitempty"`
+	RawReply   bool `msgpack:"r,omitempty"`
+	// Request is the message's body. A durable target sets it, with the help of its xxHash.
+	Request     []byte `msgpack:"-"`
+	RequestHash uint64 `msgpack:"h"`
 }
 
 // BatchWait is how long a message of a batch waits at its entity for the earlier ones.

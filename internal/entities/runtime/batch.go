@@ -66,7 +66,7 @@ func (c *call) awaitPredecessor() error {
 	}
 	// Uncommitted calls count against MaxQueued, so leave half of it to direct calls.
 	window := max(c.kind.cfg.MaxQueued/2, 1)
-	c.Followed = c.Receipt.More && (c.Receipt.Index+1)%window != 0
+	c.Followed = c.Receipt.More && (int(c.Receipt.Index)+1)%window != 0
 	if c.Receipt.Index == 0 {
 		return nil
 	}
@@ -74,14 +74,14 @@ func (c *call) awaitPredecessor() error {
 	timeout := time.NewTimer(queuerpc.BatchWait)
 	defer timeout.Stop()
 	select {
-	case c.batch.predecessor = <-c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, c.Receipt.Index}):
+	case c.batch.predecessor = <-c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index)}):
 	case <-timeout.C:
 	case <-c.Done():
 	}
 	if c.batch.predecessor == nil {
 		return c.errPostponed()
 	}
-	if c.Receipt.Index%window != 0 && !c.hasParticipants() { // a transaction is in no pipeline, so it would miss a rollback
+	if int(c.Receipt.Index)%window != 0 && !c.hasParticipants() { // a transaction is in no pipeline, so it would miss a rollback
 		return nil
 	}
 	select {
@@ -115,7 +115,7 @@ func (c *call) notifySuccessor(commit *backend.Pending) {
 	}
 	c.batch.notified = true
 	select {
-	case c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, c.Receipt.Index + 1}) <- commit:
+	case c.kind.batches.join(linkID{c.Key, c.Receipt.Batch, int(c.Receipt.Index) + 1}) <- commit:
 	default: // a duplicate of this call has opened the link
 	}
 }

@@ -99,6 +99,9 @@ func (c *call) identify() (err error) {
 		c.machine = machine{oneWay: true}
 	}
 	c.Request, err = rpcstate.OfSpec(c.method.Spec).Request.EncodeSorted(nil, c.req, rpcstate.MaxBody)
+	if err == nil && c.Receipt != nil && c.Receipt.ReplyTo != nil && !c.method.Query {
+		return c.findOriginal(c.Receipt.ReplyTo)
+	}
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -118,8 +119,8 @@ func named(name string) func(backend.Timer) bool {
 	return func(t backend.Timer) bool { return t.Name == name }
 }
 
-// SendMessage adds a message, and returns its id. rpc.Method.Send calls it. sender may be nil.
-func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity) (id string, err error) {
+// Send adds a message, and returns its id. sender and replyTo may be nil.
+func (r *Run) Send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) (id string, err error) {
 	k := r.call.kind
 	switch {
 	case len(m.Body) > k.maxBody:
@@ -133,7 +134,7 @@ func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity) (id string, 
 		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or retry it; set a timer that sends it, or make the kind durable")
 	}
 	delivery.ContinueTrace(&m, r.Info().Metadata)
-	message, err := delivery.NewMessage(m, sender, 0)
+	message, err := delivery.NewMessage(m, delivery.Header{Caller: sender, ReplyTo: replyTo})
 	if err == nil {
 		err = r.update(func(e *backend.Effects) error {
 			e.Messages, id = append(e.Messages, message), message.ID

@@ -164,6 +164,9 @@ func cancel(ctx context.Context, a *cli.App, q *queue.Queue, id string) error {
 	if err != nil {
 		return err
 	}
+	if call.ReplyTo != "" {
+		return a.Print(call, id+" is canceled and deleted; its sender gets the error in "+call.ReplyTo)
+	}
 	if call.Attempts == 0 {
 		return a.Print(call, id+" is canceled before its first attempt")
 	}

@@ -251,6 +251,7 @@ func TestInvalidResponseCommitsNothing(t *testing.T) {
 			`"send": [{"method": "counter.Ad", "key": "k"}]`:                                 "send[0].method: the kind counter",
 			`"send": [{"method": "stok.Reserve", "key": "k"}]`:                               "send[0].method: no member serves",
 			`"send": [{"method": "mesh.Leave", "key": "k"}]`:                                 "send[0].method: ",
+			`"send": [{"method": "counter.Add", "key": "k", "reply_to": "Ad"}]`:              "send[0].reply_to: the kind counter has no method",
 			`"publish": ["` + strings.Repeat("x", 256<<10) + `"]`:                            "publish[0]: an event of",
 		} {
 			e.expect(e.call(a, "Echo", "k", `{"state": 7, `+members+`}`), `Internal: invalid response of the app to counter.Echo for key "k": `+want)

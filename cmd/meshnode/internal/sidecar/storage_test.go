@@ -64,3 +64,16 @@ func TestChangedStorageIsRejectedUntilUndone(t *testing.T) {
 		e.expect(e.call(a, "Add", "k", ""), "2")
 	})
 }
+
+func TestOnlyDurableKindGetsReplies(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.start("a")
+		answer := e.call(a, "Echo", "k", `{"send": [{"method": "counter.Get", "key": "other", "reply_to": "Add"}]}`)
+		if e.memory {
+			e.expect(answer, `Internal: invalid response of the app to counter.Echo for key "k": send[0].reply_to: counter is in memory`)
+			return
+		}
+		time.Sleep(10 * time.Second)
+		e.expect(e.call(a, "Get", "k", ""), `"1 v1"`)
+	})
+}

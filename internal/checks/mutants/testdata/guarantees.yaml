@@ -373,6 +373,17 @@
       old: cmp.Or(f.header.Timeout, defaultTimeout)
       new: cmp.Or(f.header.Timeout, rolloutTimeout)
 
+- name: outcome-stored-separately
+  why: The node that has completed a message can store its outcome afterwards.
+  package: entity
+  test: TestOutcomeIsAppliedOnce
+  runs: 3
+  reports: has applied [02] outcomes
+  edits:
+    - file: internal/entities/delivery/attempt.go
+      old: err := a.commit(u, next...)
+      new: 'err := a.commit(u); if err == nil { err = a.commitTxn(store.Txn{Send: next}) }'
+
 - name: batch-ignores-rollback
   why: Calls that are rolled back keep their order in the mailbox.
   package: entity

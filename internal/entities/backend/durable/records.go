@@ -32,6 +32,10 @@ func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.T
 	txn := store.Txn{Changes: []store.Change{change}, Send: effects.Messages}
 	if c.Receipt != nil && effects.Err == nil {
 		txn.Updates = []store.Update{c.Receipt.Complete(change.Entity, effects.Reply)}
+		if to := c.Receipt.ReplyTo; to != nil {
+			outcome := delivery.Outcome{To: to, ID: c.Receipt.ID, Method: c.Info.Method, Key: c.Key, Request: to.Request, Reply: effects.Reply}
+			txn.Send = append(txn.Send, outcome.Message(c.Info.Metadata))
+		}
 	}
 	for _, t := range effects.Timers {
 		id := delivery.TimerID(change.Entity, t.Name)
