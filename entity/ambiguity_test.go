@@ -152,29 +152,9 @@ func TestShortDeadlineDoesNotPostponeRefresh(t *testing.T) {
 	})
 }
 
-// Each attempt of a timer reads the current state of another entity.
-func TestRetriedTimerRepeatsNestedRead(t *testing.T) {
-	runDurable(t, func(t *testing.T, h *harness) {
-		h.define("set", func(ctx *entity.Context) error { return h.do.SetTimer(ctx, h.do.Name(), entity.After(0), new("poll")) })
-		h.actions["poll"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
-			if got, err := h.do.Call(ctx, n, "other", new("read")); err != nil || *got == "0" {
-				return "", errors.New("not yet")
-			}
-			a.Balance++
-			return "", nil
-		}
-		n := h.start("a")
-		h.act(t, n, "x", "set")
-		time.Sleep(time.Second)
-		h.deposit(n, "other", 1)
-		time.Sleep(10 * time.Second)
-		h.wantBalance(t, n, "x", 1)
-	})
-}
-
 // A node pays, loses the key and a conflict, and redirects the call. The new owner must learn that
 // the payment has succeeded, although a second one would fail.
-func TestNestedCallOfRedirectedHandler(t *testing.T) {
+func TestIndependentCallOfRedirectedHandler(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		paid, moved := make(chan struct{}), make(chan struct{})
 		h.actions["charge"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) {
@@ -184,7 +164,7 @@ func TestNestedCallOfRedirectedHandler(t *testing.T) {
 			return "", nil
 		}
 		h.actions["buy"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
-			_, err := h.do.Call(ctx, n, "wallet", new("charge"))
+			_, err := h.do.Call(ctx, n, "wallet", new("charge"), rpc.Independent(), rpc.IdempotencyKey(ctx.CallID()))
 			if a.Balance++; n.Name() == "b" {
 				close(paid)
 				<-moved

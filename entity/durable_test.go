@@ -325,13 +325,13 @@ func TestReadsSeeWritesOfOtherNodes(t *testing.T) {
 	})
 }
 
-// A nested call does not reveal uncommitted state, and is applied once although its handler reruns.
-func TestNestedCallsOfRerunHandler(t *testing.T) {
+// An independent call does not reveal uncommitted state. It repeats with its handler, unless it has an idempotency key.
+func TestIndependentCallsOfRerunHandler(t *testing.T) {
 	runDurable(t, func(t *testing.T, h *harness) {
 		var seen []int
 		h.actions["pay twice"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
-			for range 2 {
-				if _, err := h.add.Call(ctx, n, "payee", new(10)); err != nil {
+			for payee, opts := range map[string][]rpc.CallOption{"once": {rpc.IdempotencyKey(ctx.CallID())}, "per run": nil} {
+				if _, err := h.add.Call(ctx, n, payee, new(10), append(opts, rpc.Independent())...); err != nil {
 					return "", err
 				}
 			}
@@ -353,7 +353,8 @@ func TestNestedCallsOfRerunHandler(t *testing.T) {
 			t.Errorf("the handler paid on the balances %v", seen)
 		}
 		h.wantBalance(t, n, "x", 980)
-		h.wantBalance(t, n, "payee", 20)
+		h.wantBalance(t, n, "once", 10)
+		h.wantBalance(t, n, "per run", 20)
 	})
 }
 

@@ -123,7 +123,7 @@ func (k *journalKind) handleAppend(ctx *entity.Context, caller rpc.Caller, j *jo
 		}
 	}
 	if req.Nested != "" {
-		nested, err := k.append.Call(ctx, caller, req.Nested, &appendRequest{ID: req.ID})
+		nested, err := k.append.Call(ctx, caller, req.Nested, &appendRequest{ID: req.ID}, rpc.Independent(), rpc.IdempotencyKey(ctx.CallID()))
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "nested call: %v", err)
 		}

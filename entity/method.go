@@ -26,6 +26,7 @@ type Method[S, Req, Reply any] struct {
 // names DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, opts)
+	rpcstate.OfSpec(m.rpc.Spec()).EntityMethod = true
 	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).CachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
 	return m
 }
@@ -51,8 +52,8 @@ func (m Method[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return m.rpc }
 // A call to a durable entity is retried until its deadline, and is applied at most once. To retry
 // safely beyond that, or from another process, pass an idempotency key with rpc.IdempotencyKey.
 //
-// Handlers should pass their ctx to the calls that they make. A call that cycles back to an entity
-// blocked on it then fails with FailedPrecondition instead of timing out.
+// With a handler's context, a call to one of its [Participants] joins its transaction, and c may be nil. A call to
+// any other entity fails with FailedPrecondition, unless it has the option [rpc.Independent]. Prefer Send or a [Query].
 func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
 	if r, ok := ctx.Value(callid.ParentKey{}).(*runtime.Run); ok && r.HasParticipant(store.EntityID{Kind: m.kind.cfg.Name, Key: key}) {
 		return m.callParticipant(ctx, r, key, req, opts)
@@ -64,8 +65,8 @@ func (m Method[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key strin
 }
 
 // Notify makes a one-way call, which is not stored and may be dropped. If it is executed, it runs before
-// the entity's methods that you call through c afterwards. In a handler it is not part of the
-// transaction; use Send there. See rpc.Method.Notify.
+// the entity's methods that you call through c afterwards. In a handler it fails without
+// rpc.Independent; use Send there. See rpc.Method.Notify.
 func (m Method[S, Req, Reply]) Notify(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) error {
 	return m.rpc.Notify(ctx, c, req, append(slices.Clip(opts), rpc.Key(key))...)
 }
@@ -170,6 +171,7 @@ func (q Query[S, Req, Reply]) Name() string { return q.method.Name() }
 
 // Call queries the entity with the given key. One that does not exist has the zero state. Errors are those
 // of rpc.Method.Call. A handler may query any entity, and sees its own as it was before the call.
+// c may be nil only for one of its [Participants].
 func (q Query[S, Req, Reply]) Call(ctx context.Context, c rpc.Caller, key string, req *Req, opts ...rpc.CallOption) (*Reply, error) {
 	return q.method.Call(ctx, c, key, req, opts...)
 }

@@ -162,7 +162,7 @@ func TestNewRejectsLossyStateTypes(t *testing.T) {
 
 // An entity may call another one while both move, also one that shares its partition, and a call
 // that takes long holds up no other entity.
-func TestNestedCallsWhileMoving(t *testing.T) {
+func TestIndependentCallsWhileMoving(t *testing.T) {
 	h := newHarness(t)
 	h.partitions = 16 // so that many share one
 	began := make(chan struct{}, 100)
@@ -171,7 +171,7 @@ func TestNestedCallsWhileMoving(t *testing.T) {
 		<-time.After(300 * time.Millisecond)
 		a.Balance++
 		what := "inner"
-		_, err := h.do.Call(ctx, n, ctx.Key()+"'", &what)
+		_, err := h.do.Call(ctx, n, ctx.Key()+"'", &what, rpc.Independent())
 		return "", err
 	}
 	h.actions["inner"] = func(_ *entity.Context, _ *node.Node, a *Account) (string, error) { a.Balance++; return "", nil }

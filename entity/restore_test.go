@@ -38,7 +38,7 @@ func TestCallsOfTimerAreAppliedAfterRestore(t *testing.T) {
 		}
 		h.actions["pay"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 			a.Balance--
-			_, err := h.add.Call(ctx, n, "payee", new(1))
+			_, err := h.add.Call(ctx, n, "payee", new(1), rpc.Independent(), rpc.IdempotencyKey(ctx.CallID()))
 			return "", err
 		}
 		h.mustDo(h.start("a"), "payer", "start")
@@ -61,7 +61,7 @@ func TestCallOfPendingMessageIsNotRepeatedAfterRestore(t *testing.T) {
 		}
 		h.actions["pay"] = func(ctx *entity.Context, n *node.Node, a *Account) (string, error) {
 			a.Balance--
-			_, err := h.add.Call(ctx, n, "payee", new(1))
+			_, err := h.add.Call(ctx, n, "payee", new(1), rpc.Independent(), rpc.IdempotencyKey(ctx.CallID()))
 			if n.Name() == "a" {
 				err = rpc.Errorf(rpc.Unavailable, "later")
 			}

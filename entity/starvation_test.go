@@ -99,7 +99,7 @@ func TestLocalCallsDoNotKeepAPartitionFromMoving(t *testing.T) {
 	withPair(t, func(*harness) {}, func(*node.Config) {}, func(t *testing.T, h *harness, a, b *node.Node) {
 		target, callers := h.fundedKeys(t, b, 1)[0], h.fundedKeys(t, a, 3)
 		h.actions["outer"] = func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-			_, err := h.do.Call(ctx, n, target, new("work"))
+			_, err := h.do.Call(ctx, n, target, new("work"), rpc.Independent())
 			return "", err
 		}
 		_ = b.SetNodeServing(false)

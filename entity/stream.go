@@ -47,6 +47,9 @@ func encodeTo[T any](send func([]byte) error, v *T) error {
 // or app crashed, or because another node changed the entity meanwhile. Discard the chunks, and call
 // again. The call fails over only if the owner is silent at its start; otherwise it waits until the key moves.
 func (m StreamingMethod[S, Req, Chunk, Reply]) Stream(ctx context.Context, c rpc.Caller, key string, req *Req, each func(*Chunk) error, opts ...rpc.CallOption) (*Reply, error) {
+	if c == nil { // a participant sends no chunks
+		return m.Call(ctx, nil, key, req, opts...)
+	}
 	var stopped error
 	reply, err := m.Call(ctx, chunks.Caller{Caller: c, Each: func(data []byte) error {
 		chunk := new(Chunk)

@@ -60,6 +60,9 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	}
 	call := params.newCall(r, spec)
 	call.Req, rpcstate.OfCall(call).ID = &req, key
+	if params.fromHandler {
+		call.SetMetadata(rpcstate.FromHandlerKey, "")
+	}
 	if err := g.applyKind(r.Context(), params, call); err != nil {
 		return err
 	}

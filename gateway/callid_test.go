@@ -86,3 +86,33 @@ func TestCallIDMustOutlastTheMethodTimeout(t *testing.T) {
 		}
 	})
 }
+
+func TestCallFromHandlerOnlyQueries(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		kind, host := entity.New[int]("agent"), entity.NewHost(l.nodes[1], entity.WithStore(store.NewMemory()))
+		read := func(_ *entity.Context, n *int, _ *struct{}) (*int, error) { return n, nil }
+		entity.NewMethod[struct{}, int](kind, "Think").Handle(host, read)
+		entity.NewQuery[struct{}, int](kind, "Peek").Handle(host, read)
+		time.Sleep(2 * time.Second) // gossip announces the kind
+		for _, url := range l.urls {
+			for _, c := range []struct {
+				call, header, accept string
+				status               int
+				body                 string
+			}{
+				{"agent.Think?key=k", "true", "*/*", 412, "only query"},
+				{"agent.Think?key=k", "true", "text/event-stream", 412, "only query"},
+				{"agent.Think?key=k&durable", "true", "*/*", 412, "ctx.send"},
+				{"agent.Think?key=k", "false", "*/*", 200, ""},
+				{"agent.Peek?key=k", "true", "*/*", 200, ""},
+				{"cart.Add?key=k", "true", "*/*", 200, ""}, // a plain service
+			} {
+				got := l.send(http.MethodPost, url+"/v1/call/"+c.call, "{}", "Mesh-From-Handler", c.header, "Accept", c.accept)
+				if got.StatusCode != c.status || !strings.Contains(got.body, c.body) {
+					t.Errorf("%+v: %d %s", c, got.StatusCode, got.body)
+				}
+			}
+		}
+	})
+}

@@ -48,6 +48,7 @@ func parameters() []parameter {
 		{name: "delay", summary: "Delay a message by this duration, such as 90s or 72h. The response does not wait for it."},
 		{name: "call-id", summary: "EXPIRY:TOKEN, a Unix time in seconds and a random token. A durable entity applies one call with this id until it expires."},
 		{name: "retry", summary: "An earlier attempt with this call-id had an unknown outcome. The call is refused unless it can be deduplicated.", choices: flag},
+		{name: "from-handler", summary: "The running handler of an entity makes the call. It is refused if it is a message, or calls an entity's method.", choices: flag},
 	}
 }
 
@@ -66,19 +67,20 @@ const (
 )
 
 type callParams struct {
-	dest       rpc.Dest
-	destNames  []string // names of the destination parameters that were set
-	timeout    time.Duration
-	hedge      time.Duration
-	idempotent bool
-	ownerOnly  bool
-	message    bool
-	id         string
-	delay      time.Duration // of a message
-	priority   rpc.Priority
-	callID     callid.ID
-	retry      bool
-	metadata   map[string]string
+	dest        rpc.Dest
+	destNames   []string // names of the destination parameters that were set
+	timeout     time.Duration
+	hedge       time.Duration
+	idempotent  bool
+	ownerOnly   bool
+	message     bool
+	id          string
+	delay       time.Duration // of a message
+	priority    rpc.Priority
+	callID      callid.ID
+	retry       bool
+	fromHandler bool
+	metadata    map[string]string
 }
 
 func parseParams(r *http.Request, q url.Values) (*callParams, error) {
@@ -203,6 +205,8 @@ func (p *callParams) set(name, value string) (err error) {
 		}
 	case "retry":
 		p.retry, err = parseFlag(value)
+	case "from-handler":
+		p.fromHandler, err = parseFlag(value)
 	case "delay":
 		if p.delay, err = duration.Parse(value); err != nil || p.delay <= 0 {
 			return errors.New("want a time such as 90s or 72h")
@@ -267,6 +271,8 @@ func (p *callParams) check() error {
 		return badRequest("only a message can wait; add durable")
 	case p.message && (p.hedge != 0 || p.ownerOnly || p.idempotent || p.priority != 0):
 		return badRequest("a message is tried until it expires; idempotent, hedge, priority and owner-only are for other calls")
+	case p.message && p.fromHandler:
+		return &callError{dispatch.MarkNotExecuted(rpc.Errorf(rpc.FailedPrecondition, "this message would not be rolled back with its handler; use ctx.send, or pass the option independent"), true)}
 	}
 	return nil
 }

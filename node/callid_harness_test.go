@@ -127,25 +127,18 @@ func wantUnknown(t *testing.T, err error, code rpc.Code) {
 	}
 }
 
-// fakeParent is a callid.Parent that records how it is used.
+// fakeParent is a callid.Parent whose handler is running.
 type fakeParent struct {
-	id      callid.ID
-	gate    func(ctx context.Context) error
-	derived atomic.Int32
+	gate func(ctx context.Context) error
 }
 
-func (p *fakeParent) Chain() string { return "" }
+func (p *fakeParent) Returned() bool { return false }
 
 func (p *fakeParent) AwaitCommits(ctx context.Context) error {
 	if p.gate == nil {
 		return nil
 	}
 	return p.gate(ctx)
-}
-
-func (p *fakeParent) ChildID(method, key string, request []byte) (callid.ID, bool) {
-	p.derived.Add(1)
-	return p.id.Derive([]byte(method), []byte(key), request), p.id.Token != ""
 }
 
 // context returns the context of a handler whose parent is p.

@@ -106,6 +106,14 @@ func (c *Call) SetMetadata(key, value string) {
 	c.Metadata[key] = value
 }
 
+// errNoCaller returns the error for a nil Caller, which suits only the calls to participants.
+func (c *Call) errNoCaller(ctx context.Context) error {
+	if rpcstate.OfSpec(c.Spec).EntityMethod && rpcstate.OfCall(c).FromHandler(ctx) {
+		return reject(FailedPrecondition, rpcstate.OnlyQueries, c.Spec.name)
+	}
+	return reject(FailedPrecondition, "%s: the caller is nil; pass a node or a client, or in an entity's handler, declare the key %.128q as a participant", c.Spec.name, c.Dest.Key)
+}
+
 func (c *Call) release() {
 	state := rpcstate.OfCall(c).Recycled()
 	*c = Call{}

@@ -86,8 +86,9 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 		msg.ID = key.ID.Token
 	}
 	tx, ok := ctx.Value(callid.ParentKey{}).(transaction)
+	ok = ok && !rpcstate.OfCall(&call).Independent
 	if !ok && replyTo != "" {
-		return "", reject(InvalidArgument, "%s: rpc.ReplyTo needs the context of an entity's handler; elsewhere, use Await", m.spec.name)
+		return "", reject(InvalidArgument, "%s: rpc.ReplyTo needs the context of an entity's handler; elsewhere, or with rpc.Independent, use Await", m.spec.name)
 	} else if !ok {
 		return storeMessage(ctx, c, msg, call.For)
 	}
@@ -99,7 +100,7 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 
 func storeMessage(ctx context.Context, c Caller, msg rpcstate.Message, sender *Identity) (id string, err error) {
 	if c == nil {
-		return "", reject(InvalidArgument, "%s: Send needs a node or a client, or the context of an entity's handler", msg.Method)
+		return "", reject(InvalidArgument, "%s: Send needs a node or a client, unless it joins the transaction of an entity's handler", msg.Method)
 	}
 	fresh := msg.ID == "" // otherwise an earlier Send may have stored the message
 	if fresh {

@@ -140,6 +140,8 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 	call.Spec, call.Req = m.spec, orZero(req)
 	if err := call.apply(opCall, opts); err != nil {
 		return nil, err
+	} else if c == nil {
+		return nil, call.errNoCaller(ctx)
 	}
 	var err error
 	if call.Dest.Kind == ToAny && rpcstate.OfSpec(m.spec).Service == rpcstate.QueueService {
@@ -191,6 +193,8 @@ func (m Method[Req, Reply]) Notify(ctx context.Context, c Caller, req *Req, opts
 	call := Call{Spec: m.spec, Req: orZero(req), OneWay: true}
 	if err := call.apply(opNotify, opts); err != nil {
 		return err
+	} else if c == nil {
+		return call.errNoCaller(ctx)
 	}
 	if err := c.Invoke(ctx, &call); err != nil {
 		return AsError(err)

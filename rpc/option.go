@@ -22,6 +22,7 @@ const (
 	optOwnerOnly
 	optPriority
 	optID
+	optIndependent
 	optOnBehalf
 	optAfter
 	optReplyTo
@@ -55,20 +56,21 @@ var options = [...]struct {
 	name    string
 	applies operation
 }{
-	optAny:       {"Any", opCall | opNotify | opOpen},
-	optKey:       {"Key", opCall | opNotify | opSend | opOpen},
-	optPeer:      {"Peer", opCall | opNotify | opOpen},
-	optOwners:    {"Owners", opGather},
-	optMetadata:  {"WithMetadata", opAll},
-	optTimeout:   {"Timeout", opAll},
-	optAnswered:  {"AnsweredBy", opCall | opOpen | opFollow},
-	optInto:      {"Into", opCall},
-	optOwnerOnly: {"OwnerOnly", opCall | opNotify | opOpen | opFollow},
-	optPriority:  {"CallPriority", opAll &^ opSend},
-	optID:        {"IdempotencyKey", opCall | opNotify | opSend | opGather},
-	optOnBehalf:  {"OnBehalf", opAll},
-	optAfter:     {"After", opSend},
-	optReplyTo:   {"ReplyTo", opSend},
+	optAny:         {"Any", opCall | opNotify | opOpen},
+	optKey:         {"Key", opCall | opNotify | opSend | opOpen},
+	optPeer:        {"Peer", opCall | opNotify | opOpen},
+	optOwners:      {"Owners", opGather},
+	optMetadata:    {"WithMetadata", opAll},
+	optTimeout:     {"Timeout", opAll},
+	optAnswered:    {"AnsweredBy", opCall | opOpen | opFollow},
+	optInto:        {"Into", opCall},
+	optOwnerOnly:   {"OwnerOnly", opCall | opNotify | opOpen | opFollow},
+	optPriority:    {"CallPriority", opAll &^ opSend},
+	optID:          {"IdempotencyKey", opCall | opNotify | opSend | opGather},
+	optIndependent: {"Independent", opAll},
+	optOnBehalf:    {"OnBehalf", opAll},
+	optAfter:       {"After", opSend},
+	optReplyTo:     {"ReplyTo", opSend},
 }
 
 // CallOption configures one call. An option that does not apply, or a second destination, fails the call
@@ -123,6 +125,12 @@ func AnsweredBy(by *string) CallOption { return CallOption{kind: optAnswered, pe
 // not add a second one.
 func IdempotencyKey(id string) CallOption { return CallOption{kind: optID, val: id} }
 
+// Independent lets the handler of an entity call another entity's method, or send a message, outside its transaction.
+// The call is not rolled back if the handler fails. It repeats if the handler runs again, unless it has an
+// IdempotencyKey such as the handler's CallID. Entities that call each other wait until their deadline.
+// Outside a handler, the option has no effect.
+func Independent() CallOption { return CallOption{kind: optIndependent} }
+
 // Into provides the buffer for the reply of a method whose Reply is []byte, which saves an
 // allocation. The call overwrites *memory, grows it if necessary, and returns memory as the reply.
 // Do not access the buffer during the call or share it between concurrent calls. Its content is
@@ -167,6 +175,8 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 				return reject(InvalidArgument, "%s: an id of %d bytes; want 1 to %d", c.Spec.name, len(o.val), callid.MaxLength)
 			}
 			rpcstate.OfCall(c).ID = callid.Key(o.val)
+		case optIndependent:
+			rpcstate.OfCall(c).Independent = true
 		case optOnBehalf:
 			c.For = o.caller
 		case optPriority:

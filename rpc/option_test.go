@@ -47,6 +47,7 @@ func TestCallOptionThatDoesNotApplyIsRejected(t *testing.T) {
 		"Owners":         {Owners("k", 2), "Call Notify Send Open Follow"},
 		"WithMetadata":   {WithMetadata("a", "b"), ""},
 		"Timeout":        {Timeout(time.Second), ""},
+		"Independent":    {Independent(), ""},
 		"OnBehalf":       {OnBehalf(Identity{}), ""},
 		"AnsweredBy":     {AnsweredBy(new(string)), "Notify Send Gather"},
 		"Into":           {Into(new([]byte)), "Notify Send Gather Open Follow"},

@@ -335,6 +335,6 @@ func requestMeta(ctx context.Context, call *rpc.Call, deadline time.Time) (wire.
 			return wire.Meta{}, err
 		}
 	}
-	pairs := rpcwire.AppendID(rpcwire.PairsOf(rpcwire.WithChain(ctx, call, served)), rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()))
+	pairs := rpcwire.AppendID(rpcwire.PairsOf(call.Metadata), rpcstate.OfCall(call).ID.Text(rpcstate.OfCall(call).Reached()))
 	return wire.Meta{Partition: wire.NoPartition, Priority: uint8(rpcwire.PriorityOf(call, served)), User: pairs}, nil
 }

@@ -5,7 +5,6 @@ type Origin uint8
 
 const (
 	Generated Origin = iota // by the caller, which may replace or omit it
-	Derived                 // by a Parent; it may be omitted, but not replaced
 	Chosen                  // by the app, as an idempotency key; it is always sent
 	Forwarded               // by the sender of a forwarded call, which also handles its refusals
 )

@@ -37,8 +37,6 @@ type ID struct {
 	Expires time.Time
 	// Retry means that an earlier attempt with this id may have been executed.
 	Retry bool
-	// Nested means that a handler makes the call, and may have made it in an earlier run.
-	Nested bool
 }
 
 // New returns a random id that is valid until Margin after deadline, on the store's clock.
@@ -50,18 +48,6 @@ func New(deadline time.Time) ID {
 
 // Explicit reports whether the id is an idempotency key.
 func (id ID) Explicit() bool { return id.Expires.IsZero() }
-
-// Derive returns the id of a call that the handler of id makes. It depends only on id and parts, so
-// that a handler that runs again repeats it.
-func (id ID) Derive(parts ...[]byte) ID {
-	h := sha256.New()
-	for _, part := range append([][]byte{[]byte(id.Stored())}, parts...) {
-		h.Write(binary.AppendUvarint(nil, uint64(len(part))))
-		h.Write(part)
-	}
-	id.Token = base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:15])
-	return id
-}
 
 // Digest returns 32 hex digits that identify the sequence of parts. Handlers get ids in this form, which
 // external systems accept as an idempotency key.
@@ -75,7 +61,7 @@ func Digest(parts ...string) string {
 }
 
 // String returns "k" ("K" on a retry) and an idempotency key. For a generated id it returns "g" ("r"
-// on a retry), then Expires in Unix seconds, a colon and the token. A nested id has the prefix "n".
+// on a retry), then Expires in Unix seconds, a colon and the token.
 func (id ID) String() string {
 	text := id.Stored()
 	switch {
@@ -84,13 +70,10 @@ func (id ID) String() string {
 	case id.Retry:
 		text = "r" + text[1:]
 	}
-	if id.Nested {
-		return "n" + text
-	}
 	return text
 }
 
-// Stored returns the id under which the call's result is recorded: String without the flags.
+// Stored returns the id under which the call's result is recorded: String without the mark of a retry.
 func (id ID) Stored() string {
 	if id.Explicit() {
 		return "k" + id.Token
@@ -103,7 +86,6 @@ var errMalformed = errors.New("malformed call id in the metadata " + Metadata)
 // Parse is the inverse of ID.String. It is safe for untrusted input.
 func Parse(text string) (ID, error) {
 	var id ID
-	text, nested := strings.CutPrefix(text, "n")
 	switch {
 	case strings.HasPrefix(text, "k"), strings.HasPrefix(text, "K"):
 		id = ID{Token: text[1:], Retry: text[0] == 'K'}
@@ -118,7 +100,6 @@ func Parse(text string) (ID, error) {
 	if id.Token == "" || len(id.Token) > MaxLength {
 		return ID{}, errMalformed
 	}
-	id.Nested = nested
 	return id, nil
 }
 
@@ -131,9 +112,6 @@ type Parent interface {
 	// AwaitCommits is the output gate: it blocks until the entity's earlier calls are committed, so
 	// that no call reveals state that may be rolled back. If it fails, the call must not be sent.
 	AwaitCommits(ctx context.Context) error
-	// ChildID returns the id for a call to a durable entity. Call it once per call. It returns
-	// false if the handler has returned.
-	ChildID(method, key string, request []byte) (ID, bool)
-	// Chain returns the rpcstate.ChainMetadata for the handler's calls.
-	Chain() string
+	// Returned reports whether the handler has returned. The calls of a goroutine that outlives it are independent.
+	Returned() bool
 }

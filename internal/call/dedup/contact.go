@@ -20,7 +20,7 @@ const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
 // send makes one attempt, and marks the call as reached if it may have been executed. Otherwise its
 // error satisfies rpc.NotExecuted. call.Peer names the node that answered.
 func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline time.Time, send func() error) error {
-	if err := m.Assign(ctx, call, deadline, false); err != nil {
+	if err := m.Assign(call, deadline, false); err != nil {
 		return err
 	}
 	repeated := false
@@ -28,7 +28,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		err := send()
 		if IsRefusal(err) {
-			if err = m.Refused(ctx, call, deadline, rpc.AsError(err)); err == nil {
+			if err = m.Refused(call, deadline, rpc.AsError(err)); err == nil {
 				continue
 			}
 		}

@@ -94,14 +94,14 @@ func (c clock) now() time.Time { return c.store.Add(time.Since(c.local)) }
 
 // Assign gives the call an id if it has none and its method is known to deduplicate. Until a refusal says
 // otherwise, that is assumed if the method is declared so, or if durableService is set.
-func (m *Methods) Assign(ctx context.Context, call *rpc.Call, deadline time.Time, durableService bool) error {
+func (m *Methods) Assign(call *rpc.Call, deadline time.Time, durableService bool) error {
 	if m.clocks.Load() == nil && !rpcstate.OfSpec(call.Spec).Durable && !durableService {
 		return nil
 	}
-	return m.assign(ctx, call, deadline, durableService)
+	return m.assign(call, deadline, durableService)
 }
 
-func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time, durableService bool) (err error) {
+func (m *Methods) assign(call *rpc.Call, deadline time.Time, durableService bool) (err error) {
 	var c clock
 	known := false
 	if clocks := m.clocks.Load(); clocks != nil {
@@ -115,7 +115,7 @@ func (m *Methods) assign(ctx context.Context, call *rpc.Call, deadline time.Time
 	switch id := rpcstate.OfCall(call).ID; {
 	case c.local.IsZero() || !needsID(call):
 	case id == nil:
-		rpcstate.OfCall(call).ID, err = newID(ctx, call, c, deadline)
+		rpcstate.OfCall(call).ID, err = newID(call, c, deadline)
 	case id.Origin == callid.Forwarded && id.Omitted && durableService: // the owner may be unable to refuse it
 		e := rpc.Errorf(rpc.FailedPrecondition, "%s deduplicates calls, and this one has no id", call.Spec.Name())
 		rpcstate.OfError(e).StoreTime = uint64(max(c.now().UnixMilli(), wire.NoStore+1))
@@ -132,19 +132,9 @@ func needsID(call *rpc.Call) bool {
 	return !message && !identified && !call.OneWay && !rpcstate.OfSpec(call.Spec).Stream
 }
 
-// newID derives an id from the handler that makes the call, or else generates one.
-func newID(ctx context.Context, call *rpc.Call, c clock, deadline time.Time) (*callid.Assigned, error) {
+func newID(call *rpc.Call, c clock, deadline time.Time) (*callid.Assigned, error) {
 	if len(call.Metadata) >= wire.MaxPairs {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: %d pairs of metadata leave no room for the call's id", call.Spec.Name(), len(call.Metadata))
-	}
-	if parent, ok := ctx.Value(callid.ParentKey{}).(callid.Parent); ok {
-		request, err := rpcstate.OfSpec(call.Spec).Request.EncodeSorted(nil, call.Req, rpcstate.MaxBody)
-		if err != nil {
-			return nil, err
-		}
-		if id, ok := parent.ChildID(call.Spec.Name(), call.Dest.Key, request); ok {
-			return &callid.Assigned{ID: id, Origin: callid.Derived}, nil
-		}
 	}
 	return &callid.Assigned{ID: callid.New(c.now().Add(min(time.Until(deadline), maxLifetime)))}, nil
 }
@@ -152,7 +142,7 @@ func newID(ctx context.Context, call *rpc.Call, c clock, deadline time.Time) (*c
 // Refused handles e, for which IsRefusal is true: it adds, replaces or omits the call's id. It
 // returns nil if the call is to be sent again, and otherwise the call's error. call.Reached must be
 // up to date.
-func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Time, e *rpc.Error) error {
+func (m *Methods) Refused(call *rpc.Call, deadline time.Time, e *rpc.Error) error {
 	deduplicates := rpcstate.OfError(e).StoreTime != wire.NoStore
 	c := clock{time.UnixMilli(int64(rpcstate.OfError(e).StoreTime)), time.Now()}
 	m.learn(call.Spec.Name(), c, deduplicates)
@@ -165,15 +155,14 @@ func (m *Methods) Refused(ctx context.Context, call *rpc.Call, deadline time.Tim
 		return e
 	case next.Sent() && rpcstate.OfCall(call).Reached():
 		return Unknown(call, rpc.Errorf(e.Code, "%s", e.Message))
-	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals,
-		next.Origin == callid.Derived && next.Sent() && deduplicates:
+	case next.Origin == callid.Chosen, !needsID(call), next.Refusals >= maxRefusals:
 		return rpc.Errorf(e.Code, "%s", e.Message)
-	case deduplicates && next.Origin == callid.Generated:
-		fresh, err := newID(ctx, call, c, deadline)
+	case deduplicates:
+		fresh, err := newID(call, c, deadline)
 		if err != nil {
 			return err
 		}
-		next.ID, next.Origin = fresh.ID, fresh.Origin
+		next.ID = fresh.ID
 	}
 	next.Omitted = !deduplicates
 	next.Refusals++

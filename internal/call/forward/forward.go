@@ -203,7 +203,7 @@ const ownMetadata = "mesh-"
 
 func (r *Request) checkMetadata() error {
 	for k := range r.Metadata {
-		if strings.HasPrefix(k, ownMetadata) {
+		if strings.HasPrefix(k, ownMetadata) && k != rpcstate.FromHandlerKey { // that one grants nothing
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: the prefix %s is reserved", k, ownMetadata)
 		}
 	}

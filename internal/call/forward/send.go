@@ -38,7 +38,11 @@ func (s Sender) attempt(ctx context.Context, call *rpc.Call, priority rpc.Priori
 	if call.Peer != "" { // from an earlier attempt
 		dispatch.SetPeer(call, "")
 	}
-	reply, err := Method.Call(ctx, s.Caller, NewRequest(call, body, priority), rpc.CallPriority(priority))
+	req := NewRequest(call, body, priority)
+	if req.Metadata, err = dispatch.MarkFromHandler(ctx, call); err != nil {
+		return nil, err
+	}
+	reply, err := Method.Call(ctx, s.Caller, req, rpc.CallPriority(priority))
 	if err != nil {
 		if !rpc.NotExecuted(err) {
 			rpcstate.OfCall(call).MarkReached()

@@ -23,10 +23,11 @@ type Queued interface {
 	Executed()
 }
 
-// ChainMetadata is the metadata key of the call chain: the calls that hold a key and are blocked on this
-// call, oldest first. Each element is terminated by a zero byte. See callid.Parent.
-const ChainMetadata = "mesh-entities"
+// FromHandlerKey is the metadata key that marks a call for which CallState.FromHandler is true. A handler with
+// mailboxes refuses such a call.
+const FromHandlerKey = "mesh-from-handler"
 
-// ChainDetached is a chain element which means that the preceding calls are probably not blocked on
-// this one, because its context has a later deadline than theirs, or none.
-const ChainDetached = "-"
+// OnlyQueries is the format of that refusal, for the method's name.
+const OnlyQueries = "%s is a method, and a handler may only query other entities: declare the entity as a participant, " +
+	"send it a message (with replyTo if you need the reply), or call a query; " +
+	"to make a call that is not rolled back, pass the option independent (in Go, rpc.Independent)"

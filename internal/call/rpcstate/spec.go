@@ -17,6 +17,8 @@ type Descriptor struct {
 	Unlimited bool // exempt from admission control; see rpc.Unlimited
 	// Durable means that the method is declared for a durable entity, so its first call needs an id.
 	Durable bool
+	// EntityMethod means that it is declared for an entity, and not as a query.
+	EntityMethod bool
 	// CachedRead means that a durable entity may serve the method from memory; see entity.CachedRead.
 	CachedRead bool
 	// Participants is set by entity.Participants.

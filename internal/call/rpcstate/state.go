@@ -17,6 +17,8 @@ type CallState struct {
 	ID      *callid.Assigned // nil unless the call has an id, or has been refused for lacking one
 	// Consumed is the InfoState.Consumed of a successful call.
 	Consumed bool
+	// Independent is set by rpc.Independent.
+	Independent bool
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
 	Loss *Loss
@@ -41,6 +43,12 @@ type Loss struct {
 type sharedState struct {
 	owner *CallState
 	word  atomic.Uint64
+}
+
+// FromHandler reports whether the running handler of an entity makes the call, without rpc.Independent.
+func (c *CallState) FromHandler(ctx context.Context) bool {
+	parent, ok := ctx.Value(callid.ParentKey{}).(callid.Parent)
+	return ok && !c.Independent && !parent.Returned()
 }
 
 // MarkReached records that an attempt may have been executed.

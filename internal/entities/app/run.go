@@ -29,7 +29,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	case kind == nil:
 		return nil, rpc.Errorf(rpc.Unavailable, "cannot query %s: no member serves its kind", query.Method)
 	case !method.Query:
-		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message", query.Method)
+		return nil, rpc.Errorf(rpc.Unimplemented, "%s is not a query; to change another entity, send it a message or declare it as a participant", query.Method)
 	}
 	call := &rpc.Call{Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: query.Key}, Req: &query.Request, Timeout: method.Timeout, For: r.host.identity()}
 	if err := r.host.node.Invoke(ctx, call); err != nil {

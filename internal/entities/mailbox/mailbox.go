@@ -15,7 +15,6 @@ var (
 	ErrFull        = errors.New("the mailbox is full")
 	ErrShed        = errors.New("the call would not complete before its deadline")
 	ErrInterrupted = errors.New("the entity is being handed off")
-	ErrAlarm       = errors.New("the call is still queued")
 )
 
 // Mailbox is the queue of one entity. The zero value is empty. It is safe for concurrent use.
@@ -50,9 +49,8 @@ type waiter struct {
 	queued, deadline time.Time
 }
 
-// Enter takes the turn and returns nil, or queues t and returns the ticket that holds the turn. It fails
-// with ErrShed, or with ErrFull if limit calls are queued. Leave must follow.
-func (m *Mailbox) Enter(t *Ticket, limit int) (holder *Ticket, err error) {
+// Enter takes the turn, or queues t. It fails with ErrShed, or with ErrFull if limit calls are queued. Leave must follow.
+func (m *Mailbox) Enter(t *Ticket, limit int) (queued bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.arrivals++
@@ -63,29 +61,27 @@ func (m *Mailbox) Enter(t *Ticket, limit int) (holder *Ticket, err error) {
 		if b != nil {
 			b.running, b.started = b.costOf(t.Method), time.Now()
 		}
-		return nil, nil
+		return false, nil
 	case b == nil:
 	case len(b.queue) >= limit:
-		return nil, ErrFull
+		return false, ErrFull
 	case b.work() > time.Until(Deadline(t.Call)):
 		b.shedAt = time.Now()
-		return nil, ErrShed
+		return false, ErrShed
 	}
 	m.queueLocked(t)
-	return m.holder, nil
+	return true, nil
 }
 
 // Wait blocks until a queued ticket holds the turn. It fails with ErrShed, ErrInterrupted or the error
-// of t.Call. It returns ErrAlarm if alarm, which may be nil, fires first.
-func (m *Mailbox) Wait(t *Ticket, alarm <-chan time.Time) error {
+// of t.Call.
+func (m *Mailbox) Wait(t *Ticket) error {
 	select {
 	case <-t.waiter.ready:
 		if t.waiter.err == ErrInterrupted || t.Call.Err() == nil {
 			return t.waiter.err
 		}
 	case <-t.Call.Done():
-	case <-alarm:
-		return ErrAlarm
 	}
 	if m.Interrupted(t) {
 		return ErrInterrupted
@@ -153,13 +149,6 @@ func (m *Mailbox) Interrupted(t *Ticket) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return t.interrupted
-}
-
-// Holder returns the ticket that holds the turn, or nil.
-func (m *Mailbox) Holder() *Ticket {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.holder
 }
 
 // Ahead returns the number of queued tickets that arrived before t.

@@ -3,7 +3,6 @@ package runtime
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"sync/atomic"
 	"time"
 
@@ -30,7 +29,7 @@ type call struct {
 	entity       backend.Entity // nil before the first turn, in a query, and with participants
 	run          *Run           // the latest one
 	finishStream func()         // see chunks.Running.Begin; may be nil
-	chainID      atomic.Uint64  // identifies the call in call chains; 0 until it is needed
+	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
 	batch        batchPlace
 	first        Run // saves an allocation
 }
@@ -77,7 +76,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	case rpcstate.OfInfo(info).Refused(): // an interceptor calls again, but the new owner will run the call
 		return k.redirect(c)
 	}
-	return checkChain(info)
+	return nil
 }
 
 // identify reads the id or the receipt of a call to a durable entity.
@@ -87,14 +86,13 @@ func (c *call) identify() (err error) {
 		return err
 	}
 	switch text, identified := c.Info.Metadata[callid.Metadata]; {
-	case c.Receipt != nil: // Due changes when a dead letter is retried, so that its handler's calls run again
-		c.ID = callid.ID{Token: c.Receipt.ID}.Derive(c.Receipt.Nonce, binary.AppendVarint(nil, c.Receipt.Due.UnixMicro()))
+	case c.Receipt != nil:
 		c.machine = machine{message: true}
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {
 			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
 		}
-		c.machine = machine{explicit: c.ID.Explicit(), nested: c.ID.Nested, retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}
+		c.machine = machine{explicit: c.ID.Explicit(), retry: c.ID.Retry, idempotent: c.method.Spec.Idempotent()}
 	default:
 		c.machine = machine{oneWay: true}
 	}
@@ -107,7 +105,7 @@ func (c *call) identify() (err error) {
 
 // query runs the handler on the last committed state. It has no effects, so it needs no machine.
 func (c *call) query() (reply any, err error) {
-	if c.machine.explicit && !c.machine.nested {
+	if c.machine.explicit {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
 	}
 	c.kind.stats.queries.Add(1)
@@ -242,7 +240,7 @@ func (c *call) begin() (err error) {
 	case c.entity == nil:
 		err = c.enter()
 	default:
-		c.run, err = new(Run), c.awaitTurn(nil)
+		c.run, err = new(Run), c.awaitTurn()
 	}
 	if err != nil {
 		return err
@@ -268,9 +266,9 @@ func (c *call) enter() (err error) {
 	if c.entity, err = k.backend.Open(&c.Call); err != nil {
 		return err
 	}
-	holder, err := c.entity.Mailbox().Enter(&c.Ticket, k.cfg.MaxQueued)
-	if holder != nil {
-		err = c.awaitTurn(holder)
+	queued, err := c.entity.Mailbox().Enter(&c.Ticket, k.cfg.MaxQueued)
+	if queued {
+		err = c.awaitTurn()
 	}
 	if err == nil && c.Streamed && k.cfg.Durable && !c.Info.Failover {
 		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
@@ -278,18 +276,10 @@ func (c *call) enter() (err error) {
 	return err
 }
 
-// awaitTurn blocks while the call is queued. holder had the turn when the call arrived, and may be nil.
-func (c *call) awaitTurn(holder *mailbox.Ticket) error {
+// awaitTurn blocks while the call is queued.
+func (c *call) awaitTurn() error {
 	c.reportWaiting()
-	box := c.entity.Mailbox()
-	alarm, cycle := c.suspectCycle(holder)
-	err := box.Wait(&c.Ticket, alarm)
-	if err == mailbox.ErrAlarm {
-		if box.Holder() == holder {
-			return cycle
-		}
-		err = box.Wait(&c.Ticket, nil)
-	}
+	err := c.entity.Mailbox().Wait(&c.Ticket)
 	if err != nil && err == c.Err() && !time.Now().Before(mailbox.Deadline(c)) {
 		_ = c.overloaded(mailbox.ErrShed) // counts and logs it; the caller gets its timeout
 	}

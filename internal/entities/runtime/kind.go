@@ -88,7 +88,7 @@ type Kind struct {
 	feeds    feed.Hub
 	batches  batchLinks
 	stats    stats
-	chainIDs atomic.Uint64 // the last call.chainID; seeded to differ between processes
+	serials  atomic.Uint64 // the last call.serial; seeded to differ between processes
 }
 
 // AddKind makes the node serve a kind.
@@ -106,7 +106,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: ext.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.backfill = k.newBackfill()
 	k.Declare(cfg.Declaration)
-	k.chainIDs.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
+	k.serials.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
 	if k.backend, err = k.newBackend(); err != nil {
 		return nil, err
 	}

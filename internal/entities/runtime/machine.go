@@ -27,8 +27,7 @@ type machine struct {
 	// These describe the call. All are false for an in-memory kind, which has no retries to detect.
 	message    bool // it delivers a message, which its commit consumes; it needs no stored outcome
 	oneWay     bool // no caller retries it
-	explicit   bool // its id is an idempotency key, or derives from one
-	nested     bool // a handler makes it, and may have made it in an earlier run
+	explicit   bool // its id is an idempotency key
 	idempotent bool // its method is
 	retry      bool // another attempt may have been executed
 
@@ -71,9 +70,8 @@ func (m *machine) start() step {
 	return takeTurn
 }
 
-// mayBeDuplicate reports whether another attempt may well have applied the call. Nested calls are
-// rarely duplicates, so they find out by a conflict, or after their commit.
-func (m *machine) mayBeDuplicate() bool { return m.mayBeApplied() || m.explicit && !m.nested }
+// mayBeDuplicate reports whether another attempt may well have applied the call.
+func (m *machine) mayBeDuplicate() bool { return m.mayBeApplied() || m.explicit }
 
 // mayBeApplied reports whether the caller of a failed call must be told that its outcome is unknown. A
 // message can always be delivered again.
@@ -109,8 +107,6 @@ func (m *machine) storesOutcome(r result) bool {
 		return false
 	case r == changed:
 		return true
-	case m.explicit && m.nested: // a handler that is retried for hours must not keep getting the same answer
-		return false
 	case r == failedTransiently && (m.explicit || m.idempotent): // the caller will retry with the same id
 		return false
 	}
@@ -119,7 +115,7 @@ func (m *machine) storesOutcome(r result) bool {
 
 func (m *machine) committed() step {
 	// The run may have seen the changes of another attempt, whose outcome then counts.
-	if m.confirming = !m.record && (m.mayBeDuplicate() || m.nested); m.confirming {
+	if m.confirming = !m.record && m.mayBeDuplicate(); m.confirming {
 		return lookUp
 	}
 	return reply

@@ -37,7 +37,7 @@ func (m *machine) apply(words []string) step {
 	}
 	switch words[0] {
 	case "call":
-		*m = machine{message: has("message"), oneWay: has("one-way"), explicit: has("explicit"), nested: has("nested"), idempotent: has("idempotent"), retry: has("retry")}
+		*m = machine{message: has("message"), oneWay: has("one-way"), explicit: has("explicit"), idempotent: has("idempotent"), retry: has("retry")}
 		return m.start()
 	case "found", "not-found":
 		return m.lookedUp(has("found"))

@@ -185,7 +185,7 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 	}
 	t.turn <- struct{}{}
 	defer func() { <-t.turn }()
-	if r.hasReturned() {
+	if r.Returned() {
 		return nil, r.errReturned()
 	} else if !m.Query {
 		if err := r.update(func(*backend.Effects) error { return nil }); err != nil { // r may be a query
@@ -257,10 +257,4 @@ func (r *Run) awaitParticipants() {
 		r.txn.turn <- struct{}{}
 		<-r.txn.turn
 	}
-}
-
-func (r *Run) hasReturned() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.returned
 }

@@ -36,8 +36,7 @@ type Run struct {
 	wroteRows     bool
 	effectInQuery bool // fails the query, even if its handler ignores the error
 	effects       backend.Effects
-	collections   *collections      // nil until the handler uses one
-	children      map[string]uint64 // counts the handler's identical calls
+	collections   *collections // nil until the handler uses one
 }
 
 func (r *Run) Deadline() (time.Time, bool) { return r.call.Deadline() }
@@ -69,11 +68,14 @@ func (r *Run) CallID() string {
 	if receipt, _ := queuerpc.ReceiptOf(c.Info.Metadata); receipt != nil {
 		return receipt.CallID()
 	}
-	id := strconv.FormatUint(c.ensureChainID(), 10)
+	var id string
 	if c.Dedup != nil && c.ID.Token != "" {
 		id = c.ID.Stored()
 	} else if r.input.Tick != nil {
 		id = memory.TickID(c.Info)
+	} else {
+		c.serial.CompareAndSwap(0, c.kind.serials.Add(1))
+		id = strconv.FormatUint(c.serial.Load(), 10)
 	}
 	return callid.Digest(r.Kind(), c.Key, id)
 }
@@ -91,6 +93,21 @@ func (r *Run) Version(ctx context.Context) (uint64, error) {
 		return 0, rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
 	}
 	return uint64(version), nil
+}
+
+// AwaitCommits implements callid.Parent.
+func (r *Run) AwaitCommits(ctx context.Context) error {
+	if _, err := r.Version(ctx); !r.Returned() {
+		return err
+	}
+	return nil
+}
+
+// Returned implements callid.Parent.
+func (r *Run) Returned() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.returned
 }
 
 // SendChunk sends a part of a streamed reply, if the caller wants them.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dedup"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -74,15 +75,19 @@ func (cc *clientCall) run(ctx context.Context) error {
 		return cc.contextError(ctx)
 	}
 	if served != nil {
+		marked, err := dispatch.MarkFromHandler(ctx, call)
+		if err != nil {
+			return err
+		}
 		own := call.Metadata
 		defer func() { call.Metadata = own }()
 		if err := dedup.AwaitCommits(ctx, cc.deadline); err != nil {
 			return err
 		}
 		cc.remaining = 0 // stale after the wait
-		call.Metadata = rpcwire.WithChain(ctx, call, served)
+		call.Metadata = marked
 	}
-	if err := c.ids.Assign(ctx, call, cc.deadline, c.router.View().IsDurable(rpcstate.OfSpec(call.Spec).ServiceID)); err != nil {
+	if err := c.ids.Assign(call, cc.deadline, c.router.View().IsDurable(rpcstate.OfSpec(call.Spec).ServiceID)); err != nil {
 		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {

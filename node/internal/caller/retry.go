@@ -131,7 +131,7 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 			return err
 		}
 		if dedup.IsRefusal(answer) {
-			if err = cc.changeID(ctx, answer); err != nil {
+			if err = cc.changeID(answer); err != nil {
 				return err
 			}
 			err = cc.deliver(ctx)
@@ -165,10 +165,10 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 }
 
 // changeID handles a refusal of the call's id. It returns nil if the call is to be sent again.
-func (cc *clientCall) changeID(ctx context.Context, refusal *rpc.Error) error {
+func (cc *clientCall) changeID(refusal *rpc.Error) error {
 	cc.release()
 	cc.request, cc.remaining = request{}, 0 // a request with an id is encoded differently
-	err := cc.caller.ids.Refused(ctx, cc.call, cc.deadline, refusal)
+	err := cc.caller.ids.Refused(cc.call, cc.deadline, refusal)
 	if err == nil {
 		dispatch.SetPeer(cc.call, "") // the refusal was not the call's answer
 	}

@@ -2,7 +2,6 @@ package rpcwire
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -73,34 +72,6 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 		}
 	}
 	return deadline, 0, now
-}
-
-// WithChain returns the metadata for a call that a handler makes. It adds the chain of entity turns
-// that are blocked on the handler, so that an entity can detect a call cycle through any method.
-func WithChain(ctx context.Context, call *rpc.Call, parent *rpc.Info) map[string]string {
-	if parent == nil || call.OneWay {
-		return call.Metadata
-	}
-	chain := parent.Metadata[rpcstate.ChainMetadata]
-	if handler, ok := ctx.Value(callid.ParentKey{}).(callid.Parent); ok {
-		chain = handler.Chain()
-	}
-	if chain == "" {
-		return call.Metadata
-	}
-	if outer, ok := ctx.Value(rpcstate.CallKey{}).(context.Context); ok {
-		if outer.Err() != nil { // the parent call has completed, so no turn is blocked
-			return call.Metadata
-		}
-		outerDeadline, outerHasDeadline := outer.Deadline()
-		if deadline, hasDeadline := ctx.Deadline(); outerHasDeadline && (!hasDeadline || deadline.After(outerDeadline)) {
-			chain += rpcstate.ChainDetached + "\x00"
-		}
-	}
-	metadata := make(map[string]string, len(call.Metadata)+1)
-	maps.Copy(metadata, call.Metadata)
-	metadata[rpcstate.ChainMetadata] = chain
-	return metadata
 }
 
 // SetCaller records in m the original caller on whose behalf this node forwards a call.

@@ -9,10 +9,20 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// acceptsID reports whether a call passes dedup.Check. If it returns false, it has already sent the
+// checkMetadata returns the refusal of a call that lacks the right id, or that an entity's handler must not make, or nil.
+func (h *handler) checkMetadata(oneWay bool, metadata func(key string) (string, bool)) *rpc.Error {
+	if h.Mailbox {
+		if _, marked := metadata(rpcstate.FromHandlerKey); marked {
+			return rpc.Errorf(rpc.FailedPrecondition, rpcstate.OnlyQueries, h.Spec.Name())
+		}
+	}
+	return dedup.Check(h.Handler, oneWay, metadata)
+}
+
+// acceptsMetadata reports whether a call passes checkMetadata. If it returns false, it has already sent the
 // refusal.
-func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
-	e := dedup.Check(h.Handler, in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
+func (s *Server) acceptsMetadata(in *mesh.Incoming, h *handler) bool {
+	e := h.checkMetadata(in.OneWay(), func(key string) (string, bool) { return rpcwire.Lookup(in.Meta.User, key) })
 	if e != nil {
 		refusal := s.refusal(s.router.View(), "%s", e.Message)
 		refusal.StoreTime = rpcstate.OfError(e).StoreTime
@@ -25,9 +35,9 @@ func (s *Server) acceptsID(in *mesh.Incoming, h *handler) bool {
 // h's error, so the caller treats the outcome as unknown and retries.
 func (s *Server) aborts(h *handler) bool { return h.StoreClock != nil && s.ctx.Err() != nil }
 
-// checkID is acceptsID for a local call. It returns the refusal, or nil.
-func (req *LocalRequest) checkID(h *handler) *rpc.Error {
-	return dedup.Check(h.Handler, req.Call.OneWay, func(key string) (string, bool) {
+// checkMetadata is acceptsMetadata for a local call. It returns the refusal, or nil.
+func (req *LocalRequest) checkMetadata(h *handler) *rpc.Error {
+	return h.checkMetadata(req.Call.OneWay, func(key string) (string, bool) {
 		if key == callid.Metadata && req.ID != "" {
 			return req.ID, true
 		}

@@ -73,7 +73,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		}
 	}
 	if h.StoreClock != nil || req.ID != "" || len(call.Metadata) > 0 {
-		if refused := req.checkID(h); refused != nil {
+		if refused := req.checkMetadata(h); refused != nil {
 			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}

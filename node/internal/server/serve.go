@@ -54,7 +54,7 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 	if !s.admit(in, h, &call.key) {
 		return
 	}
-	if (h.StoreClock != nil || len(in.Meta.User) > 0) && !s.acceptsID(in, h) {
+	if (h.StoreClock != nil || len(in.Meta.User) > 0) && !s.acceptsMetadata(in, h) {
 		call.key.Release()
 		return
 	}

@@ -61,9 +61,9 @@ func (b *Backend) Lend(ctx context.Context, key string) (*Lent, error) {
 
 func (l *Lent) acquire(ctx context.Context) error {
 	e, ticket := l.entity, &l.call.Ticket
-	holder, err := e.mailbox.Enter(ticket, math.MaxInt) // borrowers limit their own queues
-	if holder != nil {
-		err = e.mailbox.Wait(ticket, nil)
+	queued, err := e.mailbox.Enter(ticket, math.MaxInt) // borrowers limit their own queues
+	if queued {
+		err = e.mailbox.Wait(ticket)
 	}
 	for err == nil {
 		e.mu.Lock()
@@ -73,7 +73,7 @@ func (l *Lent) acquire(ctx context.Context) error {
 			break
 		}
 		e.mailbox.Requeue(ticket) // behind the calls that were rolled back
-		err = e.mailbox.Wait(ticket, nil)
+		err = e.mailbox.Wait(ticket)
 	}
 	return err
 }
