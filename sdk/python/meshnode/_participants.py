@@ -143,6 +143,8 @@ class Transaction:
             _reply(answer)
         if self.run.first_late:  # a task has done only a part of its work
             raise self.run.first_late
+        if any(isinstance(child, asyncio.Task) and not child.done() and child is not asyncio.current_task() for child in self.run.children):
+            raise self.run.late("a task of the transaction was still running", stack=False)
 
 
 def _reply(answer: "asyncio.Future[Any]") -> Any:

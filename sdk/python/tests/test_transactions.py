@@ -141,6 +141,12 @@ class TransactionTest(unittest.TestCase):
                 await to.Add(Money(1))
                 await to.Add(Money(1))
 
+        async def slow(to: AsyncParticipant) -> None:
+            await to.Add(Money(1))
+            await asyncio.Event().wait()
+
+        with self.assertLogs("meshnode"), self.assertRaisesRegex(EffectError, "still running"):
+            transact(lambda to: asyncio.create_task(slow(to)), lambda _: asyncio.sleep(0))
         for then in (None, lambda _: asyncio.sleep(0)):
             with self.assertLogs("meshnode"), self.assertRaisesRegex(EffectError, "a participant was used after the handler returned"):
                 transact(lambda to: asyncio.create_task(twice(to)), then)
