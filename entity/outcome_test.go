@@ -285,3 +285,32 @@ func TestOutcomeIsAppliedOnce(t *testing.T) {
 		h.wantBalance(t, h.a, "payee", rounds)
 	})
 }
+
+// This is the sample of docs/how-to/send-messages.md.
+func TestTypedOutcome(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		type Order struct{ Confirmed bool }
+		orders, got := entity.New[Order]("order"), make(chan string, 1)
+		take, place := entity.NewMethod[int, int](entity.New[int]("stock"), "Take"), entity.NewMethod[struct{}, struct{}](orders, "Place")
+		h.extra = func(*node.Node) {
+			take.Handle(h.host, func(*entity.Context, *int, *int) (*int, error) { return new(4), nil })
+			taken := entity.NewMethod[entity.Outcome[int, int], struct{}](orders, "Taken")
+			taken.Handle(h.host, func(_ *entity.Context, o *Order, outcome *entity.Outcome[int, int]) (*struct{}, error) {
+				o.Confirmed = outcome.Err() == nil
+				got <- fmt.Sprint(o.Confirmed, outcome.Request, outcome.Reply)
+				return nil, nil
+			})
+			place.Handle(h.host, func(ctx *entity.Context, _ *Order, _ *struct{}) (*struct{}, error) {
+				_, err := take.Send(ctx, nil, "tea", new(1), rpc.ReplyTo(taken))
+				return nil, err
+			})
+		}
+		if _, err := place.Call(t.Context(), h.start("a"), "17", nil); err != nil {
+			t.Fatal(err)
+		}
+		defer time.AfterFunc(time.Minute, func() { got <- "no outcome" }).Stop()
+		if outcome := <-got; outcome != "true 1 4" {
+			t.Errorf("got %s; want a success with the request 1 and the reply 4", outcome)
+		}
+	})
+}
