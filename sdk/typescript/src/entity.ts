@@ -32,7 +32,8 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
   queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
   /**
    * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
-   * their kind, by name or as its entity. The handler's third argument has a handle, or an array of them, per field.
+   * their kind. The handler's third argument has a handle, or an array of them, per field. To type the handles of
+   * another kind, give its entity in place of its name.
    */
   participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
   /**

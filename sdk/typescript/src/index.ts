@@ -9,8 +9,8 @@ export type { Schema } from "./schema.js";
 export type { IndexValues, Participant, Signatures } from "./types.js";
 
 /**
- * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query`, `ctx.setTimer` and participants. Give the
- * type `Entity` to a kind that is written in another language.
+ * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`
+ * to a kind that is written in another language.
  *
  *     declare module "meshnode" {
  *       interface Kinds { cart: typeof cart; stock: typeof stock }

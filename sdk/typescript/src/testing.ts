@@ -28,6 +28,7 @@ interface Cluster {
   readonly app: App;
   readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
   readonly undelivered: { message: Message; sender: Harness<any, any, any> }[];
+  turn: Promise<unknown>; // of the last method
 }
 
 /** A pending timer, as the node receives it. */
@@ -58,7 +59,7 @@ export interface HarnessOptions {
 
 /**
  * One entity without a node, for unit tests. Values make the same JSON round trip as in
- * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Await each method before the next.
+ * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Methods run one at a time.
  */
 export class Harness<S, M, Q = {}, I = any> {
   /** The pending timers by name. */
@@ -85,7 +86,7 @@ export class Harness<S, M, Q = {}, I = any> {
     this.#entity = entity;
     this.#key = options.key ?? "test";
     const app = new App([...new Set([entity, ...(options.entities ?? [])])]);
-    this.#cluster = { app, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [] };
+    this.#cluster = { app, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [], turn: Promise.resolve() };
     this.#prepare(options);
   }
 
@@ -189,7 +190,12 @@ export class Harness<S, M, Q = {}, I = any> {
     this.cache = undefined;
   }
 
-  async #call(route: Route, request: unknown): Promise<any> {
+  #call(route: Route, request: unknown): Promise<any> {
+    const transact = this.#transact.bind(this, route, copy(request, "request"));
+    return route.handler.query ? transact() : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
+  }
+
+  async #transact(route: Route, request: unknown): Promise<unknown> {
     const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(([entity, key]) => this.entity(entity, key));
     const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])));
     if (!route.handler.query) this.chunks = [];
@@ -203,7 +209,7 @@ export class Harness<S, M, Q = {}, I = any> {
     const { caller, metadata } = this.#options;
     const { query } = route.handler;
     const before = draft.snapshot(this);
-    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request: copy(request, "request"), ...load(before) };
+    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request, ...load(before) };
     const rows = new Table(before.rows);
     const run = new Run(this.#cluster.app, route, call, this.#host(draft, rows, output), query ? undefined : this.cache);
     if (!query) this.cache = undefined;

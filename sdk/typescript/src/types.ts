@@ -80,7 +80,8 @@ export type Handles<Fields, Request, K, Own> = {
   [F in keyof Fields]: Shaped<HandleOf<Fields[F], K, Own>, F extends keyof Request ? Request[F] : unknown>;
 };
 
-type HandleOf<Kind, K, Own> = Kind extends K ? Own : Participant<Kind extends keyof Kinds ? Kinds[Kind] : Kind extends string ? Entity : Kind>;
+// Another kind's name is not looked up in Kinds, because two kinds that name each other could then not be inferred.
+type HandleOf<Kind, K, Own> = Kind extends K ? Own : Participant<Kind extends string ? Entity : Kind>;
 
 // The compiler types a handler's third parameter before it reads the annotation of the second. So only a schema can
 // tell a key from a list.

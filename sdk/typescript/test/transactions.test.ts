@@ -1,0 +1,147 @@
+// sdk/conformance has the cases that both SDKs share.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Client, entity, EntityError, type Outcome, type Participant } from "meshnode";
+import { Harness } from "meshnode/testing";
+import { z } from "zod";
+import { call, connect } from "./node.js";
+
+// From docs/how-to/use-transactions.md.
+const account = entity("account", {
+  state: { balance: 0 },
+  participants: { Transfer: { to: "account" }, Total: { of: "account" } },
+  methods: {
+    Deposit: (ctx, amount: number) => (ctx.state.balance += amount),
+    async Transfer(ctx, { amount }: { to: string; amount: number }, { to }) {
+      if (ctx.state.balance < amount) throw new EntityError(409, "insufficient funds");
+      ctx.state.balance -= amount;
+      await to.Deposit(amount);
+    },
+  },
+  queries: {
+    Balance: (ctx) => ctx.state.balance,
+    Total: async (ctx, _: { of: string[] }, { of }) => (await Promise.all(of.map((a) => a.Balance()))).reduce((a, b) => a + b, 0),
+  },
+});
+
+test("the harness moves money between accounts", async () => {
+  const alice = new Harness(account, { key: "alice", state: { balance: 10 } });
+  await Promise.all([1, 2].map((amount) => alice.call("Transfer", { to: "bob", amount })));
+  assert.equal(alice.entity(account, "bob").state.balance, 3);
+  await assert.rejects(alice.call("Transfer", { to: "bob", amount: 8 }), { status: 409 });
+  alice.entity(account, "carol", { state: { balance: 5 } });
+  assert.equal(await alice.call("Total", { of: ["alice", "bob", "carol"] }), 15);
+});
+
+const target = entity("target", {
+  state: "",
+  methods: {
+    async Add(ctx, text: string) {
+      await ctx.emit(text);
+      ctx.publish(text);
+      ctx.setTimer(text, "Fill", { after: 1 });
+      ctx.state += text;
+      if (text === "!") throw new EntityError(402, "refused");
+    },
+    Fill: (ctx) => void (ctx.state = "x".repeat(6 << 20)),
+  },
+});
+
+/** Runs a transaction, and returns its status and its effects on the first participant. */
+async function transact(handler: (...to: Participant<typeof target>[]) => unknown) {
+  const x = entity("x", {
+    state: 0,
+    requests: { Run: z.object({ to: z.array(z.string()) }).transform(() => "no keys") },
+    participants: { Run: { to: target } },
+    methods: { Run: async (_, __, { to }) => void (await handler(...to)) },
+  });
+  const h = new Harness(x, { entities: [target] });
+  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(() => 200, (error) => error.status);
+  const { state, events, emitted, timers } = h.entity(target, "a");
+  for (const effects of [events, emitted, [...timers.keys()]]) assert.equal(effects.join(""), state);
+  return [status, state];
+}
+
+test("calls to participants run in order, and commit together", async () => {
+  assert.deepEqual(await transact((a) => Promise.allSettled([a.Add("1"), a.Add("!"), a.Add("2")])), [200, "12"]);
+  assert.deepEqual(await transact((a) => Promise.all([a.Add("1"), a.Add("!")])), [402, ""]);
+  assert.deepEqual(await transact((...all) => Promise.all(all.map((to) => to.Fill()))), [429, ""]);
+});
+
+test("an abandoned task belongs to the transaction", async () => {
+  assert.deepEqual(await transact((a) => void a.Add("1").then(() => a.Add("2"))), [200, "12"]);
+  assert.deepEqual(await transact((a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [402, ""]);
+  let late!: Participant<typeof target>;
+  await transact((a) => (late = a));
+  assert.throws(() => late.Add("1"), /EffectError: a call to target.Add is too late/);
+});
+
+test("an abandoned task's early failure fails the transaction, even if the app listens for rejections", async (t) => {
+  const listeners = process.listeners("unhandledRejection"); // the test runner's
+  process.removeAllListeners("unhandledRejection").on("unhandledRejection", () => {});
+  t.after(() => {
+    process.removeAllListeners("unhandledRejection");
+    for (const listener of listeners) process.on("unhandledRejection", listener);
+  });
+  const x = entity("x", {
+    state: 0,
+    participants: { Run: { to: "x" } },
+    methods: {
+      Add() {},
+      async Run(_, { amount }, { to }) {
+        [to].forEach(async (other) => await other.Add(amount));
+        await to.Add(amount);
+      },
+    },
+  });
+  const { node } = await connect(t, x);
+  const error = { status: 402, detail: "refused" };
+  node.send(call(1, "Run", { request: { to: "b" } }));
+  assert.deepEqual([(await node.next()).seq, (await node.next()).seq], [1, 2]);
+  node.send({ id: 1, seq: 1, error }, { id: 1, seq: 2 });
+  assert.deepEqual(await node.next(), { id: 1, error });
+});
+
+test("the harness delivers each message and reply once, and delayed ones last", async () => {
+  const sender = (storage?: "memory") =>
+    entity("x", {
+      state: [] as unknown[],
+      storage,
+      methods: {
+        Send: (ctx, { text, ...options }) => ctx.send("target.Add", "a", text, options),
+        Done: (ctx, { request, error }: Outcome<string>) => ctx.state.push(error?.status ?? request),
+      },
+    });
+  const h = new Harness(sender(), { entities: [target] });
+  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }]) await h.call("Send", { ...message, replyTo: "Done" });
+  await h.deliver();
+  await h.call("Send", { text: "!" });
+  await assert.rejects(h.deliver(), { status: 402 });
+  assert.deepEqual([h.state, h.entity(target, "a").state], [[402, "1", "2"], "12"]);
+  await assert.rejects(new Harness(sender("memory")).call("Send", { replyTo: "Done" }), /x is in memory/);
+});
+
+test("invalid participants are rejected at the declaration", () => {
+  const declare = (participants: any, storage?: "memory") => () => entity("x", { state: 0, storage, participants, methods: { A() {} } });
+  assert.throws(declare({ B: { to: "x" } }), /participants.B: there is no such method/);
+  assert.throws(declare({ A: ["to"] }), /want kinds by field/);
+  assert.throws(declare({ A: { to: undefined } }), /participants.A.to: want the name of a kind/);
+  assert.throws(declare({ A: { to: "x" } }, "memory"), /in-memory kind cannot have participants/);
+});
+
+test("a client in a handler marks its calls and sends nothing, unless it is independent", async (t) => {
+  t.mock.method(globalThis, "fetch", async (_: string, { headers }: any) => new Response(`${headers.get("mesh-from-handler")}`));
+  t.mock.method(console, "error", () => {});
+  const client = new Client();
+  const independent = true;
+  const methods = {
+    Send: () => client.send("y.Set", "k"),
+    Others: () => Promise.all([client.call("y.Get", "k"), client.call("y.Set", "k", 1, { independent }), client.send("y.Set", "k", 1, { independent, id: "a" })]),
+  };
+  const { node } = await connect(t, entity("x", { state: 0, methods }));
+  node.send(call(1, "Send"));
+  assert.match((await node.next()).error.detail, /use ctx.send/);
+  node.send(call(2, "Others"));
+  node.send({ id: 2, seq: (await node.next()).seq, reply: 0 });
+  assert.deepEqual([(await node.next()).done.reply, await client.call("y.Set", "k")], [[true, null, "a"], null]);
+});
