@@ -15,19 +15,19 @@ function row(...cells: (string | Node)[]) {
 }
 
 async function showCart() {
-  const [items, balance] = await Promise.all([client.call("cart.Get", customer), client.call("wallet.Get", customer)]);
-  element("wallet").textContent = `You are customer ${customer}, and you have $${balance}.`;
+  const [{ items, lastOrder }, balance] = await Promise.all([client.call("cart.Get", customer), client.call("wallet.Get", customer)]);
+  element("wallet").textContent = `You are customer ${customer}, and you have $${balance}. Your last order: ${lastOrder}.`;
   element("cart").textContent = items.length > 0 ? `${describe(items)}: $${total(items)}` : "Your cart is empty.";
   element("checkout").toggleAttribute("disabled", items.length === 0);
   element("error").textContent = "";
 }
 
-function showBoard({ stock, orders }: Board) {
+function showBoard({ sold, orders }: Board) {
   const products = (Object.keys(catalog) as Product[]).map((product) => {
-    const { price, supply, reserved = 0, sold = 0, released = 0 } = { ...catalog[product], ...stock[product] };
+    const { price, supply } = catalog[product];
     const add = Object.assign(document.createElement("button"), { textContent: "Add", ariaLabel: `Add a ${product}` });
     add.onclick = () => client.call("cart.Add", customer, product).then(showCart);
-    return row(`${product} $${price}`, `${supply - reserved - sold}`, `${sold}`, `${released}`, add);
+    return row(`${product} $${price}`, `${supply - (sold[product] ?? 0)}`, `${sold[product] ?? 0}`, add);
   });
   element("stock").replaceChildren(...products);
   element("orders").replaceChildren(...orders.map((order) => row(order.id, describe(order.items), order.status)));

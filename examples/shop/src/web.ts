@@ -1,4 +1,4 @@
-// Serves the page, and forwards its calls to the nodes. Browsers cannot reach the saga's methods.
+// Serves the page, and forwards its calls to the nodes. Browsers reach only the public methods.
 import { readFile } from "node:fs/promises";
 import { createServer, request, type IncomingMessage, type ServerResponse } from "node:http";
 import { pipeline } from "node:stream";

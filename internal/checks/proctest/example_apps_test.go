@@ -107,7 +107,10 @@ func postApp[T any](t *testing.T, url, method, key string, request []byte, heade
 	return reply
 }
 
-type shopStock struct{ Reserved, Sold, Released int }
+type shopItem struct {
+	Product  string
+	Quantity int
+}
 
 const shopCustomers = 60
 
@@ -135,7 +138,7 @@ func TestExampleShop(t *testing.T) {
 	for _, path := range []string{"/", "/dist/page.js", "/node_modules/meshnode/dist/index.js"} {
 		awaitMatch(t, "^200", statusAndBody(web+path))
 	}
-	awaitMatch(t, "^404 $", statusAndBody(web+"/v1/call/stock.Release?key=mug"))
+	awaitMatch(t, "^404 $", statusAndBody(web+"/v1/call/stock.Take?key=mug"))
 	// Forwarded, the first header would send a message, and the second would crash the web server.
 	if out := mustExecute(t, time.Minute, "curl", "-si", "-d", "null", "-H", "Mesh-Durable: x", "-H", "Trailer: x", web+"/v1/call/cart.Get?key=a"); strings.HasPrefix(out, "HTTP/1.1 202") {
 		t.Errorf("a visitor sent a message:\n%s", out)
@@ -159,19 +162,19 @@ func TestExampleShop(t *testing.T) {
 	}
 	wg.Wait()
 
-	// Each failed order releases its mug, and each declined order also its two kettles.
-	want := map[string]shopStock{"mug": {Sold: 25, Released: 35}, "kettle": {Sold: 20, Released: 40}, "teapot": {Sold: 5}}
-	var board map[string]shopStock
+	// Each failed order has taken a mug before it fails, and each declined order also two kettles. None may count.
+	want := map[string]int{"mug": 25, "kettle": 20, "teapot": 5}
+	var board map[string]int
 	eventually(t, 2*time.Minute, func() bool {
 		if c.undelivered() != nil {
 			return false
 		}
-		board = queryApp[struct{ Stock map[string]shopStock }](t, web, "board.Get", "shop").Stock
+		board = queryApp[struct{ Sold map[string]int }](t, web, "board.Get", "shop").Sold
 		return maps.Equal(board, want)
 	}, func() string { return fmt.Sprintf("board %+v, want %+v; queue: %v", board, want, c.undelivered()) })
-	for product, levels := range want {
-		if got := queryApp[shopStock](t, c.urls[1], "stock.Get", product); got != levels {
-			t.Errorf("stock of %s: %+v, want %+v", product, got, levels)
+	for product, sold := range want {
+		if got := queryApp[int](t, c.urls[1], "stock.Get", product); got != sold {
+			t.Errorf("stock of %s: %+v, want %+v", product, got, sold)
 		}
 	}
 	checkShopOrders(t, c.urls[1], want)
@@ -181,17 +184,17 @@ func TestExampleShop(t *testing.T) {
 }
 
 // checkShopOrders checks that exactly the confirmed orders were charged and took stock.
-func checkShopOrders(t *testing.T, url string, stock map[string]shopStock) {
+func checkShopOrders(t *testing.T, url string, stock map[string]int) {
 	t.Helper()
 	statuses, sold := map[string]int{}, map[string]int{}
 	for i := range shopCustomers {
-		status, balance := queryApp[struct{ Status string }](t, url, "order.Get", fmt.Sprint(i, "-1")).Status, 100
+		status, balance := queryApp[struct{ LastOrder string }](t, url, "cart.Get", fmt.Sprint(i)).LastOrder, 100
 		statuses[status]++
-		if products, price := shopBasket(i); status == "confirmed" {
+		if _, price := shopBasket(i); status == "confirmed" {
 			balance -= price
-			for _, product := range products {
-				sold[product]++
-			}
+		}
+		for _, item := range queryApp[[]shopItem](t, url, "order.Get", fmt.Sprint(i, "-1")) {
+			sold[item.Product] += item.Quantity
 		}
 		if got := queryApp[int](t, url, "wallet.Get", fmt.Sprint(i)); got != balance {
 			t.Errorf("customer %d, whose order is %s, has $%d; want $%d", i, status, got, balance)
@@ -200,7 +203,7 @@ func checkShopOrders(t *testing.T, url string, stock map[string]shopStock) {
 	if want := map[string]int{"confirmed": 25, "out of stock": 15, "declined": 20}; !maps.Equal(statuses, want) {
 		t.Errorf("orders: %v, want %v", statuses, want)
 	}
-	if !maps.EqualFunc(sold, stock, func(n int, s shopStock) bool { return n == s.Sold }) {
+	if !maps.Equal(sold, stock) {
 		t.Errorf("the confirmed orders contain %v, but the stock is %+v", sold, stock)
 	}
 }
