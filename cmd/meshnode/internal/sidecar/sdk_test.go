@@ -34,10 +34,14 @@ type sdkNode struct {
 }
 
 func (e *entityTest) startSDK(name string, workers int) *sdkNode {
+	return e.startSDKWith(name, workers, sdkKinds)
+}
+
+func (e *entityTest) startSDKWith(name string, workers int, kinds string) *sdkNode {
 	cfg := e.cluster.Config(name)
 	host, _, _ := strings.Cut(cfg.Bind, ":")
 	n := &sdkNode{Node: e.cluster.Build(cfg), test: e, socket: host + ":7190"}
-	n.kinds.Store(sdkKinds)
+	n.kinds.Store(kinds)
 	n.startup.Store(int64(100 * time.Millisecond))
 	app, _ := New(Config{Logger: n.Logger()})
 	l, err := e.cluster.Network(name).Listen(e.Context(), n.socket)
@@ -163,6 +167,8 @@ func (p *sdkProcess) read(conn net.Conn) {
 		case line.Seq > 0 && asked:
 			answers.(chan string) <- in.Text()
 		case line.Call == nil:
+		case strings.HasPrefix(line.Call.Method, "counter.Transact"):
+			go p.transact(line.ID, in.Text())
 		case line.Call.Method == "counter.Block":
 			<-p.ctx.Done()
 		case line.Call.Method == "counter.ExitSlowly": // each process takes another time
