@@ -8,6 +8,11 @@ import { entities } from "./app.mjs";
 
 const cases = ["rows", "transactions"].flatMap((file) => parse(readFileSync(new URL(`cases/${file}.json`, import.meta.url), "utf8")));
 
+function checkReply(got, want = got) {
+  if (want?.id) assert.match(got.id, new RegExp(want.id.slice(1))); // an outcome's is random
+  assert.deepEqual(got, want?.id ? { ...want, id: got.id } : want);
+}
+
 for (const { name, steps } of cases) {
   test(name, async () => {
     const harness = new Harness(entities[0], { entities });
@@ -15,7 +20,7 @@ for (const { name, steps } of cases) {
       if (eventually) await harness.deliver();
       const [kind, name] = method.split(".");
       const reply = harness.entity(entities.find((entity) => entity.kind === kind), `$KEY${suffix}`).call(name, request);
-      if (!want.error) assert.deepEqual(await reply, "reply" in want ? want.reply : await reply);
+      if (!want.error) checkReply(await reply, want.reply);
       else {
         const { message, status = 500, data } = await reply.then(() => assert.fail(`${request} succeeded`), (error) => error);
         assert.match(message, new RegExp(want.error.message.replace(/^~(\(\?i\))?/, ""), "i"));

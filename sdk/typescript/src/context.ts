@@ -13,8 +13,11 @@ export interface Caller {
   readonly verified: boolean;
 }
 
-/** What the `replyTo` method of a message receives: the message, with its reply or its final failure. */
-export type Outcome<Request = any, Reply = any> = { method: string; key: string; request: Request } & (
+/**
+ * What the `replyTo` method of a message receives: the message, with its reply or its final failure. One that would
+ * exceed the limit on a request is `truncated`, and has neither `reply` nor `data`.
+ */
+export type Outcome<Request = any, Reply = any> = { id: string; method: string; key: string; request: Request; truncated?: true } & (
   | { reply: Reply; error?: undefined }
   | { reply?: undefined; error: { status: number; code: string; detail: string; data?: unknown } }
 );

@@ -1,5 +1,6 @@
 // The harness's model of the node's transactions. The cases of sdk/conformance keep the two alike.
 import type { App, Route } from "./app.js";
+import type { Caller } from "./context.js";
 import type { Entity } from "./entity.js";
 import { EntityError, isDeliberate, problemOf } from "./errors.js";
 import { stringify } from "./json.js";
@@ -29,7 +30,10 @@ export class Draft {
   #actions: (() => void)[] = [];
   #turn: Promise<unknown> = Promise.resolve();
 
-  constructor(private readonly snapshots: Map<object, Snapshot>) {}
+  constructor(
+    private readonly snapshots: Map<object, Snapshot>,
+    readonly caller?: Caller,
+  ) {}
 
   snapshot(entity: object): Snapshot {
     return this.snapshots.get(entity)!;

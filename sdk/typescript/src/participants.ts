@@ -1,4 +1,4 @@
-import { EntityError, isError } from "./errors.js";
+import { EffectError, EntityError, isError } from "./errors.js";
 
 const defer = globalThis.setImmediate ?? setTimeout; // taken now, before a test installs fake timers
 
@@ -15,37 +15,38 @@ class Reply extends Promise<unknown> {
 /**
  * The calls of one handler to its participants.
  *
- * Invariant: `settle` succeeds only if all are answered, and each failed one was awaited before the handler returned.
+ * Invariant: `settle` succeeds only if all are answered, and the handler has awaited each failed one.
  */
 export class ParticipantCalls {
-  #pending = new Set<Promise<unknown>>();
-  #failures: { reply: Reply; error: unknown; late: boolean }[] = [];
-  #returned = false;
+  #pending = new Map<Reply, Promise<unknown>>(); // with the node's answers
+  #failures = new Map<Reply, unknown>();
+  #count = 0;
 
   /** Takes the node's answer, and returns the handler's promise for it. */
   add(answer: Promise<unknown>): Promise<unknown> {
-    const reply = new Reply((resolve, reject) => {
+    const reply: Reply = new Reply((resolve, reject) => {
       const fail = (cause: unknown) => {
         const error = isError(cause, "CallError") ? new EntityError(cause.status, cause.message, cause.data) : cause;
-        this.#failures.push({ reply, error, late: this.#returned });
+        this.#failures.set(reply, error);
         Promise.prototype.then.call(reply, undefined, () => {}); // the handler may await it later
         reject(error);
       };
-      this.#pending.add(answer);
-      answer.finally(() => this.#pending.delete(answer)).then(resolve, fail);
+      answer.finally(() => this.#pending.delete(reply)).then(resolve, fail);
     });
+    this.#pending.set(reply, answer);
+    this.#count++;
     return reply;
   }
 
   /** Waits for the calls that the handler has left behind, and throws the first error that it cannot have handled. */
   async settle() {
-    this.#returned = true;
-    // One turn of the event loop lets an abandoned task make its next call, or fail the run with its unhandled rejection.
-    do {
-      await Promise.allSettled(this.#pending);
-      await new Promise((resolve) => defer(resolve));
-    } while (this.#pending.size > 0);
-    const ignored = this.#failures.find(({ reply, late }) => late || !reply.awaited);
-    if (ignored) throw ignored.error;
+    const count = this.#count;
+    const left = [...this.#pending.keys()];
+    await Promise.allSettled(this.#pending.values());
+    await new Promise((resolve) => defer(resolve)); // lets an abandoned task fail the run with its unhandled rejection
+    for (const [reply, error] of this.#failures) if (!reply.awaited || left.includes(reply)) throw error;
+    if (this.#count > count || left.some((reply) => reply.awaited)) {
+      throw new EffectError("the handler has returned before a task that calls its participants; await all of its work first");
+    }
   }
 }

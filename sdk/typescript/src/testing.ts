@@ -13,6 +13,8 @@ import { compare, Table } from "./table.js";
 import type { ReplyOf, RequestOf } from "./types.js";
 
 const maxDeliveries = 10_000;
+const appCaller = { name: "app@test", role: "call", verified: true };
+const nodeCaller = { name: "test", role: "admin", verified: true };
 
 /** A message, as the node receives it. */
 export interface Message {
@@ -27,7 +29,7 @@ export interface Message {
 interface Cluster {
   readonly app: App;
   readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
-  readonly undelivered: { message: Message; sender: Harness<any, any, any> }[];
+  readonly undelivered: { message: Message; sender: Harness<any, any, any>; caller: Caller }[];
   turn: Promise<unknown>; // of the last method
 }
 
@@ -152,17 +154,17 @@ export class Harness<S, M, Q = {}, I = any> {
     for (let count = 0; undelivered.length > 0; count++) {
       if (count === maxDeliveries) throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
       const next = undelivered.findIndex(({ message }) => !message.after);
-      const { message, sender } = undelivered.splice(Math.max(next, 0), 1)[0]!;
+      const { message, sender, caller } = undelivered.splice(Math.max(next, 0), 1)[0]!;
       const { method, key, request, reply_to } = message;
       const route = app.route(method);
-      const outcome: Record<string, unknown> = { method, key, request };
+      const outcome: Record<string, unknown> = { id: randomToken(), method, key, request };
       try {
-        outcome.reply = await this.entity(route.entity, key).#call(route, request);
+        outcome.reply = await this.entity(route.entity, key).#call(route, request, caller);
       } catch (error) {
         if (!reply_to) throw error;
         outcome.error = failureOf(method, error);
       }
-      if (reply_to) undelivered.push({ message: { method: `${sender.#entity.kind}.${reply_to}`, key: sender.#key, request: outcome }, sender });
+      if (reply_to) undelivered.push({ message: { method: `${sender.#entity.kind}.${reply_to}`, key: sender.#key, request: outcome }, sender, caller: nodeCaller });
     }
   }
 
@@ -190,14 +192,14 @@ export class Harness<S, M, Q = {}, I = any> {
     this.cache = undefined;
   }
 
-  #call(route: Route, request: unknown): Promise<any> {
-    const transact = this.#transact.bind(this, route, copy(request, "request"));
+  #call(route: Route, request: unknown, caller = this.#options.caller): Promise<any> {
+    const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
     return route.handler.query ? transact() : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
   }
 
-  async #transact(route: Route, request: unknown): Promise<unknown> {
+  async #transact(route: Route, request: unknown, caller?: Caller): Promise<unknown> {
     const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(([entity, key]) => this.entity(entity, key));
-    const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])));
+    const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])), caller);
     if (!route.handler.query) this.chunks = [];
     const reply = await this.#run(draft, route, request, { chunk: this.chunks, emit: this.emitted });
     draft.commit();
@@ -206,7 +208,8 @@ export class Harness<S, M, Q = {}, I = any> {
 
   /** Runs a handler, and adds its effects to the draft unless it fails. */
   async #run(draft: Draft, route: Route, request: unknown, output: Record<"chunk" | "emit", unknown[]>): Promise<unknown> {
-    const { caller, metadata } = this.#options;
+    const { caller } = draft;
+    const { metadata } = this.#options;
     const { query } = route.handler;
     const before = draft.snapshot(this);
     const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request, ...load(before) };
@@ -233,7 +236,7 @@ export class Harness<S, M, Q = {}, I = any> {
     for (const timer of done.timers ?? []) this.timers.set(timer.name, timer);
     for (const message of done.send ?? []) {
       this.sent.push(message);
-      if (this.#cluster.app.serves(message.method)) this.#cluster.undelivered.push({ message, sender: this });
+      if (this.#cluster.app.serves(message.method)) this.#cluster.undelivered.push({ message, sender: this, caller: appCaller });
     }
     this.events.push(...(done.publish ?? []));
   }

@@ -56,7 +56,7 @@ async function transact(handler: (...to: Participant<typeof target>[]) => unknow
     methods: { Run: async (_, __, { to }) => void (await handler(...to)) },
   });
   const h = new Harness(x, { entities: [target] });
-  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(() => 200, (error) => error.status);
+  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(() => 200, (error) => error.status ?? error.name);
   const { state, events, emitted, timers } = h.entity(target, "a");
   for (const effects of [events, emitted, [...timers.keys()]]) assert.equal(effects.join(""), state);
   return [status, state];
@@ -68,8 +68,9 @@ test("calls to participants run in order, and commit together", async () => {
   assert.deepEqual(await transact((...all) => Promise.all(all.map((to) => to.Fill()))), [429, ""]);
 });
 
-test("an abandoned task belongs to the transaction", async () => {
-  assert.deepEqual(await transact((a) => void a.Add("1").then(() => a.Add("2"))), [200, "12"]);
+test("a task that outlives the handler fails the transaction", async () => {
+  assert.deepEqual(await transact((a) => void a.Add("1").then(() => {})), ["EffectError", ""]);
+  assert.deepEqual(await transact((a) => void setImmediate(() => a.Add("1"))), ["EffectError", ""]);
   assert.deepEqual(await transact((a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [402, ""]);
   let late!: Participant<typeof target>;
   await transact((a) => (late = a));
