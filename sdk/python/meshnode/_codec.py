@@ -256,6 +256,14 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
     return Codec(load, dump, members.schema)
 
 
+def ignoring_unknown(inner: Codec) -> Codec:
+    """A dataclass that drops unknown fields."""
+    def load(data: Any) -> Any:
+        return inner.load({name: member for name, member in expect(dict, data).items() if name in inner.schema["properties"]})
+
+    return Codec(load, inner.dump, {**inner.schema, "additionalProperties": True})
+
+
 def optional(inner: Codec) -> Codec:
     def skip_none(function: Convert) -> Convert:
         return lambda value: None if value is None else function(value)

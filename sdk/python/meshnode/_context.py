@@ -147,7 +147,7 @@ class Context(Generic[S]):
             if reply_to not in self._run.entity._methods:
                 raise self._run.refusal(f"{effect}: reply_to: {self._run.entity.kind} has no method {reply_to}")
             # A method that rejects the report of a failure could never compensate for it.
-            failed = dumps({"method": method, "key": key, "error": {"status": 500, "code": "Internal", "detail": ""}}, "message")
+            failed = dumps({"id": "", "method": method, "key": key, "error": {"status": 500, "code": "Internal", "detail": ""}}, "message")
             self._deliverable(f"{effect}: reply_to", f"{self._run.entity.kind}.{reply_to}", json.loads(with_request(failed, text)))
         self._run.messages.append(with_request(dumps(present(method=method, key=key, after=duration(after), reply_to=reply_to), "message"), text))
 

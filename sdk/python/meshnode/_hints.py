@@ -15,6 +15,7 @@ from . import _codec, _pydantic
 from ._codec import ANY, Codec, Invalid, convert
 from ._errors import JsonError
 from ._json import dumps
+from ._outcome import Failure, Outcome
 
 _ARRAYS: dict[Any, type] = {list: list, abc.Sequence: list, tuple: tuple, set: set, frozenset: frozenset, deque: deque}
 _SIMPLE: dict[Any, Codec] = {
@@ -124,7 +125,8 @@ class _Builder:
         if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
             raise TypeError(f"{kind.__name__} has an InitVar, so it could not be decoded again")
         if not hasattr(kind, "__required_keys__"):
-            return _codec.instance(kind, {field.name: self.build(hints[field.name], variables) for field in dataclasses.fields(kind)})
+            codec = _codec.instance(kind, {field.name: self.build(hints[field.name], variables) for field in dataclasses.fields(kind)})
+            return _codec.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec  # a newer node may add fields
         # __required_keys__ misses the qualifiers in string annotations.
         required = {name for name in kind.__required_keys__ if _qualifier(hints[name]) != "NotRequired"}
         required.update(name for name in hints if _qualifier(hints[name]) == "Required")

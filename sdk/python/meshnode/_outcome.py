@@ -1,4 +1,4 @@
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
 
 Req = TypeVar("Req")
@@ -17,10 +17,15 @@ class Failure:
 
 @dataclass(frozen=True)
 class Outcome(Generic[Req, Reply]):
-    """The request of a reply_to method: a message, and its reply or else its error. An absent request or reply is None."""
+    """The request of a reply_to method: a message, and its reply or else its error. An absent request or reply is None.
+
+    truncated means that it was too large, and so lacks the reply, or the error's data and the end of its detail.
+    """
 
     method: str
     key: str
     request: Req = cast(Any, None)
     reply: Reply | None = None
     error: Failure | None = None
+    truncated: bool = False
+    id: str = field(default="", compare=False)

@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import json
+import secrets
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -25,7 +26,7 @@ __all__ = ["Harness"]
 S = TypeVar("S")
 T = TypeVar("T")
 
-_APP = Caller("app@test", "call", True)  # the caller of messages
+_APP, _NODE = Caller("app@test", "call", True), Caller("test", "admin", True)  # the callers of messages, and of outcomes
 _MAX_DELIVERIES = 10_000
 
 
@@ -177,9 +178,9 @@ class Harness(Generic[S]):
 
     async def _deliver(self, message: dict[str, Any]) -> None:
         (kind, _, name), reply_to = message["method"].rpartition("."), message.pop("reply_to", None)
-        outcome = copy.deepcopy(message)  # the handler may change its request
+        outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}  # the handler may change its request
         try:
-            reply = await self.entity(self._app.kinds[kind], message["key"])._execute(name, message.get("request", ABSENT), _APP)
+            reply = await self.entity(self._app.kinds[kind], message["key"])._execute(name, message.get("request", ABSENT), message.get("caller", _APP))
             if reply is not ABSENT:
                 outcome["reply"] = reply
         except Exception as error:
@@ -187,4 +188,4 @@ class Harness(Generic[S]):
                 raise
             outcome["error"] = failure_of(error, message["method"], message["key"])
         if reply_to:
-            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome}))
+            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome, "caller": _NODE}))

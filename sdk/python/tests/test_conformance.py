@@ -1,6 +1,7 @@
 """Checks that the harness behaves like a node."""
 
 import json
+import re
 import runpy
 import unittest
 from pathlib import Path
@@ -11,6 +12,12 @@ from meshnode import CallError, EffectError, EntityError, JsonError
 from meshnode.testing import Harness
 
 CONFORMANCE = Path(__file__).parents[2] / "conformance"
+
+
+def matches(want: Any, got: Any) -> bool:
+    if isinstance(want, dict) and isinstance(got, dict):
+        return want.keys() == got.keys() and all(matches(want[name], got[name]) for name in want)
+    return bool(re.search(want[1:], got) if isinstance(want, str) and want.startswith("~") else want == got)
 
 
 class ConformanceTest(unittest.TestCase):
@@ -36,4 +43,4 @@ class ConformanceTest(unittest.TestCase):
             self.assertEqual(error, {**error, **want["error"]})
         else:
             reply = harness.call(method, *arguments)
-            self.assertEqual(reply, want.get("reply", reply))
+            self.assertTrue(matches(want.get("reply", reply), reply), reply)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from meshnode import AsyncParticipant, Client, Context, EffectError, Entity, EntityError, Failure, JsonError, Outcome, Participant
+from meshnode import AsyncParticipant, Caller, Client, Context, EffectError, Entity, EntityError, Failure, JsonError, Outcome, Participant
 from meshnode.testing import Harness
 
 
@@ -72,6 +72,7 @@ def pay_in_thread(ctx: Context[int], payment: Payment, *, from_: Participant, to
 
 @bank.method("Added")
 def added(ctx: Context[int], outcome: Outcome[Money, Money]) -> None:
+    assert outcome.id and ctx.caller.role == "admin"
     ctx.cache = [*(ctx.cache or ()), outcome]
 
 
@@ -212,6 +213,11 @@ class MessageTest(unittest.TestCase):
         self.assertEqual(h.cache[1:], [Outcome("account.Add", "a", Money(-3), None, Failure(409, "AlreadyExists", "insufficient funds", {"cents": 1}))])
         h.call("Send", {**self.message, "request": Money(-3), "reply_to": None})
         self.assertRaisesRegex(EntityError, "insufficient", h.deliver)
+
+    def test_an_outcome_may_be_truncated_or_have_new_fields(self) -> None:
+        h = Harness(bank, caller=Caller(role="admin"))
+        h.call("Added", {"id": "1", "method": "a.B", "key": "k", "truncated": True, "new": 1, "error": {"status": 404, "code": "NotFound", "new": 1}})
+        self.assertEqual(h.cache, [Outcome("a.B", "k", error=Failure(404, "NotFound"), truncated=True)])
 
     def test_refuses_a_reply_that_could_not_be_delivered(self) -> None:
         h, memory = Harness(bank), Entity("x", state=0, storage="memory")
