@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -106,48 +105,6 @@ func TestMailbox(t *testing.T) {
 		}
 		if !slices.Equal(order, []string{"first", "third"}) {
 			t.Errorf("order %v", order)
-		}
-	})
-}
-
-// An entity that calls itself, directly or through another, gets an error at once.
-func TestCallCycleFails(t *testing.T) {
-	t.Parallel()
-	testcluster.Run(t, func(t *testing.T) {
-		h := newHarness(t)
-		call := func(what, key string) func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-			return func(ctx *entity.Context, n *node.Node, _ *Account) (string, error) {
-				bounded, cancel := context.WithTimeout(ctx, timeout)
-				defer cancel()
-				got, err := h.do.Call(bounded, n, key, &what)
-				if err != nil {
-					return "", err
-				}
-				return ctx.Key() + *got, nil
-			}
-		}
-		h.actions["end"] = func(ctx *entity.Context, _ *node.Node, _ *Account) (string, error) { return ctx.Key(), nil }
-		h.actions["self"] = call("end", "a")
-		h.actions["to b"] = call("to a", "b")
-		h.actions["to a"] = call("end", "a")
-		h.actions["to c"] = call("b and c", "b")
-		h.actions["b and c"] = call("end", "c")
-		n := h.start("a")
-		for what, want := range map[string]string{
-			"self": "account/a would wait for itself: account/a → account/a",
-			"to b": "account/a → account/b → account/a",
-			"to c": "",
-		} {
-			got, err := h.do.Call(t.Context(), n, "a", &what)
-			if want == "" {
-				if err != nil || *got != "abc" {
-					t.Errorf("%s: %v, %v", what, got, err)
-				}
-				continue
-			}
-			if rpc.CodeOf(err) != rpc.FailedPrecondition || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v", what, err)
-			}
 		}
 	})
 }

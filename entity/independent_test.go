@@ -149,3 +149,15 @@ func TestIndependentMessageIsNotRolledBack(t *testing.T) {
 		}
 	})
 }
+
+func TestIndependentCycleEndsAtItsDeadline(t *testing.T) {
+	t.Parallel()
+	forBothKinds(t, func(t *testing.T, h *harness) {
+		n := h.start("a")
+		h.define("self", func(ctx *entity.Context) error {
+			return errOf(h.add.Call(ctx, n, "x", new(1), rpc.Independent(), rpc.Timeout(time.Second)))
+		})
+		wantError(t, errOf(h.do.Call(t.Context(), n, "x", new("self"))), rpc.DeadlineExceeded, "")
+		h.deposit(n, "x", 1) // the entity is free again
+	})
+}

@@ -116,8 +116,7 @@ func (k Kind[S]) InspectRows(ctx context.Context, c rpc.Caller, key, collection 
 
 // Delete removes an entity like Context.Delete, but without decoding its state. Use it for a state
 // that no handler can load. Deleting a nonexistent entity is not an error. The caller needs
-// rpc.RoleAdmin.
-// A handler needs the option rpc.Independent.
+// rpc.RoleAdmin, and a handler needs the option rpc.Independent.
 func (k Kind[S]) Delete(ctx context.Context, c rpc.Caller, key string, opts ...rpc.CallOption) error {
 	_, err := k.kind.builtin.Delete.Call(ctx, c, nil, append(slices.Clip(opts), rpc.Key(key))...)
 	return err

@@ -53,7 +53,7 @@ func ReplyTo(method interface{ Name() string }) CallOption {
 //
 // If ctx derives from the context of an entity's handler, the message joins that call's transaction:
 // it is sent if and only if the call succeeds. c is then not used, and may be nil. Such a message takes no
-// IdempotencyKey, and cannot be awaited: it is deleted once it is delivered.
+// IdempotencyKey, and cannot be awaited: it is deleted once it is delivered. Independent opts out of this.
 //
 // Send fails with Unimplemented if no node has a store, and with ResourceExhausted if the store is full
 // or the request exceeds 16 MiB. It fails with InvalidArgument unless the key has 1 to 1,024 bytes and the
