@@ -475,3 +475,80 @@
       new: |-
         v, _ = b.Store.Load(ctx, store.Read{Entity: v.Record.Entity})
         for _, old := range v.Record.Indexes {
+
+- name: txn-trusts-loan
+  why: Nobody else can change a borrowed entity, so its write may take whichever version the store has.
+  package: entity
+  test: TestLinearizability
+  runs: 3
+  reports: not strictly serializable.*is Illegal
+  edits:
+    - file: internal/entities/backend/durable/workspace.go
+      old: txn.Changes = append(txn.Changes, *change)
+      new: |-
+        if change.Op.Writes() {
+          if v, err := w.store.Load(ctx, store.Read{Entity: change.Entity}); err == nil {
+            change.Version = v.Record.Version
+          }
+        }
+        txn.Changes = append(txn.Changes, *change)
+
+- name: txn-skips-read-participant
+  why: A participant that is only read seems to have no part in a write.
+  package: entity
+  test: TestLinearizability
+  runs: 3
+  reports: not strictly serializable.*is Illegal
+  edits:
+    - file: internal/entities/backend/durable/workspace.go
+      old: txn.Changes = append(txn.Changes, *change)
+      new: |-
+        if change.Op != store.Check || len(change.Results) > 0 || !parts[0].change().Op.Writes() {
+          txn.Changes = append(txn.Changes, *change)
+        }
+
+- name: txn-unverified-snapshot
+  why: Loads that start together seem to read the same instant.
+  package: entity
+  test: TestLinearizability
+  runs: 3
+  reports: the total is -?[1-9]
+  edits:
+    - file: internal/entities/loan/txn.go
+      old: '|| b.workspace.Verify(c) != nil'
+      new: ''
+
+- name: txn-endless-loan
+  why: A borrower returns its loans on every path.
+  package: entity
+  test: TestLostBorrowerDelaysParticipantsBriefly
+  reports: no answer to account.Add
+  edits:
+    - file: internal/entities/loan/lender.go
+      old: if delete(l.grants, id); len(g.entities) > 0 {
+      new: if false {
+
+- name: txn-unordered-loans
+  why: A batch borrows its entities in the order in which its calls name them, which saves sorting.
+  package: entity
+  test: TestOppositeTransfers
+  reports: '[1-9][0-9]* busy'
+  edits:
+    - file: internal/entities/loan/machine.go
+      old: return cmp.Or(strings.Compare(a.lender, b.lender), Compare(a.entity, b.entity))
+      new: return 0
+    - file: internal/entities/loan/queue.go
+      old: slices.SortFunc(entities, Compare)
+      new: |-
+        named := slices.Clone(entities)
+        slices.SortFunc(entities, func(a, b store.EntityID) int { return slices.Index(named, a) - slices.Index(named, b) })
+
+- name: txn-failure-keeps-participants
+  why: A failed run has no effects of its own, so nothing seems left to undo.
+  package: entity
+  test: TestEffectsOfParticipantsCommitTogether
+  reports: y[0-9]+ has 105
+  edits:
+    - file: internal/entities/loan/txn.go
+      old: t.draft.Discard()
+      new: ''
