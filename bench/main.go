@@ -49,6 +49,7 @@ func comparisons() []comparison {
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
 		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
+		{"transfers", "transactions over two accounts on PostgreSQL, versus serializable ones in pgbench 15 or later", 3, 4 * s, s, runStore},
 		{"growth", "long lists, a large index, a neighbor of 10 MB and many messages to one key, on both stores", 3, 3 * s, s, runStore},
 		{"capacity", "memory, idle CPU, restart and catch-up of a full built-in store", 1, 20 * s, 2 * s, runStore},
 		{"timers", "lateness of durable timers and table sizes on PostgreSQL", 1, 120 * s, 3 * s, runStore},
@@ -86,11 +87,12 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.DurationVar(&o.window, "time", 0, "duration of each measurement (the default depends on the comparison)")
 	f.BoolVar(&o.quick, "quick", false, "one short round with little data; too noisy to compare")
 	f.StringVar(&o.profile, "profile", "", "write CPU profiles to this `directory`")
-	f.StringSliceVar(&o.peers, "peers", nil, "calls, raw, large, builtin: the peers to measure (default all)")
+	f.StringSliceVar(&o.peers, "peers", nil, "calls, raw, large, builtin: the peers to measure (default all);\n"+
+		"transfers: meshnode and pgbench (default), builtin (on that store) or read-committed (pgbench at that level)")
 	f.IntSliceVar(&o.callers, "callers", []int{1, 64, 512}, "calls, raw, large: numbers of concurrent callers")
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
 	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor;\n"+
-		"commits: baseline, current or peer; growth: messages, neighbor, find or rows (default all)")
+		"commits: baseline, current or peer; transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows (default all)")
 	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both)")
 	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
 	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")

@@ -69,6 +69,12 @@ func (c *storeCluster) check(err error) {
 	}
 }
 
+func (c *storeCluster) close() {
+	for _, f := range slices.Backward(c.cleanups) {
+		f()
+	}
+}
+
 // runStore runs a benchmark of a store, or --worker.
 func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err error) {
 	if o.worker != nil {
@@ -76,9 +82,7 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 	}
 	c := &storeCluster{keys: keysOf("key-"), profiles: o.profile, stderr: stderr, processes: map[string]workerProcess{}}
 	defer func() {
-		for _, f := range slices.Backward(c.cleanups) {
-			f()
-		}
+		c.close()
 		switch p := recover().(type) {
 		case nil:
 		case fatal:
@@ -96,6 +100,8 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		c.runApps(ctx, o, stdout)
 	case "commits":
 		c.runCommits(ctx, o, stdout)
+	case "transfers":
+		c.runTransfers(ctx, o, stdout)
 	case "growth":
 		c.runGrowth(ctx, o, stdout)
 	case "capacity":
@@ -118,8 +124,8 @@ func (c *storeCluster) runOnPostgres(ctx context.Context, o options, stdout io.W
 	}
 }
 
-// start starts three workers and the observer, and creates the entities.
-func (c *storeCluster) start(ctx context.Context) {
+// startNodes starts three workers and the observer.
+func (c *storeCluster) startNodes(ctx context.Context) {
 	for _, name := range []string{"node-1", "node-2", "node-3"} {
 		c.startWorker(name)
 	}
@@ -138,8 +144,13 @@ func (c *storeCluster) start(ctx context.Context) {
 		c.check(err)
 		c.awaitVoters(joining)
 	}
+}
+
+// start starts the nodes, and creates the entities.
+func (c *storeCluster) start(ctx context.Context) {
+	c.startNodes(ctx)
 	c.eachKey(ctx, func(ctx context.Context, key string) error {
-		_, err := update.Call(ctx, n, key, nil)
+		_, err := update.Call(ctx, c.n, key, nil)
 		return err
 	})
 }

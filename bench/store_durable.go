@@ -147,9 +147,17 @@ func (c *storeCluster) closedLoop(ctx context.Context, callers int, d time.Durat
 	return all
 }
 
-// pgbench updates random rows with a prepared statement, one per transaction. It rounds the window
-// up to whole seconds, and adds time for connecting, which pgbench excludes from its rate.
-func (c *storeCluster) pgbench(ctx context.Context, connections int, window time.Duration) (r updateRun) {
+// pgbench updates random rows, one per transaction.
+func (c *storeCluster) pgbench(ctx context.Context, connections int, window time.Duration) updateRun {
+	script := fmt.Sprintf("\\set key random(1, %d)\nUPDATE bare SET version = version + 1, state = '%s' WHERE key = :key;\n",
+		entityKeys, strings.Repeat("y", stateBytes))
+	r, _ := c.runPgbench(ctx, script, "read committed", connections, window)
+	return r
+}
+
+// runPgbench runs a script with prepared statements. It rounds the window up to whole seconds, and
+// adds time for connecting, which pgbench excludes from its rate.
+func (c *storeCluster) runPgbench(ctx context.Context, script, isolation string, connections int, window time.Duration, flags ...string) (r updateRun, report string) {
 	dir, err := os.MkdirTemp("", "pgbench")
 	c.check(err)
 	defer os.RemoveAll(dir)
@@ -157,12 +165,12 @@ func (c *storeCluster) pgbench(ctx context.Context, connections int, window time
 	if paths, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pgbench"); len(paths) > 0 {
 		program = paths[len(paths)-1]
 	}
-	cmd := exec.CommandContext(ctx, program, "--no-vacuum", "--protocol=prepared", "--file=-", "--log",
+	cmd := exec.CommandContext(ctx, program, append(flags, "--no-vacuum", "--protocol=prepared", "--file=-", "--log",
 		fmt.Sprint("--client=", connections), fmt.Sprint("--jobs=", min(connections, runtime.NumCPU())),
-		fmt.Sprint("--time=", int((window+time.Second-1)/time.Second)+connections/32), c.db.URL())
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGPASSWORD="+pgtest.Password)
-	cmd.Stdin = strings.NewReader(fmt.Sprintf("\\set key random(1, %d)\nUPDATE bare SET version = version + 1, state = '%s' WHERE key = :key;\n",
-		entityKeys, strings.Repeat("y", stateBytes)))
+		fmt.Sprint("--time=", int((window+time.Second-1)/time.Second)+connections/32), c.db.URL())...)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGPASSWORD="+pgtest.Password,
+		"PGOPTIONS=-c default_transaction_isolation="+strings.ReplaceAll(isolation, " ", `\ `))
+	cmd.Stdin = strings.NewReader(script)
 	output, err := cmd.CombinedOutput()
 	_, tps, _ := strings.Cut(string(output), "\ntps = ") // excludes the time to connect
 	if _, scanErr := fmt.Sscan(tps, &r.rate); err != nil || scanErr != nil {
@@ -174,13 +182,17 @@ func (c *storeCluster) pgbench(ctx context.Context, connections int, window time
 		log, err := os.ReadFile(path)
 		c.check(err)
 		for line := range strings.Lines(string(log)) { // client, transaction, latency in µs, ...
-			latency, err := strconv.Atoi(strings.Fields(line)[2])
+			text := strings.Fields(line)[2]
+			if text == "failed" { // the time was up before its next retry
+				continue
+			}
+			latency, err := strconv.Atoi(text)
 			c.check(err)
 			h.add(time.Duration(latency) * time.Microsecond)
 		}
 	}
 	r.p50, r.p99 = h.quantile(0.5), h.quantile(0.99)
-	return r
+	return r, string(output)
 }
 
 // randomIndex returns a number below n. Concurrent callers need no shared, seeded source.
