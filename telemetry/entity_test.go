@@ -31,6 +31,14 @@ type counters struct {
 	spans  *tracetest.SpanRecorder
 }
 
+func tracedCluster(t *testing.T, tracer *Tracer) *testcluster.Cluster[node.Config, *node.Node] {
+	return testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
+		return node.Config{Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Interceptors: node.Interceptors{
+			Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
+		}}
+	})
+}
+
 func startCounters(t *testing.T) *counters {
 	tracer, spans := recorded()
 	kind := entity.New[int]("counter")
@@ -39,11 +47,7 @@ func startCounters(t *testing.T) *counters {
 		faults: faultstore.New(store.NewMemory(), 1), spans: spans,
 	}
 	c.faults.Set(faultstore.Faults{Latency: storeRoundTrip / 2})
-	cluster := testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
-		return node.Config{Name: h.Name, Bind: h.Bind, Network: h.Network, Interceptors: node.Interceptors{
-			Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
-		}}
-	})
+	cluster := tracedCluster(t, tracer)
 	c.Node = cluster.Build(cluster.Config("a"))
 	host := entity.NewHost(c.Node, entity.WithStore(c.faults))
 	c.add.Handle(host, func(_ *entity.Context, count *int, _ *struct{}) (*int, error) {

@@ -59,13 +59,30 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	}
 	// A handler that forwards the metadata to an app thereby propagates this span.
 	info.Metadata = withSpan(ctx, info.Metadata)
+	rpcstate.OfInfo(info).Traced = true
 	reply, err := next(ctx, req)
 	if s := rpcstate.OfInfo(info).Transaction; s != (rpcstate.TransactionStats{}) {
 		span.SetAttributes(runsKey.Int(int(s.Runs)), deduplicatedKey.Bool(s.Deduplicated),
 			loadKey.Float64(s.LoadWait.Seconds()*1000), commitKey.Float64(s.CommitWait.Seconds()*1000))
+		if s.Steps != nil {
+			span.SetAttributes(participantsKey.Int(int(s.Participants)))
+			t.recordSteps(ctx, s.Steps.All())
+		}
 	}
 	recordError(span, err, true)
 	return reply, err
+}
+
+func (t *Tracer) recordSteps(ctx context.Context, steps []rpcstate.Step) {
+	for _, s := range steps {
+		_, span := t.tracer.Start(ctx, s.Name, trace.WithTimestamp(s.Began))
+		if s.Conflict {
+			span.SetAttributes(outcomeKey.String("conflict"))
+		} else {
+			recordError(span, s.Err, true)
+		}
+		span.End(trace.WithTimestamp(s.Ended))
+	}
 }
 
 // endSpan is deferred instead of span.End. A directly deferred End formats the value of a panic,

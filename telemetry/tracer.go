@@ -82,6 +82,7 @@ const (
 	deduplicatedKey = attribute.Key("mesh.entity.deduplicated")
 	loadKey         = attribute.Key("mesh.entity.load_ms")
 	commitKey       = attribute.Key("mesh.entity.commit_ms")
+	participantsKey = attribute.Key("mesh.entity.participants")
 )
 
 // startOptions returns the options common to client and server spans.

@@ -137,6 +137,7 @@ type InfoState struct {
 	Queued      Queued // nil unless the call holds an admission slot or a place in its sender's order
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
+	Traced   bool // the call has a server span
 
 	key         string
 	keyBorrowed bool // key points into a buffer that is reused after the call
@@ -148,10 +149,10 @@ type InfoState struct {
 type TransactionStats struct {
 	LoadWait     time.Duration // for reads from the store, including their retries
 	CommitWait   time.Duration // for commits, including the backoff after a failed one
-	LoanWait     time.Duration // for the participants, including their loads
+	Steps        *Steps        // nil unless the call is traced and has participants
 	Runs         int32         // of the handler
-	Participants uint8
-	Deduplicated bool // the store showed that the call had been applied
+	Participants uint8         // set with Steps
+	Deduplicated bool          // the store showed that the call had been applied
 }
 
 // Key returns the call's key. It copies a borrowed key.

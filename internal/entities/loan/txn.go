@@ -34,11 +34,10 @@ type Txn struct {
 // Begin waits until the call has the turn of all entities. They must be distinct, of kinds that this node serves,
 // and begin with the called one. rollbacks counts the call's earlier runs that have failed to commit. Begin fails with
 // mailbox.ErrFull if maxQueued transactions wait for the same batch.
-func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, maxQueued int) (*Txn, error) {
+func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, maxQueued int) (_ *Txn, err error) {
 	defer func(began time.Time) {
-		waited := time.Since(began)
-		s.stats.wait.Observe(waited)
-		rpcstate.OfInfo(c.Info).Transaction.LoanWait += waited
+		s.stats.wait.Observe(time.Since(began))
+		rpcstate.OfInfo(c.Info).Transaction.Steps.Add(rpcstate.Step{Name: rpcstate.StepBorrow, Began: began, Err: err})
 	}(time.Now())
 	for retries := 0; ; retries++ {
 		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, begun: make(chan error), ended: make(chan struct{})}

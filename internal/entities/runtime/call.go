@@ -319,7 +319,7 @@ func (c *call) commit() (step, error) {
 		c.notifySuccessor(pending)
 	}
 	c.reportWaiting()
-	defer c.addCommitWait(time.Now())
+	defer c.traceCommit(pending, time.Now())
 	select {
 	case <-pending.Done:
 	case <-c.Done():
@@ -337,15 +337,11 @@ func (c *call) commit() (step, error) {
 }
 
 func (c *call) backOff() error {
-	defer c.addCommitWait(time.Now())
+	defer c.traceCommit(nil, time.Now())
 	if !durable.BackOff(c, int(c.machine.unknown)-1) {
 		return backend.ErrStoreTimeout
 	}
 	return nil
-}
-
-func (c *call) addCommitWait(since time.Time) {
-	rpcstate.OfInfo(c.Info).Transaction.CommitWait += time.Since(since)
 }
 
 func (c *call) obstacles() obstacles {

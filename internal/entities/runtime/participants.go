@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/panics"
@@ -74,7 +75,7 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: %s cannot be its own participant; name another key", c.Info.Method, c)
 		}
 	}
-	rpcstate.OfInfo(c.Info).Transaction.Participants = uint8(len(ids))
+	c.traceParticipants(len(ids))
 	return &transaction{participants: ids, turn: make(chan struct{}, 1), calls: make([]int, len(ids))}, all, nil
 }
 
@@ -126,7 +127,9 @@ func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) er
 		}
 		done := false
 		if tries < optimisticReads {
+			began := c.steps().Now()
 			done = c.kind.host.loans.Read(&c.Call, all, run)
+			c.steps().Add(rpcstate.Step{Name: rpcstate.StepSnapshot, Began: began, Conflict: !done})
 		} else {
 			done, err = c.readBorrowed(all, tries-optimisticReads, run)
 		}
@@ -152,6 +155,7 @@ func (c *call) readBorrowed(all []store.EntityID, rollbacks int, run func(*loan.
 	if err != nil {
 		return false, c.Err()
 	}
+	defer c.traceCommit(pending, time.Now())
 	select {
 	case <-pending.Done:
 		return pending.Err == nil, nil
@@ -195,7 +199,10 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 	c, i := r.participantCall(ctx, m, id, request), slices.Index(t.participants, id)
 	t.calls[i]++
 	c.run.txn = &transaction{Txn: t.Txn, parent: r, number: t.calls[i]}
+	steps := r.call.steps()
+	began := steps.Now()
 	err := c.run.participate()
+	steps.Add(rpcstate.Step{Name: name, Began: began, Conflict: err == backend.ErrStale, Err: err})
 	if invalid, ok := err.(backend.InvalidEffects); ok {
 		c.kind.stats.rejected.Add(1)
 		return nil, invalid.Err
