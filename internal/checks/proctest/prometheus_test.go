@@ -148,12 +148,16 @@ func queries(t *testing.T) []string {
 	return all
 }
 
-// shop starts an app with one method that always fails, and returns its URL.
+// shop starts an app with one method that always fails and one transaction, and returns its URL.
 func shop(t *testing.T) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/shop.Fail" {
 			http.Error(w, "there is no such thing", http.StatusNotFound)
+			return
+		}
+		if r.Method == http.MethodGet {
+			_, _ = io.WriteString(w, `{"kinds":[{"name":"cart","methods":[{"name":"Merge","participants":[{"field":"with","kind":"cart"}]}]}]}`)
 			return
 		}
 		_, _ = io.WriteString(w, "{}")
@@ -165,7 +169,7 @@ func shop(t *testing.T) string {
 // TestPrometheus scrapes five nodes under load with a real Prometheus and kills one. Every
 // dashboard query must return data, and the alert for the dead node must be pending or firing.
 func TestPrometheus(t *testing.T) {
-	c := &sidecars{cluster: &cluster{t: t}, http: make(map[string]string), request: "{}"}
+	c := &sidecars{cluster: &cluster{t: t}, http: make(map[string]string), request: `{"with":"bob"}`}
 	c.client.Transport = &http.Transport{MaxIdleConnsPerHost: 64}
 	t.Cleanup(c.client.CloseIdleConnections)
 	const n = 5
@@ -175,7 +179,7 @@ func TestPrometheus(t *testing.T) {
 		c.http[name] = "http://" + addrs[n+i]
 		args := []string{"--http", addrs[n+i], "--adaptive-admission", "--app", app, "--serve", "shop.*", "--bootstrap-expect", fmt.Sprint(n)}
 		if i == 0 {
-			args = append(args, "--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
+			args = append(args, "--entity", "cart", "--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
 		}
 		c.cluster.add(name, addrs[i], args...)
 	}
@@ -191,7 +195,7 @@ func TestPrometheus(t *testing.T) {
 	stop := c.put("shop.Buy?idempotent", through...)
 	defer stop()
 	for i, name := range through {
-		for _, what := range []string{"shop.Fail?", fmt.Sprintf("shop.Buy?durable=order-%d&", i)} {
+		for _, what := range []string{"shop.Fail?", "cart.Merge?", fmt.Sprintf("shop.Buy?durable=order-%d&", i)} {
 			if status, text, err := c.call(c.http[name], what+"key=alice"); err != nil || status != 200 && status != 404 {
 				t.Errorf("%s: %d %s %v", what, status, text, err)
 			}
