@@ -60,7 +60,7 @@ type grant struct {
 func fromNodes[Req, Reply any](serve func(context.Context, string, *Req) *Reply) func(context.Context, *Req) (*Reply, error) {
 	return func(ctx context.Context, req *Req) (*Reply, error) {
 		info, _ := rpc.InfoFrom(ctx)
-		if info.Peer == "" || info.Caller.Name != info.Peer {
+		if !info.Caller.Member || info.Caller.Name != info.Peer {
 			return nil, rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", info.Method)
 		}
 		return serve(ctx, info.Peer, req), nil
