@@ -28,6 +28,9 @@ func (rt *route) addMethods(kinds []entityrpc.Kind, paths, components object) {
 			if m.Query {
 				op["summary"], op["x-mesh-query"] = "Call the query "+name+", which changes nothing.", true
 			}
+			if len(m.Participants) > 0 {
+				op["summary"], op["x-mesh-participants"] = fmt.Sprintf("%s Its participants are %s.", op["summary"], m.ParticipantsText()), m.Participants
+			}
 			op["parameters"] = keyedParameters(op["parameters"].([]object), m.Query)
 			describe := func(body any, component string, text json.RawMessage) {
 				if schema := relocateSchema(text, component); schema != nil {

@@ -29,13 +29,18 @@ const (
 func serveNotes(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
-		fmt.Fprint(w, `{"kinds":[{"name":"note","methods":[{"name":"Write","timeout":"2m"},{"name":"Check","query":true,"request_schema":`+orderSchema+`}]},{"name":"room"}]}`)
+		fmt.Fprint(w, `{"kinds":[{"name":"note","methods":[{"name":"Write","timeout":"2m"},{"name":"Check","query":true,"request_schema":`+orderSchema+`}]},`+
+			`{"name":"room","methods":[{"name":"Pin","participants":[{"field":"notes","kind":"note"}]}]}]}`)
 		return
 	}
 	var call struct{ Request json.RawMessage }
 	_ = json.NewDecoder(r.Body).Decode(&call)
 	if strings.HasSuffix(r.URL.Path, "Check") {
 		checkOrder(w, string(call.Request))
+		return
+	}
+	if strings.HasSuffix(r.URL.Path, "Pin") {
+		fmt.Fprint(w, `{"state":1}`)
 		return
 	}
 	fmt.Fprintf(w, `{"state":%s,"publish":[%[1]s],"timers":[{"name":"remind","every":"1h","method":"Write"}]}`, call.Request)
@@ -72,6 +77,20 @@ func (c *cluster) writeNote(key, state string) {
 func (b *tab) shows(selector, want string) {
 	b.t.Helper()
 	b.until(selector+" to show "+want, fmt.Sprintf(`document.querySelector(%q)?.innerText.includes(%q)`, selector, want))
+}
+
+func TestTransactions(t *testing.T) {
+	c := startNotes(t)
+	b := newTab(t, c.urls[0])
+	b.do(chromedp.Navigate(b.origin))
+	eval[bool](b, fmt.Sprintf(`sessionStorage.setItem('meshnode-token', %q), true`, "call"+secretSuffix))
+	b.open("entities?kind=room", 1280, 860, "light")
+	b.shows("[data-entity-kind=room]", "Participants of Pin: notes (note)")
+	if got := c.status("POST", c.urls[0]+"/v1/call/room.Pin?key=k", `{"notes":["a"]}`, "Authorization", "Bearer call"+secretSuffix); got != 200 {
+		t.Fatalf("room.Pin: status %d", got)
+	}
+	b.until("a rate of transactions", `document.querySelector('[data-transactions] td').innerText > 0`)
+	checkViews(t, b, "transactions-", screens[1:3], map[string]string{"entities?kind=room": "[data-transactions]"})
 }
 
 func TestEntities(t *testing.T) {

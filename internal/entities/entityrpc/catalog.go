@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -47,6 +48,15 @@ type Method struct {
 	// RequestSchema and ReplySchema are JSON Schemas (2020-12), or empty. Their content is not trusted.
 	RequestSchema json.RawMessage `json:"request_schema,omitempty"`
 	ReplySchema   json.RawMessage `json:"reply_schema,omitempty"`
+}
+
+// ParticipantsText returns a text such as "to: account, items: stock".
+func (m *Method) ParticipantsText() string {
+	all := make([]string, len(m.Participants))
+	for i, p := range m.Participants {
+		all[i] = p.Field + ": " + p.Kind
+	}
+	return strings.Join(all, ", ")
 }
 
 // Find returns the method with a full name such as "cart.Add". k may be nil.

@@ -59,6 +59,7 @@ func Serve(n *node.Node, client *storeclient.Client, backendOf func(kind string)
 	lendMethod.Handle(n, fromNodes(s.lender.lend))
 	settleMethod.Handle(n, fromNodes(s.lender.settle))
 	extension.Of(n).Metrics.Add(s.collect)
+	extension.Of(n).Transactions.Store(&extension.Transactions{Runs: &s.stats.runs, Conflicts: &s.stats.conflicts, Wait: &s.stats.wait})
 	return s
 }
 

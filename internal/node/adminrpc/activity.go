@@ -34,6 +34,8 @@ type (
 		App           *admin.AppStatus `json:"app,omitempty"`      // nil: the node has no app
 		// Proxy counts the responses of the node's HTTP proxy. Failed has the errors that it generated itself.
 		Proxy CallCounts `json:"proxy"`
+		// Transactions counts the runs on borrowed participants. Failed has the conflicts, and Took the waits for loans.
+		Transactions CallCounts `json:"transactions"`
 		// HotKeys has the ten busiest keys of each service by calls, and the ten by handler time.
 		HotKeys []HotKey `json:"hot_keys,omitempty"`
 		admin.Versions

@@ -4,6 +4,7 @@ package extension
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
@@ -54,8 +55,16 @@ type Node struct {
 	Policy       *policy.Enforcer
 	Budget       *connlimit.Budget
 	HotKeys      *hotkeys.Set // its times are those of Routing.Now
+	// Transactions is set by a host with a store.
+	Transactions *atomic.Pointer[Transactions]
 
 	attached sync.Map // (*T)(nil) → func() T
+}
+
+// Transactions points to the metrics of calls with participants that a node reports in its activity.
+type Transactions struct {
+	Runs, Conflicts *metrics.Counter
+	Wait            *metrics.Histogram
 }
 
 // Attach returns the node's one value of type T, and creates it on first use. A higher layer keeps its state

@@ -26,6 +26,8 @@ type (
 		Seconds float64  `json:"seconds"`
 		Total   Traffic  `json:"total"`   // excludes built-in methods
 		Methods []Method `json:"methods"` // methods with traffic, sorted by name
+		// Transactions has the runs on borrowed participants as calls, conflicts as errors, and the wait for loans as latency.
+		Transactions Rates `json:"transactions"`
 		// Services lists the services that members serve, sorted by name.
 		Services []Service         `json:"services"`
 		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls

@@ -178,4 +178,5 @@ func (p *Poller) aggregate(m *Mesh, results []result) {
 	m.Agree = m.Agree && len(m.Silent) == 0
 	p.byMember, m.HotKeys = next, hotkeys.Merge(m.HotKeys)
 	m.Total, m.Methods, m.Services = sum.totals(), sum.list(), sum.services()
+	m.Transactions = sum.transactions.rates()
 }

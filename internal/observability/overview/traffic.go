@@ -20,10 +20,11 @@ func isBuiltin(method string) bool {
 }
 
 type trafficSum struct {
-	total   methodSum
-	proxy   tally // responses of the members' HTTP proxies
-	methods map[string]*methodSum
-	served  map[string]int // member count by service
+	total        methodSum
+	proxy        tally // responses of the members' HTTP proxies
+	transactions tally
+	methods      map[string]*methodSum
+	served       map[string]int // member count by service
 }
 
 // addServices counts a member's services, except for the built-in ones.
@@ -61,6 +62,7 @@ func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 		return 0
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
+	s.transactions.add(&now.Transactions, &before.Transactions, seconds)
 	earlier := make(map[string]*adminrpc.MethodActivity, len(before.Methods))
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]

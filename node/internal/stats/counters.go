@@ -4,6 +4,7 @@ package stats
 import (
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 )
 
@@ -94,9 +95,10 @@ var counters = [counterCount]struct{ name, help string }{
 
 // Stats holds all counters of one node or client. It is safe for concurrent use.
 type Stats struct {
-	HotKeys hotkeys.Set
-	Methods Methods
-	counts  [counterCount]atomic.Uint64
+	HotKeys      hotkeys.Set
+	Methods      Methods
+	Transactions atomic.Pointer[extension.Transactions]
+	counts       [counterCount]atomic.Uint64
 }
 
 func New() *Stats {

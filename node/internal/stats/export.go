@@ -64,6 +64,15 @@ func addCalls(c *adminrpc.CallCounts, code string, n uint64) {
 	c.Failed[code] += n
 }
 
+// TransactionActivity returns adminrpc.ActivityReply.Transactions.
+func (s *Stats) TransactionActivity() adminrpc.CallCounts {
+	t := s.Transactions.Load()
+	if t == nil {
+		return adminrpc.CallCounts{}
+	}
+	return adminrpc.CallCounts{Calls: t.Runs.Load(), Failed: map[string]uint64{"conflict": t.Conflicts.Load()}, Took: timesOf(t.Wait)}
+}
+
 // timesOf returns the non-empty buckets of a histogram.
 func timesOf(h *metrics.Histogram) (times []adminrpc.TimeCount) {
 	var s metrics.Snapshot

@@ -110,6 +110,9 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 			if methods[i] = m.Name; m.Query {
 				methods[i] += " (query)"
 			}
+			if len(m.Participants) > 0 {
+				methods[i] += " (participants " + m.ParticipantsText() + ")"
+			}
 			if m.Timeout > 0 {
 				methods[i] += " (" + m.Timeout.String() + ")"
 			}

@@ -61,6 +61,15 @@ func (f fixture) expect(command string, status int, want string) string {
 	return r.Stdout
 }
 
+func TestKindsShowParticipants(t *testing.T) {
+	type swap struct{ With, Via string }
+	f, seats := newFixture(t), entity.New[int]("seat")
+	method := entity.NewMethod[swap, int](seats, "Swap", entity.Participants(seats, "With"), entity.Participants(seats, "Via"))
+	method.Handle(entity.NewHost(f.node, entity.WithStore(store.NewMemory())), func(_ *entity.Context, n *int, _ *swap) (*int, error) { return n, nil })
+	f.awaitService("seat")
+	f.expect("entity kinds", 0, "Swap (participants With: seat, Via: seat)")
+}
+
 func TestListShowAndDelete(t *testing.T) {
 	f := newFixture(t)
 	f.expect("entity kinds", 0, "no node hosts entities")

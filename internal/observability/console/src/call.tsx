@@ -21,7 +21,7 @@ export function Call({ methods, ...target }: Target & { methods: EntityMethod[] 
       <header>
         <h2>Call</h2>
         <select aria-label="Method" value={method.name} onChange={(e) => setName(e.currentTarget.value)}>
-          {methods.map((m) => <option key={m.name} value={m.name}>{m.name}{m.query && ' (query)'}</option>)}
+          {methods.map((m) => <option key={m.name} value={m.name}>{m.name}{m.query ? ' (query)' : m.participants && ' (transaction)'}</option>)}
         </select>
       </header>
       <Request key={method.name} method={method} {...target} />

@@ -2,10 +2,10 @@ import { useEffect, useState } from 'preact/hooks'
 import { get, query } from './api'
 import { Entity } from './entity'
 import { Find, progress } from './find'
-import { count, millis } from './format'
+import { count, millis, rate } from './format'
 import { Pages, pageSize } from './pages'
 import { Failure, useGet } from './request'
-import type { EntityPage, Kind } from './types'
+import type { EntityPage, Kind, Rates } from './types'
 
 const pollInterval = 3000 // of the kinds, in milliseconds
 
@@ -36,7 +36,7 @@ function useKinds() {
   return { kinds, error }
 }
 
-export function Entities({ words }: { words: URLSearchParams }) {
+export function Entities({ words, transactions }: { words: URLSearchParams; transactions: Rates }) {
   const { kinds, error } = useKinds()
   const failure = error && <Failure error={error} action="Listing the kinds" needs="read" />
   const [kind, key, prefix] = [words.get('kind') ?? kinds?.[0]?.name, words.get('key'), words.get('prefix') ?? '']
@@ -57,12 +57,25 @@ export function Entities({ words }: { words: URLSearchParams }) {
         <ul class="kinds">{kinds.map((k) => <KindLink key={k.name} kind={k} current={k.name === kind} />)}</ul>
       </section>
       <div>
+        {key === null && shown?.methods?.some((m) => m.participants) && <Transactions rates={transactions} />}
         {key === null && shown?.indexes && <Find key={'find ' + kind} kind={kind} indexes={shown.indexes} words={words} />}
         {key === null
           ? !(find && shown?.indexes) && <KeyList key={kind} kind={kind} initialPrefix={prefix} />
           : <Entity key={kind + ' ' + key} kind={kind} id={key} methods={shown?.methods ?? []} back={linkTo({ kind, ...(prefix && { prefix }), ...(find && { find }) })} />}
       </div>
     </div>
+  )
+}
+
+function Transactions({ rates }: { rates: Rates }) {
+  return (
+    <section class="panel" data-transactions>
+      <header><h2>Transactions of all kinds</h2></header>
+      <table>
+        <thead><tr>{['Runs/s', 'Conflicts/s', 'Wait p50', 'Wait p99'].map((title) => <th key={title} scope="col">{title}</th>)}</tr></thead>
+        <tbody><tr><td>{rate(rates.calls_s)}</td><td>{rate(rates.errors_s)}</td><td>{millis(rates.p50_ms)}</td><td>{millis(rates.p99_ms)}</td></tr></tbody>
+      </table>
+    </section>
   )
 }
 
@@ -74,6 +87,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
         <span><b class="cut">{kind.name}</b> <span class={'state' + (kind.durable ? ' good' : '')}>{kind.durable ? 'durable' : 'in memory'}</span></span>
         <small>{count(kind.active)} active, served by {kind.app ? 'an app' : 'Go handlers'}</small>
         <small>{methods.join(', ') || 'The app has not announced its methods.'}</small>
+        {kind.methods?.map((m) => m.participants && <small key={'method ' + m.name}>Participants of {m.name}: {m.participants.map((p) => `${p.field} (${p.kind})`).join(', ')}</small>)}
         {kind.indexes?.map((x) => <small key={x.name}>Index {x.name}, version {x.version}{x.missing && <b>: {progress(x)}</b>}</small>)}
       </a>
     </li>

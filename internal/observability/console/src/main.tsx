@@ -74,7 +74,7 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
       {view === 'keys' && <Keys mesh={mesh} words={words} />}
       {view === 'traffic' && <Traffic {...state} mesh={mesh} />}
       {view === 'events' && <Events events={events} />}
-      {view === 'entities' && <Entities words={words} />}
+      {view === 'entities' && <Entities transactions={mesh.transactions} words={words} />}
       {view === 'messages' && <Messages />}
       {view === 'store' && <Store />}
     </>

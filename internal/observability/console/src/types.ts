@@ -82,6 +82,7 @@ export interface Mesh {
   seconds: number
   total: Traffic
   methods: Method[]
+  transactions: Rates // the errors are conflicts, and the latency is the wait for loans
   services: { name: string; members: number }[]
 }
 
@@ -161,6 +162,7 @@ export interface StoreStatus {
 export interface EntityMethod {
   name: string
   query?: boolean
+  participants?: { field: string; kind: string }[]
   timeout_ns?: number
   request_schema?: unknown
 }

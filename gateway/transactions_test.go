@@ -1,0 +1,91 @@
+package gateway
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/observability/overview"
+	"github.com/meshnode/meshnode/node/client"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// hostAccounts makes all nodes serve the transaction account.Touch.
+func (l *harness) hostAccounts() {
+	type request struct{ Others []string }
+	kind, shared := entity.New[int]("account"), store.NewMemory()
+	touch := entity.NewMethod[request, int](kind, "Touch", entity.Participants(kind, "Others"))
+	for _, n := range l.nodes {
+		touch.Handle(entity.NewHost(n, entity.WithStore(shared)), func(_ *entity.Context, n *int, _ *request) (*int, error) { return n, nil })
+	}
+	time.Sleep(3 * time.Second)
+}
+
+// A loan blocks an entity, and a settlement replaces its cached state.
+func TestOnlyMembersBorrow(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		namesake := Token{Name: "a", Role: rpc.RoleAdmin, Secret: "namesake-0123456789abcdef"}
+		l := newHarness(t, 2, Config{Access: Access{Tokens: append(testTokens(), namesake)}})
+		l.hostAccounts()
+		direct := mustGet(client.Dial(t.Context(), l.nodes[0].Addr().String(), client.Config{Network: l.Config("client").Network}))
+		defer direct.Close()
+		for _, name := range []string{"mesh.Lend", "mesh.Settle"} {
+			method := rpc.NewMethod[struct{}, struct{}](name)
+			for _, peer := range []string{"a", "b"} {
+				for secret, want := range map[string]string{
+					secretOf(rpc.RoleCall): "requires the role admin", secretOf(rpc.RoleAdmin): "is for nodes", namesake.Secret: "is for nodes",
+				} {
+					a := l.send("POST", l.urls[0]+"/v1/call/"+name+"?peer="+peer, "{}", "Authorization", "Bearer "+secret)
+					if a.StatusCode != 403 || !strings.Contains(a.body, want) {
+						t.Errorf("%s at %s with the token %s: %d %s", name, peer, secret, a.StatusCode, a.body)
+					}
+				}
+				if _, err := method.Call(t.Context(), direct, nil, rpc.Peer(peer)); !errors.Is(err, rpc.PermissionDenied) {
+					t.Errorf("%s at %s from a client: %v", name, peer, err)
+				}
+			}
+			if _, err := method.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b")); err != nil {
+				t.Errorf("%s from a member: %v", name, err)
+			}
+		}
+	})
+}
+
+func TestOpenAPINamesParticipants(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 1, Config{})
+		l.hostAccounts()
+		l.expect("GET /v1/openapi.json", 200, `Its participants are Others: account.","tags":["account"],"x-mesh-participants":[{"field":"Others","kind":"account"}]`)
+	})
+}
+
+func TestOverviewCountsTransactionsButNotLoans(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 2, Config{})
+		l.hostAccounts()
+		poller := overview.New(overview.Config{Caller: l.nodes[0], Node: "a"})
+		mustGet(poller.Poll(t.Context()))
+		const calls = 10
+		for i := range calls {
+			if a := l.send("POST", fmt.Sprint(l.urls[0], "/v1/call/account.Touch?key=", i), `{"Others":["u","v","w","x","y","z"]}`); a.StatusCode != 200 {
+				t.Fatal(a.body)
+			}
+		}
+		time.Sleep(time.Second)
+		m := mustGet(poller.Poll(t.Context()))
+		for _, r := range []overview.Rates{m.Transactions, m.Total.Served, m.Total.Made} {
+			if math.Round(r.Calls*m.Seconds) != calls || r.Errors != 0 || r.P99 == 0 {
+				t.Errorf("%+v in %v s; want %d calls", r, m.Seconds, calls)
+			}
+		}
+		if !strings.Contains(string(marshal(m.Methods)), `"mesh.Lend","own":true`) {
+			t.Errorf("the loans are not among the built-in methods: %+v", m.Methods)
+		}
+	})
+}
