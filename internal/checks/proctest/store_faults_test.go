@@ -255,7 +255,10 @@ func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
 		callers.Go(func() { load.runThrough(ctx, addr) })
 	}
 	eventually(t, time.Minute, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
-	faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second)
+	for passes, enough := 0, false; passes < 3 && !enough; passes++ { // only an overloaded machine needs a second
+		faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second)
+		_, enough = load.transactions.Count()
+	}
 	t.Logf("faults in %.0f s: %v", time.Since(load.began).Seconds(), c.counts)
 	cancel()
 	callers.Wait()

@@ -195,24 +195,34 @@ func (op *operation) category() string {
 	return op.Type
 }
 
+// Count counts the answered operations so far by type, and reports whether they are enough for Check.
+func (w *Workload) Count() (counts map[string]int, enough bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	counts = map[string]int{}
+	for _, g := range w.groups {
+		for _, op := range g.ops {
+			counts[op.category()]++
+		}
+	}
+	return counts, min(counts[transfer], counts[refusedTransfer]+counts[partialTransfer], counts[jointSave], counts[snapshot], counts[save]+counts[read]) >= minAnswered
+}
+
 // Check counts the answered operations by type. It fails if they are too few or not strictly serializable, or if
 // the search times out. Call it in real time.
 func (w *Workload) Check() (counts map[string]int, err error) {
 	const maxProblems = 3 // each of calls and of groups
 	var violations []error
-	counts = map[string]int{}
 	for _, g := range w.groups {
 		if len(violations) < maxProblems {
 			if err := g.check(); err != nil {
 				violations = append(violations, fmt.Errorf("the accounts %s* are not strictly serializable: %w", g.prefix, err))
 			}
 		}
-		for _, op := range g.ops {
-			counts[op.category()]++
-		}
 	}
 	problems := slices.Concat(w.problems[:min(len(w.problems), maxProblems)], violations)
-	if min(counts[transfer], counts[refusedTransfer]+counts[partialTransfer], counts[jointSave], counts[snapshot], counts[save]+counts[read]) < minAnswered {
+	counts, enough := w.Count()
+	if !enough {
 		problems = append(problems, fmt.Errorf("too few transactions have succeeded: %v", counts))
 	}
 	return counts, errors.Join(problems...)
