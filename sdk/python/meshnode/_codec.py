@@ -229,6 +229,8 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
     assigned, names = [f.name for f in declared if not f.init], fields.keys()
 
     def load(data: Any) -> Any:
+        if to_json and type(data) is dict:  # earlier versions stored from_ under that name
+            data = {name if to_json.get(name) in data else to_json.get(name, name): member for name, member in data.items()}
         arguments = members.load(data)
         if to_json:
             arguments = {python_name(name): member for name, member in arguments.items()}

@@ -142,13 +142,7 @@ class Context(Generic[S]):
         effect = f"send[{len(self._run.messages)}]"
         text = self._deliverable(effect, method, request)
         if reply_to is not None:
-            if self._run.entity.storage != "durable":
-                raise self._run.refusal(f"{effect}: reply_to needs a durable kind")
-            if reply_to not in self._run.entity._methods:
-                raise self._run.refusal(f"{effect}: reply_to: {self._run.entity.kind} has no method {reply_to}")
-            # A method that rejects the report of a failure could never compensate for it.
-            failed = dumps({"id": "", "method": method, "key": key, "error": {"status": 500, "code": "Internal", "detail": ""}}, "message")
-            self._deliverable(f"{effect}: reply_to", f"{self._run.entity.kind}.{reply_to}", json.loads(with_request(failed, text)))
+            self._check_reply_to(f"{effect}: reply_to", reply_to, with_request(dumps({"method": method, "key": key}, "message"), text))
         self._run.messages.append(with_request(dumps(present(method=method, key=key, after=duration(after), reply_to=reply_to), "message"), text))
 
     def publish(self, event: Any) -> None:
@@ -193,13 +187,30 @@ class Context(Generic[S]):
         entity = self._run.entities.get(kind)
         return entity._methods.get(name) if entity else None
 
+    def _check_reply_to(self, effect: str, name: str, message: bytes) -> None:
+        """Raise if the method would reject the report of the message's failure, for which it could then never compensate."""
+        entity = self._run.entity
+        if entity.storage != "durable":
+            raise self._run.refusal(f"{effect} needs a durable kind")
+        if name not in entity._methods:
+            raise self._run.refusal(f"{effect}: {entity.kind} has no method {name}" + ("; name one of its own, without a prefix" if "." in str(name) else ""))
+        failed = {"id": "id", **json.loads(message), "error": {"status": 500, "code": "Internal", "detail": "failed"}}
+        try:
+            self._deliverable(effect, f"{entity.kind}.{name}", failed)
+        except JsonError as error:
+            raise JsonError(f"{error}; the reply_to method must take the Outcome of {failed['method']}") from None
+        for field, kind in entity._methods[name].participants.items():
+            keys = failed.get(field)
+            if any(not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key) for key in (keys if isinstance(keys, list) else [keys])):
+                raise self._run.refusal(f'{effect}: {name} has participants in the field "{field}", where the outcome would name no other entity; "key" names the receiver')
+
     def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
         target, (kind, _, name) = self._target(method), method.rpartition(".")
         if not kind:
             raise self._run.refusal(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
         if kind in self._run.entities and (target is None or target.is_query):
-            raise self._run.refusal(f"{effect}: {method} is a query, so calling it later has no effect" if target else f"{effect}: {kind} has no method {name}")
+            raise self._run.refusal(f"{effect}: {method} is a query, which cannot receive messages or timers" if target else f"{effect}: {kind} has no method {name}")
         text = encode_request(target, request)
         try:
             if target:

@@ -19,6 +19,8 @@ I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
 
 _MAX_INDEXES = 8
 
+Participants = Mapping[str, "str | Entity[Any]"]
+
 Duration = float | timedelta | str
 """Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
 
@@ -68,7 +70,7 @@ class Entity(Generic[S]):
         self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
 
     def method(
-        self, name: str, *, participants: Mapping[str, str] | None = None, timeout: Duration | None = None, attempts: int | None = None,
+        self, name: str, *, participants: Participants | None = None, timeout: Duration | None = None, attempts: int | None = None,
         backoff: Duration | None = None,
     ) -> Callable[[F], F]:
         """Register a handler, which takes a Context and optionally the request, and returns the reply.
@@ -77,14 +79,14 @@ class Entity(Generic[S]):
         kind yields chunks. Type hints validate and convert the request and the reply. The default timeout is 5 s.
 
         participants makes it a transaction. It maps fields of the request, which hold a key or a list of keys, to
-        kinds. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
+        kinds, by name or Entity. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
 
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
         0.1 s and doubles. Unavailable nodes and the status 503 do not count.
         """
         return self._register(name, participants, present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)))
 
-    def query(self, name: str, *, participants: Mapping[str, str] | None = None, timeout: Duration | None = None) -> Callable[[F], F]:
+    def query(self, name: str, *, participants: Participants | None = None, timeout: Duration | None = None) -> Callable[[F], F]:
         """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
 
         It reads its participants, which are declared as for a method, as one snapshot.
@@ -119,10 +121,12 @@ class Entity(Generic[S]):
         if "_methods" in vars(self):
             raise RuntimeError(f"{label} is defined after the kind was first used")
 
-    def _register(self, name: str, participants: Mapping[str, str] | None, options: dict[str, Any]) -> Callable[[F], F]:
+    def _register(self, name: str, participants: Participants | None, options: dict[str, Any]) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
         if participants:
+            if isinstance(participants, Mapping):
+                participants = {field: kind.kind if isinstance(kind, Entity) else kind for field, kind in participants.items()}
             if not isinstance(participants, Mapping) or not all(isinstance(text, str) and text for pair in participants.items() for text in pair):
                 raise TypeError(f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}')
             if self.storage != "durable":

@@ -1,6 +1,7 @@
 import functools
 import inspect
 from collections import abc
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, NoReturn, get_args, get_origin, get_type_hints
 
@@ -25,6 +26,10 @@ class Method:
             signature.bind(None, *parameters[1:2], **dict.fromkeys(map(python_name, self.participants)))
         except TypeError as error:
             raise TypeError(f"a handler takes a context, optionally one request, and any participants as keyword arguments: {error}") from None
+        self.handle_hints: dict[str, Any] = {}
+        for field in self.participants:
+            with suppress(KeyError, NameError):  # it is in **kwargs, or its type is imported only for a checker
+                self.handle_hints[field] = _resolve(signature.parameters[python_name(field)].annotation, handler)
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
         self._needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL

@@ -2,9 +2,9 @@
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, get_origin, overload
 
 from ._codec import convert
 from ._context import encode_request, running_loop, with_request
@@ -21,9 +21,18 @@ Async = Coroutine[Any, Any, Reply]
 
 
 class _Handle:
-    def __init__(self, transaction: "Transaction", entity: Entity[Any], key: str) -> None:
+    def __init__(self, calls: "ParticipantCalls", entity: Entity[Any], field: str, key: str) -> None:
         self.key = key
-        self._transaction, self._entity = transaction, entity
+        self._calls, self._entity, self._field = calls, entity, field
+
+    if not TYPE_CHECKING:  # which must still reject the use as a list
+        def __getitem__(self, index=None):
+            raise self._calls.wrong_shape(self._field, is_list=False)
+
+        __len__ = __getitem__
+
+    def __bool__(self) -> bool:
+        return True
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         if name.startswith("_"):  # copy and pickle probe an instance that has no attributes yet
@@ -38,10 +47,10 @@ class _Handle:
 
     def _call(self, name: str, request: Any = ABSENT) -> Any:
         target = self._entity._methods[name]
-        if not target.is_query and self._transaction.run.method.is_query:
-            self._transaction.run.check_effect(f"the method {self._entity.kind}.{name}")
+        if not target.is_query and self._calls.run.method.is_query:
+            self._calls.run.check_effect(f"the method {self._entity.kind}.{name}")
         text = with_request(dumps({"method": f"{self._entity.kind}.{name}", "key": self.key}), encode_request(target, request))
-        return self._transaction.call(text, lambda reply: convert(target.reply.load, reply, "reply"))
+        return self._calls.call(text, lambda reply: convert(target.reply.load, reply, "reply"))
 
 
 class AsyncParticipant(_Handle):
@@ -86,7 +95,20 @@ class Participant(_Handle):
         return self._call(self._name(method), request)
 
 
-class Transaction:
+class _Handles(list[_Handle]):
+    """The handles of a list of keys. Using it as one handle blames the request."""
+
+    def __init__(self, calls: "ParticipantCalls", entity: Entity[Any], field: str, handles: Iterable[_Handle]) -> None:
+        super().__init__(handles)
+        self._calls, self._entity, self._field = calls, entity, field
+
+    def __getattr__(self, name: str) -> Any:
+        if not name.startswith("_") and name in ("key", "call", *self._entity._methods):
+            raise self._calls.wrong_shape(self._field, is_list=True)
+        raise AttributeError(f"a list of participants has no attribute {name}")
+
+
+class ParticipantCalls:
     """One run's calls to its participants. Invariant: each call's answer is in _unseen until the handler's code gets it."""
 
     def __init__(self, run: "Run") -> None:
@@ -99,9 +121,17 @@ class Transaction:
         for field, kind in self.run.method.participants.items():
             if kind not in self.run.entities:
                 raise EntityError(501, f"{self.run.call['method']} has participants of the kind {kind}, which this app does not serve; serve both kinds in one app")
-            handle, keys = partial(AsyncParticipant if self.run.method.is_async else Participant, self, self.run.entities[kind]), request[field]
-            handles[python_name(field)] = [handle(key) for key in keys] if isinstance(keys, list) else handle(keys)
+            entity, keys, hint = self.run.entities[kind], request[field], self.run.method.handle_hints.get(field)
+            is_list = isinstance(keys, list)
+            if (get_origin(hint) or hint) in ((Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)):
+                raise self.wrong_shape(field, is_list)
+            handle = partial(AsyncParticipant if self.run.method.is_async else Participant, self, entity, field)
+            handles[python_name(field)] = _Handles(self, entity, field, map(handle, keys)) if is_list else handle(keys)
         return handles
+
+    def wrong_shape(self, field: str, is_list: bool) -> EntityError:
+        want = "one key, not a list" if is_list else "a list of keys, not one key"
+        return EntityError(400, f'{self.run.call["method"]}: the field "{field}" must hold {want}')
 
     def call(self, text: bytes, decode: Callable[[Any], Any]) -> Any:
         """Send a call at once, from any thread. Return a coroutine if that thread runs an event loop, and otherwise block."""

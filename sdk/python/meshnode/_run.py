@@ -16,7 +16,7 @@ from ._entity import Entity
 from ._errors import EffectError, EntityError, log
 from ._json import ABSENT, LARGE, dumps, loads
 from ._method import Method
-from ._participants import Transaction
+from ._participants import ParticipantCalls
 
 Until = Literal["written", "reply", "optional-reply"]
 """When a request's future completes. A handler may return without waiting for an optional reply."""
@@ -81,8 +81,8 @@ class Run:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
         ctx: Context[Any] = Context(self)
         request, schema = self.call.pop("request", ABSENT), self.call["schema"]
-        transaction = Transaction(self) if self.method.participants else None
-        handles = transaction.handles(request) if transaction else {}
+        calls = ParticipantCalls(self) if self.method.participants else None
+        handles = calls.handles(request) if calls else {}
         arguments = self.method.arguments(request)
         self.state = self.entity._load(self.call.pop("state", None), schema)
         if self.method is _INDEX_STATE:
@@ -95,8 +95,8 @@ class Run:
         finally:
             self.returned = True
             scope.reset(token)
-        if transaction:
-            await transaction.settle()
+        if calls:
+            await calls.settle()
         while self.children:
             # Only this private flag tells whether nobody has retrieved a task's exception.
             if (task := self.children.pop()).done() and getattr(task, "_log_traceback", True):

@@ -34,6 +34,8 @@ account.method("Nest", participants={"to": "account"})(lambda ctx, *, to: None)
 account.query("Total", participants={"of": "account"})(lambda ctx, *, of: sum(a.Balance() for a in of))
 account.query("Cheat", participants={"of": "account"})(lambda ctx, *, of: of.Close())
 bank.method("Send")(lambda ctx, message: ctx.send(**message))
+bank.method("Tip", participants={"key": account})(lambda ctx, *, key: key.Add(Money(1)))
+bank.method("Visit", participants={"to": account})(lambda ctx, *, to: None)
 bank.query("Peek")(lambda ctx, key: ctx.query("account.Balance", key))
 
 
@@ -170,10 +172,22 @@ class TransactionTest(unittest.TestCase):
             self.fails(500, "the handler failed", transact, lambda to: to.Crash())
         self.assertRaisesRegex(AttributeError, "account has no method pay", transact, lambda to: to.call(pay))
 
+    def test_a_list_in_place_of_a_key_or_the_reverse_is_the_fault_of_the_caller(self) -> None:
+        h = Harness(bank, entities=[account])
+        self.fails(400, '"key" must hold one key', h.call, "Tip", {"key": ["a"]})
+        self.fails(400, '"of" must hold a list', Harness(account).call, "Total", {"of": "a"})
+        self.fails(400, '"from" must hold one key', h.call, "Pay", {"from": ["a"], "to": []})
+        self.fails(400, '"to" must hold a list', h.call, "Pay", {"from": "a", "to": "b"})
+
+    def test_loads_the_old_spelling_of_a_keyword(self) -> None:
+        kind, old = Entity("x", state=Payment("", [], 0)), {"from_": "a", "to": [], "cents": 1}
+        self.assertEqual(kind._load(old, 1), Payment("a", [], 1))
+        self.fails(400, "from_: unknown", Harness(bank, entities=[account]).call, "Pay", {**old, "from": "b"})
+
     def test_rejects_invalid_declarations(self) -> None:
         kind = Entity("x", state=0)
         self.assertRaisesRegex(ValueError, "only a durable kind", Entity("x", state=0, storage="memory").method, "M", participants={"to": "x"})
-        self.assertRaisesRegex(TypeError, "want the names", kind.method, "M", participants={"to": account})
+        self.assertRaisesRegex(TypeError, "want the names", kind.method, "M", participants={"to": 1})
         kind.method("M", participants={"from": "x"})(lambda ctx: None)
         self.assertRaisesRegex(TypeError, "x.M: .*'from_'", kind._manifest)
 
@@ -214,6 +228,13 @@ class MessageTest(unittest.TestCase):
         h.call("Send", {**self.message, "request": Money(-3), "reply_to": None})
         self.assertRaisesRegex(EntityError, "insufficient", h.deliver)
 
+    def test_the_participants_of_a_reply_must_be_in_the_outcome(self) -> None:
+        h = Harness(bank, entities=[account])
+        self.assertRaisesRegex(EffectError, 'field "to"', h.call, "Send", {**self.message, "reply_to": "Visit"})
+        h.call("Send", {**self.message, "reply_to": "Tip"})
+        h.deliver()
+        self.assertEqual(h.entity(account, "a").state, 3)
+
     def test_an_outcome_may_be_truncated_or_have_new_fields(self) -> None:
         h = Harness(bank, caller=Caller(role="admin"))
         h.call("Added", {"id": "1", "method": "a.B", "key": "k", "truncated": True, "new": 1, "error": {"status": 404, "code": "NotFound", "new": 1}})
@@ -223,9 +244,9 @@ class MessageTest(unittest.TestCase):
         h, memory = Harness(bank), Entity("x", state=0, storage="memory")
         memory.method("Added")(lambda ctx, message: ctx.send(**message))
         self.assertRaisesRegex(EffectError, "needs a durable kind", Harness(memory).call, "Added", self.message)
-        self.assertRaisesRegex(EffectError, "no method bank.Added", h.call, "Send", {**self.message, "reply_to": "bank.Added"})
+        self.assertRaisesRegex(EffectError, "no method bank.Added.*without a prefix", h.call, "Send", {**self.message, "reply_to": "bank.Added"})
         self.assertRaisesRegex(EffectError, "is a query", h.call, "Send", {**self.message, "reply_to": "Peek"})
-        self.assertRaisesRegex(JsonError, "request.request: want object.*bank.Added", h.call, "Send", {**self.message, "request": 1})
+        self.assertRaisesRegex(JsonError, "request.request: want object.*bank.Added.*reply_to.*Outcome", h.call, "Send", {**self.message, "request": 1})
 
     def test_a_client_marks_the_calls_of_a_handler_unless_they_are_independent(self) -> None:
         async def attempt(*arguments: Any) -> Any:

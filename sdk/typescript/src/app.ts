@@ -27,6 +27,10 @@ export class App {
         this.#routes.set(name, { name, entity, handler });
       }
     }
+    for (const { name, handler } of this.#routes.values()) {
+      const hidden = handler.participants?.find(({ kind }) => this.#routes.has(`${kind}.key`));
+      if (hidden) throw new TypeError(`${name}: a participant's key would hide the method ${hidden.kind}.key; rename that method`);
+    }
   }
 
   /** Returns the kinds of the manifest. */
@@ -61,7 +65,7 @@ export class App {
     if (!this.serves(name)) return;
     const handler = this.#routes.get(name)?.handler;
     if (!handler) throw new EffectError(`${where}: there is no method ${name}`);
-    if (handler.query) throw new EffectError(`${where}: ${name} is a query, so its reply would be discarded; name a method`);
+    if (handler.query) throw new EffectError(`${where}: ${name} is a query, which cannot receive messages or timers; name a method`);
     try {
       const output = handler.request && validate(handler.request, parse(encoded).request);
       if (output instanceof Promise) output.catch(() => {}); // an asynchronous schema decides on delivery

@@ -1,6 +1,19 @@
+import type { Entity } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 
 const defer = globalThis.setImmediate ?? setTimeout; // taken now, before a test installs fake timers
+
+/** Wraps a field's handle, or its array of them, so that using it as the other blames the request. */
+export function guardShape(handles: object, { handlers }: Entity, where: string): object {
+  const isList = Array.isArray(handles);
+  return new Proxy(handles, {
+    get(target: any, name) {
+      if (name in target) return target[name];
+      if (isList && (name === "key" || handlers.has(name as string))) throw new EntityError(400, `${where} must hold one key, not a list`);
+      if (!isList && (name in Array.prototype || /^\d+$/.test(String(name)))) throw new EntityError(400, `${where} must hold a list of keys, not one key`);
+    },
+  });
+}
 
 /** A promise that knows whether anything has awaited it: `await` calls the `then` of a subclass. */
 class Reply extends Promise<unknown> {

@@ -1,11 +1,11 @@
 import { indexState, type App, type Route } from "./app.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import type { Caller, Context, Duration } from "./context.js";
-import { duration, rejectOptions } from "./entity.js";
+import { duration, rejectOptions, type Entity } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 import { encodeIndexes } from "./indexes.js";
 import { stringify } from "./json.js";
-import { ParticipantCalls } from "./participants.js";
+import { guardShape, ParticipantCalls } from "./participants.js";
 import { validate } from "./schema.js";
 import { containersOf, isFrozenError, loadState, readOnly } from "./state.js";
 
@@ -167,9 +167,9 @@ export class Run implements Context<unknown> {
     this.#checkEffect("ctx.send");
     const { after, replyTo, ...unknown } = options ?? {};
     rejectOptions("ctx.send", unknown);
-    if (replyTo !== undefined) this.#checkReplyTo(replyTo);
     const message = stringify({ method, key, request, after: duration(after), reply_to: replyTo }, "message");
     this.#app.checkDelivery(`send[${this.#messages?.length ?? 0}]`, method, message);
+    if (replyTo !== undefined) this.#checkReplyTo(replyTo, { method, key, request });
     (this.#messages ??= []).push(message);
   }
 
@@ -242,17 +242,18 @@ export class Run implements Context<unknown> {
   /** Returns the handler's third argument. The node has checked the kinds and the keys. */
   #handles(calls: ParticipantCalls): object {
     const fields = this.#route.handler.participants!.map(({ field, kind }) => {
+      const entity = this.#app.entity(kind);
+      if (!entity) throw new EntityError(501, `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`);
       const keys = (this.#call.request as Record<string, string | string[]>)[field]!;
-      return [field, Array.isArray(keys) ? keys.map((key) => this.#handle(calls, kind, key)) : this.#handle(calls, kind, keys)];
+      const handles = Array.isArray(keys) ? keys.map((key) => this.#handle(calls, entity, key)) : this.#handle(calls, entity, keys);
+      return [field, guardShape(handles, entity, `${this.#route.name}: the field "${field}"`)];
     });
     return Object.fromEntries(fields);
   }
 
-  #handle(calls: ParticipantCalls, kind: string, key: string): object {
-    const entity = this.#app.entity(kind);
-    if (!entity) throw new EntityError(501, `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`);
+  #handle(calls: ParticipantCalls, { kind, handlers }: Entity, key: string): object {
     const handle: Record<string, unknown> = {};
-    for (const [name, { query }] of entity.handlers) {
+    for (const [name, { query }] of handlers) {
       handle[name] = (request: unknown) => {
         const method = `${kind}.${name}`;
         if (query) this.#checkRunning(`a call to ${method}`);
@@ -263,10 +264,20 @@ export class Run implements Context<unknown> {
     return Object.assign(handle, { key });
   }
 
-  #checkReplyTo(method: string) {
+  /** Throws if the method would reject the report of the message's failure, for which it could then never compensate. */
+  #checkReplyTo(method: string, message: object) {
+    const where = "ctx.send: replyTo";
     const { kind, handlers, storage } = this.#route.entity;
-    if (handlers.get(method)?.query !== false) throw new EffectError(`ctx.send: replyTo: ${kind} has no method ${method}`);
-    if (storage === "memory") throw new EffectError(`ctx.send: replyTo: ${kind} is in memory; make it durable`);
+    const handler = handlers.get(method);
+    if (!handler) throw new EffectError(`${where}: ${kind} has no method ${method}${/[.]/.test(method) ? "; name one of its own, without a prefix" : ""}`);
+    if (storage === "memory") throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
+    const failed: Record<string, unknown> = { id: "id", ...message, error: { status: 500, code: "Internal", detail: "failed" } };
+    this.#app.checkDelivery(where, `${kind}.${method}`, stringify({ request: failed }));
+    for (const { field, kind: other } of handler.participants ?? []) {
+      if ([failed[field]].flat().some((key) => typeof key !== "string" || !key || (other === kind && key === this.key))) {
+        throw new EffectError(`${where}: ${method} has participants in the field "${field}", where the outcome would name no other entity; "key" names the receiver`);
+      }
+    }
   }
 
   #requestRows(where: string, op: string, request: string): Promise<any> {

@@ -1,7 +1,7 @@
 import { App, type Route } from "./app.js";
 import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
 import type { Caller, RowList, RowMap } from "./context.js";
-import { Draft, failureOf, participantsOf, type Snapshot } from "./draft.js";
+import { Draft, failureOf, participantsOf, type Snapshot } from "./harness-node.js";
 import type { Entity } from "./entity.js";
 import { CallError, EntityError, isError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";

@@ -60,7 +60,7 @@ type RequestOption<Request> = undefined extends Request ? { request?: Request } 
 export type ReplyTo<K extends string, To extends string, H> = To extends unknown
   ? Outcome<RequestOf<H>, ReplyOf<H>> extends (string extends K ? any : RequestOf<Target<`${K}.${To}`>>)
     ? To
-    : never
+    : { error: "the replyTo method must take the Outcome of this request and reply"; request: RequestOf<H>; reply: ReplyOf<H> }
   : never;
 
 /** The handle of a participant of the kind E, such as `Participant<typeof stock>`. A failed call throws an EntityError. */

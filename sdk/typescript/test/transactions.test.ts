@@ -20,7 +20,8 @@ const account = entity("account", {
   },
   queries: {
     Balance: (ctx) => ctx.state.balance,
-    Total: async (ctx, _: { of: string[] }, { of }) => (await Promise.all(of.map((a) => a.Balance()))).reduce((a, b) => a + b, 0),
+    Total: async (ctx, _: { of: string[] }, { of }): Promise<number> =>
+      (await Promise.all(of.map((a) => a.Balance()))).reduce((a, b) => a + b, 0),
   },
 });
 
@@ -31,6 +32,33 @@ test("the harness moves money between accounts", async () => {
   await assert.rejects(alice.call("Transfer", { to: "bob", amount: 8 }), { status: 409 });
   alice.entity(account, "carol", { state: { balance: 5 } });
   assert.equal(await alice.call("Total", { of: ["alice", "bob", "carol"] }), 15);
+});
+
+test("a list in place of a key, or the reverse, is the caller's fault", async () => {
+  const h = new Harness(account);
+  await assert.rejects(h.call("Transfer", { to: ["b"] as any, amount: 0 }), { status: 400, message: /"to" must hold one key/ });
+  await assert.rejects(h.call("Total", { of: "b" as any }), { status: 400, message: /"of" must hold a list/ });
+});
+
+test("replyTo must be able to take the outcome, whose key can be a participant", async () => {
+  const x = entity("x", {
+    state: 0,
+    requests: { Number: z.number() },
+    participants: { To: { to: "x" }, Key: { key: "x" } },
+    methods: {
+      Send: (ctx, [key, replyTo]) => ctx.send("x.Number", key, 1, { replyTo }),
+      Number: (ctx, n) => (ctx.state += n),
+      To() {},
+      Key: (_, __, { key }) => key.Number(2),
+    },
+    queries: { Get() {} },
+  });
+  const h = new Harness(x, { key: "a" });
+  const refusals = { To: /field "to"/, Key: /no other entity/, Number: /replyTo: x.Number: /, Get: /is a query/, "x.Key": /without a prefix/ };
+  for (const [replyTo, error] of Object.entries(refusals)) await assert.rejects(h.call("Send", ["a", replyTo]), error);
+  await h.call("Send", ["b", "Key"]);
+  await h.deliver();
+  assert.equal(h.entity(x, "b").state, 3);
 });
 
 const target = entity("target", {
@@ -123,7 +151,8 @@ test("the harness delivers each message and reply once, and delayed ones last", 
 });
 
 test("invalid participants are rejected at the declaration", () => {
-  const declare = (participants: any, storage?: "memory") => () => entity("x", { state: 0, storage, participants, methods: { A() {} } });
+  const declare = (participants: any, storage?: "memory") => () => entity("x", { state: 0, storage, participants, methods: { A() {}, key() {} } });
+  assert.throws(() => new Harness(declare({ A: { to: "x" } })()), /would hide the method x.key/);
   assert.throws(declare({ B: { to: "x" } }), /participants.B: there is no such method/);
   assert.throws(declare({ A: ["to"] }), /want kinds by field/);
   assert.throws(declare({ A: { to: undefined } }), /participants.A.to: want the name of a kind/);

@@ -72,7 +72,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		body        func(context.Context, *cli.App, *queue.Queue, string) error
 	}{
 		{"show", "Show a message's request, and its reply or error, as JSON", show},
-		{"cancel", "Cancel a pending message, making it a dead letter", cancel},
+		{"cancel", "Make a pending message a dead letter; with replyTo, delete it and tell its sender", cancel},
 	} {
 		add(&cobra.Command{Use: sub.name + " ID", Short: sub.short, Example: "  meshnode queue " + sub.name + " order-17", Args: oneID},
 			func(ctx context.Context, q *queue.Queue, args []string) error { return sub.body(ctx, a, q, args[0]) })

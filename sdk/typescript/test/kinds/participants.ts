@@ -42,8 +42,9 @@ export const account = entity("account", {
       // @ts-expect-error: it takes another outcome
       ctx.send("stock.Release", "k", 1, { replyTo: "Reserved" });
     },
-    Reserved(_, { reply, error }: Outcome<number, number>) {
-      if (!error) typeOf(reply).is<number>();
+    Reserved(_, { reply, error, truncated }: Outcome<number, number>) {
+      if (!error) typeOf(reply).is<number | undefined>();
+      if (!error && !truncated) typeOf(reply).is<number>();
     },
   },
   queries: {

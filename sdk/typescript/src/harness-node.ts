@@ -95,7 +95,7 @@ export function participantsOf(app: App, { name, entity: own, handler }: Route, 
   return [...found.values()];
 }
 
-/** Returns a handler's error as another entity gets it. Like an app, it logs a bug, whose message that hides. */
+/** Returns a handler's error as another entity gets it. That hides an unexpected error's message, so this logs it, as an app does. */
 export function failureOf(method: string, error: unknown) {
   if (!isDeliberate(error)) console.error(`${method} failed:`, error);
   const problem = problemOf(error);
