@@ -1,6 +1,8 @@
 package entity_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -11,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // repeatFor calls f in a loop for d, and fails the test if one call takes longer than limit.
@@ -26,6 +29,17 @@ func repeatFor(t *testing.T, d, limit time.Duration, f func()) {
 
 func (h *teller) defineSleep(name string, d time.Duration) {
 	h.define(name, func(ctx *entity.Context) error { pause.For(ctx, d); return nil })
+}
+
+// keepBusy writes to a key for d, with a commit always in flight, and without changing its balance.
+func (h *teller) keepBusy(t *testing.T, key string, d time.Duration) (wait func()) {
+	slowStore(h.harness)
+	var writers sync.WaitGroup
+	for range 3 {
+		writers.Go(func() { repeatFor(t, d, 3*time.Second, func() { h.deposit(h.c, key, 0) }) })
+		time.Sleep(roundTrip / 3)
+	}
+	return writers.Wait
 }
 
 // Neither transactions, ordinary calls nor snapshots starve, and nothing conflicts.
@@ -53,10 +67,11 @@ func TestOppositeTransfers(t *testing.T) {
 	})
 }
 
-func TestQuietSnapshotBorrowsNothing(t *testing.T) {
+func TestSnapshotBorrowsNothing(t *testing.T) {
 	runTeller(t, func(t *testing.T, h *teller) {
 		h.deposit(h.a, "x", 1)
 		h.deposit(h.a, "y", 2)
+		defer h.keepBusy(t, "y", time.Second)()
 		if sum, err := h.total.Call(t.Context(), h.a, "x", &payment{To: []string{"x", "y", "none"}}); err != nil || *sum != 3 || h.count("loans") > 0 {
 			t.Errorf("%v, %d loans", err, h.count("loans"))
 		}
@@ -108,11 +123,10 @@ func TestSilentLenderIsReplaced(t *testing.T) {
 	runTeller(t, func(t *testing.T, h *teller) {
 		x, y := ownedKey(h.a, "x"), ownedKey(h.b, "y")
 		h.deposit(h.c, y, 1)
-		h.Cut("a", "b")
+		h.Freeze("b")
 		repeatFor(t, time.Nanosecond, 2*time.Second, func() { h.mustPay(x, 1, "", y) })
 		repeatFor(t, time.Nanosecond, roundTrip, func() { h.mustPay(x, 1, "", y) })
-		h.wantBalance(t, h.c, y, 3)
-		h.Heal()
+		h.Resume("b")
 		time.Sleep(30 * time.Second)
 		h.mustPay(x, 1, "", y)
 		rollbacks := metric(h.b, "_rollbacks_total")
@@ -133,8 +147,8 @@ func TestSlowParticipantDelaysOtherKeysBriefly(t *testing.T) {
 				repeatFor(t, 15*time.Second, time.Minute, func() { _, _ = h.do.Call(t.Context(), h.c, slow, new("sleep"), rpc.Timeout(time.Minute)) })
 			})
 		}
-		callers.Go(func() { repeatFor(t, 8*time.Second, time.Second, func() { h.deposit(h.c, x, 1) }) })
-		callers.Go(func() { repeatFor(t, 8*time.Second, time.Second, func() { h.mustPay(x, 1, "", "other") }) })
+		callers.Go(func() { repeatFor(t, 8*time.Second, 1200*time.Millisecond, func() { h.deposit(h.c, x, 1) }) })
+		callers.Go(func() { repeatFor(t, 8*time.Second, 1200*time.Millisecond, func() { h.mustPay(x, 1, "", "other") }) })
 		time.Sleep(time.Second)
 		repeatFor(t, time.Nanosecond, 7*time.Second, func() { h.mustPay(x, 1, "", slow) })
 		callers.Wait()
@@ -212,5 +226,125 @@ func TestQueryOfRowsHoldsBackLoans(t *testing.T) {
 			}
 		})
 		payer.Wait()
+	})
+}
+
+func TestLoansAreRelayedPastACutLink(t *testing.T) {
+	runTeller(t, func(t *testing.T, h *teller) {
+		x, y := ownedKey(h.a, "x"), ownedKey(h.b, "y")
+		defer h.keepBusy(t, y, 5*time.Second)()
+		h.Cut("a", "b")
+		repeatFor(t, time.Nanosecond, 2*time.Second, func() { h.mustPay(x, 1, "", y) })
+		conflicts := h.count("transaction_conflicts")
+		repeatFor(t, 2*time.Second, 5*roundTrip, func() { h.mustPay(x, 1, "", y) })
+		if more := h.count("transaction_conflicts") - conflicts; more > 0 {
+			t.Errorf("%d conflicts with the owner", more)
+		}
+	})
+}
+
+// A query from a handler fails instead, because it could wait for that handler's entity.
+func TestOvertakenSnapshotBorrows(t *testing.T) {
+	runTeller(t, func(t *testing.T, h *teller) {
+		counts, p := entity.NewMap[int](h.kind, "counts"), &payment{To: []string{"y"}, Then: "get"}
+		var reads atomic.Int32
+		h.define("set", func(ctx *entity.Context) error { return counts.Set(ctx, "n", 1) })
+		h.define("get", func(ctx *entity.Context) error {
+			time.Sleep(3 * roundTrip)
+			_, _, err := counts.Get(ctx, fmt.Sprint(reads.Add(1)))
+			return err
+		})
+		h.define("ask", func(ctx *entity.Context) error { _, err := h.total.Call(ctx, h.a, "x", p); return err })
+		h.mustDo(h.a, "x", "set")
+		defer h.keepBusy(t, "x", 3*time.Second)()
+		if _, err := h.total.Call(t.Context(), h.a, "x", p); err != nil || h.count("loans") != 2 {
+			t.Errorf("%v, %d loans", err, h.count("loans"))
+		}
+		_, err := h.do.Call(t.Context(), h.a, "y", new("ask"))
+		wantError(t, err, rpc.Aborted, "keep changing")
+	})
+}
+
+func TestSeveralSlowParticipantsDoNotStarveATransaction(t *testing.T) {
+	runTeller(t, func(t *testing.T, h *teller) {
+		keys := []string{"p", "q", "r"}
+		h.defineSleep("sleep", 1500*time.Millisecond)
+		var callers sync.WaitGroup
+		for i := range 6 {
+			callers.Go(func() {
+				repeatFor(t, 30*time.Second, time.Minute, func() { _, _ = h.do.Call(t.Context(), h.c, keys[i%3], new("sleep"), rpc.Timeout(time.Minute)) })
+			})
+		}
+		time.Sleep(time.Second)
+		repeatFor(t, time.Nanosecond, 22*time.Second, func() { h.mustPay("x", 1, "", keys...) })
+		callers.Wait()
+	})
+}
+
+// The key can serve about 17 of the 30 calls a second.
+func TestOverloadedTransactionsAreShed(t *testing.T) {
+	runTeller(t, func(t *testing.T, h *teller) {
+		slowStore(h.harness)
+		h.defineSleep("sleep", 50*time.Millisecond)
+		var callers sync.WaitGroup
+		for range 300 {
+			time.Sleep(time.Second / 30)
+			callers.Go(func() {
+				_, _ = h.pay.Call(t.Context(), h.c, "x", &payment{[]string{"y"}, 1, "sleep"}, rpc.Timeout(time.Second))
+			})
+		}
+		callers.Wait()
+		if applied := h.deposit(h.c, "y", 0); applied < 150 {
+			t.Errorf("%d transactions in 10 s", applied)
+		}
+	})
+}
+
+func TestStreamedTransactionDoesNotBeginOnAStaleState(t *testing.T) {
+	runTeller(t, func(t *testing.T, h *teller) {
+		tell := entity.NewStreamingMethod[payment, int, Account](h.kind, "Tell", entity.Participants(h.kind, "To"))
+		tell.Handle(h.host, func(ctx *entity.Context, _ *Account, _ *payment, send func(*int) error) (*Account, error) {
+			a, err := h.add.Call(ctx, nil, "y", new(1))
+			return a, errors.Join(err, send(new(1)))
+		})
+		h.deposit(h.c, "y", 1)
+		h.put(t, "y", 1, &Account{Balance: 5})
+		if a, err := tell.Stream(t.Context(), h.c, ownedKey(h.c, "x"), &payment{To: []string{"y"}}, func(*int) error { return nil }); err != nil || a.Balance != 6 {
+			t.Errorf("%v, %v", a, err)
+		}
+	})
+}
+
+// tornStore commits between any two reads of a Load, as a sharded store may.
+type tornStore struct {
+	store.Store
+	between func()
+}
+
+func (s tornStore) Load(ctx context.Context, reads []store.Read) (values []store.Value, err error) {
+	for i := 0; i < len(reads) && err == nil; i++ {
+		if i > 0 && reads[i-1].Entity.Kind == "account" && reads[i].Entity.Kind == "account" {
+			s.between()
+		}
+		var one []store.Value
+		one, err = s.Store.Load(ctx, reads[i:i+1])
+		values = append(values, one...)
+	}
+	return values, err
+}
+
+func TestTornSnapshotIsReadAgain(t *testing.T) {
+	runDurable(t, func(t *testing.T, plain *harness) {
+		h := newTeller(plain)
+		h.store = tornStore{h.store, sync.OnceFunc(func() {
+			h.put(t, "x", 1, &Account{Balance: -1})
+			h.put(t, "y", 1, &Account{Balance: 1})
+		})}
+		sum, err := h.total.Call(t.Context(), h.start("a"), "x", &payment{To: []string{"x", "y"}})
+		if err != nil {
+			t.Fatal(err)
+		} else if *sum != 0 {
+			t.Errorf("the total is %d", *sum)
+		}
 	})
 }

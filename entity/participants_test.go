@@ -208,6 +208,9 @@ func TestTransactionIsAnOrdinaryMethod(t *testing.T) {
 			})
 		}
 		duplicates.Wait()
+		if n := h.count("transaction_conflicts"); n > 0 {
+			t.Errorf("the duplicates have made %d batches conflict", n)
+		}
 		h.wantBalance(t, h.a, "y", 1)
 
 		// The result shows the order of all calls.
@@ -254,6 +257,7 @@ func TestBadParticipants(t *testing.T) {
 		wantError(t, h.tryPay("x", 1, "", "y", ""), rpc.InvalidArgument, `the field "To" must hold`)
 		wantError(t, h.tryPay("x", 1, "", "y", strings.Repeat("k", 1025)), rpc.InvalidArgument, "1 to 1024 bytes")
 		wantError(t, h.tryPay("x", 1, "", "y", "x"), rpc.InvalidArgument, "its own participant")
+		wantError(t, h.tryPay("x", 1, "", slices.Repeat([]string{"y"}, 1001)...), rpc.InvalidArgument, "at most 1000 keys")
 		wantError(t, h.tryPay("x", 1, "", many...), rpc.InvalidArgument, "101 participants")
 		wantError(t, h.tryPay("x", 1, "", "y", "newer"), rpc.Unavailable, "schema")
 		wantError(t, h.tryPay("x", 1, "grow both", "y"), rpc.ResourceExhausted, "too large")

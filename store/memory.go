@@ -108,6 +108,7 @@ func (s *Memory) Load(ctx context.Context, reads []Read) (values []Value, err er
 		values = make([]Value, len(reads))
 		for i, r := range reads {
 			values[i] = s.loadLocked(r)
+			values[i].SameInstant = i > 0
 		}
 	})
 	return values, err

@@ -34,7 +34,7 @@ import (
 // the space of deleted entities and discarded rows in small steps, also after a crash.
 type Store interface {
 	// Load returns one Value for each Read, in order. A record that does not exist is no error. Each
-	// Value describes one instant. To prove that several describe the same, commit a Check of each.
+	// Value describes one instant. See Value.SameInstant.
 	Load(ctx context.Context, reads []Read) ([]Value, error)
 	// Commit applies the transactions as if one at a time, and returns one Outcome for each, in
 	// order. Each succeeds or fails on its own, and is durable if it succeeds. If Commit returns an
@@ -163,13 +163,16 @@ type Read struct {
 	ID     string
 }
 
-// Value answers a Read. Only the selected fields and Now are set.
+// Value answers a Read. Only the selected fields, Now and SameInstant are set.
 type Value struct {
 	Record  Record   // Version is 0 if the entity does not exist
 	Rows    []Row    // in the order of the query; see RowQuery.Full
 	Result  *Result  // nil if there is none
 	Message *Message // nil if there is none
 	Now     time.Time
+	// SameInstant means that the previous Value of the Load describes the same instant. A store should set it where it
+	// can. Without it, a reader of several entities must commit a Check of each, which fails beside a busy writer.
+	SameInstant bool
 }
 
 // ScanQuery selects a page of the entities of one kind.

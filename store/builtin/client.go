@@ -25,8 +25,8 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 		if err != nil {
 			return nil, err
 		}
-		for _, v := range reply.Values {
-			v.Now = reply.Now
+		for i, v := range reply.Values {
+			v.Now, v.SameInstant = reply.Now, i > 0
 			values = append(values, v)
 		}
 		if len(values) >= len(reads) {

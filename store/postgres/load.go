@@ -85,7 +85,8 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 		return nil, err
 	}
 	for i := range values {
-		if values[i].Now = now; reads[i].Type <= store.ReadRows {
+		values[i].Now, values[i].SameInstant = now, i > 0
+		if reads[i].Type <= store.ReadRows {
 			values[i].Record.Entity = reads[i].Entity
 		}
 	}

@@ -91,6 +91,24 @@ func testWriteSkew(h *harness) {
 	}
 }
 
+// Each transaction writes both entities, so at any instant they have the same version.
+func testSameInstant(h *harness) {
+	a, b, version := entity("a"), entity("b"), store.Version(0)
+	reads := slices.Repeat([]store.Read{{Entity: a}, {Entity: b}}, 20)
+	h.parallel(2, func(worker int) {
+		for range 2 * rounds {
+			if worker == 0 {
+				version = h.apply(merge(put(a, version, "state"), put(b, version, "state"))).Version
+				continue
+			}
+			values := h.load(reads...)
+			for i, v := range values[1:] {
+				h.require(!v.SameInstant || v.Record.Version == values[i].Record.Version, "values %d and %d have SameInstant, but a commit lies between them", i, i+1)
+			}
+		}
+	})
+}
+
 // race commits the transactions concurrently.
 func (h *harness) race(txns ...store.Txn) []store.Outcome {
 	outcomes := make([]store.Outcome, len(txns))

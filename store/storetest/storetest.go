@@ -80,6 +80,7 @@ func testCases() []testCase {
 		{"ConcurrentIncrements", testConcurrentIncrements},
 		{"ConcurrentDuplicates", testConcurrentDuplicates},
 		{"ConcurrentDeleteAndTimer", testConcurrentDeleteAndTimer},
+		{"SameInstant", testSameInstant},
 		{"WriteSkew", testWriteSkew},
 		{"ConcurrentReindex", testConcurrentReindex},
 		{"ReadsDescribeOneInstant", testReadsDescribeOneInstant},

@@ -41,4 +41,4 @@ func (indexRun) Call(context.Context, *appproto.Message, appproto.Process) ([]by
 }
 
 func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error) { return nil, errIndexRun }
-func (indexRun) Restart()                                   {}
+func (indexRun) DiscardStaged()                             {}

@@ -14,6 +14,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// maxKeysText bounds the work for one field, in bytes. It is more than twice what 100 keys of the largest size take.
+const maxKeysText = 256 << 10
+
 // keysOf implements runtime.Method.KeysOf. It reads the same JSON text as the app.
 func keysOf(request any, field string) (keys []string, ok bool) {
 	text, err := jsonpack.ToJSON(*request.(*[]byte))
@@ -23,7 +26,11 @@ func keysOf(request any, field string) (keys []string, ok bool) {
 	err = jsonscan.Members(text, func(name string, value []byte) error {
 		if name != field {
 			return nil
-		} else if keys, ok = make([]string, 1), true; value[0] == '[' {
+		}
+		keys, ok = make([]string, 1), len(value) <= maxKeysText
+		if !ok {
+			return nil
+		} else if value[0] == '[' {
 			return json.Unmarshal(value, &keys)
 		}
 		return json.Unmarshal(value, &keys[0])

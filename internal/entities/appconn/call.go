@@ -49,7 +49,7 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 		return nil, appproto.ErrRetry
 	}
 	defer c.end(call)
-	req.Run.Restart()
+	req.Run.DiscardStaged()
 	previous, _ := req.Cache.(cacheTag)
 	if previous.conn != c.ctx.Done() {
 		previous.call = 0

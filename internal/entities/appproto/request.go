@@ -42,8 +42,8 @@ type Run interface {
 	Call(ctx context.Context, call *Message, in Process) (reply []byte, err error)
 	// Rows returns the JSON text of the reply, or nil. After Unavailable, the run cannot succeed.
 	Rows(*RowsRequest) (reply []byte, err error)
-	// Restart discards the effects of Call and Rows, before the handler starts over in another process.
-	Restart()
+	// DiscardStaged discards the effects of Call and Rows, before the handler starts over in another process.
+	DiscardStaged()
 }
 
 // Body returns the body of the HTTP request. It contains State unchanged, and null for an absent request.

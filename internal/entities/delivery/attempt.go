@@ -152,7 +152,7 @@ func (a *attempt) deliver(header *Header) {
 	if p, ok := call.Reply.(*[]byte); ok && p != nil {
 		reply = *p
 	}
-	a.record(receipt.Complete(m.Target, reply), outcomeDelivered, reportSuccess(m, header, reply)...)
+	a.record(receipt.Complete(m.Target, reply), outcomeDelivered, successOutcome(m, header, reply)...)
 }
 
 // fail records a failed call. answered means that its error comes from the handler.
@@ -249,9 +249,9 @@ func (a *attempt) commitTxn(txn store.Txn) error {
 
 // record commits the outcome of the attempt, with the messages in next. A conflict means that the message was
 // completed, canceled or replaced meanwhile.
-func (a *attempt) record(u store.Update, result outcome, next ...store.Message) {
+func (a *attempt) record(u store.Update, result attemptResult, next ...store.Message) {
 	if u.To == store.Dead {
-		if next = reportFailure(&a.message, &u); next != nil {
+		if next = replaceDeadLetter(&a.message, &u); next != nil {
 			result = outcomeReported
 		}
 	}
@@ -261,7 +261,7 @@ func (a *attempt) record(u store.Update, result outcome, next ...store.Message) 
 		}
 	}
 	err := a.commit(u, next...)
-	if errors.Is(err, store.ErrTooLarge) {
+	if errors.Is(err, store.ErrTooLarge) { // never with an Outcome, which ReplyTo.Limit bounds
 		u, result = a.deadLetter(rpc.ResourceExhausted, "the handler has run, but its reply is too large to store"), outcomeDead
 		err = a.commit(u)
 	} else if errors.Is(err, store.ErrFull) && next != nil { // an expired claim would count as a crash

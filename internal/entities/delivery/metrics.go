@@ -11,11 +11,11 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// outcome is an index into outcomes.
-type outcome int
+// attemptResult is an index into outcomes.
+type attemptResult int
 
 const (
-	outcomeDelivered outcome = iota
+	outcomeDelivered attemptResult = iota
 	outcomeFailed
 	outcomePostponed
 	outcomeDead

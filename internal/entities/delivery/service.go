@@ -245,7 +245,7 @@ func (s *service) updater(change store.Update) func(context.Context, *rpcstate.M
 			u.Target, u.ID, u.Seq, u.From = m.Target, m.ID, m.Seq, m.Status
 			var report []store.Message
 			if m.Status == store.Pending {
-				report = reportFailure(m, &u)
+				report = replaceDeadLetter(m, &u)
 			}
 			outcome, err := s.store.Commit(ctx, store.Txn{Updates: []store.Update{u}, Send: report})
 			if errors.Is(outcome.Err, store.ErrConflict) {

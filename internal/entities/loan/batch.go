@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// runBudget is how long the handlers of a batch may take together. Then only the running one keeps its entities.
+// runBudget is how long a batch starts handlers. It is also how long one may run before it gets the batch to itself.
 const runBudget = 100 * time.Millisecond
 
 // batch borrows the entities of its transactions, lets them run one after another, and commits them together.
@@ -19,76 +19,75 @@ const runBudget = 100 * time.Millisecond
 // Invariant: once a commit has failed, no transaction that may have seen its effects is accepted.
 type batch struct {
 	*Service
-	group *group // only the batch's goroutine changes its txns
+	queued *queuedBatch // only the batch's goroutine changes its txns
 
-	lock      chan struct{} // guards the fields below, and those of the running Txn; not a mutex, because commits hold it
+	locked    chan struct{} // guards the fields below, and those of the running Txn; not a mutex, because commits hold it
 	workspace *durable.Workspace
 	loans     []*loan
 	pending   *backend.Pending // of the accepted transactions; nil if there are none
+	shared    bool             // several transactions await pending
 	failed    bool
 }
 
-func (s *Service) newBatch(g *group) *batch {
-	return &batch{Service: s, group: g, lock: make(chan struct{}, 1), workspace: durable.NewWorkspace(s.store)}
+func (s *Service) newBatch(q *queuedBatch) *batch {
+	return &batch{Service: s, queued: q, locked: make(chan struct{}, 1), workspace: durable.NewWorkspace(s.store)}
 }
 
-func (b *batch) acquire() { b.lock <- struct{}{} }
-func (b *batch) release() { <-b.lock }
+func (b *batch) lock()   { b.locked <- struct{}{} }
+func (b *batch) unlock() { <-b.locked }
 
-// start runs a batch and its successors. g may be nil.
-func (s *Service) start(g *group) {
-	if g == nil {
-		return
+func (s *Service) start(batches []*queuedBatch) {
+	for _, q := range batches {
+		s.workers.Submit(s.newBatch(q).run)
 	}
-	s.workers.Submit(func() {
-		for g != nil {
-			s.newBatch(g).run()
-			s.mu.Lock()
-			g.waiting = slices.DeleteFunc(g.waiting, (*Txn).abandoned)
-			g = s.queue.finish(g)
-			s.mu.Unlock()
-		}
-	})
 }
 
 func (b *batch) run() {
+	began := time.Now()
 	err := b.borrow()
 	if err == nil {
-		err = b.workspace.Load(b.ctx)
+		_, err = b.workspace.Load(b.ctx)
 	}
+	var unrun []*Txn
 	if err == nil {
-		b.runAll()
+		unrun = b.runAll()
 	} else {
-		for _, t := range b.group.txns {
-			t.begin(err)
-		}
+		failAll(b.queued.txns, err)
 	}
-	b.acquire()
-	defer b.release()
+	b.lock()
 	b.flush(nil)
+	b.unlock()
+
+	b.mu.Lock()
+	b.queued.waiting = slices.DeleteFunc(b.queued.waiting, (*Txn).abandoned)
+	next, shed := b.queue.finish(b.queued, unrun, time.Since(began), time.Now())
+	b.mu.Unlock()
+	b.start(next)
+	failAll(shed, mailbox.ErrShed)
+}
+
+func failAll(txns []*Txn, err error) {
+	for _, t := range txns {
+		t.begin(err)
+	}
 }
 
 // borrow performs the machine's requests, until the batch has all entities or all its callers have given up.
 func (b *batch) borrow() error {
 	for m := new(machine); b.ctx.Err() == nil; {
-		var wanted []place
-		for _, id := range union(b.group.txns) {
-			wanted = append(wanted, place{b.lenderOf(id), id})
-		}
-		m.begin(wanted, time.Now())
-		done, busy := b.try(m)
-		if done {
+		busy, err := b.try(m)
+		if busy == nil && err == nil {
 			return nil
 		}
 		b.settle(nil)
 		b.workspace = durable.NewWorkspace(b.store)
-		claimed := b.group.claimed
+		claimed := b.queued.claimed
 		if busy != nil {
-			m.busy(*busy)
-			claimed = []store.EntityID{*busy}
+			m.refused(*busy)
+			claimed = m.busy
 		}
 		var kept, evicted []*Txn
-		for _, t := range b.group.txns {
+		for _, t := range b.queued.txns {
 			switch {
 			case t.abandoned():
 			case busy == nil || slices.Contains(t.entities, *busy):
@@ -102,44 +101,43 @@ func (b *batch) borrow() error {
 	return b.ctx.Err()
 }
 
-// try asks until a request is not granted. busy is nil if its lender has failed.
-func (b *batch) try(m *machine) (done bool, busy *store.EntityID) {
-	for {
-		r, wait, ok := m.next(time.Now())
-		if !ok {
-			return true, nil
-		} else if wait == untilDeadline {
-			for _, t := range b.group.txns {
-				wait = max(wait, time.Until(mailbox.Deadline(t.call)))
-			}
+// try asks for all entities, until one is busy or a lender fails.
+func (b *batch) try(m *machine) (busy *store.EntityID, _ error) {
+	var wanted []place
+	for _, id := range union(b.queued.txns) {
+		wanted = append(wanted, place{b.lenderOf(id), id})
+	}
+	m.begin(wanted)
+	for r, ok := m.next(); ok; r, ok = m.next() {
+		last := slices.MaxFunc(b.queued.txns, func(x, y *Txn) int { return x.deadline.Compare(y.deadline) })
+		l, busy, err := b.ask(r, last.deadline)
+		if err != nil {
+			b.avoid(r.lender, err)
 		}
-		l, reply := b.ask(r, wait)
-		if reply == nil {
-			return false, nil
-		} else if l == nil {
-			return false, reply.Busy
+		if l == nil {
+			return busy, err
 		}
 		m.granted()
 		b.loans = append(b.loans, l)
 		for i, id := range r.entities {
-			b.workspace.Put(b.backendOf(id.Kind), id.Key, reply.Records[i])
+			b.workspace.Put(b.backendOf(id.Kind), id.Key, l.records[i])
 		}
 	}
+	return nil, nil
 }
 
 func (b *batch) narrow(kept, evicted []*Txn, claimed []store.EntityID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, g := range b.queue.narrow(b.group, kept, evicted, claimed) {
-		b.start(g)
-	}
+	b.start(b.queue.narrow(b.queued, kept, evicted, claimed))
 }
 
-// runAll gives each transaction its turn. Their handlers run on the goroutines of their calls.
-func (b *batch) runAll() {
-	overdue := time.NewTimer(runBudget)
-	defer overdue.Stop()
-	for rest := b.group.txns; len(rest) > 0; {
+// runAll gives each transaction its turn, and returns those for which there is no time. Their handlers run on the
+// goroutines of their calls.
+func (b *batch) runAll() (rest []*Txn) {
+	began, slow := time.Now(), time.NewTimer(runBudget)
+	defer slow.Stop()
+	for rest = b.queued.txns; len(rest) > 0 && time.Since(began) < runBudget; slow.Reset(runBudget) {
 		t := rest[0]
 		rest, t.batch = rest[1:], b
 		for running := t.begin(nil); running; {
@@ -148,26 +146,40 @@ func (b *batch) runAll() {
 				running = false
 			case <-t.call.Done():
 				t.Close()
-			case <-overdue.C:
-				b.acquire()
+			case <-slow.C:
+				b.lock()
 				b.flush(t.entities)
-				b.release()
+				b.unlock()
 				b.narrow([]*Txn{t}, rest, t.entities)
 				rest = nil
 			}
 		}
 	}
+	return rest
 }
 
-// flush commits the accepted transactions, returns all entities but those to keep, and then answers. Hold the lock.
+// nextCommit makes the next flush commit, and returns its outcome. Hold the lock.
+func (b *batch) nextCommit() *backend.Pending {
+	b.shared = b.pending != nil
+	if !b.shared {
+		b.pending = &backend.Pending{Done: make(chan struct{})}
+	}
+	return b.pending
+}
+
+// flush commits the accepted transactions, releases all entities but those to keep, and then answers. Hold the lock.
 func (b *batch) flush(keep []store.EntityID) {
 	if p := b.pending; p != nil {
 		defer close(p.Done)
 		p.Err = b.workspace.Commit(b.ctx)
-		if b.pending, b.failed = nil, p.Err != nil; p.Err == nil {
+		b.pending, b.failed = nil, p.Err != nil
+		switch {
+		case p.Err == nil:
 			b.stats.commits.Add(1)
-		} else if p.Err == backend.ErrRolledBack {
+		case p.Err == backend.ErrRolledBack:
 			b.stats.conflicts.Add(1)
+		case p.Err != backend.ErrUnknown && b.shared: // a full store may accept some of them alone
+			p.Err = backend.ErrRolledBack
 		}
 	}
 	if b.failed {
@@ -198,21 +210,23 @@ func (b *batch) settle(keep []store.EntityID) {
 		all, kept := make([]durable.Settlement, len(l.entities)), []store.EntityID(nil)
 		for i, id := range l.entities {
 			all[i] = b.workspace.TakeSettlement(id)
-			if all[i].Keep = slices.Contains(keep, id); all[i].Keep {
+			all[i].Keep = slices.Contains(keep, id)
+			if all[i].Keep {
 				kept = append(kept, id)
 			}
 		}
-		if l.entities = kept; len(kept) == 0 {
+		l.entities = kept
+		if len(kept) == 0 {
 			l.end()
 		}
 		if l.lender == b.node.Name() {
-			b.report(l, all)
+			b.sendSettlements(l, all)
 			continue
 		}
 		sent.Add(1)
 		b.workers.Submit(func() {
 			defer sent.Done()
-			b.report(l, all)
+			b.sendSettlements(l, all)
 		})
 	}
 	sent.Wait()

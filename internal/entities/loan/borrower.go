@@ -2,6 +2,7 @@ package loan
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -9,23 +10,22 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 const (
 	renewInterval = lease / 4
-	// answerTimeout is how long a lender may be silent, beyond the wait that it was given.
+	pingInterval  = 250 * time.Millisecond
+	// answerTimeout is how long a lender may be silent.
 	answerTimeout = time.Second
-	// maxLenders is how many of a key's owners are tried, before the borrower lends it to itself.
-	maxLenders = 3
 )
 
 // loan is a granted request. It renews itself until end.
 type loan struct {
 	request
-	id      uint64
+	id      loanID
+	records []*store.Record
 	renewal *time.Timer
 	ended   atomic.Bool
 }
@@ -35,48 +35,54 @@ func (l *loan) end() {
 	l.renewal.Stop()
 }
 
-// lenderOf returns the node at which the entity's own calls run: its owner, or else a fallback owner.
-func (s *Service) lenderOf(id store.EntityID) string {
-	table := s.node.TableOf(id.Kind)
-	var buffer [maxLenders]string
-	for _, name := range table.Owners(table.Partition(id.Key), maxLenders, buffer[:0]) {
-		if _, silent := s.silent.Load(name); !silent {
-			return name
-		}
-	}
-	return s.node.Name()
-}
-
-// ask sends a request. The loan is nil unless it is granted, and the reply is nil if the lender has failed.
-func (s *Service) ask(r request, wait time.Duration) (*loan, *lendReply) {
-	req := &lendRequest{Loan: s.lastLoan.Add(1), Entities: r.entities, Wait: wait}
-	var reply *lendReply
-	var err error
-	if r.lender == s.node.Name() {
-		reply = s.lender.lend(s.ctx, r.lender, req)
-	} else {
-		reply, err = lendMethod.Call(s.ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(r.lender), rpc.Timeout(wait+answerTimeout))
-	}
+// ask sends a request. It returns the loan, a busy entity, or the lender's failure.
+func (s *Service) ask(r request, deadline time.Time) (_ *loan, busy *store.EntityID, _ error) {
+	req := &lendRequest{Loan: loanID{s.node.Name(), r.lender, s.lastLoan.Add(1)}, Entities: r.entities, Wait: max(time.Until(deadline), 0), Terms: r.terms}
+	reply, err := s.callLend(req)
 	switch {
-	case err == nil && reply.Busy != nil:
+	case err != nil:
+		return nil, nil, err
+	case reply.Busy != nil:
 		s.stats.busy.Add(1)
-		return nil, reply
-	case err != nil || len(reply.Records) != len(r.entities):
-		s.avoid(r.lender, cmp.Or(err, errors.New("its reply lacks entities")))
-		return nil, nil
+		return nil, reply.Busy, nil
+	case len(reply.Records) != len(r.entities):
+		return nil, nil, errors.New("its reply lacks entities")
 	}
-	l := &loan{request: r, id: req.Loan}
+	l := &loan{request: r, id: req.Loan, records: reply.Records}
 	l.renewal = time.AfterFunc(renewInterval, func() {
 		for ok := true; ok && !l.ended.Load(); ok = pause.For(s.ctx, renewInterval) {
-			s.report(l, nil)
+			s.sendSettlements(l, nil)
 		}
 	})
-	return l, reply
+	return l, nil, nil
 }
 
-// report sends the settlements in as many messages as they need. The lender reloads a record that fits into none, and
+// callLend pings the lender while it waits, to tell a long queue from a silent node.
+func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
+	lender := req.Loan.Lender
+	if lender == s.node.Name() {
+		return s.lender.lend(s.ctx, req), nil
+	}
+	ctx, cancel := context.WithCancelCause(context.Background()) // the node fails its calls when it closes
+	defer cancel(nil)
+	peer := s.nextHop(lender)
+	defer time.AfterFunc(pingInterval, func() {
+		for ok := true; ok; ok = pause.For(ctx, pingInterval) {
+			if err := s.ping(lender, peer); err != nil {
+				cancel(err)
+			}
+		}
+	}).Stop()
+	reply, err := lendMethod.Call(ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	return reply, nil
+}
+
+// sendSettlements renews a loan, and sends the settlements in as many messages as they need. The lender reloads a record that fits into none, and
 // its subscribers get a gap for such events.
-func (s *Service) report(l *loan, all []durable.Settlement) {
+func (s *Service) sendSettlements(l *loan, all []durable.Settlement) {
 	room, from, used := s.roomFor(l.lender), 0, 0
 	var err error
 	for i := range all {
@@ -87,38 +93,25 @@ func (s *Service) report(l *loan, all []durable.Settlement) {
 		if next.Size() > room {
 			next.Events, next.Emitted = nil, nil
 		}
-		if used += next.Size(); used > room && err == nil {
-			err = s.send(l.lender, &settleRequest{l.id, all[from:i]})
+		used += next.Size()
+		if used > room && err == nil {
+			err = s.send(s.nextHop(l.lender), &settleRequest{l.id, all[from:i]})
 			from, used = i, next.Size()
 		}
 	}
 	if err == nil {
-		err = s.send(l.lender, &settleRequest{l.id, all[from:]})
+		err = s.send(s.nextHop(l.lender), &settleRequest{l.id, all[from:]})
 	}
 	if err != nil {
 		s.avoid(l.lender, err)
 	}
 }
 
-func (s *Service) send(lender string, req *settleRequest) (err error) {
-	if lender == s.node.Name() {
-		s.lender.settle(s.ctx, lender, req)
+func (s *Service) send(peer string, req *settleRequest) (err error) {
+	if peer == s.node.Name() {
+		s.lender.settle(s.ctx, req)
 	} else {
-		_, err = settleMethod.Call(s.ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(lender), rpc.Timeout(answerTimeout))
+		_, err = settleMethod.Call(s.ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
 	}
 	return err
-}
-
-// avoid skips a lender until it answers again, or has left the cluster.
-func (s *Service) avoid(lender string, cause error) {
-	s.stats.failed.Add(1)
-	if _, known := s.silent.LoadOrStore(lender, true); known || s.ctx.Err() != nil {
-		return
-	}
-	s.log.Warn().Err(cause).Str("member", lender).Msg("cannot borrow from a member; fallback owners lend its entities")
-	go func() {
-		defer s.silent.Delete(lender)
-		for pause.For(s.ctx, shortWait) && s.node.TableOf(entityrpc.Service).Has(lender) && s.send(lender, &settleRequest{}) != nil {
-		}
-	}()
 }

@@ -3,8 +3,10 @@ package loan
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/rpc"
@@ -19,10 +21,17 @@ var (
 	settleMethod = rpc.NewMethod[settleRequest, struct{}]("mesh.Settle", rpc.Unlimited(), rpc.Requires(rpc.RoleAdmin))
 )
 
+type loanID struct {
+	Borrower string `msgpack:"b"`
+	Lender   string `msgpack:"l"`
+	Number   uint64 `msgpack:"n"` // unique per borrower
+}
+
 type lendRequest struct {
-	Loan     uint64           `msgpack:"l"` // unique per borrower
+	Loan     loanID           `msgpack:"l"`
 	Entities []store.EntityID `msgpack:"e"`
-	Wait     time.Duration    `msgpack:"w"`
+	Wait     time.Duration    `msgpack:"w"` // until the batch's deadline
+	Terms    terms            `msgpack:"t"`
 }
 
 // lendReply grants all entities or none.
@@ -31,9 +40,9 @@ type lendReply struct {
 	Busy    *store.EntityID `msgpack:"b,omitempty"` // at which the wait has ended
 }
 
-// settleRequest renews a loan, and returns some of its entities, or none. An unknown loan is no error.
+// settleRequest renews a loan, and releases some of its entities, or none. An unknown loan is no error.
 type settleRequest struct {
-	Loan     uint64               `msgpack:"l"`
+	Loan     loanID               `msgpack:"l"`
 	Entities []durable.Settlement `msgpack:"e"`
 }
 
@@ -43,12 +52,7 @@ type settleRequest struct {
 type lender struct {
 	*Service
 	mu     sync.Mutex
-	grants map[grantID]*grant
-}
-
-type grantID struct {
-	borrower string
-	loan     uint64
+	grants map[loanID]*grant
 }
 
 type grant struct {
@@ -56,31 +60,25 @@ type grant struct {
 	expiry   *time.Timer
 }
 
-// fromNodes adapts a method of the lender. Only nodes may call it, because they tell it what was committed.
-func fromNodes[Req, Reply any](serve func(context.Context, string, *Req) *Reply) func(context.Context, *Req) (*Reply, error) {
-	return func(ctx context.Context, req *Req) (*Reply, error) {
-		info, _ := rpc.InfoFrom(ctx)
-		if !info.Caller.Member || info.Caller.Name != info.Peer {
-			return nil, rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", info.Method)
-		}
-		return serve(ctx, info.Peer, req), nil
-	}
-}
-
 // lend does not ask who owns the entities: a loan from the wrong node only leads to a conflict.
-func (l *lender) lend(ctx context.Context, borrower string, req *lendRequest) *lendReply {
-	waiting, cancel := context.WithCancel(context.Background()) // a mailbox would shed it for a deadline
+func (l *lender) lend(ctx context.Context, req *lendRequest) *lendReply {
+	waiting, cancel := context.WithCancel(context.Background()) // no deadline, or the mailbox could shed the request
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	defer time.AfterFunc(req.Wait, cancel).Stop()
-	g, room := &grant{entities: make(map[store.EntityID]*durable.Lent)}, l.roomFor(borrower)
+	var awaited atomic.Pointer[store.EntityID]
+	defer time.AfterFunc(stallTick, func() {
+		l.watch(waiting, req, &awaited)
+		cancel()
+	}).Stop()
+	g, room := &grant{entities: make(map[store.EntityID]*durable.Lent)}, l.roomFor(req.Loan.Borrower)
 	reply := &lendReply{Records: make([]*store.Record, len(req.Entities))}
 	for i, id := range req.Entities {
 		b := l.backendOf(id.Kind)
 		if b == nil {
 			continue
 		}
-		switch lent, err := b.Lend(waiting, id.Key); err {
+		awaited.Store(&req.Entities[i])
+		switch lent, err := b.Lend(waiting, id.Key, req.Terms.Slow); err {
 		case nil:
 			g.entities[id] = lent
 			if size := (&durable.Settlement{Entity: id, Record: lent.Record}).Size(); size <= room {
@@ -92,11 +90,21 @@ func (l *lender) lend(ctx context.Context, borrower string, req *lendRequest) *l
 			return &lendReply{Busy: &req.Entities[i]}
 		}
 	}
-	l.record(grantID{borrower, req.Loan}, g)
+	l.record(req.Loan, g)
 	return reply
 }
 
-func (l *lender) record(id grantID, g *grant) {
+// watch returns when a request must stop waiting.
+func (l *lender) watch(ctx context.Context, req *lendRequest, awaited *atomic.Pointer[store.EntityID]) {
+	var s stall
+	for end := time.Now().Add(req.Wait); time.Now().Before(end) && pause.For(ctx, stallTick); {
+		if id := awaited.Load(); id != nil && !req.Terms.Unlimited && s.observe(*id, l.backendOf(id.Kind).LentBriefly(id.Key)) {
+			return
+		}
+	}
+}
+
+func (l *lender) record(id loanID, g *grant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stats.lent.Add(uint64(len(g.entities)))
@@ -104,9 +112,10 @@ func (l *lender) record(id grantID, g *grant) {
 	g.expiry = time.AfterFunc(lease, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if delete(l.grants, id); len(g.entities) > 0 {
+		delete(l.grants, id)
+		if len(g.entities) > 0 {
 			l.stats.expired.Add(uint64(len(g.entities)))
-			l.log.Warn().Str("borrower", id.borrower).Int("entities", len(g.entities)).Msg("a loan has expired; its entities are reloaded")
+			l.log.Warn().Str("borrower", id.Borrower).Int("entities", len(g.entities)).Msg("a loan has expired; its entities are reloaded")
 			g.end(true)
 		}
 	})
@@ -119,17 +128,18 @@ func (g *grant) end(stale bool) {
 	clear(g.entities)
 }
 
-func (l *lender) settle(_ context.Context, borrower string, req *settleRequest) *struct{} {
+func (l *lender) settle(_ context.Context, req *settleRequest) *struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	id := grantID{borrower, req.Loan}
+	id := req.Loan
 	g := l.grants[id]
 	if g == nil {
 		return new(struct{})
 	}
 	for i := range req.Entities {
 		if s := &req.Entities[i]; g.entities[s.Entity] != nil {
-			if g.entities[s.Entity].Settle(s); !s.Keep {
+			g.entities[s.Entity].Settle(s)
+			if !s.Keep {
 				delete(g.entities, s.Entity)
 			}
 		}

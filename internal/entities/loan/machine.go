@@ -9,37 +9,31 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-const (
-	// patience is how long a batch at first waits for some entities while it holds others.
-	patience = 500 * time.Millisecond
-	// shortWait replaces patience for a batch that has borrowed out of order. It is also the least wait.
-	shortWait = 100 * time.Millisecond
-	// untilDeadline is the wait of a batch that holds nothing, and wants one entity.
-	untilDeadline time.Duration = -1
-	// triesPerRound is one try in order, and those that begin with a slow entity.
-	triesPerRound = 3
-)
-
-// machine decides in which order a batch borrows its entities, and how long it waits. It is pure: batch.borrow
-// sends its requests, and reports the answers. testdata/loans.txt has its transcripts.
+// machine decides in which order a batch borrows its entities. It is pure: batch.borrow sends its requests, and
+// reports the answers. testdata/loans.txt has its transcripts.
 //
 // All batches ask in the order of lender, kind and key. That takes one request per lender, and cannot deadlock, even
-// if their tables differ. If an entity is slow, the batch returns all others, waits for that one, and then
-// briefly for the rest. If that keeps failing, it starts over with twice the patience, so it does not starve.
+// if their tables differ. If a lender reports an entity as busy (see stall), the batch releases all loans, and begins
+// again with the busy entities. It waits for those until its deadline, so it begins again at most once for each.
 //
-// Invariant: while a batch holds a loan, each of its waits is bounded; by shortWait unless it is in order.
+// Invariant: a batch waits without limit only in order, and only while it holds nothing but busy entities. All
+// loans of a batch that is out of order are slow, so in any cycle of waits, one ends with a stall.
 type machine struct {
-	todo     []request
-	setbacks int
-	slow     store.EntityID // the cause of the latest setback
-	until    time.Time      // when the patience of this try ends
-	holding  bool
+	todo []request
+	busy []store.EntityID
 }
 
 // request asks one lender for entities, in order.
 type request struct {
 	lender   string
 	entities []store.EntityID
+	terms
+}
+
+// terms say how a request waits, and how others wait for it.
+type terms struct {
+	Unlimited bool `msgpack:"u"` // a stall does not end its wait
+	Slow      bool `msgpack:"s"` // waiting for this loan counts towards a stall
 }
 
 // place is an entity with the node that is to lend it.
@@ -48,42 +42,61 @@ type place struct {
 	entity store.EntityID
 }
 
-func (m *machine) inOrder() bool { return m.setbacks%triesPerRound == 0 }
-
 // begin starts a try. The batch must hold nothing.
-func (m *machine) begin(wanted []place, now time.Time) {
+func (m *machine) begin(wanted []place) {
 	slices.SortFunc(wanted, func(a, b place) int { return cmp.Or(strings.Compare(a.lender, b.lender), Compare(a.entity, b.entity)) })
-	var first, rest []request
-	for _, p := range wanted {
-		if last := len(rest) - 1; p.entity == m.slow && !m.inOrder() {
-			first = []request{{p.lender, []store.EntityID{p.entity}}}
-		} else if last >= 0 && rest[last].lender == p.lender {
-			rest[last].entities = append(rest[last].entities, p.entity)
-		} else {
-			rest = append(rest, request{p.lender, []store.EntityID{p.entity}})
+	m.todo = nil
+	for _, busy := range [...]bool{true, false} {
+		for _, p := range wanted {
+			if slices.Contains(m.busy, p.entity) == busy {
+				m.want(p, terms{Unlimited: busy, Slow: len(m.busy) > 0})
+			}
 		}
 	}
-	m.todo, m.holding, m.until = slices.Insert(rest, 0, first...), false, now.Add(patience<<min(m.setbacks/triesPerRound, 16))
 }
 
-// next returns the next request, and how long its lender may wait. ok is false once the batch has all entities.
-func (m *machine) next(now time.Time) (r request, wait time.Duration, ok bool) {
-	switch {
-	case len(m.todo) == 0:
-		return r, 0, false
-	case m.inOrder():
-		return m.todo[0], max(m.until.Sub(now), shortWait), true
-	case m.holding:
-		return m.todo[0], shortWait, true
+func (m *machine) want(p place, t terms) {
+	if n := len(m.todo); n == 0 || m.todo[n-1].lender != p.lender || m.todo[n-1].terms != t {
+		m.todo = append(m.todo, request{lender: p.lender, terms: t})
 	}
-	return m.todo[0], untilDeadline, true
+	last := &m.todo[len(m.todo)-1]
+	last.entities = append(last.entities, p.entity)
 }
 
-func (m *machine) granted() { m.todo, m.holding = m.todo[1:], true }
+// next returns the next request. ok is false once the batch has all entities.
+func (m *machine) next() (r request, ok bool) {
+	if len(m.todo) == 0 {
+		return r, false
+	}
+	return m.todo[0], true
+}
 
-// busy reports that the lender's wait has ended at an entity. The batch must return all loans, keep only the
-// transactions that need this entity, and begin again. If a lender fails instead, it begins again with another.
-func (m *machine) busy(entity store.EntityID) { m.setbacks, m.slow = m.setbacks+1, entity }
+func (m *machine) granted() { m.todo = m.todo[1:] }
+
+// refused reports a busy entity. The batch must release all loans, keep only the transactions that need this
+// entity, and begin again. If a lender fails instead, it begins again with another.
+func (m *machine) refused(busy store.EntityID) { m.busy = append(m.busy, busy) }
+
+// A lender observes a waiting request every stallTick. Its entity is busy after stallTicks in a row.
+const stallTick, stallTicks = 50 * time.Millisecond, 20
+
+// stall decides when a lender stops waiting for an entity. It is pure. The zero value has observed nothing.
+//
+// Invariant: a queue of ordinary loans is no stall, however long. Each of them ends soon, or meets a stall itself,
+// and splitting the batches behind it would only make the queue longer.
+type stall struct {
+	entity store.EntityID
+	ticks  int
+}
+
+// observe reports whether the awaited entity is busy. briefLoan means that a loan holds it, and is not slow.
+func (s *stall) observe(awaited store.EntityID, briefLoan bool) bool {
+	if briefLoan || awaited != s.entity {
+		*s = stall{entity: awaited}
+	}
+	s.ticks++
+	return s.ticks >= stallTicks
+}
 
 // Compare orders entities by kind and key.
 func Compare(a, b store.EntityID) int {

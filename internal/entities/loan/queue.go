@@ -2,6 +2,7 @@ package loan
 
 import (
 	"slices"
+	"time"
 
 	"github.com/meshnode/meshnode/store"
 )
@@ -10,92 +11,132 @@ import (
 const maxBatch, maxBatchEntities = 256, 1024
 
 // queue groups the transactions of one node into batches. A transaction starts at once, alone, unless a running
-// batch has one of its entities. Those that have waited for the same batch form the next. So a hot key costs
-// one loan and one commit for many transactions, whichever keys were called. It is pure, and excludes nothing:
-// overlapping batches just wait in the mailboxes.
+// batch has one of its entities. Those that have waited for the same batch and overlap form the next. So a hot key costs
+// one loan and one commit for many transactions, whichever keys were called. It is pure. It provides no mutual
+// exclusion: overlapping batches wait in the mailboxes.
 //
 // Invariant: a batch that has started gets no more transactions.
 type queue struct {
-	claims map[store.EntityID]*group // the largest running batch with the entity
+	claims map[store.EntityID][]*queuedBatch
 }
 
-// group is a batch as the queue sees it.
-type group struct {
+// queuedBatch is a running batch, as the queue sees it.
+type queuedBatch struct {
 	txns, waiting []*Txn
-	claimed       []store.EntityID
+	claimed       []store.EntityID // a transaction with one of these may wait for it
+	previous      time.Duration    // how long its predecessor took
 }
 
 // blocker returns the batch that t would wait for, or nil. It is the largest, so that small ones die out.
-func (q *queue) blocker(t *Txn) (largest *group) {
+func (q *queue) blocker(t *Txn) (largest *queuedBatch) {
 	for _, id := range t.entities {
-		if g := q.claims[id]; g != nil && (largest == nil || len(g.txns) > len(largest.txns)) {
-			largest = g
+		for _, b := range q.claims[id] {
+			if largest == nil || len(b.txns)+len(b.waiting) > len(largest.txns)+len(largest.waiting) {
+				largest = b
+			}
 		}
 	}
 	return largest
 }
 
-// add returns the batch to start, or nil if t waits.
-func (q *queue) add(t *Txn) *group {
-	if g := q.blocker(t); g != nil {
-		g.waiting = append(g.waiting, t)
+// add returns the batches to start, which are none if t waits.
+func (q *queue) add(t *Txn) []*queuedBatch {
+	if b := q.blocker(t); b != nil {
+		b.waiting = append(b.waiting, t)
 		return nil
 	}
-	return q.form([]*Txn{t})
+	return q.form([]*Txn{t}, 0)
 }
 
-// form makes a batch of the first candidates, for which the others wait. It returns nil if there are none.
-func (q *queue) form(candidates []*Txn) *group {
-	n, limit, entities := 0, maxBatch, 0
-	for _, t := range candidates {
-		// One transaction can make its whole batch fail, so those that have failed get smaller and smaller ones.
-		limit, entities = min(limit, maxBatch>>(2*t.rollbacks)), entities+len(t.entities)
-		if n > 0 && (n >= limit || entities > maxBatchEntities) {
-			break
+// finish ends a batch that has taken so long, and has not run some transactions. It returns the batches to start, and
+// sheds the transactions that would miss their deadlines in them. A single slow batch sheds none.
+func (q *queue) finish(b *queuedBatch, unrun []*Txn, took time.Duration, now time.Time) (started []*queuedBatch, shed []*Txn) {
+	q.claim(b, nil)
+	var next []*Txn
+	for _, t := range slices.Concat(unrun, b.waiting) {
+		if t.deadline.Sub(now) < min(took, b.previous)*3/2 {
+			shed = append(shed, t)
+		} else {
+			next = append(next, t)
 		}
-		n++
 	}
-	if n == 0 {
-		return nil
-	}
-	g := &group{txns: slices.Clone(candidates[:n]), waiting: candidates[n:]}
-	q.claim(g, union(g.txns))
-	return g
+	return q.form(next, took), shed
 }
 
-// claim replaces the entities for which transactions wait for g.
-func (q *queue) claim(g *group, entities []store.EntityID) {
-	for _, id := range g.claimed {
-		if q.claims[id] == g {
+// narrow reduces a slow batch to the transactions kept and the entities claimed. Of the evicted and the waiting
+// transactions, only those that need a claimed entity wait for it. It returns the batches of the others.
+func (q *queue) narrow(b *queuedBatch, kept, evicted []*Txn, claimed []store.EntityID) []*queuedBatch {
+	others := slices.Concat(evicted, b.waiting)
+	b.txns, b.waiting = kept, nil
+	q.claim(b, claimed)
+	var free []*Txn
+	for _, t := range others {
+		if slices.ContainsFunc(t.entities, func(id store.EntityID) bool { return slices.Contains(q.claims[id], b) }) {
+			b.waiting = append(b.waiting, t)
+		} else {
+			free = append(free, t)
+		}
+	}
+	return q.form(free, 0)
+}
+
+// form makes a batch of each set of overlapping transactions. Those that do not fit wait for it.
+func (q *queue) form(txns []*Txn, previous time.Duration) (started []*queuedBatch) {
+	for _, set := range overlapping(txns) {
+		n, limit, entities := 0, maxBatch, 0
+		for _, t := range set {
+			// One transaction can make its whole batch fail, so those that have failed get smaller and smaller ones.
+			limit, entities = min(limit, maxBatch>>(2*t.rollbacks)), entities+len(t.entities)
+			if n > 0 && (n >= limit || entities > maxBatchEntities) {
+				break
+			}
+			n++
+		}
+		b := &queuedBatch{txns: set[:n], waiting: set[n:], previous: previous}
+		q.claim(b, union(b.txns))
+		started = append(started, b)
+	}
+	return started
+}
+
+// claim replaces b.claimed.
+func (q *queue) claim(b *queuedBatch, entities []store.EntityID) {
+	for _, id := range b.claimed {
+		q.claims[id] = slices.DeleteFunc(q.claims[id], func(other *queuedBatch) bool { return other == b })
+		if len(q.claims[id]) == 0 {
 			delete(q.claims, id)
 		}
 	}
-	g.claimed = entities
+	b.claimed = entities
 	for _, id := range entities {
-		if other := q.claims[id]; other == nil || len(other.txns) <= len(g.txns) {
-			q.claims[id] = g
-		}
+		q.claims[id] = append(q.claims[id], b)
 	}
 }
 
-// finish returns the batch that follows g, or nil.
-func (q *queue) finish(g *group) *group {
-	q.claim(g, nil)
-	return q.form(g.waiting)
-}
-
-// narrow reduces a slow batch to the transactions kept and the entities claimed. It queues the evicted and the
-// waiting ones anew, and returns the batches to start.
-func (q *queue) narrow(g *group, kept, evicted []*Txn, claimed []store.EntityID) (started []*group) {
-	evicted = slices.Concat(evicted, g.waiting)
-	g.txns, g.waiting = kept, nil
-	q.claim(g, claimed)
-	for _, t := range evicted {
-		if next := q.add(t); next != nil {
-			started = append(started, next)
+// overlapping splits transactions into sets without a common entity, by union-find. It keeps their order.
+func overlapping(txns []*Txn) [][]*Txn {
+	parent, user := make([]int, len(txns)), map[store.EntityID]int{}
+	root := func(i int) int {
+		for parent[i] != i {
+			i = parent[i]
+		}
+		return i
+	}
+	for i, t := range txns {
+		parent[i] = i
+		for _, id := range t.entities {
+			if j, used := user[id]; used {
+				a, b := root(i), root(j)
+				parent[max(a, b)] = min(a, b)
+			}
+			user[id] = i
 		}
 	}
-	return started
+	sets := make([][]*Txn, len(txns))
+	for i, t := range txns {
+		sets[root(i)] = append(sets[root(i)], t)
+	}
+	return slices.DeleteFunc(sets, func(set []*Txn) bool { return set == nil })
 }
 
 func union(txns []*Txn) (entities []store.EntityID) {

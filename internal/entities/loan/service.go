@@ -1,8 +1,8 @@
 // Package loan runs transactions over several durable entities. The node that serves the call borrows the entities
-// from their owners, runs all handlers on its copies, commits once, and returns the new states.
+// from their owners, runs all handlers on its copies, commits once, and sends the new states back.
 //
 // queue.go groups transactions into batches, and machine.go orders a batch's requests. Both are pure. batch.go drives
-// them, borrower.go sends the requests, and lender.go serves them. The runtime sees a Txn.
+// them, borrower.go sends the requests along routes.go, and lender.go serves them. The runtime sees a Txn.
 //
 // Invariant: a loan only prevents wasted work. Any message may be lost, and any loan may expire unnoticed,
 // because the commit checks the version of every entity that was read.
@@ -29,16 +29,16 @@ import (
 
 // Service lends the entities of one node, and borrows for its transactions. It is safe for concurrent use.
 type Service struct {
-	ctx       context.Context // the node's lifetime
-	node      *node.Node
-	store     *storeclient.Client
-	backendOf func(kind string) *durable.Backend
-	log       zerolog.Logger
-	workers   *workerpool.Pool[func()]
-	lender    *lender
-	lastLoan  atomic.Uint64
-	silent    sync.Map // the names of the lenders that have failed, until they answer again
-	stats     struct {
+	ctx         context.Context // the node's lifetime
+	node        *node.Node
+	store       *storeclient.Client
+	backendOf   func(kind string) *durable.Backend
+	log         zerolog.Logger
+	workers     *workerpool.Pool[func()]
+	lender      *lender
+	lastLoan    atomic.Uint64
+	unreachable sync.Map // a lender that has failed → its relay, or ""; see avoid
+	stats       struct {
 		lent, expired, runs, commits, conflicts, busy, failed metrics.Counter
 		wait                                                  metrics.Histogram
 	}
@@ -51,13 +51,13 @@ type Service struct {
 func Serve(n *node.Node, client *storeclient.Client, backendOf func(kind string) *durable.Backend) *Service {
 	s := &Service{
 		ctx: extension.Of(n).Lifetime, node: n, store: client, backendOf: backendOf, log: ratelog.Limit(n.Logger(), 1),
-		workers: workerpool.New(func(task func()) { task() }), queue: queue{claims: map[store.EntityID]*group{}},
+		workers: workerpool.New(func(task func()) { task() }), queue: queue{claims: map[store.EntityID][]*queuedBatch{}},
 	}
 	context.AfterFunc(s.ctx, s.workers.Close)
 	s.lastLoan.Store(uint64(time.Now().UnixNano())) // differs after a restart
-	s.lender = &lender{Service: s, grants: map[grantID]*grant{}}
-	lendMethod.Handle(n, fromNodes(s.lender.lend))
-	settleMethod.Handle(n, fromNodes(s.lender.settle))
+	s.lender = &lender{Service: s, grants: map[loanID]*grant{}}
+	handle(s, lendMethod, func(r *lendRequest) string { return r.Loan.Lender }, s.lender.lend)
+	handle(s, settleMethod, func(r *settleRequest) string { return r.Loan.Lender }, s.lender.settle)
 	extension.Of(n).Metrics.Add(s.collect)
 	extension.Of(n).Transactions.Store(&extension.Transactions{Runs: &s.stats.runs, Conflicts: &s.stats.conflicts, Wait: &s.stats.wait})
 	return s
@@ -80,9 +80,9 @@ func (s *Service) collect(sink *metrics.Sink) {
 		{"meshnode_transaction_commits_total", "Batches of transactions that this node has committed. If it stalls while waits grow, a participant or the store is slow.", &s.stats.commits},
 		{"meshnode_transaction_conflicts_total", "Batches that failed a version check, and ran again. A sustained rate means that loans expire, or that nodes cannot reach each other.", &s.stats.conflicts},
 		{"meshnode_loans_total", "Entities that this node has lent to transactions. A rate far above that of other nodes indicates a hot participant.", &s.stats.lent},
-		{"meshnode_loans_expired_total", "Lent entities that were not returned in time. An increase means that a borrower has crashed, frozen or lost its connection.", &s.stats.expired},
+		{"meshnode_loans_expired_total", "Lent entities that were not released in time. An increase means that a borrower has crashed, frozen or lost its connection.", &s.stats.expired},
 		{"meshnode_loans_busy_total", "Requests for loans that gave up on a busy entity, so as not to delay the others. An increase indicates slow handlers or a hot key.", &s.stats.busy},
-		{"meshnode_loans_failed_total", "Messages that a lender did not answer. An increase means that a node is unreachable, and that fallback owners lend its entities.", &s.stats.failed},
+		{"meshnode_loans_failed_total", "Messages that a lender did not answer. An increase means that a node is unreachable from this one.", &s.stats.failed},
 	} {
 		sink.Family(f.name, f.help)
 		sink.Counter(f.value.Load())

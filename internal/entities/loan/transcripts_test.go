@@ -42,42 +42,51 @@ func keysOf(ids []store.EntityID) (keys []string) {
 
 func TestLoanTranscripts(t *testing.T) {
 	var m machine
-	var now time.Time
+	var s stall
 	replay(t, "testdata/loans.txt", func(verb string, args []string) string {
 		switch verb {
 		case "new":
-			m = machine{}
-		case "after":
-			d, _ := time.ParseDuration(args[0])
-			now = now.Add(d)
+			m, s = machine{}, stall{}
+		case "waits":
+			for d, _ := time.ParseDuration(args[2]); d > 0; d -= stallTick {
+				if s.observe(entitiesOf(args[0])[0], args[1] == "loans") {
+					return "busy"
+				}
+			}
+			return "waiting"
 		case "begin":
 			var wanted []place
 			for _, arg := range args {
 				key, lender, _ := strings.Cut(arg, "@")
 				wanted = append(wanted, place{lender, entitiesOf(key)[0]})
 			}
-			m.begin(wanted, now)
+			m.begin(wanted)
 		case "granted":
 			m.granted()
 		case "busy":
-			m.busy(entitiesOf(args[0])[0])
+			m.refused(entitiesOf(args[0])[0])
 		}
-		r, wait, ok := m.next(now)
+		r, ok := m.next()
 		if !ok {
 			return "run"
 		}
-		return strings.Replace(fmt.Sprintf("%s %v %v", r.lender, keysOf(r.entities), wait), untilDeadline.String(), "until the deadline", 1)
+		text := fmt.Sprintf("%s %v", r.lender, keysOf(r.entities))
+		if r.Unlimited {
+			text += " unlimited"
+		}
+		if r.Slow {
+			text += " slow"
+		}
+		return text
 	})
 }
 
 func TestBatchTranscripts(t *testing.T) {
 	var q queue
-	running := map[string]*group{}
-	start := func(groups ...*group) (text string) {
-		for _, g := range groups {
-			if g == nil {
-				continue
-			}
+	var now time.Time
+	running := map[string]*queuedBatch{}
+	start := func(batches []*queuedBatch) (text string) {
+		for _, g := range batches {
 			var names []string
 			for _, t := range g.txns {
 				names = append(names, strings.Join(keysOf(t.entities), "")+strings.Repeat("!", t.rollbacks))
@@ -89,14 +98,17 @@ func TestBatchTranscripts(t *testing.T) {
 	replay(t, "testdata/batches.txt", func(verb string, args []string) string {
 		switch verb {
 		case "add":
-			return start(q.add(&Txn{entities: entitiesOf(args[0]), rollbacks: strings.Count(args[0], "!")}))
+			return start(q.add(&Txn{entities: entitiesOf(args[0]), rollbacks: strings.Count(args[0], "!"), deadline: now.Add(5 * time.Second)}))
 		case "finish":
-			return start(q.finish(running[args[0]]))
+			took, _ := time.ParseDuration(args[len(args)-1])
+			now = now.Add(took)
+			started, shed := q.finish(running[args[0]], nil, took, now)
+			return strings.TrimSuffix(fmt.Sprint(start(started), " shed ", len(shed)), " shed 0")
 		case "narrow":
 			g := running[args[0]]
-			return start(q.narrow(g, g.txns[:1], g.txns[1:], entitiesOf(args[1]))...)
+			return start(q.narrow(g, g.txns[:1], g.txns[1:], entitiesOf(args[1])))
 		}
-		q = queue{claims: map[store.EntityID]*group{}}
+		q = queue{claims: map[store.EntityID][]*queuedBatch{}}
 		return ""
 	})
 }

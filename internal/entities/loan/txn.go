@@ -14,7 +14,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// Txn is one run of a transaction. Close must follow. It is safe for concurrent use. Its methods fail with
+// Txn is one try of a transaction. Close it after use. It is safe for concurrent use. Its methods fail with
 // backend.ErrStale if it has ended, or builds on a commit that has failed.
 //
 // Invariant: nothing that it stages has any effect before Commit.
@@ -22,6 +22,7 @@ type Txn struct {
 	call      *backend.Call
 	entities  []store.EntityID // distinct; the first is the called one
 	rollbacks int
+	deadline  time.Time
 	begun     chan error
 	ended     chan struct{}
 	batch     *batch // set before begun receives nil
@@ -33,27 +34,30 @@ type Txn struct {
 
 // Begin waits until the call has the turn of all entities. They must be distinct, of kinds that this node serves,
 // and begin with the called one. rollbacks counts the call's earlier runs that have failed to commit. Begin fails with
-// mailbox.ErrFull if maxQueued transactions wait for the same batch.
+// mailbox.ErrShed, or with mailbox.ErrFull if maxQueued transactions wait for the same batch.
 func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, maxQueued int) (_ *Txn, err error) {
 	defer func(began time.Time) {
 		s.stats.wait.Observe(time.Since(began))
 		rpcstate.OfInfo(c.Info).Transaction.Steps.Add(rpcstate.Step{Name: rpcstate.StepBorrow, Began: began, Err: err})
 	}(time.Now())
 	for retries := 0; ; retries++ {
-		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, begun: make(chan error), ended: make(chan struct{})}
+		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, deadline: mailbox.Deadline(c), begun: make(chan error), ended: make(chan struct{})}
 		if !s.enqueue(t, maxQueued) {
 			return nil, mailbox.ErrFull
 		}
 		select {
 		case err := <-t.begun:
-			if err == nil {
+			switch {
+			case err == nil:
 				s.stats.runs.Add(1)
 				return t, nil
-			} else if errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries) {
-				return nil, rpc.Errorf(rpc.Unavailable, "cannot load the participants of %s: %v", c.Info.Method, err)
+			case err == mailbox.ErrShed:
+				return nil, err
+			case errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries):
+				return nil, errLoad(c, err)
 			}
 		case <-c.Done():
-			return nil, rpc.Errorf(rpc.CodeOf(c.Err()), "%s has waited in vain for its entity and its participants, which are busy with other calls", c.Info.Method)
+			return nil, rpc.Errorf(rpc.CodeOf(c.Err()), "%s has timed out or was canceled while it waited for its entity and its participants", c.Info.Method)
 		}
 	}
 }
@@ -61,8 +65,9 @@ func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, m
 func (s *Service) enqueue(t *Txn, maxQueued int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.queue.blocker(t); g != nil && len(g.waiting) >= maxQueued {
-		if g.waiting = slices.DeleteFunc(g.waiting, (*Txn).abandoned); len(g.waiting) >= maxQueued {
+	if b := s.queue.blocker(t); b != nil && len(b.waiting) >= maxQueued {
+		b.waiting = slices.DeleteFunc(b.waiting, (*Txn).abandoned)
+		if len(b.waiting) >= maxQueued {
 			return false
 		}
 	}
@@ -70,20 +75,37 @@ func (s *Service) enqueue(t *Txn, maxQueued int) bool {
 	return true
 }
 
-// Read passes use a transaction without loans, on states that were all current at one instant. Do not commit it. Read
-// returns false if other commits have interfered, before or during use, or if the store has failed.
-func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn)) bool {
-	b := s.newBatch(nil)
-	for _, id := range entities {
-		b.workspace.Put(s.backendOf(id.Kind), id.Key, nil)
+func errLoad(c *backend.Call, cause error) error {
+	return rpc.Errorf(rpc.Unavailable, "cannot load the participants of %s: %v", c.Info.Method, cause)
+}
+
+// Read calls use with a transaction that has no loans, on states that were all current at one instant. Do not commit
+// it. Read fails with backend.ErrRolledBack if other commits have interfered, before or during use.
+func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn)) error {
+	for retries := 0; ; retries++ {
+		b := s.newBatch(nil)
+		for _, id := range entities {
+			b.workspace.Put(s.backendOf(id.Kind), id.Key, nil)
+		}
+		sameInstant, err := b.workspace.Load(c)
+		if err == nil && !sameInstant {
+			b.workspace.Check(entities)
+			err = b.workspace.Commit(c)
+		}
+		if err == nil {
+			t := &Txn{call: c, entities: entities, ended: make(chan struct{}), batch: b}
+			use(t)
+			t.Close()
+		}
+		switch {
+		case err == backend.ErrRolledBack || b.workspace.Overtaken():
+			return backend.ErrRolledBack
+		case err == nil:
+			return nil
+		case errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries):
+			return errLoad(c, err)
+		}
 	}
-	if b.workspace.Load(c) != nil || b.workspace.Verify(c) != nil {
-		return false
-	}
-	t := &Txn{call: c, entities: entities, ended: make(chan struct{}), batch: b}
-	use(t)
-	t.Close()
-	return !b.workspace.Overtaken()
 }
 
 func (t *Txn) abandoned() bool { return t.call.Err() != nil }
@@ -100,8 +122,8 @@ func (t *Txn) begin(err error) bool {
 
 // locked runs f, unless the transaction cannot commit any more.
 func (t *Txn) locked(f func(*durable.Workspace) error) error {
-	t.batch.acquire()
-	defer t.batch.release()
+	t.batch.lock()
+	defer t.batch.unlock()
 	if t.closed || t.batch.failed {
 		return backend.ErrStale
 	}
@@ -149,8 +171,22 @@ func (t *Txn) Discard() {
 	})
 }
 
-// Commit is backend.Entity.Commit for the effects of the called entity's run, and unless that has failed, for what
-// is staged. After a failed Pending, the call must Begin again.
+// Verify proves that the copies of all entities are current, for a handler that cannot run again.
+func (t *Txn) Verify() error {
+	return t.locked(func(w *durable.Workspace) error {
+		w.Check(t.entities)
+		t.batch.nextCommit()
+		return t.batch.flushEarly()
+	})
+}
+
+// CommitReadOnly is Commit for a query. Like a failed run, that checks what it has read, and consumes no message.
+func (t *Txn) CommitReadOnly() (*backend.Pending, error) {
+	return t.Commit(&backend.Effects{Outcome: backend.Outcome{Err: new(rpc.Error)}})
+}
+
+// Commit adds the called entity's effects to the batch, with those of the participants if its handler has
+// succeeded. Its results are those of backend.Entity.Commit. After a failed Pending, the call must Begin again.
 func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err error) {
 	if err := t.call.Err(); err != nil {
 		return nil, err
@@ -167,10 +203,7 @@ func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err er
 				return err
 			}
 		}
-		if b.pending == nil {
-			b.pending = &backend.Pending{Done: make(chan struct{})}
-		}
-		pending, t.closed = b.pending, true
+		pending, t.closed = b.nextCommit(), true
 		close(t.ended)
 		return nil
 	})
@@ -184,11 +217,11 @@ func (t *Txn) Close() {
 		return
 	default:
 	}
-	t.batch.acquire()
-	defer t.batch.release()
+	t.batch.lock()
+	defer t.batch.unlock()
 	if !t.closed {
 		for _, id := range t.entities { // a stale state may have caused the failure
-			t.batch.workspace.Distrust(id)
+			t.batch.workspace.MarkStale(id)
 		}
 		t.closed = true
 		close(t.ended)

@@ -98,7 +98,7 @@ func (c *call) identify() (err error) {
 	}
 	c.Request, err = rpcstate.OfSpec(c.method.Spec).Request.EncodeSorted(nil, c.req, rpcstate.MaxBody)
 	if err == nil && c.Receipt != nil && c.Receipt.ReplyTo != nil && !c.method.Query {
-		return c.findOriginal(c.Receipt.ReplyTo)
+		return c.loadOriginalRequest(c.Receipt.ReplyTo)
 	}
 	return err
 }
@@ -138,6 +138,13 @@ func (c *call) query() (reply any, err error) {
 // transact runs a method's call as a transaction.
 func (c *call) transact() (_ any, err error) {
 	defer c.leave(&err)
+	if c.machine.explicit && c.hasParticipants() {
+		finish, err := c.awaitDuplicates()
+		if err != nil {
+			return nil, c.failure(err)
+		}
+		defer finish()
+	}
 	out, err := c.drive()
 	if err != nil {
 		return nil, c.failure(err)
@@ -209,7 +216,7 @@ func (c *call) lookUp() (*backend.Outcome, error) {
 	return stored, err
 }
 
-// takeTurn waits in the mailbox, and runs the handler on the latest state.
+// takeTurn waits in the mailbox or for the loans, and runs the handler on the latest state.
 func (c *call) takeTurn() (step, error) {
 	err := c.begin()
 	state, r := rpcstate.OfInfo(c.Info), c.run
@@ -270,7 +277,15 @@ func (c *call) enter() (err error) {
 	if queued {
 		err = c.awaitTurn()
 	}
-	if err == nil && c.Streamed && k.cfg.Durable && !c.Info.Failover {
+	if err != nil {
+		return err
+	}
+	return c.beginStream()
+}
+
+// beginStream waits for a streamed call at the key's previous owner, if this one is streamed too.
+func (c *call) beginStream() (err error) {
+	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover {
 		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
 	}
 	return err

@@ -43,6 +43,9 @@ func (r *Run) update(change func(*backend.Effects) error) error {
 	return change(&r.effects)
 }
 
+// checkWritable fails in a query, and once the handler has returned.
+func (r *Run) checkWritable() error { return r.update(func(*backend.Effects) error { return nil }) }
+
 // SetState replaces the state and its index entries, unless the run deletes the entity.
 func (r *Run) SetState(s backend.State, indexes []store.IndexEntry) error {
 	return r.update(func(e *backend.Effects) error {

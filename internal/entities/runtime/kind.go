@@ -82,13 +82,14 @@ type Kind struct {
 	maxBody int            // of a request or reply, in bytes
 	log     zerolog.Logger // rate-limited, because calls can trigger its messages
 
-	declared atomic.Pointer[Declaration] // replaces cfg.Declaration
-	backfill *index.Backfill
-	filling  sync.Once // starts backfill
-	feeds    feed.Hub
-	batches  batchLinks
-	stats    stats
-	serials  atomic.Uint64 // the last call.serial; seeded to differ between processes
+	declared  atomic.Pointer[Declaration] // replaces cfg.Declaration
+	backfill  *index.Backfill
+	filling   sync.Once // starts backfill
+	feeds     feed.Hub
+	batches   batchLinks
+	keyedTxns sync.Map // see awaitDuplicates
+	stats     stats
+	serials   atomic.Uint64 // the last call.serial; seeded to differ between processes
 }
 
 // AddKind makes the node serve a kind.

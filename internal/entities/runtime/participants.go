@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -19,8 +20,9 @@ import (
 
 const (
 	maxParticipants = 100
-	// optimisticReads is how often a query with participants tries to do without loans. It would starve beside a hot key.
-	optimisticReads = 2
+	maxListed       = 1000 // keys in one field, with repetitions
+	// How often a query with participants tries to do without loans: usually, and if a handler has made it.
+	optimisticReads, handlerReads = 2, 5
 )
 
 // transaction is a run's share in a transaction with participants.
@@ -31,8 +33,9 @@ type transaction struct {
 
 	// In the run of the called entity:
 	participants []store.EntityID // sorted and distinct
-	turn         chan struct{}    // held while a participant runs; guards calls
+	turn         chan struct{}    // held while a participant runs; guards the next fields
 	calls        []int            // of each participant so far
+	changed      bool             // one of them has had effects
 
 	// In the run of a participant:
 	parent  *Run
@@ -56,8 +59,8 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 			return nil, nil, err
 		}
 		keys, ok := c.method.KeysOf(req, p.Field)
-		if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
-			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
+		if !ok || len(keys) > maxListed || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
+			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of at most %d keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, maxListed, store.MaxKey)
 		}
 		for _, key := range keys {
 			ids = append(ids, store.EntityID{Kind: p.Kind, Key: key})
@@ -100,20 +103,47 @@ func (c *call) borrow() error {
 	}
 	t, all, err := c.newTransaction()
 	if err == nil && c.machine.rollbacks == 0 {
-		err = c.awaitPredecessor()
+		err = cmp.Or(c.awaitPredecessor(), c.beginStream())
 	}
 	if err == nil {
 		c.reportWaiting()
 		t.Txn, err = c.kind.host.loans.Begin(&c.Call, all, int(c.machine.rollbacks), c.kind.cfg.MaxQueued)
 	}
-	if err == nil {
-		c.run.txn = t
+	if err != nil {
+		return err
 	}
-	return err
+	c.run.txn = t
+	if c.Streamed {
+		return t.Verify()
+	}
+	return nil
 }
 
-// readWithParticipants is Backend.Read for a query with participants.
+// awaitDuplicates lets the transactions with one idempotency key run one at a time. Otherwise the second one would
+// find no stored outcome, and make its whole batch conflict.
+func (c *call) awaitDuplicates() (finish func(), _ error) {
+	id, done := [2]string{c.Key, c.ID.Token}, make(chan struct{})
+	for {
+		other, running := c.kind.keyedTxns.LoadOrStore(id, done)
+		if !running {
+			return func() {
+				c.kind.keyedTxns.Delete(id)
+				close(done)
+			}, nil
+		}
+		c.reportWaiting()
+		select {
+		case <-other.(chan struct{}):
+		case <-c.Done():
+			return nil, c.Err()
+		}
+	}
+}
+
+// readWithParticipants is Backend.Read for a query with participants. If commits keep overtaking it, it borrows them,
+// unless a handler has made it: that one's entity may be among them.
 func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) error {
+	_, fromHandler := c.Info.Metadata[rpcstate.FromHandlerKey]
 	for tries := 0; ; tries++ {
 		t, all, err := c.newTransaction()
 		if err != nil {
@@ -125,42 +155,47 @@ func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) er
 				use(s, t)
 			}
 		}
-		done := false
-		if tries < optimisticReads {
+		switch {
+		case tries < optimisticReads || fromHandler && tries < handlerReads:
 			began := c.steps().Now()
-			done = c.kind.host.loans.Read(&c.Call, all, run)
-			c.steps().Add(rpcstate.Step{Name: rpcstate.StepSnapshot, Began: began, Conflict: !done})
-		} else {
-			done, err = c.readBorrowed(all, tries-optimisticReads, run)
+			err = c.kind.host.loans.Read(&c.Call, all, run)
+			c.steps().Add(rpcstate.Step{Name: rpcstate.StepSnapshot, Began: began, Conflict: err == backend.ErrRolledBack})
+		case fromHandler:
+			return rpc.Errorf(rpc.Aborted, "the participants of %s keep changing while it reads them; make them participants of the calling method", c.Info.Method)
+		default:
+			err = c.readBorrowed(all, tries-optimisticReads, run)
 		}
-		if done || err != nil {
+		switch err {
+		case backend.ErrRolledBack:
+			c.kind.stats.Overtaken.Add(1)
+		case backend.ErrStale, backend.ErrUnknown:
+		default:
 			return err
 		}
-		c.kind.stats.Overtaken.Add(1)
 	}
 }
 
-// readBorrowed runs a query as a transaction without effects, and reports whether that has committed.
-func (c *call) readBorrowed(all []store.EntityID, rollbacks int, run func(*loan.Txn)) (bool, error) {
+// readBorrowed runs a query as a transaction without effects.
+func (c *call) readBorrowed(all []store.EntityID, rollbacks int, run func(*loan.Txn)) error {
 	if rollbacks > 0 && !durable.BackOff(c, rollbacks-1) {
-		return false, backend.ErrStoreTimeout
+		return backend.ErrStoreTimeout
 	}
 	txn, err := c.kind.host.loans.Begin(&c.Call, all, rollbacks, c.kind.cfg.MaxQueued)
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer txn.Close()
 	run(txn)
-	pending, err := txn.Commit(&backend.Effects{Outcome: backend.Outcome{Err: new(rpc.Error)}}) // an error consumes no message
+	pending, err := txn.CommitReadOnly()
 	if err != nil {
-		return false, c.Err()
+		return err
 	}
 	defer c.traceCommit(pending, time.Now())
 	select {
 	case <-pending.Done:
-		return pending.Err == nil, nil
+		return pending.Err
 	case <-c.Done():
-		return false, backend.ErrStoreTimeout
+		return backend.ErrStoreTimeout
 	}
 }
 
@@ -187,12 +222,16 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 	case len(m.Participants) > 0:
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s has participants of its own, and transactions do not nest; declare them all in %s", name, r.Info().Method)
 	}
-	t.turn <- struct{}{}
+	select {
+	case t.turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, rpc.AsError(ctx.Err())
+	}
 	defer func() { <-t.turn }()
 	if r.Returned() {
 		return nil, r.errReturned()
 	} else if !m.Query {
-		if err := r.update(func(*backend.Effects) error { return nil }); err != nil { // r may be a query
+		if err := r.checkWritable(); err != nil {
 			return nil, err
 		}
 	}
@@ -236,13 +275,17 @@ func (r *Run) participate() (err error) {
 	if r.input, err = r.txn.Snapshot(c.entityID(), &c.Call); err != nil {
 		return err
 	}
-	switch r.execute(); {
+	result := r.execute()
+	switch {
 	case r.effects.Err != nil:
 		return r.effects.Err
 	case r.effectInQuery:
 		return r.errQuery()
 	case c.method.Query:
 		return nil
+	}
+	if result == changed {
+		r.txn.parent.txn.changed = true
 	}
 	return r.txn.Stage(c.entityID(), &c.Call, &r.effects, r.txn.emitted)
 }
@@ -251,11 +294,6 @@ func (r *Run) isParticipant() bool { return r.txn != nil && r.txn.parent != nil 
 
 func (r *Run) participantCallID() string {
 	return callid.Digest(r.Kind(), r.Key(), r.txn.parent.CallID(), strconv.Itoa(r.txn.number))
-}
-
-// calledParticipants reports whether the run may have changed other entities. The handler must have returned.
-func (r *Run) calledParticipants() bool {
-	return r.txn != nil && slices.ContainsFunc(r.txn.calls, func(n int) bool { return n > 0 })
 }
 
 // awaitParticipants waits for the call of a participant that outlasts the handler.

@@ -61,9 +61,9 @@ func hasField(t reflect.Type, name string, value reflect.Type) bool {
 	return field.Type == value || field.Type == reflect.TypeFor[any]()
 }
 
-// findOriginal sets to.Request for the call's message. A typed method has only re-encoded the fields that it
+// loadOriginalRequest sets to.Request for the call's message. A typed method has only re-encoded the fields that it
 // knows, and the sender must get back all of them. That costs a read if the two differ.
-func (c *call) findOriginal(to *queuerpc.ReplyTo) error {
+func (c *call) loadOriginalRequest(to *queuerpc.ReplyTo) error {
 	if to.Request = c.Request; xxhash.Sum64(c.Request) == to.RequestHash {
 		return nil
 	}

@@ -63,10 +63,10 @@ func (r *Run) WroteRows() bool {
 	return r.wroteRows
 }
 
-// Restart discards the run's writes of rows and its calls to participants, before its handler starts over. Nothing
+// DiscardStaged discards the run's writes of rows and its calls to participants, before its handler starts over. Nothing
 // may use them meanwhile.
-func (r *Run) Restart() {
-	if r.calledParticipants() {
+func (r *Run) DiscardStaged() {
+	if r.txn != nil && !r.isParticipant() {
 		r.txn.Discard()
 		clear(r.txn.calls)
 	}

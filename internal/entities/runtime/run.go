@@ -112,7 +112,7 @@ func (r *Run) Returned() bool {
 
 // SendChunk sends a part of a streamed reply, if the caller wants them.
 func (r *Run) SendChunk(chunk []byte) error {
-	if err := r.update(func(*backend.Effects) error { return nil }); err != nil || r.chunks == nil {
+	if err := r.checkWritable(); err != nil || r.chunks == nil {
 		return err
 	}
 	return r.chunks.Send(chunk)
@@ -126,7 +126,7 @@ func (r *Run) execute() result {
 	if err := r.handle(); err != nil {
 		return r.fail(err)
 	}
-	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 && !r.calledParticipants() {
+	if e := &r.effects; e.Op == store.Check && len(e.Timers)+len(e.Messages) == 0 && (r.txn == nil || !r.txn.changed) {
 		return unchanged
 	}
 	return changed

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -148,19 +149,28 @@ func checkLength[T any](results []T, err error, want int) ([]T, error) {
 	return results, err
 }
 
-// load is a queued Load. value and err are set before done is closed.
+// load is a queued Load. values and err are set before done is closed.
 type load struct {
-	ctx   context.Context
-	read  store.Read
-	value store.Value
-	err   error
-	done  chan struct{}
+	ctx    context.Context
+	reads  []store.Read
+	values []store.Value
+	err    error
+	done   chan struct{}
 }
 
 // Load reads one record in the next batch.
 func (c *Client) Load(ctx context.Context, read store.Read) (store.Value, error) {
-	l := &load{ctx: ctx, read: read, done: make(chan struct{})}
-	if c.largeReads.expects(&read) {
+	values, err := c.LoadTogether(ctx, []store.Read{read})
+	if err != nil {
+		return store.Value{}, err
+	}
+	return values[0], nil
+}
+
+// LoadTogether reads one or more records, next to each other in the next batch.
+func (c *Client) LoadTogether(ctx context.Context, reads []store.Read) ([]store.Value, error) {
+	l := &load{ctx: ctx, reads: reads, done: make(chan struct{})}
+	if slices.ContainsFunc(reads, func(read store.Read) bool { return c.largeReads.expects(&read) }) {
 		c.stats.largeReads.Add(1)
 		c.largeLoads.add(l)
 	} else {
@@ -168,9 +178,9 @@ func (c *Client) Load(ctx context.Context, read store.Read) (store.Value, error)
 	}
 	select {
 	case <-l.done:
-		return l.value, l.err
+		return l.values, l.err
 	case <-ctx.Done():
-		return store.Value{}, ctx.Err()
+		return nil, ctx.Err()
 	}
 }
 
@@ -186,7 +196,7 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 	live, reads := make([]*load, 0, len(loads)), make([]store.Read, 0, len(loads))
 	for _, l := range loads {
 		if l.ctx.Err() == nil {
-			live, reads = append(live, l), append(reads, l.read)
+			live, reads = append(live, l), append(reads, l.reads...)
 		}
 	}
 	if len(live) == 0 {
@@ -199,10 +209,12 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 	if err == nil {
 		c.observeClock(values[0].Now)
 	}
-	for i, l := range live {
+	for _, l := range live {
 		if l.err = err; err == nil {
-			l.value = values[i]
-			c.largeReads.observe(&l.read, &l.value)
+			l.values, values = values[:len(l.reads)], values[len(l.reads):]
+		}
+		for i := range l.values {
+			c.largeReads.observe(&l.reads[i], &l.values[i])
 		}
 		close(l.done)
 	}

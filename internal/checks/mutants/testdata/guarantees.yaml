@@ -510,13 +510,12 @@
 - name: txn-unverified-snapshot
   why: Loads that start together seem to read the same instant.
   package: entity
-  test: TestLinearizability
-  runs: 3
+  test: TestTornSnapshotIsReadAgain
   reports: the total is -?[1-9]
   edits:
     - file: internal/entities/loan/txn.go
-      old: '|| b.workspace.Verify(c) != nil'
-      new: ''
+      old: '&& !sameInstant'
+      new: '&& !sameInstant && false'
 
 - name: txn-endless-loan
   why: A borrower returns its loans on every path.
@@ -525,8 +524,8 @@
   reports: no answer to account.Add
   edits:
     - file: internal/entities/loan/lender.go
-      old: if delete(l.grants, id); len(g.entities) > 0 {
-      new: if false {
+      old: g.end(true)
+      new: ''
 
 - name: txn-unordered-loans
   why: A batch borrows its entities in the order in which its calls name them, which saves sorting.

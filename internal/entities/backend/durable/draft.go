@@ -86,7 +86,8 @@ func (d *Draft) add(txn store.Txn, events *feed.Batch, emitted [][]byte) error {
 		}
 	}
 	p.merge(&txn)
-	if p.size, p.emitted = p.size+size, append(p.emitted, emitted...); events != nil {
+	p.size, p.emitted = p.size+size, append(p.emitted, emitted...)
+	if events != nil {
 		p.events = append(p.events, *events)
 	}
 	return nil

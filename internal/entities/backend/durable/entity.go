@@ -4,7 +4,6 @@ import (
 	"container/list"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -28,15 +27,16 @@ type entity struct {
 	element   *list.Element
 	idleSince time.Time
 
-	mu       sync.Mutex
-	pipeline pipeline[*pendingRun]
-	linger   *time.Timer   // submits the pipeline; nil unless it lingers
-	native   bool          // backend.State.Native of the pipeline's head
-	cache    any           // left by the run that produced the head
-	running  *backend.Call // has begun on the head; nil after a rollback
-	awaited  bool          // the latest run has had to wait for the commits
-	followed bool          // see backend.Dedup.Followed; of the latest run in the pipeline
-	fresh    bool          // the head was loaded for the running call, so its reads need no version check
+	mu          sync.Mutex
+	pipeline    pipeline[*pendingRun]
+	linger      *time.Timer   // submits the pipeline; nil unless it lingers
+	native      bool          // backend.State.Native of the pipeline's head
+	cache       any           // left by the run that produced the head
+	running     *backend.Call // has begun on the head; nil after a rollback
+	awaited     bool          // the latest run has had to wait for the commits
+	followed    bool          // see backend.Dedup.Followed; of the latest run in the pipeline
+	fresh       bool          // the head was loaded for the running call, so its reads need no version check
+	lentBriefly bool
 	// hold delays the next commit, after which nextHold replaces it. Both may be nil.
 	hold, nextHold *hold
 	lent           chan struct{} // closed when the entity's loan ends; nil without one
@@ -61,8 +61,8 @@ func (e *entity) uncommitted() int {
 	return e.pipeline.Len()
 }
 
-// settled reports whether this node has seen the outcome of all commits that it has allowed.
-func (e *entity) settled() bool {
+// idle reports whether this node has seen the outcome of all commits that it has allowed.
+func (e *entity) idle() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.pipeline.Len() == 0 && e.lent == nil
@@ -261,11 +261,7 @@ func (e *entity) rollBackLocked(cause error) {
 
 // rejection returns the caller's error for a transaction that the store does not accept.
 func rejection(id store.EntityID, cause error) *rpc.Error {
-	return rejected(fmt.Sprintf("%s %.128q was not changed", id.Kind, id.Key), cause)
-}
-
-func rejected(what string, cause error) *rpc.Error {
-	err := rpc.Errorf(rpc.InvalidArgument, "%s: %v", what, cause)
+	err := rpc.Errorf(rpc.InvalidArgument, "%s %.128q was not changed: %v", id.Kind, id.Key, cause)
 	switch {
 	case errors.Is(cause, store.ErrFull):
 		err.Code = rpc.Unavailable

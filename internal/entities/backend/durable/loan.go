@@ -22,19 +22,19 @@ type Lent struct {
 	call   backend.Call
 }
 
-// Settlement tells a lender what was committed to an entity. With only Entity, it returns the entity unchanged.
+// Settlement tells a lender what was committed to an entity. One with only Entity releases it unchanged.
 type Settlement struct {
 	Entity  store.EntityID `msgpack:"e"`
 	Record  *store.Record  `msgpack:"r,omitempty"` // a committed one; nil if the lender has it
 	Stale   bool           `msgpack:"s,omitempty"` // the lender must reload the record
 	Events  []feed.Batch   `msgpack:"p,omitempty"`
 	Emitted [][]byte       `msgpack:"t,omitempty"`
-	Keep    bool           `msgpack:"k,omitempty"` // the loan goes on
+	Keep    bool           `msgpack:"k,omitempty"` // the loan goes on, and is slow from now on
 }
 
 // Lend waits for the entity's turn like a call, and for its pending commits. It never reads the store. It fails
-// if ctx is done first, or with backend.ErrTooManyEntities.
-func (b *Backend) Lend(ctx context.Context, key string) (*Lent, error) {
+// if ctx is done first, or with backend.ErrTooManyEntities. slow means that the loan may last long.
+func (b *Backend) Lend(ctx context.Context, key string, slow bool) (*Lent, error) {
 	e := b.pin(key)
 	if e == nil {
 		return nil, backend.ErrTooManyEntities
@@ -47,7 +47,7 @@ func (b *Backend) Lend(ctx context.Context, key string) (*Lent, error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.lent, e.cache = make(chan struct{}), nil
+	e.lent, e.lentBriefly, e.cache = make(chan struct{}), !slow, nil
 	for end := time.Now().Add(maxHold); e.hold.active() && time.Now().Before(end); { // like a commit of this node
 		e.mu.Unlock()
 		pause.For(context.Background(), time.Millisecond)
@@ -57,6 +57,17 @@ func (b *Backend) Lend(ctx context.Context, key string) (*Lent, error) {
 		l.Record = new(e.pipeline.Committed())
 	}
 	return l, nil
+}
+
+// LentBriefly reports whether a loan holds the entity, and is not slow.
+func (b *Backend) LentBriefly(key string) bool {
+	e := b.peek(key)
+	if e == nil {
+		return false
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.lentBriefly
 }
 
 func (l *Lent) acquire(ctx context.Context) error {
@@ -98,6 +109,7 @@ func (l *Lent) Settle(s *Settlement) {
 		e.native, e.committed, e.checked = false, *s.Record, time.Now()
 		feeds.Advance(e.key, SnapshotOf(e.committed).Position)
 	}
+	e.lentBriefly = false
 	if !s.Keep {
 		close(e.lent)
 		e.running, e.lent, e.hold, e.nextHold = nil, nil, e.nextHold, nil

@@ -57,10 +57,13 @@ func (p *pipeline[C]) Committed() store.Record { return p.committed }
 func (p *pipeline[C]) Head() store.Record {
 	head := p.committed
 	for _, t := range p.pending {
-		apply(&head, &t.Changes[0], 1)
+		apply(&head, &t.Changes[0], uncommitted)
 	}
 	return head
 }
+
+// uncommitted stands for the version that a write will get.
+const uncommitted store.Version = 1
 
 // apply changes a record as the store does, which gives a write this version.
 func apply(r *store.Record, c *store.Change, version store.Version) {

@@ -116,7 +116,7 @@ func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
 		return false
 	}
 	position := SnapshotOf(v.Record).Position
-	if e := b.peek(c.Key); e == nil || e.settled() {
+	if e := b.peek(c.Key); e == nil || e.idle() {
 		sub.Advance(position, updates)
 	}
 	return sub.HasReached(&entityrpc.Cursor{Position: position})

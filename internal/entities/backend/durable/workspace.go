@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/rows"
@@ -26,7 +25,7 @@ type Workspace struct {
 type workingCopy struct {
 	backend *Backend
 	record  *store.Record // the last committed one, and immutable; nil before Load
-	news    Settlement    // what the lender does not know yet
+	unsent  Settlement    // what the lender does not know yet
 }
 
 // NewWorkspace returns a workspace without entities.
@@ -39,23 +38,25 @@ func (w *Workspace) Put(b *Backend, key string, record *store.Record) {
 	w.copies[b.idOf(key)] = &workingCopy{backend: b, record: record}
 }
 
-// Load reads the missing records.
-func (w *Workspace) Load(ctx context.Context) (failure error) {
-	var loads sync.WaitGroup
-	var once sync.Once
+// Load reads the missing records, and reports whether it has read them at one instant.
+func (w *Workspace) Load(ctx context.Context) (sameInstant bool, _ error) {
+	var reads []store.Read
 	for id, c := range w.copies {
 		if c.record == nil {
-			loads.Go(func() {
-				if v, err := w.store.Load(ctx, store.Read{Entity: id}); err != nil {
-					once.Do(func() { failure = err })
-				} else {
-					c.record, c.news.Record = &v.Record, &v.Record
-				}
-			})
+			reads = append(reads, store.Read{Entity: id})
 		}
 	}
-	loads.Wait()
-	return failure
+	if len(reads) == 0 {
+		return true, nil
+	}
+	values, err := w.store.LoadTogether(ctx, reads)
+	sameInstant = true
+	for i, v := range values {
+		c := w.copies[reads[i].Entity]
+		c.record = new(v.Record)
+		c.unsent.Record, sameInstant = c.record, sameInstant && (i == 0 || v.SameInstant)
+	}
+	return sameInstant, err
 }
 
 // Snapshot returns the state of the call's entity after the accepted drafts and d, and makes d check its version.
@@ -63,11 +64,12 @@ func (w *Workspace) Snapshot(d *Draft, id store.EntityID, c *backend.Call) backe
 	entity, own := w.copies[id], d.include(id)
 	head := *entity.record
 	if p := w.accepted.find(id); p != nil {
-		apply(&head, p.change(), 1)
+		apply(&head, p.change(), uncommitted)
 	}
-	apply(&head, own.change(), 1)
+	apply(&head, own.change(), uncommitted)
 	s := SnapshotOf(head)
-	if s.Version, s.Tick = entity.record.Version, tickOf(c); s.Collections == nil {
+	s.Version, s.Tick = entity.record.Version, tickOf(c)
+	if s.Collections == nil {
 		return s
 	}
 	s.Rows = own.rows.Over(func(q store.RowQuery) (rows.Page, error) {
@@ -102,12 +104,11 @@ func (w *Workspace) Accept(d *Draft) bool {
 	return ok
 }
 
-// Verify is a Commit without effects. It proves that all copies were current at one instant.
-func (w *Workspace) Verify(ctx context.Context) error {
-	for id := range w.copies {
+// Check makes the next Commit check the versions of these entities.
+func (w *Workspace) Check(entities []store.EntityID) {
+	for _, id := range entities {
 		w.accepted.include(id)
 	}
-	return w.Commit(ctx)
 }
 
 // Commit commits the accepted drafts as one transaction. Its error is that of a backend.Pending; only
@@ -125,7 +126,7 @@ func (w *Workspace) Commit(ctx context.Context) error {
 	outcome, err := w.store.Commit(ctx, txn)
 	for _, p := range parts {
 		if id := p.change().Entity; cmp.Or(err, outcome.Err) != nil {
-			w.Distrust(id)
+			w.MarkStale(id)
 		} else {
 			w.copies[id].confirm(p, outcome.Version)
 		}
@@ -135,8 +136,8 @@ func (w *Workspace) Commit(ctx context.Context) error {
 		return backend.ErrUnknown
 	case errors.Is(outcome.Err, store.ErrConflict):
 		return backend.ErrRolledBack
-	case outcome.Err != nil: // it names no entity, because its callers may differ
-		return rejected("the transaction was not applied", outcome.Err)
+	case outcome.Err != nil:
+		return rejection(parts[0].change().Entity, outcome.Err)
 	}
 	return nil
 }
@@ -146,18 +147,18 @@ func (c *workingCopy) confirm(p *part, version store.Version) {
 		c.backend.advanceRows(change, version)
 		c.record = new(*c.record)
 		apply(c.record, change, version)
-		c.news.Record = c.record
+		c.unsent.Record = c.record
 	}
-	c.news.Events, c.news.Emitted = append(c.news.Events, p.events...), append(c.news.Emitted, p.emitted...)
+	c.unsent.Events, c.unsent.Emitted = append(c.unsent.Events, p.events...), append(c.unsent.Emitted, p.emitted...)
 }
 
-// Distrust makes the lender of an entity reload it.
-func (w *Workspace) Distrust(id store.EntityID) { w.copies[id].news.Stale = true }
+// MarkStale makes the lender of an entity reload it.
+func (w *Workspace) MarkStale(id store.EntityID) { w.copies[id].unsent.Stale = true }
 
 // TakeSettlement returns what has happened to an entity since the previous call.
 func (w *Workspace) TakeSettlement(id store.EntityID) (s Settlement) {
 	c := w.copies[id]
-	s, c.news = c.news, Settlement{}
+	s, c.unsent = c.unsent, Settlement{}
 	s.Entity = id
 	return s
 }

@@ -95,8 +95,8 @@ func (b object) body(name string, value []byte, raw bool) object {
 	return append(b.member(name), value...)
 }
 
-// reportSuccess returns the outcome for the sender of m, or nil if it has asked for none.
-func reportSuccess(m *store.Message, header *Header, reply []byte) []store.Message {
+// successOutcome returns the outcome for the sender of m, or nil if it has asked for none.
+func successOutcome(m *store.Message, header *Header, reply []byte) []store.Message {
 	if header.ReplyTo == nil {
 		return nil
 	}
@@ -105,9 +105,9 @@ func reportSuccess(m *store.Message, header *Header, reply []byte) []store.Messa
 	return []store.Message{o.Message(header.Metadata)}
 }
 
-// reportFailure returns the outcome for the sender of m, which u gives up, or nil if it has asked for none. It then
+// replaceDeadLetter returns the outcome for the sender of m, which u gives up, or nil if it has asked for none. It then
 // makes u delete m: a dead letter could be retried after the sender has compensated for it.
-func reportFailure(m *store.Message, u *store.Update) []store.Message {
+func replaceDeadLetter(m *store.Message, u *store.Update) []store.Message {
 	header, err := headerOf(m)
 	if err != nil || header.ReplyTo == nil {
 		return nil
