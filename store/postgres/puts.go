@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/meshnode/meshnode/store"
@@ -15,13 +16,14 @@ const (
 	putsPause = 32
 )
 
-// isPlainPut reports whether t only replaces the state of an existing entity, and records results.
+// isPlainPut reports whether t only replaces the states of existing entities, and records results.
 func isPlainPut(t *store.Txn) bool {
-	if len(t.Changes) != 1 || len(t.Updates)+len(t.Remove)+len(t.Send) > 0 {
+	if len(t.Changes) == 0 || len(t.Changes[0].Results) == 0 || len(t.Updates)+len(t.Remove)+len(t.Send) > 0 {
 		return false
 	}
-	c := &t.Changes[0]
-	return c.Op == store.Put && c.Version != 0 && len(c.Rows)+len(c.Discard) == 0
+	return !slices.ContainsFunc(t.Changes, func(c store.Change) bool {
+		return c.Op != store.Put || c.Version == 0 || len(c.Rows)+len(c.Discard) > 0
+	})
 }
 
 // commitPuts tries a shortcut for the most common kind of round. Much of the cost of commit_batch lies in starting its
@@ -37,17 +39,19 @@ func (s *Store) commitPuts(ctx context.Context, txns []store.Txn, round []int, o
 		if !isPlainPut(&txns[i]) {
 			return time.Time{}, nil
 		}
-		c := &txns[i].Changes[0]
-		if log.admit(c) == nil || len(puts)+len(c.State) > maxPutBytes {
-			return time.Time{}, nil
-		}
-		kind, key := c.Entity.Kind, c.Entity.Key
-		puts.record().int(int64(c.Version)).int(int64(c.Schema)).string(kind).string(key).bytes(c.State).bytes(c.Meta).
-			entries(c.Indexes).receipts(c.Results)
-		for _, r := range c.Results {
-			expires := r.Expires.UnixMicro()
-			earliest, latest = min(earliest, expires), max(latest, expires)
-			results.record().int(expires).string(kind).string(key).string(r.Call).bytes(r.Value)
+		for j := range txns[i].Changes {
+			c := &txns[i].Changes[j]
+			if len(log.admit(c)) < len(c.Results) || len(puts)+len(c.State) > maxPutBytes {
+				return time.Time{}, nil
+			}
+			kind, key := c.Entity.Kind, c.Entity.Key
+			puts.record().int(int64(c.Version)).int(int64(c.Schema)).string(kind).string(key).bytes(c.State).bytes(c.Meta).
+				entries(c.Indexes).receipts(c.Results)
+			for _, r := range c.Results {
+				expires := r.Expires.UnixMicro()
+				earliest, latest = min(earliest, expires), max(latest, expires)
+				results.record().int(expires).string(kind).string(key).string(r.Call).bytes(r.Value)
+			}
 		}
 	}
 	var now time.Time

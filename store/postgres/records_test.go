@@ -159,7 +159,7 @@ func testShortcutDeclines(t *testing.T, db *pgtest.Server) {
 	try := func(txns ...store.Txn) store.Version {
 		s.skipPuts.Store(0)
 		outcomes := make([]store.Outcome, 2)
-		_, err := s.commitPuts(within(t, testTimeout), txns, []int{0, 1}, outcomes)
+		_, err := s.commitPuts(within(t, testTimeout), txns, []int{0, 1}[:len(txns)], outcomes)
 		wantError(t, err, nil)
 		return outcomes[0].Version
 	}
@@ -174,6 +174,16 @@ func testShortcutDeclines(t *testing.T, db *pgtest.Server) {
 		if try(calls("b", "new"), txn) != 0 || wantState(t, s, "b", "x") != v {
 			t.Fatalf("it applied transaction %d, or its neighbor", i)
 		}
+	}
+	// A participant has no result of its own, and keeps its receipts.
+	transfer := calls("a", "transfer")
+	transfer.Changes = append(transfer.Changes, put("b", v-1, "credited").Changes...)
+	if try(transfer) != 0 {
+		t.Fatal("it wrote a stale participant")
+	}
+	transfer.Changes[1].Version = v
+	if v = try(transfer); wantState(t, s, "b", "credited") != v || try(calls("b", "x")) != 0 {
+		t.Fatal("the participant has another version, or has lost a receipt")
 	}
 	session(t, db)("BEGIN; SELECT FROM meshnode.entities WHERE key = 'a' FOR UPDATE")
 	if try(calls("a", "new"), calls("b", "new")) != 0 {

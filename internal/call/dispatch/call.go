@@ -13,14 +13,21 @@ import (
 // IsolatedCaller runs each call on its own goroutine. The library uses it for its own calls: they
 // pass through the application's client interceptors, and one that calls runtime.Goexit must cause
 // an error instead of terminating a library goroutine.
-type IsolatedCaller struct{ rpc.Caller }
+type IsolatedCaller struct {
+	rpc.Caller
+	Go func(func()) // replaces the go statement if set, to save growing a new stack for each call
+}
 
 func (c IsolatedCaller) Invoke(ctx context.Context, call *rpc.Call) error {
 	done := make(chan error, 1)
-	go GuardTo(
-		func() (any, error) { return nil, c.Caller.Invoke(ctx, call) },
-		func(_ any, err error) { done <- err },
-	)
+	invoke := func() {
+		GuardTo(func() (any, error) { return nil, c.Caller.Invoke(ctx, call) }, func(_ any, err error) { done <- err })
+	}
+	if c.Go != nil {
+		c.Go(invoke)
+	} else {
+		go invoke()
+	}
 	return <-done
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
@@ -13,6 +14,10 @@ import (
 
 // runBudget is how long a batch starts handlers. It is also how long one may run before it gets the batch to itself.
 const runBudget = 100 * time.Millisecond
+
+// After a batch of minGather transactions, its successor gathers more for as long as it has waited for its loans, up
+// to maxGather. Other nodes use the hot key meanwhile, and the successor is closed once it asks.
+const minGather, maxGather = 8, 20 * time.Millisecond
 
 // batch borrows the entities of its transactions, lets them run one after another, and commits them together.
 //
@@ -45,6 +50,7 @@ func (s *Service) start(batches []*queuedBatch) {
 func (b *batch) run() {
 	began := time.Now()
 	err := b.borrow()
+	waited := time.Since(began)
 	if err == nil {
 		_, err = b.workspace.Load(b.ctx)
 	}
@@ -57,6 +63,9 @@ func (b *batch) run() {
 	b.lock()
 	b.flush(nil)
 	b.unlock()
+	if len(b.queued.txns) >= minGather && len(unrun) == 0 {
+		pause.For(b.ctx, min(waited, maxGather))
+	}
 
 	b.mu.Lock()
 	b.queued.waiting = slices.DeleteFunc(b.queued.waiting, (*Txn).abandoned)

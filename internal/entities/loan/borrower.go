@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -73,7 +72,7 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 			}
 		}
 	}).Stop()
-	reply, err := lendMethod.Call(ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
+	reply, err := lendMethod.Call(ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
@@ -111,7 +110,7 @@ func (s *Service) send(peer string, req *settleRequest) (err error) {
 	if peer == s.node.Name() {
 		s.lender.settle(s.ctx, req)
 	} else {
-		_, err = settleMethod.Call(s.ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
+		_, err = settleMethod.Call(s.ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
 	}
 	return err
 }

@@ -18,12 +18,14 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/workerpool"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -36,6 +38,7 @@ type Service struct {
 	log         zerolog.Logger
 	workers     *workerpool.Pool[func()]
 	lender      *lender
+	caller      rpc.Caller
 	lastLoan    atomic.Uint64
 	unreachable sync.Map // a lender that has failed → its relay, or ""; see avoid
 	stats       struct {
@@ -53,6 +56,7 @@ func Serve(n *node.Node, client *storeclient.Client, backendOf func(kind string)
 		ctx: extension.Of(n).Lifetime, node: n, store: client, backendOf: backendOf, log: ratelog.Limit(n.Logger(), 1),
 		workers: workerpool.New(func(task func()) { task() }), queue: queue{claims: map[store.EntityID][]*queuedBatch{}},
 	}
+	s.caller = dispatch.IsolatedCaller{Caller: n, Go: s.workers.Submit}
 	context.AfterFunc(s.ctx, s.workers.Close)
 	s.lastLoan.Store(uint64(time.Now().UnixNano())) // differs after a restart
 	s.lender = &lender{Service: s, grants: map[loanID]*grant{}}

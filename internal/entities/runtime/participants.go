@@ -59,8 +59,10 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 			return nil, nil, err
 		}
 		keys, ok := c.method.KeysOf(req, p.Field)
-		if !ok || len(keys) > maxListed || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
-			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of at most %d keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, maxListed, store.MaxKey)
+		if len(keys) > maxListed {
+			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), maxListed, maxParticipants)
+		} else if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
+			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
 		}
 		for _, key := range keys {
 			ids = append(ids, store.EntityID{Kind: p.Kind, Key: key})
