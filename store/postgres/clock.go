@@ -98,7 +98,7 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*reading, e
 		if err := s.run(ctx, selectAll, "read_clock", newArgs(), scanRow(&id, &r.server, &r.correction, &r.confirmed, &r.resumed)); err != nil {
 			return nil, err
 		}
-		r.id, r.received = uint64(id)|1<<63, time.Now() // an id is never 0
+		r.id, r.received = uint64(id)|1<<63, time.Now()                   // an id is never 0
 		if first := s.clock.firstID.Load(); first != 0 && first != r.id { // confirming its time would admit the calls in flight
 			s.clock.latest.Store(&r)
 			return &r, nil
