@@ -36,7 +36,7 @@ func TestOnlyMembersBorrow(t *testing.T) {
 		direct := mustGet(client.Dial(t.Context(), l.nodes[0].Addr().String(), client.Config{Network: l.Config("client").Network}))
 		defer direct.Close()
 		for _, name := range []string{"mesh.Lend", "mesh.Settle"} {
-			method := rpc.NewMethod[struct{}, struct{}](name)
+			method := rpc.NewMethod[map[string]any, struct{}](name)
 			for _, peer := range []string{"a", "b"} {
 				for secret, want := range map[string]string{
 					secretOf(rpc.RoleCall): "requires the role admin", secretOf(rpc.RoleAdmin): "is for nodes", namesake.Secret: "is for nodes",
@@ -50,7 +50,8 @@ func TestOnlyMembersBorrow(t *testing.T) {
 					t.Errorf("%s at %s from a client: %v", name, peer, err)
 				}
 			}
-			if _, err := method.Call(t.Context(), l.nodes[0], nil, rpc.Peer("b")); err != nil {
+			lenderB := map[string]any{"l": map[string]string{"l": "b"}}
+			if _, err := method.Call(t.Context(), l.nodes[0], &lenderB, rpc.Peer("b")); err != nil {
 				t.Errorf("%s from a member: %v", name, err)
 			}
 		}

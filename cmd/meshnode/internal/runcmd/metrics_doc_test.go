@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -66,6 +67,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	t.Cleanup(s.Close)
 	count := entity.NewMethod[int, int](entity.New[int]("counter", entity.InMemory()), "Add")
 	host := app.NewHost(a, runtime.NewHost(a, runtime.HostConfig{Store: s}))
+	extension.Of(a).Transactions.Load().Wait.Observe(0) // an empty histogram is not exported
 	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {
