@@ -172,3 +172,19 @@ func TestPeriodicTimerSurvivesTickThatFailsForGood(t *testing.T) {
 		})
 	}
 }
+
+// The store's clock moves past the id while the handler runs, as when the downtime of a cluster is credited.
+func TestCallIDSurvivesTheRenewalOfAnExpiredID(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		var ids []string
+		later := time.Now().Add(time.Hour)
+		h.actions["jump"] = func(ctx *entity.Context, _ *node.Node, a *Account) (string, error) {
+			a.Balance, ids = 1, append(ids, ctx.CallID())
+			return "", h.store.Advance(ctx, later)
+		}
+		h.mustDo(h.start("a"), "x", "jump")
+		if len(ids) != 2 || ids[0] != ids[1] {
+			t.Errorf("the runs had the call ids %v; want the same twice", ids)
+		}
+	})
+}

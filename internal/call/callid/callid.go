@@ -28,7 +28,8 @@ const Margin = 20 * time.Second
 // ID identifies a call to one entity. It is either generated, or an idempotency key that the app
 // has chosen.
 //
-// Invariant: all attempts of a call have the same Token and Expires. The store rejects the id from
+// Invariant: all attempts of a call have the same Token, and once one may have been applied, the same Expires.
+// The store rejects the id from
 // the moment at which it forgets the call's result, so no clock error can apply a call twice.
 type ID struct {
 	Token string // 1 to MaxLength bytes
@@ -79,6 +80,14 @@ func (id ID) Stored() string {
 		return "k" + id.Token
 	}
 	return "g" + strconv.FormatInt(id.Expires.Unix(), 10) + ":" + id.Token
+}
+
+// Name is Stored without Expires, which a caller corrects if the store's clock refuses it.
+func (id ID) Name() string {
+	if id.Explicit() {
+		return id.Stored()
+	}
+	return "g" + id.Token
 }
 
 var errMalformed = errors.New("malformed call id in the metadata " + Metadata)

@@ -7,6 +7,7 @@
 package dedup
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strings"
@@ -162,7 +163,8 @@ func (m *Methods) Refused(call *rpc.Call, deadline time.Time, e *rpc.Error) erro
 		if err != nil {
 			return err
 		}
-		next.ID = fresh.ID
+		// A run that was rolled back may have passed the token on, as part of the handler's call id.
+		next.ID = callid.ID{Token: cmp.Or(next.ID.Token, fresh.ID.Token), Expires: fresh.ID.Expires}
 	}
 	next.Omitted = !deduplicates
 	next.Refusals++

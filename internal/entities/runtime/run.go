@@ -70,7 +70,7 @@ func (r *Run) CallID() string {
 	}
 	var id string
 	if c.Dedup != nil && c.ID.Token != "" {
-		id = c.ID.Stored()
+		id = c.ID.Name()
 	} else if r.input.Tick != nil {
 		id = memory.TickID(c.Info)
 	} else {
