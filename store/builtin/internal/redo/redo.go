@@ -9,7 +9,7 @@
 // The synced length is written after each sync, so it never covers a write that a power failure can
 // tear. An invalid record before that offset is therefore corruption, and a later one is a torn
 // write that was never acknowledged. After a power failure, the synced length may omit the last
-// record. Corruption of that one record is then indistinguishable from a torn write.
+// record. Corruption of that one record is then indistinguishable from a torn write, unless Read has seen it before.
 package redo
 
 import (
@@ -184,10 +184,24 @@ func Read(fsys disk.FS, path string) (c Contents, err error) {
 		c.Records, rest = append(c.Records, rest[frameSize:end:end]), rest[end:]
 	}
 	if valid, synced := uint64(len(content)-len(rest)), le.Uint64(content[syncedOffset:]); valid < synced {
+		syncHeader(fsys, path, content[:headerSize])
 		return c, fmt.Errorf("%s: %w: only %d of %d synced bytes are valid", path, disk.ErrCorrupt, valid, synced)
 	}
 	c.Torn, c.Copied = len(rest), le.Uint64(content[idOffset:]) != id
 	return c, nil
+}
+
+// syncHeader makes the synced length of a damaged log durable. Otherwise a power failure could set it back, and
+// the damage would then pass for a torn write. It writes the header again, because a failed sync may have dropped it.
+func syncHeader(fsys disk.FS, path string, header []byte) {
+	f, err := fsys.Open(path, os.O_RDWR)
+	if err != nil {
+		return // the next Read tries again
+	}
+	defer f.Close() // nothing is left to flush
+	if _, err := f.WriteAt(header, 0); err == nil {
+		_ = f.Sync()
+	}
 }
 
 func readFile(fsys disk.FS, path string) (content []byte, id uint64, err error) {

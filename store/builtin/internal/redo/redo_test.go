@@ -149,3 +149,20 @@ func TestNewerFormatIsNotDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// Otherwise a replica that has lost an acknowledged record would vote again.
+func TestDamageIsStillReportedAfterAPowerFailure(t *testing.T) {
+	fsys := newDisk(t)
+	if err := writeHistory(fsys, new(int)); err != nil {
+		t.Fatal(err)
+	}
+	fsys.Flip(path, int64(len(fsys.Get(path))-1), 1)
+	if _, err := Read(fsys, path); !errors.Is(err, disk.ErrCorrupt) {
+		t.Fatal(err)
+	}
+	for seed := range uint64(30) {
+		if c, err := Read(fsys.Crash(seed), path); !errors.Is(err, disk.ErrCorrupt) {
+			t.Fatalf("seed %d: the damage passes for a torn write of %d bytes: %v", seed, c.Torn, err)
+		}
+	}
+}
