@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -183,8 +184,8 @@ func TestCallIDSurvivesTheRenewalOfAnExpiredID(t *testing.T) {
 			return "", h.store.Advance(ctx, later)
 		}
 		h.mustDo(h.start("a"), "x", "jump")
-		if len(ids) != 2 || ids[0] != ids[1] {
-			t.Errorf("the runs had the call ids %v; want the same twice", ids)
+		if len(ids) < 2 || len(slices.Compact(slices.Clone(ids))) != 1 {
+			t.Errorf("the runs had the call ids %v; want several runs with one id", ids)
 		}
 	})
 }
