@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/announce"
@@ -31,8 +32,6 @@ const (
 	DefaultCallTimeout  = caller.DefaultTimeout
 	DefaultDrainTimeout = 10 * time.Second
 )
-
-const maxAppVersion = 128
 
 // ErrConfig is wrapped by errors about an invalid Config. The message names the field and the fix.
 var ErrConfig = errors.New("node: bad configuration")
@@ -69,8 +68,14 @@ type Config struct {
 	Zone string
 	// Weight is this node's share relative to others, 0.1 to 100. 0 means 1.
 	Weight float64
-	// AppVersion is the version of your code, which operators see: at most 128 bytes. May be empty.
+	// AppVersion is the version of your code, which admin.SetRollout names: at most 128 bytes. May be empty.
 	AppVersion string
+	// RolloutFile keeps the rollouts, and whether balancing is paused, across a restart of all nodes. Its
+	// directory must exist. Empty: this node gets them only from running members.
+	RolloutFile string
+	// Rebalance moves keys away from overloaded members. It applies to the whole cluster while any serving
+	// member has it. docs/how-to/balance-load.md has the details.
+	Rebalance bool
 	// Profile tunes failure detection to the network. Zero: LAN.
 	Profile membership.Profile
 	// Gossip configures the encryption of gossip.
@@ -196,8 +201,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Weight, err = announce.RoundWeight(cmp.Or(c.Weight, 1)); err != nil {
 		return c, bad("%w", err)
 	}
-	if len(c.AppVersion) > maxAppVersion {
-		return c, bad("an app version of %d bytes; want at most %d", len(c.AppVersion), maxAppVersion)
+	if len(c.AppVersion) > placement.MaxVersion {
+		return c, bad("an app version of %d bytes; want at most %d", len(c.AppVersion), placement.MaxVersion)
 	}
 	if c.TLS != nil && len(c.Gossip.Key) == 0 && !c.Gossip.Insecure {
 		return c, bad("TLS without a gossip key, which leaves gossip over UDP open to anyone; " +

@@ -45,6 +45,9 @@ type Handoff struct {
 	Import func(a *Arrival) error
 	// Drop deletes a partition that another node has imported. May be nil.
 	Drop func(partition uint32)
+	// Size estimates the bytes that Export would write, so that Config.Rebalance can count the cost of a
+	// move. It must be fast, and runs concurrently with calls and the other functions. Nil: moves are free.
+	Size func(partition uint32) int
 	// Interrupt runs if calls are still in flight InterruptAfter after their partition was closed.
 	// Use it to cancel them: the handoff waits until they have returned. May be nil.
 	//
@@ -134,7 +137,7 @@ func (n *Node) process() handoff.Process { return handoff.Process{Name: n.cfg.Na
 
 func (n *Node) handoffConfig(service string, h Handoff) handoff.Config {
 	log := ratelog.Limit(n.log.With().Str("service", service).Logger(), 20)
-	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt}
+	state := handoff.State{Export: h.Export, Drop: h.Drop, Interrupt: h.Interrupt, Size: h.Size}
 	if h.Drop == nil {
 		state.Drop = func(uint32) {}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/membership/gossip"
 	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
@@ -170,6 +171,9 @@ func (n *Node) open(ctx context.Context) error {
 // openLocked runs with life.opening held, which blocks shut. So it must return soon after ctx is
 // done, even if the PeerStore hangs.
 func (n *Node) openLocked(ctx context.Context) error {
+	if err := n.planner.Load(); err != nil {
+		return fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
+	}
 	port, err := portmux.Open(ctx, n.cfg.Network, n.cfg.Bind)
 	if err != nil {
 		return err
@@ -193,6 +197,10 @@ func (n *Node) openLocked(ctx context.Context) error {
 		}
 	})
 	n.life.tasks.Go(func() { n.watch(cluster.Failed()) })
+	n.life.tasks.Go(func() { n.planner.Sync(n.ctx) })
+	if n.cfg.Rebalance {
+		n.life.tasks.Go(func() { n.planner.Balance(n.ctx) })
+	}
 	n.log.Info().Stringer("addr", n.Addr()).Str("bind", n.cfg.Bind).Str("cluster", n.cfg.Cluster).Msg("listening")
 	return nil
 }
@@ -205,6 +213,7 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Clu
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
 		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},
 	}
+	cfg.Meta.Placement = member.Placement{Version: placement.VersionID(n.cfg.AppVersion), Rebalance: n.cfg.Rebalance}
 	var knownAt string
 	if store := n.cfg.Join.PeerStore; store != nil {
 		tracker, known, err := peerstore.Load(ctx, n.guard, store)

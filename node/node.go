@@ -34,6 +34,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
+	"github.com/meshnode/meshnode/node/internal/planner"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -45,7 +46,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 7
+const Protocol = 8
 
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.
@@ -65,6 +66,7 @@ type Node struct {
 	server    *server.Server
 	caller    *caller.Caller
 	handoffs  handoff.Set
+	planner   *planner.Planner
 	epochs    *epoch.Tracker
 	guard     *guard.Guard
 	stats     *stats.Stats
@@ -114,6 +116,10 @@ func New(cfg Config) (*Node, error) {
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem,
 	})
+	n.planner = planner.New(n.server, planner.Config{
+		Name: cfg.Name, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
+		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: ratelog.Limit(n.log, 100),
+	})
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())
@@ -129,14 +135,16 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Table:       cfg.Table, Profile: cfg.Profile, ProbeTimeout: limits.ProbeTimeout, Outliers: outlier.Config(limits.Outliers), TLS: cfg.TLS,
 		OnResume: n.handoffs.Resumed, OnAnswer: func(name string) { n.epochs.Flush(name) },
 		Services:   func() []string { return n.announcer.Services() },
-		WhyWaiting: func(v *routing.View) string { return n.joiner.WhyWaiting(v) },
+		WhyWaiting: func(v *routing.View) string { return cmp.Or(n.joiner.WhyWaiting(v), n.planner.WhyWaiting()) },
 		Seed:       seed, Hooks: hooks, Log: n.log, Stats: n.stats,
 	})
 	if err != nil {
 		return err
 	}
 	n.announcer = announce.New(n.router, announce.Config{Name: cfg.Name, Zone: cfg.Zone, Weight: cfg.Weight, Observer: cfg.Observer, Log: n.log})
-	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }})
+	n.joiner = join.New(n.ctx, n.router, n.announcer, dispatch.IsolatedCaller{Caller: n}, join.Events{
+		OnFailure: n.fail, OnRefute: func() { n.epochs.Reset() }, BeforeServing: func(ctx context.Context) error { return n.planner.Fetch(ctx) },
+	})
 	var adaptive *admission.Config
 	if a := limits.Admission; a.Adaptive {
 		adaptive = &admission.Config{Min: a.Min, Initial: a.Initial, Max: a.Max}

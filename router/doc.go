@@ -36,6 +36,8 @@
 // owner comes from such a zone. After that, the remaining members follow in plain rank order.
 // Members that name no zone count as one zone together.
 //
+// [Table.WithPlan] adjusts the result, to balance load or to roll out a version.
+//
 // All ordering decisions use integer arithmetic, so tables are identical on every processor
 // architecture. Floating point appears only in reports and in weights, which are rounded to
 // thousandths on input.

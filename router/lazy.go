@@ -18,7 +18,7 @@ func (t *Table) WithLazy(members []Member) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.lazy = &lazyOwners{from: t.nearestComputed()}
+	next.lazy = &lazyOwners{from: t.withoutPlan().nearestComputed()}
 	return next, nil
 }
 

@@ -13,7 +13,8 @@ const fewOwners = 8
 // table has fewer members, and none if there is no such partition.
 //
 // Owners allocates nothing if n is at most 8 and dst has enough capacity. The time is that of one
-// or two hashes per member, or of one sort of the members when n is more than 8.
+// or two hashes per member, or of one sort of the members when n is more than 8. Under a Plan with
+// canaries it always sorts and allocates, and the members on the partition's side come first.
 func (t *Table) Owners(partition uint32, n int, dst []string) []string {
 	primary := t.place().primary
 	if n <= 0 || uint64(partition) >= uint64(len(primary)) {
@@ -22,9 +23,12 @@ func (t *Table) Owners(partition uint32, n int, dst []string) []string {
 	n = min(n, len(t.members))
 	var few [fewOwners]int
 	chosen := append(few[:0], int(primary[partition]))
-	if n <= fewOwners {
+	switch {
+	case t.plan != nil && t.plan.canary != nil:
+		chosen = t.plan.eligibleFirst(partition, t.pickMany(partition, chosen, len(t.members)))[:n]
+	case n <= fewOwners:
 		chosen = t.pickFew(partition, chosen, n)
-	} else {
+	default:
 		chosen = t.pickMany(partition, chosen, n)
 	}
 	for _, member := range chosen {

@@ -21,6 +21,7 @@ type Table struct {
 	fingerprint Fingerprint
 	placed      atomic.Pointer[placement] // nil until a table from WithLazy is first queried
 	lazy        *lazyOwners               // nil unless created by WithLazy
+	plan        *overlay                  // nil unless created by WithPlan
 }
 
 // placement records which member holds which partition. It is immutable.

@@ -10,7 +10,7 @@ func (t *Table) With(members []Member) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.placed.Store(next.placeFrom(t))
+	next.placed.Store(next.placeFrom(t.withoutPlan()))
 	return next, nil
 }
 

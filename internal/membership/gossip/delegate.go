@@ -142,5 +142,6 @@ func newMember(n swim.Node) (member.Info, error) {
 	return member.Info{
 		Name: n.Name, Addr: n.Addr, Zone: meta.Zone, Weight: meta.Weight, State: meta.State, Boot: meta.Boot,
 		Protocol: meta.Protocol, Params: meta.Params, Services: meta.Services, AppUnhealthy: meta.AppUnhealthy, Storage: meta.Storage,
+		Placement: meta.Placement,
 	}, err
 }

@@ -55,6 +55,7 @@ type Info struct {
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
 	Storage      Storage
+	Placement    Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.
 	Since time.Time
@@ -72,7 +73,7 @@ type Snapshot struct {
 	Self string
 	// Members are sorted by name, without duplicates.
 	Members []Info
-	// Digest is a hash of the members and all that they publish except AppUnhealthy and Storage,
+	// Digest is a hash of the members and all that they publish except AppUnhealthy, Storage and Placement,
 	// including boot ids and addresses. Equal members have equal digests on every node, whatever the order in
 	// which the node learned of them. Different members have equal digests with a probability of
 	// about 2^-64.

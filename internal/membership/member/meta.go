@@ -38,6 +38,14 @@ type Meta struct {
 	// AppUnhealthy is shown to operators. It does not affect ownership.
 	AppUnhealthy bool
 	Storage      Storage
+	Placement    Placement
+}
+
+// Placement is a member's part in balancing and rollouts.
+type Placement struct {
+	Version   uint32 // placement.VersionID of its app
+	Rebalance bool   // it may be the planner
+	Digest    uint64 // of its plans and rollouts, if it is one of the few members that announce it; otherwise 0
 }
 
 // Storage says where a member keeps state. The members that serve a service must agree on it. A member

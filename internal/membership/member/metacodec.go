@@ -21,8 +21,8 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services, AppUnhealthy and the four fields of Storage
-// follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
+// partitions and slack. A reserved empty string, Services, AppUnhealthy, the four fields of Storage and the
+// three of Placement follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
 func (m Meta) Encode() ([]byte, error) {
@@ -35,6 +35,8 @@ func (m Meta) Encode() ([]byte, error) {
 	}
 	fields := metaFields
 	switch {
+	case m.Placement != Placement{}:
+		fields += 10
 	case m.Storage != Storage{}:
 		fields += 7
 	case m.AppUnhealthy:
@@ -63,8 +65,13 @@ func (m Meta) Encode() ([]byte, error) {
 	if fields > metaFields+3 {
 		_ = enc.EncodeUint(m.Storage.Store)
 		_ = enc.EncodeBool(m.Storage.Usable)
-		_ = enc.EncodeString(m.Storage.Classes)
+		_ = enc.EncodeString(packClasses(m.Storage.Classes))
 		_ = enc.EncodeString(string(m.Storage.Objections))
+	}
+	if fields > metaFields+7 {
+		_ = enc.EncodeUint(uint64(m.Placement.Version))
+		_ = enc.EncodeBool(m.Placement.Rebalance)
+		_ = enc.EncodeUint(m.Placement.Digest)
 	}
 	if buf.Len() > metaLimit {
 		return nil, fmt.Errorf("%w: %d bytes, of which the zone is %d and the services are %d; the limit is %d, "+
@@ -110,10 +117,13 @@ func DecodeMeta(b []byte) (Meta, error) {
 		m.AppUnhealthy = in.bool("app health")
 	}
 	if n > metaFields+3 {
-		m.Storage = Storage{Store: in.uint("store", math.MaxUint64), Usable: in.bool("store health"), Classes: in.text("storage classes")}
+		m.Storage = Storage{Store: in.uint("store", math.MaxUint64), Usable: in.bool("store health"), Classes: unpackClasses(in.text("storage classes"))}
 		m.Storage.Objections = Services(in.text("objections"))
 	}
-	if in.err == nil && n <= metaFields+7 && in.r.Len() > 0 {
+	if n > metaFields+7 {
+		m.Placement = Placement{uint32(in.uint("app version", math.MaxUint32)), in.bool("rebalance"), in.uint("placement digest", math.MaxUint64)}
+	}
+	if in.err == nil && n <= metaFields+10 && in.r.Len() > 0 {
 		in.fail(fmt.Sprintf("%d bytes after the last element", in.r.Len()))
 	}
 	if in.err == nil {
@@ -123,6 +133,23 @@ func DecodeMeta(b []byte) (Meta, error) {
 		return Meta{Protocol: m.Protocol}, in.err
 	}
 	return m, nil
+}
+
+// packClasses encodes Storage.Classes with two bits per service, the lowest bits first.
+func packClasses(classes string) string {
+	packed := make([]byte, (len(classes)+3)/4)
+	for i := range len(classes) {
+		packed[i/4] |= classes[i] << (i % 4 * 2)
+	}
+	return string(packed)
+}
+
+func unpackClasses(packed string) string {
+	classes := make([]byte, 4*len(packed))
+	for i := range classes {
+		classes[i] = packed[i/4] >> (i % 4 * 2) & 3
+	}
+	return string(bytes.TrimRight(classes, "\x00"))
 }
 
 // metaReader reads elements one by one and keeps the first error.

@@ -1,6 +1,7 @@
 package adminrpc
 
 import (
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,6 +21,8 @@ type (
 		Slack      int           `json:"slack_permille"`
 		Changed    []WatchMember `json:"changed,omitempty"` // new or changed members; with All: every member
 		Gone       []string      `json:"gone,omitempty"`
+		// Records are the new plans and rollouts; with All, every one.
+		Records []placement.Record `json:"records,omitempty"`
 		// Fingerprint is that of the cluster-wide table after the change, 16 hex digits.
 		Fingerprint string `json:"fingerprint"`
 	}
@@ -33,5 +36,6 @@ type (
 		Boot     uint64  `json:"boot"`
 		Services []byte  `json:"services,omitempty"` // service ids, encoded as member.Services
 		Classes  []byte  `json:"classes,omitempty"`  // see member.Storage
+		Version  uint32  `json:"version,omitempty"`  // see placement.VersionID
 	}
 )

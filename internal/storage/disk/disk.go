@@ -95,14 +95,14 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	return fsys.SyncDir(filepath.Dir(name))
 }
 
-// ReadFile returns up to the first 4 KiB of a file.
+// ReadFile returns up to the first 4 MiB of a file.
 func ReadFile(fsys FS, name string) ([]byte, error) {
 	f, err := fsys.Open(name, os.O_RDONLY)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() // only read
-	return io.ReadAll(io.NewSectionReader(f, 0, 4<<10))
+	return io.ReadAll(io.NewSectionReader(f, 0, 4<<20))
 }
 
 // fullError adds ErrFull to an error and keeps its text.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 )
 
 const (
@@ -50,7 +52,23 @@ type Sketch struct {
 
 	mu                sync.Mutex
 	current, previous counters
-	samples           int // in this window, modulo maxSamples
+	samples           int                 // in this window, modulo maxSamples
+	meters            [2]*rebalance.Meter // also get the samples; may be nil
+}
+
+// SwapMeter replaces the meter in slot 0 or 1, and returns the old one, which may be nil.
+func (s *Sketch) SwapMeter(slot int, next *rebalance.Meter) (old *rebalance.Meter) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old, s.meters[slot] = s.meters[slot], next
+	return old
+}
+
+// Call is a sampled call.
+type Call struct {
+	Partition uint32
+	Took      time.Duration // in its handler
+	Load      time.Duration // the part of Took in which it did not wait for its key's turn, or rebalance.Shed
 }
 
 // counters holds the sums of one window, in the fields Calls and Busy.
@@ -71,7 +89,7 @@ func (s *Sketch) Sampled(n uint64) bool {
 }
 
 // Add counts a sampled call that has completed at now.
-func (s *Sketch) Add(now time.Duration, key string, took time.Duration) {
+func (s *Sketch) Add(now time.Duration, key string, call Call) {
 	if s.Redact != nil {
 		key = s.Redact(strings.Clone(key)) // or the key of every call would escape to the heap
 	}
@@ -89,7 +107,12 @@ func (s *Sketch) Add(now time.Duration, key string, took time.Duration) {
 		c.keys[k.Key] = k
 	}
 	weight := uint64(1) << shift
-	c.calls, k.Calls, k.Busy = c.calls+weight, k.Calls+float64(weight), k.Busy+float64(weight)*took.Seconds()
+	c.calls, k.Calls, k.Busy = c.calls+weight, k.Calls+float64(weight), k.Busy+float64(weight)*call.Took.Seconds()
+	for _, meter := range s.meters {
+		if meter != nil {
+			meter.Add(now, call.Partition, call.Load, float64(weight))
+		}
+	}
 	if s.samples++; s.samples == maxSamples {
 		s.samples = 0
 		s.shift.Store(min(shift+1, maxShift))

@@ -31,7 +31,7 @@ func TestNamesTheTenHottestKeysOfAZipfLoad(t *testing.T) {
 			rank := next()
 			key, s := strconv.Itoa(rank), nodes[rank%len(nodes)].Of("cart")
 			if exact[key]++; s.Sampled(uint64(i)) {
-				s.Add(time.Duration(i)*time.Second/time.Duration(rate), key, 0)
+				s.Add(time.Duration(i)*time.Second/time.Duration(rate), key, Call{})
 			}
 		}
 		var all []Key
@@ -57,9 +57,9 @@ func TestNamesTheTenHottestKeysOfAZipfLoad(t *testing.T) {
 func TestRareSlowKeyIsKeptUntilItExpires(t *testing.T) {
 	var set Set
 	s := set.Of("cart")
-	s.Add(0, "slow", 2*time.Second)
+	s.Add(0, "slow", Call{Took: 2 * time.Second})
 	for i := range 6000 {
-		s.Add(time.Second, fmt.Sprint(i/2), time.Millisecond)
+		s.Add(time.Second, fmt.Sprint(i/2), Call{Took: time.Millisecond})
 	}
 	if len(s.current.keys) > capacity {
 		t.Errorf("it holds %d keys", len(s.current.keys))
@@ -90,7 +90,7 @@ func BenchmarkCall(b *testing.B) {
 			var s Sketch
 			for i := 0; b.Loop(); i++ {
 				if s.Sampled(uint64(i)) {
-					s.Add(time.Duration(i)*(time.Second/rate), keys[i%len(keys)], time.Millisecond)
+					s.Add(time.Duration(i)*(time.Second/rate), keys[i%len(keys)], Call{Took: time.Millisecond})
 				}
 			}
 		})

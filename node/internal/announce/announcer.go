@@ -126,8 +126,9 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 	services := member.NewServices(next.served.all()...)
 	largest := member.Meta{
 		Boot: math.MaxUint64, Zone: an.cfg.Zone, Protocol: math.MaxUint16, Services: services,
-		Storage: member.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
-		Params:  member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+		Storage:   member.Storage{Store: math.MaxUint64, Classes: string(make([]byte, services.Len()))},
+		Params:    member.TableParams{Partitions: math.MaxUint32, SlackPermille: math.MaxUint16},
+		Placement: member.Placement{Version: math.MaxUint32, Digest: math.MaxUint64},
 	}
 	if _, err := largest.Encode(); err != nil {
 		return false, err

@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -98,7 +97,7 @@ func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingRe
 	reply := &adminrpc.PingReply{
 		Node: s.Name, Boot: member.FormatBoot(s.Boot), Cluster: s.Cluster, Members: len(v.Members.Members),
 		Owners: v.Table.Len(), Fingerprint: v.Table.Fingerprint().String(),
-		MembersDigest: router.Fingerprint(v.Members.Digest).String(), App: s.Announcer.App(),
+		MembersDigest: v.Digest().String(), App: s.Announcer.App(),
 		PeakOwners: s.Router.PeakOwners(), Versions: s.Versions, Time: s.Wall().UnixMicro(),
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
@@ -174,7 +173,7 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	v := s.Router.View()
 	reply := &adminrpc.ActivityReply{
 		Node: s.Name, Boot: member.FormatBoot(s.Boot), Cluster: s.Cluster,
-		Fingerprint: v.Table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.Members.Digest).String(),
+		Fingerprint: v.Table.Fingerprint().String(), MembersDigest: v.Digest().String(),
 		Partitions: v.Table.Params().Partitions, AgeSeconds: s.Router.Now().Seconds(), Serving: s.Router.Endpoint.Serving(),
 		Methods: s.Stats.Methods.Activity(), Transactions: s.Stats.TransactionActivity(), Events: s.Router.Journal.Events(req.After),
 		App: s.Announcer.App(), Proxy: s.proxyActivity(), HotKeys: s.hotKeys(ctx), Versions: s.Versions,

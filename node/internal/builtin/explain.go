@@ -8,7 +8,6 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
-	"github.com/meshnode/meshnode/router"
 )
 
 func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adminrpc.ExplainReply, error) {
@@ -21,7 +20,7 @@ func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adm
 	params := table.Params()
 	reply := &adminrpc.ExplainReply{
 		Node: s.Name, Key: req.Key, Partition: table.Partition(req.Key),
-		Fingerprint: table.Fingerprint().String(), MembersDigest: router.Fingerprint(v.Members.Digest).String(),
+		Fingerprint: table.Fingerprint().String(), MembersDigest: v.Digest().String(),
 		Members: len(v.Members.Members), InTable: table.Len(),
 		Partitions: params.Partitions, Slack: params.SlackPermille, Owners: []adminrpc.OwnerInfo{},
 	}

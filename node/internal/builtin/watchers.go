@@ -138,7 +138,7 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 	}
 	e := v.Changes(s.Name, old)
 	var event []byte
-	if e.All || len(e.Changed)+len(e.Gone) > 0 {
+	if e.All || len(e.Changed)+len(e.Gone)+len(e.Records) > 0 {
 		var err error
 		if event, err = rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
 			return nil, err

@@ -21,13 +21,14 @@ import (
 var ErrPartialExport = errors.New("some state was not exported")
 
 // State is the application's state. Its functions may run concurrently for different partitions.
-// Only Interrupt runs while calls are in flight in the partition; but see Driver.Drain.
+// Only Interrupt and Size run while calls are in flight in the partition; but see Driver.Drain.
 type State struct {
 	Export func(partition uint32, w io.Writer) error
 	// Import gets a nil reader and an empty name for a partition that no member holds.
 	Import    func(partition uint32, from string, r io.Reader, merge bool) error
 	Drop      func(partition uint32)
-	Interrupt func(partition uint32) // may be nil
+	Interrupt func(partition uint32)     // may be nil
+	Size      func(partition uint32) int // in bytes; may be nil
 }
 
 // Cluster is a snapshot of the members that may hold a service's state, and of its table.

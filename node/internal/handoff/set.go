@@ -34,6 +34,20 @@ func (s *Set) Add(d *Driver) {
 // Of returns the driver of a service, or nil if its state does not move.
 func (s *Set) Of(service uint64) *Driver { return s.all()[service] }
 
+// Sizes returns State.Size of some partitions of a service, as far as it is known.
+func (s *Set) Sizes(service uint64, partitions []uint32) map[uint32]int {
+	sizes := map[uint32]int{}
+	if d := s.Of(service); d != nil && d.cfg.State.Size != nil {
+		d.cfg.Guard("Handoff.Size", func() error {
+			for _, p := range partitions {
+				sizes[p] = d.cfg.State.Size(p)
+			}
+			return nil
+		}, func(error) {}) // Guard logs a panic
+	}
+	return sizes
+}
+
 func (s *Set) Resumed() {
 	for _, d := range s.all() {
 		d.Resumed()

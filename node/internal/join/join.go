@@ -58,6 +58,9 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := j.waitHoldDown(ctx, cluster); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}
+	if err := j.events.BeforeServing(ctx); err != nil {
+		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
+	}
 	if err := j.announce(cluster); err != nil {
 		return err
 	}

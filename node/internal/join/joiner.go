@@ -22,6 +22,8 @@ import (
 type Events struct {
 	OnFailure func(error) // the node had to rejoin its cluster, and was refused
 	OnRefute  func()      // the node has refuted a report that it is suspect or dead
+	// BeforeServing runs before the node announces that it serves. It fails only if its context is done.
+	BeforeServing func(context.Context) error
 }
 
 // Joiner connects gossip to a node's router and announcer.

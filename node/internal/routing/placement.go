@@ -25,8 +25,8 @@ type Placement struct {
 
 // placements maps each service to its placement.
 //
-// Invariant: services with the same members share one Placement. Usually all members serve the same
-// services, so there is only one.
+// Invariant: services with the same members and no plan share one Placement. Usually all members serve the
+// same services, so there is only one.
 type placements struct {
 	*Placement                       // cluster-wide, for the built-in methods that all members serve
 	services   map[uint64]*Placement // by wire.ServiceID

@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/journal"
@@ -80,6 +81,7 @@ type Router struct {
 
 	viewMu      sync.Mutex
 	view        atomic.Pointer[View]
+	records     placement.Set // those of the next view
 	subscribers []func(old, next *View)
 	expectation
 }

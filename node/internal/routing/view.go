@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
@@ -23,6 +24,7 @@ import (
 type View struct {
 	placements
 	Members *member.Snapshot
+	Records placement.Set               // the plans and rollouts that the tables follow
 	Public  func() *membership.Snapshot // returns Members as apps see them
 	Peers   map[string]*Peer            // all members but this node
 	Ready   bool                        // this node may route and serve keyed calls
@@ -57,7 +59,7 @@ func (r *Router) Update(s *member.Snapshot) {
 // viewMu.
 func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*Peer) {
 	next := &View{
-		placements: old.placements, Members: s, Public: old.Public, Peers: peers,
+		placements: old.placements, Members: s, Records: r.records, Public: old.Public, Peers: peers,
 		Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
 	}
 	if s != old.Members {
@@ -67,6 +69,7 @@ func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*
 	if owners := next.servingMembers(); r.wantsTable(next, owners) {
 		next.placements = r.placer.place(cmp.Or(r.placer.draft.Swap(nil), &old.placements), owners)
 		r.placer.placeAbsent(next)
+		next.applyRecords(old)
 		r.recordChangesLocked(next, old)
 	}
 	r.placer.fillSets(next)

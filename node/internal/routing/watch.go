@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 )
@@ -29,8 +30,9 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 		old.placements = placements{Placement: &Placement{Table: table}}
 		r.placer.fillSets(&old)
 	}
-	members := map[string]member.Info{}
+	members, records := map[string]member.Info{}, placement.Set{}
 	if !e.All {
+		records = r.records
 		for _, m := range old.Members.Members {
 			members[m.Name] = m
 		}
@@ -47,9 +49,14 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 		}
 		members[m.Name] = member.Info{
 			Name: m.Name, Addr: addr, Zone: m.Zone, Weight: m.Weight, State: state, Boot: m.Boot, Services: services,
-			Storage: member.Storage{Classes: string(m.Classes)},
+			Storage: member.Storage{Classes: string(m.Classes)}, Placement: member.Placement{Version: m.Version},
 		}
 	}
+	records, err := records.Merge(e.Records...)
+	if err != nil {
+		return err
+	}
+	r.records = records
 	s := &member.Snapshot{Members: slices.Collect(maps.Values(members))}
 	slices.SortFunc(s.Members, func(a, b member.Info) int { return strings.Compare(a.Name, b.Name) })
 	before := r.view.Load()
@@ -70,9 +77,11 @@ func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 		Fingerprint: v.Table.Fingerprint().String(),
 	}
 	var before []member.Info
+	var known []uint64
 	if old != nil {
-		before = old.clientMembers()
+		before, known = old.clientMembers(), old.Records.Hashes()
 	}
+	e.Records = v.Records.Except(known)
 	member.Diff(before, v.clientMembers(), func(was, now *member.Info) {
 		if now == nil {
 			e.Gone = append(e.Gone, was.Name)
@@ -80,7 +89,7 @@ func (v *View) Changes(sender string, old *View) *adminrpc.WatchEvent {
 		}
 		e.Changed = append(e.Changed, adminrpc.WatchMember{
 			Name: now.Name, Addr: now.Addr.String(), Zone: now.Zone, Weight: now.Weight, State: now.State.String(),
-			Boot: now.Boot, Services: []byte(now.Services), Classes: []byte(now.Storage.Classes),
+			Boot: now.Boot, Services: []byte(now.Services), Classes: []byte(now.Storage.Classes), Version: now.Placement.Version,
 		})
 	})
 	return e
@@ -95,7 +104,7 @@ func (v *View) clientMembers() []member.Info {
 			m.State = membership.StateJoining
 		}
 		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
-		list[i].Storage.Classes = m.Storage.Classes
+		list[i].Storage.Classes, list[i].Placement.Version = m.Storage.Classes, m.Placement.Version
 	}
 	return list
 }

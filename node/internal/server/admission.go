@@ -10,6 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -85,6 +87,13 @@ func (s *Server) acquireTicket(h *handler, p rpc.Priority) (ticket, *rpc.Error) 
 		return ticket{}, e
 	}
 	return ticket{h.class, s.router.Now()}, nil
+}
+
+// countShed counts a keyed call that admission control has rejected as load on its partition.
+func (s *Server) countShed(h *handler, at Key, key string) {
+	if at.Keyed && h.hotKeys.Sampled(s.shed.Add(1)) {
+		h.hotKeys.Add(s.router.Now(), key, hotkeys.Call{Partition: at.Partition, Load: rebalance.Shed})
+	}
 }
 
 // releaseTicket frees a call's admission slot and reports its latency and outcome to the limiter.

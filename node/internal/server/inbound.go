@@ -10,6 +10,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
@@ -224,6 +226,10 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		if rpcstate.OfSpec(t.h.Spec).Stream { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}
-		t.h.hotKeys.Add(t.server.router.Now(), rpcstate.OfInfo(t.info).Key(), elapsed) // inlined, unlike Info.Key, so it does not allocate
+		call := hotkeys.Call{Partition: t.info.Partition, Took: elapsed, Load: elapsed}
+		if code == rpc.ResourceExhausted {
+			call.Load = rebalance.Shed
+		}
+		t.h.hotKeys.Add(t.server.router.Now(), rpcstate.OfInfo(t.info).Key(), call) // inlined, unlike Info.Key, so it does not allocate
 	}
 }

@@ -74,6 +74,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	}
 	if h.StoreClock != nil || req.ID != "" || len(call.Metadata) > 0 {
 		if refused := req.checkMetadata(h); refused != nil {
+			s.countShed(h, req.Key, req.Call.Dest.Key)
 			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}
@@ -87,6 +88,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	ticket, refused := s.acquireTicket(h, req.Priority)
 	if refused != nil {
 		place.Release()
+		s.countShed(h, req.Key, req.Call.Dest.Key)
 		return LocalResult{Outcome: Refused, Err: refused}
 	}
 	c := &localCall{server: s, h: h, ticket: ticket}

@@ -65,6 +65,7 @@ func (s *Server) ServeCall(in *mesh.Incoming) {
 	var refused *rpc.Error
 	if call.ticket, refused = s.acquireTicket(h, rpc.Priority(in.Meta.Priority)); refused != nil {
 		call.key.permit.Release()
+		s.countShed(h, call.key, string(in.Meta.Key))
 		s.replyOverloaded(in, refused)
 		return
 	}

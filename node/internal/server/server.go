@@ -65,6 +65,7 @@ type Server struct {
 	running    atomic.Pointer[inflight.Counter] // counts running handlers; replaced by DrainHandlers
 	handlers   registry
 	limiters   limiters
+	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
 	workers    *workerpool.Pool[*localCall]
 	waiters    sync.Pool      // of *waiter

@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -175,9 +176,13 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 	case dest.Peer == p.cfg.Node.Name():
 		x.node = dest.Peer
 		if x.key != "" {
-			p.setEpoch(x, p.table().Partition(x.key))
+			partition := p.table().Partition(x.key)
+			p.setEpoch(x, partition)
 			if p.hotKeys.Sampled(uint64(x.began.UnixNano())) { // the node counts only forwarded requests
-				defer func() { p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), x.key, time.Since(x.began)) }()
+				defer func() {
+					took := time.Since(x.began)
+					p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), x.key, hotkeys.Call{Partition: partition, Took: took, Load: took})
+				}()
 			}
 		}
 		return p.callApp(ctx, x, x.upload.start)

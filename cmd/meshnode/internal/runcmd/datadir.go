@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
@@ -51,6 +52,7 @@ func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, 
 	}
 	id := dir.Identity()
 	cfg.Name, cfg.Cluster, cfg.Join.PeerStore = id.Name, id.Cluster, store
+	cfg.RolloutFile = filepath.Join(dir.Path(), "rollouts.json")
 	cfg.Logger.Info().Str("dir", dir.Path()).Str("name", id.Name).Str("cluster", id.Cluster).
 		Time("since", id.Created).Int("peers", len(store.known)).Msg("data directory")
 	return dir, nil

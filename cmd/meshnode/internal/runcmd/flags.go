@@ -92,7 +92,8 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cli.GroupFlags(cmd, "MessagePack-RPC")
 
 	f.app.add(cmd)
-	flags.StringVar(&c.AppVersion, "app-version", "", "`version` of the app, which 'meshnode members' and the console show")
+	flags.StringVar(&c.AppVersion, "app-version", "", "`version` of the app, which 'meshnode rollout' names")
+	flags.BoolVar(&c.Rebalance, "rebalance", false, "move keys away from overloaded nodes; see 'meshnode rebalance'")
 	cli.GroupFlags(cmd, "App")
 
 	f.app.proxy.add(cmd)

@@ -1,0 +1,124 @@
+package rebalance
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/router"
+)
+
+const (
+	// Shed stands for the handler time of a call that was rejected because of overload.
+	Shed time.Duration = -1
+	// callOverhead is what a call costs besides its handler.
+	callOverhead = 20 * time.Microsecond
+	// minSamples is the number of sampled calls below which a partition counts only as part of the rest.
+	minSamples = 12
+	// maxListed is how many of its busiest partitions a member lists, and how many with large states.
+	maxListed = 32
+)
+
+// Usage is the load on one partition, or on several together.
+type Usage struct {
+	Partition uint32  `json:"p"`
+	Calls     float64 `json:"calls"` // per second, without bursts
+	Samples   int     `json:"samples"`
+	// LogTime is the mean logarithm of the handler time in nanoseconds, which outliers barely change.
+	// 0 means unknown.
+	LogTime float64 `json:"time"`
+	Bytes   float64 `json:"bytes,omitempty"` // of in-memory state
+}
+
+// Report is one member's load in one service. Its size does not depend on the number of keys.
+type Report struct {
+	Table  router.Fingerprint `json:"table"`
+	Listed []Usage            `json:"listed"` // the busiest partitions, the largest, and those with an override
+	Rest   Usage              `json:"rest"`   // the member's other partitions
+	// Timed partitions have a LogTime, and this is its mean.
+	Timed   int     `json:"timed"`
+	LogTime float64 `json:"time"`
+}
+
+// Plausible reports whether all numbers are in range, and the named member owns what it lists.
+func (r *Report) Plausible(table *router.Table, member string) bool {
+	within := func(x, limit float64) bool { return x >= 0 && x <= limit }
+	plausible := func(u Usage) bool {
+		return within(u.Calls, 1e8) && within(u.LogTime, 40) && within(u.Bytes, 1e15) && u.Samples >= 0
+	}
+	return len(r.Listed) <= 2*maxListed+placement.MaxEntries && plausible(r.Rest) && within(r.LogTime, 40) &&
+		within(float64(r.Timed), float64(table.Params().Partitions)) &&
+		!slices.ContainsFunc(r.Listed, func(u Usage) bool { return !plausible(u) || table.Owner(u.Partition) != member })
+}
+
+// Meter counts the sampled calls of one service by partition, for one window. Times are durations since
+// any fixed origin. It is not safe for concurrent use.
+type Meter struct {
+	began, window time.Duration
+	cells         map[uint32]cell
+}
+
+type cell struct {
+	calls          [3]float64 // in each third of the window
+	samples, timed int
+	logTimes       float64
+}
+
+func NewMeter(now, window time.Duration) *Meter { return &Meter{now, window, map[uint32]cell{}} }
+
+// Covers reports whether the window ends at about now.
+func (m *Meter) Covers(now time.Duration) bool { return (now - m.began - m.window).Abs() <= m.window/5 }
+
+// Add counts a sample that stands for weight calls, unless it is outside the window. took may be Shed.
+func (m *Meter) Add(now time.Duration, partition uint32, took time.Duration, weight float64) {
+	if now < m.began || now >= m.began+m.window {
+		return
+	}
+	c := m.cells[partition]
+	c.calls[(now-m.began)*3/m.window] += weight
+	if c.samples++; took >= 0 {
+		c.timed, c.logTimes = c.timed+1, c.logTimes+math.Log(float64(took+callOverhead))
+	}
+	m.cells[partition] = c
+}
+
+// Report summarizes the partitions that the named member owns. bytes has the sizes of their in-memory states.
+func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, bytes map[uint32]int) Report {
+	r := Report{Table: table.Fingerprint()}
+	var all []Usage
+	for _, p := range table.Owned(member) {
+		c := m.cells[p]
+		calls := c.calls[0] + c.calls[1] + c.calls[2]
+		if c.samples >= minSamples { // a burst would be over before its partition has moved
+			calls = min(calls, 6*slices.Min(c.calls[:]))
+		}
+		u := Usage{Partition: p, Calls: calls / m.window.Seconds(), Samples: c.samples, Bytes: float64(max(bytes[p], 0))}
+		if c.timed > 0 {
+			u.LogTime = c.logTimes / float64(c.timed)
+			r.Timed++
+			r.LogTime += (u.LogTime - r.LogTime) / float64(r.Timed)
+		}
+		all = append(all, u)
+	}
+	busy := func(u Usage) float64 { return u.Calls * math.Exp(cmp.Or(u.LogTime, r.LogTime)) }
+	slices.SortStableFunc(all, func(a, b Usage) int { return cmp.Compare(busy(b), busy(a)) })
+	overridden, busiest, largest := plan.Router(nil, 0).Overrides, 0, 0
+	for _, u := range all {
+		switch {
+		case overridden[u.Partition] != "":
+		case u.Samples >= minSamples && u.Calls > 0 && busiest < maxListed:
+			busiest++
+		case u.Bytes > maxPartitionBytes && largest < maxListed:
+			largest++
+		default:
+			if r.Rest.Bytes += u.Bytes; u.Calls > 0 {
+				r.Rest.Calls, r.Rest.Samples = r.Rest.Calls+u.Calls, r.Rest.Samples+u.Samples
+			}
+			continue
+		}
+		r.Listed = append(r.Listed, u)
+	}
+	return r
+}

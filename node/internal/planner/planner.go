@@ -1,0 +1,181 @@
+// Package planner keeps a node's placement records in step with the cluster's, serves the operators' changes
+// to them, and runs the rounds of balancing while this node is the planner.
+package planner
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Config configures a Planner.
+type Config struct {
+	Name     string
+	File     string // see node.Config.RolloutFile
+	Router   *routing.Router
+	Caller   rpc.Caller
+	Services func() []string // those that the node has handlers for
+	// StateSizes returns the bytes of in-memory state in some partitions of a service, or nil.
+	StateSizes func(service uint64, partitions []uint32) map[uint32]int
+	Stats      *stats.Stats
+	Log        zerolog.Logger // must be rate-limited
+}
+
+// Planner is a node's part in placement. The records themselves are in the router's view.
+type Planner struct {
+	Config
+	last       atomic.Pointer[services] // the result of the latest round; nil unless this node is the planner
+	previewing atomic.Bool
+	fetchErr   atomic.Pointer[error] // why Fetch is still waiting
+
+	saveMu sync.Mutex
+	saved  string // the contents of File
+}
+
+// New registers the methods of placement with srv.
+func New(srv rpc.Registrar, cfg Config) *Planner {
+	p := &Planner{Config: cfg, saved: "[]"}
+	exchange.Handle(srv, p.serveExchange)
+	measure.Handle(srv, p.serveMeasure)
+	admin.SetRollout.Handle(srv, p.setRollout)
+	adminrpc.Rebalance.Handle(srv, p.control)
+	adminrpc.Preview.Handle(srv, p.preview)
+	adminrpc.Placement.Handle(srv, func(context.Context, *struct{}) (*adminrpc.PlacementReply, error) { return p.status(), nil })
+	return p
+}
+
+// Load reads the operators' records of an earlier run.
+func (p *Planner) Load() error {
+	if p.File == "" {
+		return nil
+	}
+	var records []placement.Record
+	data, err := disk.ReadFile(p.Router.Config().Hooks.FileSystem(), p.File)
+	if err == nil {
+		err = json.Unmarshal(data, &records)
+	}
+	if err == nil {
+		p.saved, err = string(data), p.Router.MergeRecords(records)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("reading the rollouts in %s: %w; delete the file to get them from the other members", p.File, err)
+	}
+	return nil
+}
+
+// save writes the operators' records to File if they have changed. Plans are not worth keeping.
+func (p *Planner) save() {
+	if p.File == "" {
+		return
+	}
+	p.saveMu.Lock()
+	defer p.saveMu.Unlock()
+	data, _ := json.Marshal(slices.DeleteFunc(p.Router.View().Records.All(), func(r placement.Record) bool { return r.Kind == placement.KindPlan }))
+	if string(data) == p.saved {
+		return
+	}
+	if err := disk.WriteFile(p.Router.Config().Hooks.FileSystem(), p.File, data); err != nil {
+		p.Stats.Add(stats.PlacementErrors)
+		p.Log.Error().Err(err).Msg("failed to save the rollouts; a restart of all nodes may lose them")
+		return
+	}
+	p.saved = string(data)
+}
+
+func (p *Planner) setRollout(ctx context.Context, req *admin.Rollout) (*struct{}, error) {
+	switch v := p.Router.View(); {
+	case !routing.ValidService(req.Service) || req.Service == routing.MeshName:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%.128q is not a service of an app; 'meshnode methods' lists what is served", req.Service)
+	case req.Percent < 0 || req.Percent > 100:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a rollout to %d percent; want 0 to 100", req.Percent)
+	case len(req.Version) > placement.MaxVersion || !utf8.ValidString(req.Version):
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a version is at most %d bytes of UTF-8", placement.MaxVersion)
+	case v.Joined && v.Records.Get(placement.KindRollout, wire.ServiceID(req.Service)).Counter == 0:
+		if _, _, err := v.Named(req.Service + ".*"); err != nil {
+			return nil, err
+		}
+	}
+	return p.publishCommand(ctx, placement.Record{Kind: placement.KindRollout, Service: req.Service, Rollout: placement.Rollout{Version: req.Version, Percent: req.Percent}})
+}
+
+func (p *Planner) control(ctx context.Context, action *string) (*struct{}, error) {
+	var records []placement.Record
+	switch *action {
+	case "pause", "resume":
+		records = append(records, placement.Record{Kind: placement.KindPause, Paused: *action == "pause"})
+	case "reset":
+		for service := range p.status().Plans {
+			records = append(records, placement.Record{Kind: placement.KindPlan, Service: service})
+		}
+	default:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "unknown action %.32q; want pause, resume or reset", *action)
+	}
+	return p.publishCommand(ctx, records...)
+}
+
+// publishCommand publishes an operator's records. Their counters are at least the time, so that the later of two
+// commands wins even if its member has missed the earlier one. A wrong clock matters only in that case.
+func (p *Planner) publishCommand(ctx context.Context, records ...placement.Record) (*struct{}, error) {
+	v := p.Router.View()
+	if !v.Joined {
+		return nil, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", p.Name, p.Router.WhyNotReady(v))
+	}
+	now := uint64(max(p.Router.Config().Hooks.Wall().UnixMilli(), 0))
+	for i, r := range records {
+		records[i].Author, records[i].Counter = p.Name, max(v.Records.Get(r.Kind, wire.ServiceID(r.Service)).Counter+1, now)
+	}
+	return &struct{}{}, p.publish(ctx, records)
+}
+
+func (p *Planner) status() *adminrpc.PlacementReply {
+	v := p.Router.View()
+	reply := &adminrpc.PlacementReply{Planner: plannerOf(v), Paused: v.Records.Paused(), Plans: map[string]placement.Plan{}, Rollouts: map[string]placement.Rollout{}}
+	for _, r := range v.Records.All() {
+		if len(r.Plan.Overrides)+len(r.Plan.Weights) > 0 {
+			reply.Plans[r.Service] = r.Plan
+		}
+		if r.Rollout.Version != "" {
+			reply.Rollouts[r.Service] = r.Rollout
+		}
+	}
+	return reply
+}
+
+// Collect adds the metrics of placement.
+func (p *Planner) Collect(s *metrics.Sink) {
+	status, last := p.status(), p.lastRound()
+	s.Family("meshnode_plan_overrides", "Partitions of a service that balancing has placed one by one; at most 512.", "service")
+	for service, plan := range status.Plans {
+		s.Gauge(float64(len(plan.Overrides)), service)
+	}
+	s.Family("meshnode_rollout_percent", "Percentage of a service's keys that a rollout gives to an app version.", "service", "version")
+	for service, r := range status.Rollouts {
+		s.Gauge(float64(r.Percent), service, r.Version)
+	}
+	s.Family("meshnode_hot_partitions", "Partitions that alone exceed a node's share of a service's load, so that more nodes do not help. Only the planner has this metric.", "service")
+	for name, service := range last {
+		s.Gauge(float64(service.hot), name)
+	}
+}
+
+// callTimeout keeps a silent member from delaying a round or a command.
+const callTimeout = 2 * time.Second

@@ -1,0 +1,51 @@
+package routing
+
+import (
+	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/router"
+)
+
+// MergeRecords publishes a view with those plans and rollouts that are newer than the current ones.
+func (r *Router) MergeRecords(records []placement.Record) (err error) {
+	r.viewMu.Lock()
+	defer r.viewMu.Unlock()
+	old := r.view.Load()
+	if r.records, err = r.records.Merge(records...); r.records.Digest() != old.Records.Digest() {
+		r.replaceLocked(old, old.Members, old.Peers)
+	}
+	return err
+}
+
+// Digest identifies all that the tables follow from: the members and the records.
+func (v *View) Digest() router.Fingerprint {
+	return router.Fingerprint(v.Members.Digest ^ v.Records.Digest())
+}
+
+// Canaries returns the members that have the version of a service's rollout, and its percentage.
+func (v *View) Canaries(service uint64) (names []string, percent int) {
+	rollout := v.Records.Get(placement.KindRollout, service).Rollout
+	version := placement.VersionID(rollout.Version)
+	for i := range v.Members.Members {
+		if m := &v.Members.Members[i]; version != 0 && m.Placement.Version == version {
+			names = append(names, m.Name)
+		}
+	}
+	return names, rollout.Percent
+}
+
+// applyRecords gives the table of each service its own plan and rollout, in a view that is not published
+// yet. It reuses the tables of old that are still right.
+func (v *View) applyRecords(old *View) {
+	if v.Records.Digest() == 0 && old.Records.Digest() == 0 {
+		return
+	}
+	for id, p := range v.services {
+		table := p.Table
+		if was := old.Of(id).Table; sameTable(was.WithPlan(router.Plan{}), table.WithPlan(router.Plan{})) {
+			table = was
+		}
+		if table = table.WithPlan(v.Records.Get(placement.KindPlan, id).Plan.Router(v.Canaries(id))); !sameTable(table, p.Table) {
+			v.services[id] = &Placement{Table: table, serving: p.serving}
+		}
+	}
+}
