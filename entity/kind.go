@@ -59,6 +59,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 	for _, o := range opts {
 		o(k)
 	}
+	k.cfg.Schema = k.codec.Schema
 	cfg, moves := &k.cfg, &k.cfg.Memory
 	k.require(!cfg.Durable || moves.Merge == nil && !moves.Takeovers && moves.InterruptAfter == 0,
 		"Merge, Takeovers and InterruptAfter need InMemory, because a durable kind has no handoff")
@@ -138,8 +139,9 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 // that it had then. It runs for every call until the entity's next change stores the result. If migrate is
 // nil, an old state is decoded as it is, and loses the fields that S lacks.
 //
-// A node never damages a state that it does not fully understand. It rejects calls to a state with
-// a higher version. It also rejects changes to a state with the same version that has a
+// A node never damages a state that it does not fully understand. It relays a call that meets a durable state
+// with a higher version to a member that knows that version, and otherwise rejects it.
+// It also rejects changes to a state with the same version that has a
 // field which S lacks. Both errors are Unavailable, because an upgrade resolves them.
 func Schema[S any](version uint32, migrate func(from uint32, state []byte) (*S, error)) Option {
 	return func(k *kind) {

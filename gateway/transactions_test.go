@@ -35,7 +35,7 @@ func TestOnlyMembersBorrow(t *testing.T) {
 		l.hostAccounts()
 		direct := mustGet(client.Dial(t.Context(), l.nodes[0].Addr().String(), client.Config{Network: l.Config("client").Network}))
 		defer direct.Close()
-		for _, name := range []string{"mesh.Lend", "mesh.Settle"} {
+		for _, name := range []string{"mesh.Lend", "mesh.Settle", "mesh.Relay"} {
 			method := rpc.NewMethod[map[string]any, struct{}](name)
 			for _, peer := range []string{"a", "b"} {
 				for secret, want := range map[string]string{

@@ -189,7 +189,7 @@ func Serve(ctx context.Context, n rpc.Caller, self rpc.Identity, req *Request) (
 	if call.Dest.Kind == rpcstate.ToAll || call.Dest.Kind == rpcstate.ToOwners {
 		return forwardMany(ctx, n, call), nil
 	}
-	return &Reply{Answers: []Answer{forwardOne(ctx, n, call)}}, nil
+	return &Reply{Answers: []Answer{Invoke(ctx, n, call)}}, nil
 }
 
 // unforwarded returns a reply whose only answer is err, marked as not executed.
@@ -241,7 +241,8 @@ func forwardTimeout(ctx context.Context) time.Duration {
 	return max(left-min(left/10, most), time.Nanosecond)
 }
 
-func forwardOne(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
+// Invoke makes an untyped call to one node, and returns its answer.
+func Invoke(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	start := time.Now()
 	err := n.Invoke(ctx, call)
 	a := Answer{Node: call.Peer, ElapsedUS: time.Since(start).Microseconds()}
@@ -274,7 +275,7 @@ func forwardMany(ctx context.Context, n rpc.Caller, call *rpc.Call) *Reply {
 		wg.Go(func() {
 			// This answer stands if an interceptor exits the goroutine.
 			reply.Answers[i] = Answer{Node: peer, Code: rpc.Internal, Message: "the call was aborted"}
-			a := forwardOne(ctx, n, &one)
+			a := Invoke(ctx, n, &one)
 			a.Node = peer
 			reply.Answers[i] = a
 		})

@@ -22,6 +22,9 @@ type CallState struct {
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
 	Loss *Loss
+	// RelayedPeer is set if the node calls itself to serve Dest.Key for that key's owner (package relay). It is the
+	// handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
+	RelayedPeer *string
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
 	Attempts AttemptObserver
 
@@ -138,6 +141,7 @@ type InfoState struct {
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
 	Traced   bool // the call has a server span
+	Relayed  bool // see CallState.RelayedPeer
 
 	key         string
 	keyBorrowed bool // key points into a buffer that is reused after the call

@@ -138,9 +138,9 @@ func (n *scriptedNode) accept(t *testing.T) {
 	for _, want := range []string{
 		`{"hello":{"kinds":[{"expire":"1h","methods":[`, `{"name":"Get"}`, `{"name":"Peek","query":true}`,
 		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
-		`"name":"probe","storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
-		`"name":"shelf","storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
-		`"name":"note","storage":"memory"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
+		`"name":"probe","schema":2,"storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
+		`"name":"shelf","schema":2,"storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
+		`"name":"note","schema":1,"storage":"memory"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
 	} {
 		if !strings.Contains(hello, want) {
 			t.Fatalf("the hello lacks %s: %s", want, hello)

@@ -68,7 +68,7 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 	if err := entityrpc.CheckKind(declared.Name); err != nil {
 		return err
 	}
-	declaration := runtime.Declaration{Expire: declared.Expire, Methods: declared.Methods, Indexes: declared.Indexes}
+	declaration := runtime.Declaration{Schema: declared.Schema, Expire: declared.Expire, Methods: declared.Methods, Indexes: declared.Indexes}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if k := h.kinds[declared.Name]; k != nil {

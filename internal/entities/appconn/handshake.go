@@ -102,7 +102,7 @@ func firstDifference(a, b []appproto.Kind) (first string) {
 	type declaration struct{ name, options string }
 	counts := map[declaration]int{}
 	for _, k := range slices.Concat(a, b) {
-		counts[declaration{k.Name, fmt.Sprint(k.Memory, k.Expire, k.Indexes)}]++
+		counts[declaration{k.Name, fmt.Sprint(k.Memory, k.Schema, k.Expire, k.Indexes)}]++
 		for _, m := range k.Methods {
 			m.RequestSchema, m.ReplySchema = nil, nil
 			counts[declaration{k.Name + "." + m.Name, fmt.Sprint(m)}]++

@@ -75,6 +75,7 @@ func Invalidf(member, format string, args ...any) error {
 type Kind struct {
 	Name    string
 	Memory  bool               // in memory, even on a node with a store; otherwise durable
+	Schema  uint32             // the newest that the app can read; 0 if unknown
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name; empty if unknown
 	Indexes []entityrpc.Index  // sorted by name
@@ -94,7 +95,7 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 		return nil, ErrNoManifest
 	}
 	for o := range top.objects("kinds") {
-		k := Kind{Name: o.text("name", true), Expire: o.duration("expire")}
+		k := Kind{Name: o.text("name", true), Schema: o.version("schema"), Expire: o.duration("expire")}
 		if err := entityrpc.CheckKind(k.Name); err != nil {
 			o.fail("name", "%s", rpc.AsError(err).Message)
 		} else if slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name }) {

@@ -96,6 +96,8 @@ type Call struct {
 	Ticket mailbox.Ticket
 	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
 	Streamed bool
+	// Relaying means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
+	Relaying bool
 	*Dedup   // nil for an in-memory kind
 }
 

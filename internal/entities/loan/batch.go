@@ -200,16 +200,19 @@ func (b *batch) flush(keep []store.EntityID) {
 // flushEarly is a flush that keeps all entities. It fails with backend.ErrStale.
 func (b *batch) flushEarly() error {
 	if b.pending != nil {
-		var all []store.EntityID
-		for _, l := range b.loans {
-			all = append(all, l.entities...)
-		}
-		b.flush(all)
+		b.flush(b.borrowed())
 	}
 	if b.failed {
 		return backend.ErrStale
 	}
 	return nil
+}
+
+func (b *batch) borrowed() (all []store.EntityID) {
+	for _, l := range b.loans {
+		all = append(all, l.entities...)
+	}
+	return all
 }
 
 // settle tells all lenders at once what was committed.

@@ -163,6 +163,25 @@ func (t *Txn) Stage(id store.EntityID, c *backend.Call, effects *backend.Effects
 	return t.locked(func(w *durable.Workspace) error { return w.Stage(&t.draft, id, c, effects, emitted) })
 }
 
+// EachSchema reports the schemas of the participants, unless the transaction has ended.
+func (t *Txn) EachSchema(visit func(kind string, schema uint32)) {
+	_ = t.locked(func(w *durable.Workspace) error {
+		for _, id := range t.entities[1:] {
+			visit(id.Kind, w.Schema(id))
+		}
+		return nil
+	})
+}
+
+// Emit sends a transient event of the called entity to its lender at once.
+func (t *Txn) Emit(event []byte) error {
+	return t.locked(func(w *durable.Workspace) error {
+		w.Emit(t.entities[0], event)
+		t.batch.settle(t.batch.borrowed())
+		return nil
+	})
+}
+
 // Discard drops what is staged.
 func (t *Txn) Discard() {
 	_ = t.locked(func(*durable.Workspace) error {

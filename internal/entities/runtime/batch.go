@@ -61,7 +61,7 @@ func (b *batchLinks) join(id linkID) chan *backend.Pending {
 
 // awaitPredecessor blocks until the call may enter the mailbox.
 func (c *call) awaitPredecessor() error {
-	if !c.machine.message {
+	if !c.machine.message || c.Relaying { // it has waited before
 		return nil
 	}
 	// Uncommitted calls count against MaxQueued, so leave half of it to direct calls.
@@ -81,7 +81,7 @@ func (c *call) awaitPredecessor() error {
 	if c.batch.predecessor == nil {
 		return c.errPostponed()
 	}
-	if int(c.Receipt.Index)%window != 0 && !c.hasParticipants() { // a transaction is in no pipeline, so it would miss a rollback
+	if int(c.Receipt.Index)%window != 0 && !c.borrows() { // a transaction is in no pipeline, so it would miss a rollback
 		return nil
 	}
 	select {

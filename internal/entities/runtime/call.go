@@ -88,6 +88,9 @@ func (c *call) identify() (err error) {
 	switch text, identified := c.Info.Metadata[callid.Metadata]; {
 	case c.Receipt != nil:
 		c.machine = machine{message: true}
+		if c.isRelayed() { // the owner has ordered the batch
+			c.Receipt.Index, c.Receipt.More = 0, false
+		}
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {
 			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
@@ -103,42 +106,17 @@ func (c *call) identify() (err error) {
 	return err
 }
 
-// query runs the handler on the last committed state. It has no effects, so it needs no machine.
-func (c *call) query() (reply any, err error) {
-	if c.machine.explicit {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
+// ensureID gives a one-way call an id. Call it after a load, which has set the clock.
+func (c *call) ensureID() {
+	if c.ID.Token == "" {
+		c.ID = callid.New(c.kind.backend.Now().Add(time.Until(mailbox.Deadline(c))))
 	}
-	c.kind.stats.queries.Add(1)
-	r := c.run
-	c.machine = machine{}
-	use := func(s backend.Snapshot, t *transaction) {
-		if r.call != nil { // a commit has overtaken the previous run
-			r = new(Run)
-		}
-		r.call, r.input, r.txn = c, s, t
-		err = r.invoke()
-	}
-	var failure error
-	if c.hasParticipants() {
-		failure = c.readWithParticipants(use)
-	} else {
-		failure = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) { use(s, nil) })
-	}
-	switch {
-	case failure != nil:
-		return nil, c.failure(failure)
-	case err != nil && c.Err() == context.Canceled && !c.kind.Owns(c.Info.Partition): // a handoff has interrupted it
-		return nil, c.kind.redirect(&c.Call)
-	case err == nil && r.effectInQuery:
-		return nil, r.errQuery()
-	}
-	return r.reply, err
 }
 
 // transact runs a method's call as a transaction.
 func (c *call) transact() (_ any, err error) {
 	defer c.leave(&err)
-	if c.machine.explicit && c.hasParticipants() {
+	if c.machine.explicit && c.borrows() {
 		finish, err := c.awaitDuplicates()
 		if err != nil {
 			return nil, c.failure(err)
@@ -156,11 +134,14 @@ func (c *call) transact() (_ any, err error) {
 	if out.Err != nil {
 		return nil, out.Err
 	}
-	state.Consumed = c.machine.message
+	relayed := c.Relaying && c.run.call == nil
+	if !relayed {
+		state.Consumed = c.machine.message
+	}
 	switch {
 	case out.Reply == nil:
 		return c.method.NewReply(), nil
-	case !state.Transaction.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
+	case !relayed && !state.Transaction.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
 	reply, err := rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
@@ -179,7 +160,7 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 			stored, err = c.lookUp()
 			next = c.machine.lookedUp(stored != nil)
 		case takeTurn:
-			next, err = c.takeTurn()
+			next, stored, err = c.takeTurn()
 		case commit:
 			next, err = c.commit()
 		case backOff:
@@ -196,7 +177,7 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 			err = cmp.Or(c.run.effects.Err, rpc.Errorf(rpc.Unavailable, "the call cannot run again, because it has sent chunks or its id has expired"))
 		}
 		if err == backend.ErrStale {
-			if c.hasParticipants() {
+			if c.borrows() {
 				c.run.txn.Close()
 			} else {
 				c.entity.Mailbox().Requeue(&c.Ticket)
@@ -216,33 +197,38 @@ func (c *call) lookUp() (*backend.Outcome, error) {
 	return stored, err
 }
 
-// takeTurn waits in the mailbox or for the loans, and runs the handler on the latest state.
-func (c *call) takeTurn() (step, error) {
+// takeTurn waits in the mailbox or for the loans, and runs the handler on the latest state. If it relays the call
+// instead, it returns the outcome.
+func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	err := c.begin()
 	state, r := rpcstate.OfInfo(c.Info), c.run
 	if err == backend.ErrTimerGone {
-		return reply, nil
+		return reply, nil, nil
 	} else if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
 	if err := c.checkPredecessor(); err != nil {
-		return 0, err
+		return 0, nil, err
 	}
-	if c.machine.oneWay && c.ID.Token == "" { // after the load, which has set the clock
-		c.ID = callid.New(c.kind.backend.Now().Add(time.Until(mailbox.Deadline(c))))
+	if c.machine.oneWay {
+		c.ensureID()
 	}
 	r.call = c
+	if needed := r.newerSchemas(); needed != nil {
+		out, err := c.relayInOrder(needed)
+		return c.machine.relayed(out != nil), out, err
+	}
 	result := r.execute()
 	if state.Refused() {
-		return 0, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
+		return 0, nil, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}
-	return c.machine.ran(result), nil
+	return c.machine.ran(result), nil, nil
 }
 
 // begin waits for the turn, and sets the input of a new run.
 func (c *call) begin() (err error) {
 	switch {
-	case c.hasParticipants():
+	case c.borrows():
 		err = c.borrow()
 	case c.entity == nil:
 		err = c.enter()
@@ -285,7 +271,7 @@ func (c *call) enter() (err error) {
 
 // beginStream waits for a streamed call at the key's previous owner, if this one is streamed too.
 func (c *call) beginStream() (err error) {
-	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover {
+	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover && !c.isRelayed() {
 		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
 	}
 	return err
@@ -304,7 +290,7 @@ func (c *call) awaitTurn() error {
 // queued returns where the call reports its progress, or nil. A one-way transaction reports none: it has no place
 // in a mailbox, so its sender's next call must wait for its end.
 func (c *call) queued() rpcstate.Queued {
-	if c.machine.oneWay && c.hasParticipants() {
+	if c.machine.oneWay && c.borrows() {
 		return nil
 	}
 	return rpcstate.OfInfo(c.Info).Queued
@@ -328,7 +314,7 @@ func (c *call) commit() (step, error) {
 	} else if pending == nil {
 		return c.machine.committed(), nil
 	}
-	if succeeded := c.run.effects.Err == nil; succeeded && c.hasParticipants() {
+	if succeeded := c.run.effects.Err == nil; succeeded && c.borrows() {
 		defer c.notifyIfCommitted(pending)
 	} else if succeeded {
 		c.notifySuccessor(pending)
@@ -362,7 +348,18 @@ func (c *call) backOff() error {
 func (c *call) obstacles() obstacles {
 	return obstacles{
 		streamed: c.run.Streamed(), expired: !c.ID.Explicit() && !c.kind.backend.Now().Before(c.ID.Expires),
-		foreign: !c.kind.Owns(c.Info.Partition), failover: c.Info.Failover,
+		foreign: !c.kind.Owns(c.Info.Partition) && !c.isRelayed(), failover: c.Info.Failover,
+	}
+}
+
+func (c *call) closeEntity() {
+	if c.entity != nil {
+		c.entity.Close(&c.Call)
+	} else if c.run.txn != nil {
+		c.run.txn.Close()
+	}
+	if c.finishStream != nil {
+		c.finishStream()
 	}
 }
 
@@ -370,15 +367,8 @@ func (c *call) obstacles() obstacles {
 // so leave turns it into an unknown outcome if an earlier run may have been applied.
 func (c *call) leave(err *error) {
 	k := c.kind
-	if c.entity != nil {
-		c.entity.Close(&c.Call)
-	} else if c.run.txn != nil {
-		c.run.txn.Close()
-	}
+	c.closeEntity()
 	c.leaveBatch()
-	if c.finishStream != nil {
-		c.finishStream()
-	}
 	if c.machine.rollbacks > 0 {
 		k.stats.rollbacks.Add(uint64(c.machine.rollbacks))
 	}

@@ -175,6 +175,10 @@ func (r *Run) Emit(event []byte) error {
 	if err := r.AwaitCommits(r); err != nil {
 		return err
 	}
+	if r.call.isRelayed() && r.checkWritable() == nil { // the subscribers are at the owner
+		r.call.kind.stats.emitted.Add(1)
+		return r.txn.Emit(event)
+	}
 	return r.update(func(*backend.Effects) error {
 		r.call.kind.stats.emitted.Add(1)
 		r.call.kind.feeds.Emit(r.Key(), event)

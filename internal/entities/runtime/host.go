@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/loan"
+	"github.com/meshnode/meshnode/internal/entities/relay"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/backup"
@@ -43,6 +44,7 @@ type Host struct {
 	store     *storeclient.Client // nil without a store
 	streams   *chunks.Running     // nil without a store
 	loans     *loan.Service       // nil without a store
+	relays    *relay.Service      // nil without a store
 	retention time.Duration
 	byName    sync.Map // of the kinds
 	methods   sync.Map // full name → *Method, from Kind.Handle
@@ -63,6 +65,7 @@ func NewHost(n *node.Node, cfg HostConfig) *Host {
 		delivery.Start(n, h.store, h.retention)
 		backup.Serve(n, cfg.Store)
 		h.loans = loan.Serve(n, h.store, h.durableBackend)
+		h.relays = relay.Serve(n, h.schemas)
 	}
 	return h
 }
@@ -84,7 +87,7 @@ func (h *Host) durableBackend(kind string) (b *durable.Backend) {
 // stats counts the calls of one kind.
 type stats struct {
 	backend.Stats
-	queries, emitted, rejected, shed, rollbacks, deduplicated, stateErrors, rowsWritten, rowErrors atomic.Uint64
+	queries, emitted, rejected, shed, rollbacks, deduplicated, relayed, stateErrors, rowsWritten, rowErrors atomic.Uint64
 }
 
 func (h *Host) collect(s *metrics.Sink) {
@@ -111,6 +114,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_shed_total", "Calls shed because they could not meet their deadline, or that timed out in a mailbox. An increase indicates a hot key or slow handlers.", func(k *Kind) uint64 { return k.stats.shed.Load() }},
 		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", func(k *Kind) uint64 { return k.stats.rollbacks.Load() }},
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
+		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema. If it rises after a deploy, this node still runs old code.", func(k *Kind) uint64 { return k.stats.relayed.Load() }},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", func(k *Kind) uint64 { return k.stats.queries.Load() }},
 		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows or participants. Their next runs may delay commits, so a high rate slows a hot key.", func(k *Kind) uint64 { return k.stats.Overtaken.Load() }},

@@ -53,6 +53,7 @@ type KindConfig struct {
 
 // Declaration holds the options of a kind that change when its app is redeployed.
 type Declaration struct {
+	Schema  uint32             // the newest that its handlers can read; 0 if unknown
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name
 	Indexes []entityrpc.Index  // sorted by name

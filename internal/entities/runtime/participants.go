@@ -43,7 +43,8 @@ type transaction struct {
 	emitted [][]byte // they travel to the owner with the commit; Run.mu guards them
 }
 
-func (c *call) hasParticipants() bool { return len(c.method.Participants) > 0 }
+// borrows reports whether the call runs on loans, rather than in its entity's mailbox.
+func (c *call) borrows() bool { return len(c.method.Participants) > 0 || c.isRelayed() }
 
 func (c *call) entityID() store.EntityID { return store.EntityID{Kind: c.kind.cfg.Name, Key: c.Key} }
 

@@ -63,15 +63,20 @@ func hasField(t reflect.Type, name string, value reflect.Type) bool {
 
 // loadOriginalRequest sets to.Request for the call's message. A typed method has only re-encoded the fields that it
 // knows, and the sender must get back all of them. That costs a read if the two differ.
-func (c *call) loadOriginalRequest(to *queuerpc.ReplyTo) error {
-	if to.Request = c.Request; xxhash.Sum64(c.Request) == to.RequestHash {
-		return nil
+func (c *call) loadOriginalRequest(to *queuerpc.ReplyTo) (err error) {
+	if to.Request = c.Request; xxhash.Sum64(c.Request) != to.RequestHash {
+		to.Request, err = c.storedRequest()
 	}
+	return err
+}
+
+// storedRequest reads the body of the call's message.
+func (c *call) storedRequest() ([]byte, error) {
 	v, err := c.kind.host.store.Load(c, store.Read{Type: store.ReadMessage, Entity: c.entityID(), ID: c.Receipt.ID})
 	if err != nil {
-		return rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
-	} else if v.Message != nil { // or else the commit fails
-		to.Request = v.Message.Body
+		return nil, rpc.Errorf(rpc.Unavailable, "%s: %v", c, err)
+	} else if v.Message == nil || v.Message.Seq != c.Receipt.Seq { // the commit fails
+		return c.Request, nil
 	}
-	return nil
+	return v.Message.Body, nil
 }

@@ -102,7 +102,7 @@ func (c *Caller) IDs() *dedup.Methods { return &c.ids }
 
 // Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
-	if len(c.cfg.Interceptors) > 0 && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
+	if len(c.cfg.Interceptors) > 0 && rpcstate.OfCall(call).RelayedPeer == nil && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
 		return c.invokeIntercepted(ctx, call)
 	}
 	if c.cfg.Next != nil {

@@ -134,7 +134,11 @@ const maxPeerAttempts = 4
 func (cc *clientCall) toNamed(ctx context.Context, v *routing.View) (outcome, error) {
 	name := cc.call.Dest.Peer
 	if name == cc.caller.cfg.Name && cc.caller.server != nil {
-		_, err := cc.local(ctx, server.Key{})
+		var key server.Key
+		if rpcstate.OfCall(cc.call).RelayedPeer != nil {
+			key = server.Key{Keyed: true, Partition: v.Table.Partition(cc.call.Dest.Key)}
+		}
+		_, err := cc.local(ctx, key)
 		return done, err
 	}
 	p := v.Peers[name]

@@ -170,6 +170,9 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 	if key.Keyed {
 		rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	}
+	if peer := rpcstate.OfCall(call).RelayedPeer; peer != nil {
+		c.Info.Peer, rpcstate.OfInfo(&c.Info).Relayed = *peer, true
+	}
 }
 
 // localCaller returns this node's identity, or that of the original caller of a forwarded call.

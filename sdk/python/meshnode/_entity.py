@@ -165,7 +165,8 @@ class Entity(Generic[S]):
     def _manifest(self) -> dict[str, Any]:
         self._load(None, 0)  # an invalid initial state fails the start, and not the first call
         indexes = [{"name": name, "version": version} for name, (_, version) in self._indexes.items()] or None
-        return present(name=self.kind, expire=self._expire, storage=self.storage, methods=[m.manifest for m in self._methods.values()], indexes=indexes)
+        methods = [m.manifest for m in self._methods.values()]
+        return present(name=self.kind, expire=self._expire, storage=self.storage, schema=self.schema, methods=methods, indexes=indexes)
 
     def _index_entries(self, state: S) -> list[dict[str, Any]]:
         entries = []

@@ -35,12 +35,12 @@ export class App {
 
   /** Returns the kinds of the manifest. */
   kinds(): unknown[] {
-    return Array.from(this.#entities.values(), ({ kind, expire, storage, handlers, indexes }) => {
+    return Array.from(this.#entities.values(), ({ kind, expire, storage, schema, handlers, indexes }) => {
       const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, participants, request }]) => {
         return { name, query: query || undefined, timeout, attempts, backoff, participants, request_schema: jsonSchemaOf(request) };
       });
       const versions = indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
-      return { name: kind, expire, storage, methods, indexes: versions };
+      return { name: kind, expire, storage, schema, methods, indexes: versions };
     });
   }
 

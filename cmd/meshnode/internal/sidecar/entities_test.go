@@ -76,7 +76,7 @@ func (e *entityTest) start(name string) *node.Node {
 		if err != nil {
 			return nil, err
 		}
-		app := &simulatedApp{test: e, exited: make(chan struct{})}
+		app := &simulatedApp{test: e, node: name, exited: make(chan struct{})}
 		app.server.Handler = app
 		e.apps.Store(name, app)
 		go app.server.Serve(l) //nolint:errcheck // it fails when the app exits
@@ -102,6 +102,7 @@ func (e *entityTest) start(name string) *node.Node {
 // simulatedApp is one run of an app whose state is a number.
 type simulatedApp struct {
 	test    *entityTest
+	node    string // replaces NODE in the manifest
 	server  http.Server
 	once    sync.Once
 	exited  chan struct{}
@@ -147,6 +148,8 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		var response string
 		_ = json.Unmarshal(call.Request, &response)
 		_, _ = io.WriteString(w, response)
+	case "Where":
+		fmt.Fprintf(w, `{"reply": %s}`, a.node)
 	case "Crash":
 		a.signal(syscall.SIGKILL)
 	case "Hang":
@@ -161,7 +164,7 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, last)
 	default:
 		if manifest := a.test.manifest.Load().(string); manifest != "" {
-			_, _ = io.WriteString(w, strings.ReplaceAll(manifest, "STORAGE", storageOf(a.test.memory)))
+			_, _ = io.WriteString(w, strings.NewReplacer("STORAGE", storageOf(a.test.memory), "NODE", a.node).Replace(manifest))
 		} else {
 			w.WriteHeader(http.StatusNotImplemented)
 		}

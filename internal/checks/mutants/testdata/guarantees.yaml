@@ -527,6 +527,16 @@
       old: g.end(true)
       new: ''
 
+- name: relay-without-loan
+  why: The store's version check protects a relayed call, so its reader seems to need nothing from the owner.
+  package: entity
+  test: TestCallToNewerSchemaIsRelayed
+  reports: the subscriber has
+  edits:
+    - file: internal/entities/loan/routes.go
+      old: table := s.node.TableOf(id.Kind)
+      new: table := s.node.TableOf("unserved")
+
 - name: txn-unordered-loans
   why: A batch borrows its entities in the order in which its calls name them, which saves sorting.
   package: entity

@@ -90,6 +90,14 @@ func (w *Workspace) Overtaken() bool { return w.overtaken }
 // Version returns the last committed version of a copy.
 func (w *Workspace) Version(id store.EntityID) store.Version { return w.copies[id].record.Version }
 
+// Schema returns the last committed schema of a copy.
+func (w *Workspace) Schema(id store.EntityID) uint32 { return w.copies[id].record.Schema }
+
+// Emit adds a transient event to an entity's next settlement.
+func (w *Workspace) Emit(id store.EntityID, event []byte) {
+	w.copies[id].unsent.Emitted = append(w.copies[id].unsent.Emitted, event)
+}
+
 // Stage adds the effects and the transient events of a run to d, or fails with backend.InvalidEffects.
 func (w *Workspace) Stage(d *Draft, id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte) error {
 	return d.add(w.copies[id].backend.transaction(c, effects), effects.Events, emitted)

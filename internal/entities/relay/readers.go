@@ -1,0 +1,99 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// PollInterval is how often a call probes its reader, or looks for one.
+	PollInterval = 200 * time.Millisecond
+	// SurveyTTL is how long the members' schemas are cached, and RetryTTL how long once a call has found no reader.
+	// An app can be upgraded without its node.
+	SurveyTTL, RetryTTL = 10 * time.Second, answerTimeout
+	// answerTimeout is how long a member may be silent.
+	answerTimeout = time.Second
+)
+
+// survey holds the schemas of the other members.
+//
+// Invariant: it lacks those that have not answered, or have failed a relayed call since.
+type survey struct {
+	started time.Time
+	members uint64          // the version of their snapshot
+	ready   <-chan struct{} // closed once all have answered, or after PollInterval
+	schemas sync.Map        // member → Schemas
+}
+
+// Readers returns the other members that knew the needed schemas at most maxAge ago. Their order depends only on
+// the key, so that an entity's calls share their loans and commits.
+func (s *Service) Readers(key string, needed Schemas, maxAge time.Duration) (readers []string) {
+	v := s.currentSurvey(maxAge)
+	<-v.ready
+	for name, known := range v.schemas.Range {
+		if known.(Schemas).cover(needed) {
+			readers = append(readers, name.(string))
+		}
+	}
+	slices.SortFunc(readers, func(a, b string) int { return cmp.Compare(xxhash.Sum64String(a+key), xxhash.Sum64String(b+key)) })
+	return readers
+}
+
+func (s Schemas) cover(needed Schemas) bool {
+	for kind, schema := range needed {
+		if s[kind] < schema {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *Service) currentSurvey(maxAge time.Duration) *survey {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	members := extension.Of(s.node).Members()
+	if v := s.survey; v != nil && v.members == members.Version && time.Since(v.started) < maxAge {
+		return v
+	}
+	ready, cancel := context.WithTimeout(context.Background(), PollInterval)
+	v := &survey{started: time.Now(), members: members.Version, ready: ready.Done()}
+	var asked sync.WaitGroup
+	for _, m := range members.Members {
+		if hosts, _ := m.Services.Has(wire.ServiceID(entityrpc.Service)); hosts && m.Name != members.Self {
+			asked.Go(func() {
+				if known := s.schemasOf(m.Name); known != nil {
+					v.schemas.Store(m.Name, *known)
+				}
+			})
+		}
+	}
+	go func() {
+		asked.Wait()
+		cancel()
+	}()
+	s.survey = v
+	return v
+}
+
+// schemasOf returns nil if the member does not answer.
+func (s *Service) schemasOf(member string) *Schemas {
+	known, _ := schemasMethod.Call(context.Background(), dispatch.IsolatedCaller{Caller: s.node}, nil, rpc.Peer(member), rpc.Timeout(answerTimeout))
+	return known
+}
+
+func (s *Service) forget(reader string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.survey.schemas.Delete(reader)
+}

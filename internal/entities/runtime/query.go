@@ -1,0 +1,47 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/relay"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// query runs the handler on the last committed state. It has no effects, so it needs no machine.
+func (c *call) query() (reply any, err error) {
+	if c.machine.explicit {
+		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
+	}
+	c.kind.stats.queries.Add(1)
+	r := c.run
+	c.machine = machine{}
+	var needed relay.Schemas
+	use := func(s backend.Snapshot, t *transaction) {
+		if r.call != nil { // a commit has overtaken the previous run
+			r = new(Run)
+		}
+		r.call, r.input, r.txn = c, s, t
+		if needed = r.newerSchemas(); needed == nil {
+			err = r.invoke()
+		}
+	}
+	var failure error
+	if c.borrows() {
+		failure = c.readWithParticipants(use)
+	} else {
+		failure = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) { use(s, nil) })
+	}
+	switch {
+	case failure != nil:
+		return nil, c.failure(failure)
+	case needed != nil:
+		return c.relayQuery(needed)
+	case err != nil && c.Err() == context.Canceled && !c.kind.Owns(c.Info.Partition): // a handoff has interrupted it
+		return nil, c.kind.redirect(&c.Call)
+	case err == nil && r.effectInQuery:
+		return nil, r.errQuery()
+	}
+	return r.reply, err
+}

@@ -1,0 +1,160 @@
+package runtime
+
+import (
+	"cmp"
+	"maps"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/entities/relay"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// readerWait is how long a call looks for a reader. A new member can write a state before gossip announces it here.
+	readerWait = 2 * time.Second
+	// maxLostReaders keeps a call that crashes its readers from crashing all of them.
+	maxLostReaders = 2
+)
+
+// schemas returns those of the kinds that the host can serve as a reader.
+func (h *Host) schemas() relay.Schemas {
+	known := relay.Schemas{}
+	for _, kind := range h.byName.Range {
+		if k := kind.(*Kind); k.cfg.Durable && extension.Of(h.node).Storage.Refusal(k.cfg.Name) == "" {
+			known[k.cfg.Name] = k.declared.Load().Schema
+		}
+	}
+	return known
+}
+
+// isRelayed reports whether this node serves the call as a reader.
+func (c *call) isRelayed() bool { return rpcstate.OfInfo(c.Info).Relayed }
+
+// newerSchemas returns the schemas of the run's entity and participants that this node does not know, or nil. It also
+// returns nil once the call has found no reader: the handler then reports the state.
+func (r *Run) newerSchemas() (needed relay.Schemas) {
+	c := r.call
+	if !c.kind.cfg.Durable || c.Relaying {
+		return nil
+	}
+	check := func(k *Kind, schema uint32) {
+		if known := k.declared.Load().Schema; known != 0 && schema > known {
+			if needed == nil {
+				needed = relay.Schemas{c.kind.cfg.Name: 1} // a reader must serve the called kind
+			}
+			needed[k.cfg.Name] = max(needed[k.cfg.Name], schema)
+		}
+	}
+	check(c.kind, r.input.Schema)
+	if r.txn != nil {
+		r.txn.EachSchema(func(kind string, schema uint32) { check(c.kind.host.kindOf(kind), schema) })
+	}
+	return needed
+}
+
+// relayInOrder is relay for a call that holds the turn, which it releases. It waits for the entity's earlier one-way
+// calls, because their senders do not.
+func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
+	queue, release := c.kind.host.relays.Queue(c.entityID())
+	defer release()
+	ticket := &mailbox.Ticket{Call: c, Method: c.Info.Method}
+	queued, err := queue.Enter(ticket, c.kind.cfg.MaxQueued)
+	defer queue.Leave(ticket)
+	c.Relaying = true
+	c.closeEntity()
+	c.entity, c.finishStream, c.Ticket, c.run = nil, nil, mailbox.Ticket{}, new(Run)
+	c.reportWaiting()
+	if queued {
+		err = queue.Wait(ticket)
+	}
+	if err != nil {
+		return nil, err
+	} else if !c.machine.oneWay {
+		queue.Release(ticket)
+	}
+	return c.relay(needed)
+}
+
+// relay returns the call's outcome at a reader, or nil if there is no reader.
+func (c *call) relay(needed relay.Schemas) (*backend.Outcome, error) {
+	if c.isRelayed() {
+		return nil, (&Run{call: c}).Refuse(rpc.Errorf(rpc.Unavailable, "%s has a newer schema than node %s knows", c, c.kind.node.Name()))
+	}
+	req, err := c.relayRequest()
+	if err != nil {
+		return nil, err
+	}
+	relays, end, lost := c.kind.host.relays, time.Now().Add(min(readerWait, TimeLeft(c)/2)), 0
+	for maxAge := relay.SurveyTTL; ; maxAge = relay.RetryTTL {
+		for _, reader := range relays.Readers(c.Key, needed, maxAge) {
+			if c.Receipt == nil {
+				c.ID.Retry = c.machine.mayBeApplied()
+				req.Metadata[callid.Metadata] = c.ID.String()
+			}
+			switch reply, err := relays.Send(c, reader, req); err {
+			case nil:
+				return c.relayedOutcome(reply), nil
+			case relay.ErrRefused:
+			case relay.ErrLost:
+				if !c.method.Query {
+					c.machine.relayLost()
+				}
+				if lost++; lost == maxLostReaders || c.Err() != nil {
+					return nil, cmp.Or[error](c.Err(), rpc.Errorf(rpc.Unavailable, "%s: %s: %v", c, reader, err))
+				}
+			default:
+				return nil, err
+			}
+		}
+		if time.Until(end) < relay.PollInterval || !pause.For(c, relay.PollInterval) {
+			return nil, c.Err()
+		}
+	}
+}
+
+func (c *call) relayRequest() (*relay.Request, error) {
+	req := &relay.Request{Method: c.Info.Method, Key: c.Key, Body: c.Request, Metadata: map[string]string{}, Caller: c.Info.Caller, Peer: c.Info.Peer}
+	maps.Copy(req.Metadata, c.Info.Metadata)
+	if c.Receipt == nil {
+		c.ensureID()
+		return req, nil
+	}
+	var err error
+	req.Body, err = c.storedRequest() // newer code may have sent it
+	return req, err
+}
+
+func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
+	c.kind.stats.relayed.Add(1)
+	if err := reply.Answer.Err(); err != nil {
+		return &backend.Outcome{Err: rpc.AsError(err)}
+	}
+	if reply.Consumed {
+		committed := &backend.Pending{Done: make(chan struct{})}
+		close(committed.Done)
+		c.notifySuccessor(committed)
+	}
+	rpcstate.OfInfo(c.Info).Consumed = reply.Consumed
+	return &backend.Outcome{Reply: reply.Answer.Body}
+}
+
+// relayQuery is relay for a query.
+func (c *call) relayQuery(needed relay.Schemas) (any, error) {
+	c.Relaying = true
+	switch out, err := c.relay(needed); {
+	case err != nil:
+		return nil, c.failure(err)
+	case out == nil:
+		return c.query()
+	case out.Err != nil:
+		return nil, out.Err
+	default:
+		return rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
+	}
+}
