@@ -46,7 +46,7 @@ type Override struct {
 	Partition uint32  `json:"partition"`
 	Member    string  `json:"member"`
 	Reason    string  `json:"reason"`
-	Share     float64 `json:"share"` // its part of the service's load when it was placed, 0 to 1
+	Share     float64 `json:"share"` // roughly its part of the service's load when it was placed, 0 to 1
 }
 
 // Rollout gives a percentage of a service's partitions to the members of an app version.

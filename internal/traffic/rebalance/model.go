@@ -16,7 +16,7 @@ type model struct {
 	byName     map[string]*member
 	partitions []partition
 	listed     []*partition // those that a report has listed, the heaviest first
-	total      float64
+	shares     float64      // of all members; unlike their loads, a saturated hot partition does not inflate it
 }
 
 type member struct {
@@ -58,7 +58,6 @@ func newModel(in *Input) *model {
 	}
 	for _, p := range m.partitions {
 		p.owner.load += p.load
-		m.total += p.load
 	}
 	slices.SortStableFunc(m.listed, func(a, b *partition) int { return cmp.Compare(b.load, a.load) })
 	m.divide(false)
@@ -113,6 +112,7 @@ func (m *model) divide(canary bool) {
 	}
 	for _, one := range side {
 		one.share = max(load, 0) / weight * one.Weight
+		m.shares += one.share
 	}
 }
 
@@ -134,24 +134,29 @@ func (m *member) utilization(extra float64) float64 { return (m.load + extra) / 
 
 // relativeLoads returns the load of each member that has reported, relative to the mean for its weight.
 func (m *model) relativeLoads() map[string]float64 {
-	loads, weight := map[string]float64{}, 0.0
+	loads, weight, total := map[string]float64{}, 0.0, 0.0
 	for _, one := range m.members {
 		if one.reported {
-			weight += one.Weight
+			weight, total = weight+one.Weight, total+one.load
 		}
 	}
 	for _, one := range m.members {
 		if one.reported {
-			loads[one.Name] = m.fraction(one.load) * weight / one.Weight
+			loads[one.Name] = max(one.load, 0) / cmp.Or(total, 1) * weight / one.Weight
 		}
 	}
 	return loads
 }
 
-// fraction returns a load as a part of the total, from 0 to 1.
+// fraction returns a load as a part of all shares, from 0 to 1.
 func (m *model) fraction(load float64) float64 {
-	if m.total == 0 {
-		return 0
+	return min(load/cmp.Or(m.shares, 1), 1)
+}
+
+// loadUnder returns the load that a member would have under another table.
+func (m *model) loadUnder(table *router.Table, owner *member) (load float64) {
+	for _, p := range table.Owned(owner.Name) {
+		load += m.partitions[p].load
 	}
-	return min(max(load/m.total, 0), 1)
+	return load
 }

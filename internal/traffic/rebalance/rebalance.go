@@ -18,8 +18,8 @@ const Interval = 15 * time.Second
 
 // Thresholds, relative to a member's share. The gaps between them keep steady load from moving anything.
 const (
-	startAbove   = 1.15 // a member above this starts the balancing
-	lowerAbove   = 1.10 // while that goes on, a member above this loses weight
+	startAbove   = 1.12 // a member above this starts the balancing
+	lowerAbove   = 1.09 // while that goes on, a member above this loses weight
 	moveAbove    = 1.06 // and one above this loses busy partitions; hashing alone allows 1.05
 	restoreBelow = 0.80 // a member below this regains some weight
 	pinAbove     = 0.10 // a partition above this stays when its owner loses weight
@@ -98,11 +98,12 @@ func Next(in Input) (Decision, History) {
 		}
 	}
 	r.out.Before = r.relativeLoads()
-	if in.History.active || slices.ContainsFunc(r.members, func(m *member) bool { return r.exceeds(m, startAbove, 3) }) {
+	overloaded := slices.ContainsFunc(r.members, func(m *member) bool { return r.exceeds(m, startAbove, 3) })
+	r.restoreWeights(overloaded)
+	if overloaded || in.History.active {
 		r.relieveAll()
+		r.history.active = r.out.Moved > 0
 	}
-	r.history.active = r.out.Moved > 0
-	r.restoreWeights()
 	r.dropOverrides()
 	r.out.Plan, r.out.After = r.plan(), r.relativeLoads()
 	r.out.Changed = !maps.Equal(r.weights, in.Plan.Weights) || !slices.Equal(r.out.Plan.Overrides, in.Plan.Overrides)
@@ -242,7 +243,8 @@ func (r *round) lowerWeight(m *member) {
 // shiftWeight adds step percentage points to a member's weight, or as many as the round affords. It reports
 // whether the weight has changed.
 func (r *round) shiftWeight(m *member, step int) bool {
-	for ; step != 0 && r.affords(1, 0); step = step * 7 / 8 {
+	reserve := len(r.partitions) / 200 // for overrides
+	for ; step != 0 && r.affords(reserve+1, 0); step = step * 7 / 8 {
 		plan, table := r.withWeight(m, r.weightOf(m)+step)
 		var moved []*partition
 		var bytes float64
@@ -251,7 +253,7 @@ func (r *round) shiftWeight(m *member, step int) bool {
 				moved, bytes = append(moved, p), bytes+p.bytes
 			}
 		}
-		if r.affords(len(moved), bytes) {
+		if r.affords(reserve+len(moved), bytes) {
 			for _, p := range moved {
 				r.move(p, r.byName[table.Owner(p.id)])
 			}
@@ -279,7 +281,8 @@ func (r *round) expired(entry any) bool {
 }
 
 // restoreWeights raises the weights of the members that have room again, and forgets those that are gone.
-func (r *round) restoreWeights() {
+// If a member is overloaded it does not wait, or all the other weights would be lowered instead.
+func (r *round) restoreWeights(urgent bool) {
 	for _, name := range slices.Sorted(maps.Keys(r.weights)) {
 		m := r.byName[name]
 		if m == nil && r.expired(name) {
@@ -289,23 +292,24 @@ func (r *round) restoreWeights() {
 			continue
 		}
 		_, table := r.withWeight(m, 100)
-		restored, step := 0.0, 100-r.weightOf(m)
-		for _, p := range table.Owned(name) {
-			restored += r.partitions[p].load
-		}
+		restored, step := r.loadUnder(table, m), 100-r.weightOf(m)
 		fits := restored <= moveAbove*m.share
 		if !fits {
 			step = int(float64(step) * (m.share - m.load) / (restored - m.load))
 		}
-		if (fits || m.load+2*m.noise < restoreBelow*m.share) && r.expired(name) {
+		if high := m.load + 2*m.noise; (fits || high < restoreBelow*m.share) && r.expired(name) || urgent && high*moveAbove < m.share {
 			r.shiftWeight(m, step)
 		}
 	}
 }
 
-// dropOverrides removes the overrides that have no effect, or whose partitions have lost most of their load.
+// dropOverrides removes the overrides that have no effect, or whose partitions have lost most of their load,
+// and all of them if hashing alone is even enough.
 func (r *round) dropOverrides() {
 	without := r.table(placement.Plan{Weights: r.weights})
+	even := len(r.weights) == 0 && !slices.ContainsFunc(r.members, func(m *member) bool {
+		return !m.reported || r.loadUnder(without, m)-2*m.noise > moveAbove*m.share
+	})
 	for _, o := range r.plan().Overrides {
 		home := r.byName[without.Owner(o.Partition)]
 		if home == nil { // there is no such partition
@@ -313,9 +317,8 @@ func (r *round) dropOverrides() {
 			continue
 		}
 		p := &r.partitions[o.Partition]
-		cooled := p.owner.reported && r.fraction(p.load) <= o.Share/4 && p.bytes <= maxPartitionBytes &&
-			(p.load <= minGain*home.share || home.load+p.load <= moveAbove*home.share)
-		if (p.owner == home || cooled) && r.expired(p.id) && (p.owner == home || r.affords(1, p.bytes)) {
+		cooled := p.owner.reported && r.fraction(p.load) <= o.Share/4 && (p.load <= minGain*home.share || home.load+p.load <= moveAbove*home.share)
+		if (p.owner == home || (cooled || even) && p.bytes <= maxPartitionBytes) && r.expired(p.id) && (p.owner == home || r.affords(1, p.bytes)) {
 			delete(r.overrides, p.id)
 			r.move(p, home)
 		}
