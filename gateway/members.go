@@ -38,6 +38,18 @@ func (g *Gateway) setWeight(w http.ResponseWriter, r *http.Request, q url.Values
 	return changeMember(g, w, r, r.PathValue("member"), admin.SetWeight, &weight)
 }
 
+func (g *Gateway) setRollout(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	percent, err := strconv.Atoi(q.Get("percent"))
+	if err != nil || q.Get("version") == "" {
+		return badRequest("want an app version and a percentage, as in ?version=v2&percent=10")
+	}
+	return changeMember(g, w, r, g.node.Name(), admin.SetRollout, &admin.Rollout{Service: r.PathValue("service"), Version: q.Get("version"), Percent: percent})
+}
+
+func (g *Gateway) clearRollout(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+	return changeMember(g, w, r, g.node.Name(), admin.SetRollout, &admin.Rollout{Service: r.PathValue("service")})
+}
+
 type hotKeyList struct {
 	Keys   []adminrpc.HotKey `json:"keys"`
 	Silent []memberError     `json:"silent"` // members that did not respond

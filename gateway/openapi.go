@@ -67,11 +67,12 @@ func (rt *route) callsMethod() bool { return strings.HasSuffix(rt.path, "{method
 // pathAndHeaderParameters returns the route's parameters that are not in the query.
 func (rt *route) pathAndHeaderParameters() []object {
 	descriptions := map[string]string{
-		"{method}": "The name of the method, such as cart.Add.",
-		"{kind}":   "The kind of the entity, such as cart.",
-		"{key}":    "The key of the entity.",
-		"{member}": "The name of the member.",
-		"{name}":   "The name of the timer.",
+		"{method}":  "The name of the method, such as cart.Add.",
+		"{kind}":    "The kind of the entity, such as cart.",
+		"{key}":     "The key of the entity.",
+		"{member}":  "The name of the member.",
+		"{name}":    "The name of the timer.",
+		"{service}": "The name of the service or the kind, such as cart.",
 	}
 	params := []object{}
 	for part := range strings.SplitSeq(rt.path, "/") {
@@ -181,11 +182,13 @@ func (rt *route) queryParameter(name string) object {
 		return describeFilter(p, name)
 	case name == "n" || name == "limit" || name == "after":
 		p["schema"] = object{"type": "integer", "minimum": 1}
+	case name == "percent":
+		p["schema"] = object{"type": "integer", "minimum": 0, "maximum": 100}
 	case name == "key" && rt.path == "/v1/owner":
 		p["schema"] = object{"type": "array", "items": stringSchema()}
 	}
 	if !rt.callsMethod() {
-		p["required"] = slices.Contains([]string{"key", "url", "id", "to", "collection"}, name) && rt.path != "/v1/queue/calls"
+		p["required"] = slices.Contains([]string{"key", "url", "id", "to", "collection", "version", "percent"}, name) && rt.path != "/v1/queue/calls"
 		return p
 	}
 	for _, param := range parameters() {

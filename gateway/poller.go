@@ -110,8 +110,16 @@ func (p *poller) latest() (snapshot, <-chan struct{}) {
 	return p.last, p.next
 }
 
-// mesh responds with one cluster snapshot. Rates need two polls, so it may block for one interval.
 func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+	return g.writeSnapshot(w, r, func(m *overview.Mesh) any { return m })
+}
+
+func (g *Gateway) rollouts(w http.ResponseWriter, r *http.Request, _ url.Values) error {
+	return g.writeSnapshot(w, r, func(m *overview.Mesh) any { return m.Rollouts })
+}
+
+// writeSnapshot responds with a part of one cluster snapshot. Rates need two polls, so it may block for one interval.
+func (g *Gateway) writeSnapshot(w http.ResponseWriter, r *http.Request, part func(*overview.Mesh) any) error {
 	p, unsubscribe := g.pollers.subscribe(g.node, identityOf(r))
 	defer unsubscribe()
 	for {
@@ -120,7 +128,7 @@ func (g *Gateway) mesh(w http.ResponseWriter, r *http.Request, _ url.Values) err
 		case now.err != nil:
 			return &callError{rpc.AsError(now.err)}
 		case now.mesh != nil && !now.mesh.First:
-			return writeJSON(w, now.mesh)
+			return writeJSON(w, part(now.mesh))
 		}
 		select {
 		case <-next:

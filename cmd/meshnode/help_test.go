@@ -60,7 +60,9 @@ func TestHelp(t *testing.T) {
 		"entity", "entity delete", "entity find", "entity kinds", "entity list", "entity show", "entity watch",
 		"evict", "explain", "health", "keygen", "keys", "keys add", "keys list", "keys remove", "keys use",
 		"leave", "members", "methods", "owner", "policy", "policy test",
-		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status", "ring", "route", "run",
+		"queue", "queue cancel", "queue drop", "queue list", "queue retry", "queue show", "queue status",
+		"rebalance", "rebalance pause", "rebalance plan", "rebalance reset", "rebalance resume",
+		"ring", "rollout", "rollout clear", "rollout set", "rollout status", "route", "run",
 		"sim", "sim compare", "sim fuzz", "sim init", "sim list", "stats",
 		"store", "store backup", "store can-stop", "store compact", "store init", "store recover", "store restore", "store status", "top", "uncordon", "version", "weight",
 	}

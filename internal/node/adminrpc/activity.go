@@ -73,6 +73,7 @@ type TableChange struct {
 	Left     []string  `json:"left,omitempty"`     // gone from the new table, but not crashed
 	Crashed  []string  `json:"crashed,omitempty"`  // members that exited without announcing it
 	Changed  []string  `json:"changed,omitempty"`  // members with another weight or zone
+	Cause    string    `json:"cause,omitempty"`    // how the plan or the rollout changed, as text
 	Moved    int       `json:"moved"`              // partitions that changed their owner
 	Required int       `json:"required"`           // the moves to or from members that joined or left
 	Gained   int       `json:"gained"`             // partitions that moved to this node
@@ -105,5 +106,5 @@ type Event struct {
 }
 
 // HotKey is the estimated load of a key during the last 5 to 10 s. It has the fields Service, Key (at
-// most 256 bytes), Node, Calls (per second) and Busy (seconds in handlers per second).
+// most 256 bytes), Partition, Node, Calls (per second) and Busy (seconds in handlers per second).
 type HotKey = hotkeys.Key

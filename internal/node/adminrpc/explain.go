@@ -1,6 +1,7 @@
 package adminrpc
 
 import (
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -40,6 +41,8 @@ type (
 		// LastChange is the latest change of the table, AgeSeconds ago. Nil: there was none.
 		LastChange *TableChange `json:"last_change,omitempty"`
 		AgeSeconds float64      `json:"age_s"`
+		// Placement says how plans and rollouts affect the key, as lines of text.
+		Placement []string `json:"placement,omitempty"`
 	}
 	// OwnerInfo is an owner as the asked node knows it.
 	OwnerInfo struct {
@@ -66,6 +69,10 @@ type (
 		// Waiting is the state that the asked node has yet to send or receive: that of all services
 		// if none was named.
 		Waiting []HandoffWait `json:"waiting,omitempty"`
+		// Plan and Rollout are those of the service. Adjusted lists, if none was named, the services that have either.
+		Plan     placement.Plan    `json:"plan,omitzero"`
+		Rollout  placement.Rollout `json:"rollout,omitzero"`
+		Adjusted []string          `json:"adjusted,omitempty"`
 	}
 	// ShareInfo is the share of one member.
 	ShareInfo struct {
@@ -74,8 +81,9 @@ type (
 		Weight     float64 `json:"weight"`
 		Partitions int     `json:"partitions"`
 		Capacity   int     `json:"capacity"`
-		Fraction   float64 `json:"fraction"` // of all partitions
-		Load       float64 `json:"load"`     // relative to the fair share
+		Fraction   float64 `json:"fraction"`         // of all partitions
+		Load       float64 `json:"load"`             // relative to the fair share
+		Canary     bool    `json:"canary,omitempty"` // it has the version of the rollout
 	}
 	// MetricsRequest is empty.
 	MetricsRequest struct{}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 )
 
 type (
@@ -32,6 +33,11 @@ type (
 		Services []Service         `json:"services"`
 		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls
 		Events   []Event           `json:"events,omitempty"` // recent events, oldest first
+
+		Rollouts []Rollout                 `json:"rollouts"`          // by service
+		Planner  string                    `json:"planner,omitempty"` // empty: balancing is off
+		Paused   bool                      `json:"paused,omitempty"`  // balancing is paused
+		Plans    map[string]placement.Plan `json:"plans,omitempty"`   // by service
 	}
 	// Member is a member's gossiped state and the activity that it reported.
 	Member struct {

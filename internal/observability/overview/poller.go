@@ -74,7 +74,7 @@ func Interval(members int) time.Duration {
 	return min(max(time.Duration(members)*10*time.Millisecond, time.Second), 10*time.Second)
 }
 
-// Poll queries the live members and returns a snapshot. It fails only if the member list is
+// Poll queries the live members and returns a snapshot. It fails only if the contact node is
 // unavailable or ctx is done.
 func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	contact := rpc.Any("")
@@ -89,7 +89,10 @@ func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	for i := range known.Members {
 		m.Members[i].MemberInfo = known.Members[i]
 	}
-	p.aggregate(m, p.queryAll(ctx, m))
+	served := p.aggregate(m, p.queryAll(ctx, m))
+	if err := p.addPlacement(ctx, m, contact, served); err != nil {
+		return nil, err
+	}
 	p.events.addJoins(m)
 	m.Events = p.events.sorted()
 	return m, ctx.Err()
@@ -141,8 +144,8 @@ func validReply(r *adminrpc.ActivityReply, name string) bool {
 		})
 }
 
-func (p *Poller) aggregate(m *Mesh, results []result) {
-	sum := trafficSum{methods: map[string]*methodSum{}, served: map[string]int{}}
+func (p *Poller) aggregate(m *Mesh, results []result) map[serviceVersion]tally {
+	sum := trafficSum{methods: map[string]*methodSum{}, served: map[string]int{}, versions: map[serviceVersion]tally{}}
 	next := make(map[string]history, len(results))
 	var first *adminrpc.ActivityReply
 	for i, a := range results {
@@ -179,4 +182,5 @@ func (p *Poller) aggregate(m *Mesh, results []result) {
 	p.byMember, m.HotKeys = next, hotkeys.Merge(m.HotKeys)
 	m.Total, m.Methods, m.Services = sum.totals(), sum.list(), sum.services()
 	m.Transactions = sum.transactions.rates()
+	return sum.versions
 }

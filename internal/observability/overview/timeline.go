@@ -69,9 +69,9 @@ func subjectOf(r *adminrpc.ActivityReply, e *adminrpc.Event) (subject string, lo
 	switch {
 	case e.Kind == adminrpc.EventTakeover || e.Kind == adminrpc.EventMerged:
 		return fmt.Sprintf("%s/%s/%s/%d", e.Kind, r.Node, r.Boot, e.ID), true
-	case e.Change != nil && e.Change.Services == nil:
+	case e.Change != nil && (e.Change.Services == nil || e.Change.Cause != ""):
 		return strings.Join([]string{e.Kind, e.Change.Old, e.Change.New}, "/"), false
-	case e.Change != nil: // merge the steps of a service's rollout across members
+	case e.Change != nil: // merge the steps of a service's deploy across members
 		return strings.Join(append([]string{e.Kind}, e.Change.Services...), "/"), false
 	}
 	return strings.Join([]string{e.Kind, e.Member, e.Boot}, "/"), false

@@ -24,8 +24,11 @@ type trafficSum struct {
 	proxy        tally // responses of the members' HTTP proxies
 	transactions tally
 	methods      map[string]*methodSum
-	served       map[string]int // member count by service
+	served       map[string]int           // member count by service
+	versions     map[serviceVersion]tally // served calls
 }
+
+type serviceVersion struct{ service, version string }
 
 // addServices counts a member's services, except for the built-in ones.
 func (s *trafficSum) addServices(names []string) {
@@ -81,10 +84,17 @@ func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 		e.add(m, was, seconds)
 		if !isBuiltin(m.Method) {
 			s.total.add(m, was, seconds)
+			s.addVersion(serviceVersion{wire.ServiceOf(m.Method), now.AppVersion}, &m.Served, &was.Served, seconds)
 			served += float64(m.Served.Calls-min(was.Served.Calls, m.Served.Calls)) / seconds
 		}
 	}
 	return served
+}
+
+func (s *trafficSum) addVersion(of serviceVersion, now, before *adminrpc.CallCounts, seconds float64) {
+	t := s.versions[of]
+	t.add(now, before, seconds)
+	s.versions[of] = t
 }
 
 // totals returns the traffic of all methods that are not built in. A forwarded proxy request is

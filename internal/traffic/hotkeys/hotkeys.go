@@ -30,10 +30,11 @@ const (
 
 // Key is the estimated load of one key.
 type Key struct {
-	Service string  `json:"service"`
-	Key     string  `json:"key"`     // at most its first 256 bytes
-	Node    string  `json:"node"`    // the member that served most of its calls
-	Calls   float64 `json:"calls_s"` // calls per second
+	Service   string  `json:"service"`
+	Key       string  `json:"key"` // at most its first 256 bytes
+	Partition uint32  `json:"partition"`
+	Node      string  `json:"node"`    // the member that served most of its calls
+	Calls     float64 `json:"calls_s"` // calls per second
 	// Busy is the time in its handlers, in seconds per second. It includes waiting, as in an entity's
 	// mailbox, and excludes inline handlers.
 	Busy float64 `json:"busy"`
@@ -103,7 +104,7 @@ func (s *Sketch) Add(now time.Duration, key string, call Call) {
 		if len(c.keys) == capacity {
 			c.prune()
 		}
-		k = &Key{Key: strings.Clone(key)}
+		k = &Key{Key: strings.Clone(key), Partition: call.Partition}
 		c.keys[k.Key] = k
 	}
 	weight := uint64(1) << shift
@@ -168,7 +169,7 @@ func (s *Sketch) appendRates(all []Key, now time.Duration, service, node string)
 	seconds := max(now-s.previous.began, time.Second).Seconds()
 	for _, keys := range []map[string]*Key{s.previous.keys, s.current.keys} {
 		for _, k := range keys {
-			all = append(all, Key{Service: service, Key: k.Key, Node: node, Calls: k.Calls / seconds, Busy: k.Busy / seconds})
+			all = append(all, Key{Service: service, Key: k.Key, Partition: k.Partition, Node: node, Calls: k.Calls / seconds, Busy: k.Busy / seconds})
 		}
 	}
 	return all

@@ -49,6 +49,20 @@ type Override struct {
 	Share     float64 `json:"share"` // roughly its part of the service's load when it was placed, 0 to 1
 }
 
+// Override returns the override of a partition, or the zero value.
+func (p Plan) Override(partition uint32) Override {
+	if i := slices.IndexFunc(p.Overrides, func(o Override) bool { return o.Partition == partition }); i >= 0 {
+		return p.Overrides[i]
+	}
+	return Override{}
+}
+
+// Why explains the override to an operator.
+func (o Override) Why() string {
+	effect := map[string]string{ReasonHot: ", more than a member's share", ReasonState: ", and too much state to move"}
+	return fmt.Sprintf("it had %.1f%% of the load%s", 100*o.Share, effect[o.Reason])
+}
+
 // Rollout gives a percentage of a service's partitions to the members of an app version.
 type Rollout struct {
 	Version string `json:"version"` // empty: there is no rollout

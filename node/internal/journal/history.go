@@ -14,15 +14,15 @@ import (
 const maxHistory = 16
 
 // RecordTable logs a change from old to table, adds it to the history and returns it. One table may be nil, which
-// counts as empty. services are those that use the table; nil means all.
-func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table, services []string) (c adminrpc.TableChange) {
+// counts as empty. services are those that use the table; nil means all. cause is that of adminrpc.TableChange.
+func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table, services []string, cause string) (c adminrpc.TableChange) {
 	if !j.Hooks.Accounts() {
 		return c
 	}
 	none, _ := cmp.Or(old, table).With(nil) // cannot fail for an empty table
 	old, table = cmp.Or(old, none), cmp.Or(table, none)
 	c = adminrpc.TableChange{
-		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services,
+		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services, Cause: cause,
 	}
 	var gone []string
 	c.Joined, gone, c.Changed = compare(old, table)
@@ -47,6 +47,9 @@ func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table
 	event := j.Log.Info()
 	if services != nil {
 		event.Strs("services", services)
+	}
+	if cause != "" {
+		event.Str("cause", cause)
 	}
 	event.Int("owners", c.Owners).Str("fingerprint", c.New).Strs("joined", c.Joined).Strs("left", c.Left).
 		Strs("crashed", c.Crashed).Int("moved", c.Moved).Int("gained", c.Gained).Int("lost", c.Lost).Msg("ownership changed")

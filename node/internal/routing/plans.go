@@ -1,6 +1,8 @@
 package routing
 
 import (
+	"fmt"
+
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/router"
 )
@@ -48,4 +50,21 @@ func (v *View) applyRecords(old *View) {
 			v.services[id] = &Placement{Table: table, serving: p.serving}
 		}
 	}
+}
+
+// causeSince says how a service's rollout or plan has changed since old, or returns "".
+func (v *View) causeSince(old *View, service uint64) string {
+	if now := v.Records.Get(placement.KindRollout, service).Rollout; now != old.Records.Get(placement.KindRollout, service).Rollout {
+		if now.Version == "" {
+			return "rollout cleared"
+		}
+		return fmt.Sprintf("rollout of %s at %d%%", now.Version, now.Percent)
+	}
+	switch now, was := v.Records.Get(placement.KindPlan, service), old.Records.Get(placement.KindPlan, service); {
+	case now.Counter == was.Counter && now.Author == was.Author:
+		return ""
+	case len(now.Plan.Overrides)+len(now.Plan.Weights) == 0:
+		return "plan cleared"
+	}
+	return "balancing by load"
 }

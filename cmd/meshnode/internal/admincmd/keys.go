@@ -39,7 +39,7 @@ func keysCommand(a *cli.App, op keyring.Op, short, exampleArg string) *cobra.Com
 	if op != keyring.List {
 		cmd.Use, cmd.Args = cmd.Use+" KEY", cli.ArgCount(1, 1, "want one key: base64, @FILE or -")
 	}
-	cmd.RunE = a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
+	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		if op == keyring.List {
 			reports, err := keyring.Broadcast(ctx, c, &keyring.Request{Op: op})
 			return cmp.Or(printKeys(a, reports), err)
@@ -51,9 +51,6 @@ func keysCommand(a *cli.App, op keyring.Op, short, exampleArg string) *cobra.Com
 		reports, err := keyring.Apply(ctx, c, step)
 		return cmp.Or(printKeys(a, reports), err)
 	})
-	a.AnyAddrFlag(cmd)
-	a.OutputFlag(cmd)
-	return cmd
 }
 
 var keyID = regexp.MustCompile(`^[0-9a-f]{16}$`)

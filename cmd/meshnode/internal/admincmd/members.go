@@ -1,5 +1,5 @@
 // Package admincmd implements the commands that maintain a running cluster: drain, uncordon, weight,
-// evict, keys and policy.
+// evict, rollout, rebalance, keys and policy.
 package admincmd
 
 import (
@@ -16,7 +16,7 @@ import (
 )
 
 func Commands(a *cli.App) []*cobra.Command {
-	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newKeys(a), newPolicy(a)}
+	return []*cobra.Command{newDrain(a), newUncordon(a), newWeight(a), newEvict(a), newRollout(a), newRebalance(a), newKeys(a), newPolicy(a)}
 }
 
 // memberCommand adds the action and common flags to a command whose first argument names a member.
@@ -25,12 +25,17 @@ func memberCommand(a *cli.App, cmd *cobra.Command, result string, change func(ct
 	if cmd.Args == nil {
 		cmd.Args = cli.ArgCount(1, 1, "want the name of one member")
 	}
-	cmd.RunE = a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
+	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		if err := change(ctx, c, args); err != nil {
 			return err
 		}
 		return a.Print(map[string]string{"node": args[0], "result": result}, args[0]+" is "+result)
 	})
+}
+
+// clientCommand adds the action and common flags to a command that can use any node.
+func clientCommand(a *cli.App, cmd *cobra.Command, run func(ctx context.Context, c rpc.Caller, args []string) error) *cobra.Command {
+	cmd.RunE = a.WithClient(run)
 	a.AnyAddrFlag(cmd)
 	a.OutputFlag(cmd)
 	return cmd

@@ -225,7 +225,7 @@ func newProcesses(addrs, web []string, profile string) []*process {
 	for i, addr := range addrs {
 		p := &process{name: fmt.Sprintf("node-%d", i+1), addr: addr, http: web[i]}
 		p.args = []string{
-			"run", "--name", p.name, "--cluster", node.DefaultCluster, "--bind", addr, "--profile", profile,
+			"run", "--name", p.name, "--cluster", node.DefaultCluster, "--bind", addr, "--profile", profile, "--rebalance",
 			"--bootstrap-expect", strconv.Itoa(len(addrs)), "--log-format", cli.LogConsole, "--join", seeds, "--http", p.http,
 		}
 		if i == 0 {

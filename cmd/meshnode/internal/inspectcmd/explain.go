@@ -28,7 +28,7 @@ place in the table. Members that differ are shown in groups, largest first. Usua
 the smaller group has not yet received the latest change.
 
 Each service has its own routing table. If your members serve different services,
-select one with --service.
+or balancing or a rollout has moved keys, select one with --service.
 
 In a large cluster only some members are listed, starting with those that have a NOTE.
 --all and -o json list all of them.
@@ -245,6 +245,9 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 		fmt.Sprintf("partition    %d of %s, slack %d‰", g.Partition, render.Thousands(int64(first.Partitions)), first.Slack),
 		fmt.Sprintf("fingerprint  %s, of %s", g.Fingerprint, render.Plural(first.InTable, "owner", "owners")),
 	}
+	for _, text := range first.Placement {
+		lines = append(lines, "placement    "+render.OneLine(text))
+	}
 	if digest {
 		lines = append(lines, fmt.Sprintf("processes    %s, of %s", g.MembersDigest, render.Plural(first.Members, "live member", "live members")))
 	}
@@ -295,6 +298,9 @@ func whoChanged(c *adminrpc.TableChange) string {
 		if len(p.names) > 0 {
 			parts = append(parts, render.Join(p.names, render.MaxNames)+" "+p.what)
 		}
+	}
+	if c.Cause != "" {
+		parts = append(parts, render.OneLine(c.Cause))
 	}
 	return strings.Join(parts, ", ")
 }

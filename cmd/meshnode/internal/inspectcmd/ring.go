@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -20,11 +21,11 @@ const ringLong = `Shows how the queried node's routing table distributes keys am
 many partitions the most recent table changes moved.
 
 LOAD is a member's share relative to its fair share; 1 is exactly fair. SPREAD is the
-highest load. CAPACITY is the maximum number of partitions a member may own. REQUIRED
+highest load. CAPACITY is the maximum number of partitions that hashing assigns. REQUIRED
 is the number of partitions that a change had to move, because their owner left or
 their new owner joined.
 
-Pending handoffs of this node, and the members they wait for, are listed below the table.
+Below the table are the rollout and the plan of --service, and this node's pending handoffs.
 
 In a large cluster only the most and least loaded members are listed, unless you give --all.`
 
@@ -47,7 +48,7 @@ func newRing(a *cli.App) *cobra.Command {
 		}),
 	}
 	a.AnyAddrFlag(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "show all members")
+	cmd.Flags().BoolVar(&all, "all", false, "show all members and overrides")
 	serviceFlag(cmd, &service)
 	a.OutputFlag(cmd)
 	return cmd
@@ -82,7 +83,7 @@ func ringLines(r *adminrpc.RingReply, all bool, now time.Time) []string {
 		t.Add(s.Name, render.Dash(render.OneLine(s.Zone)), strconv.FormatFloat(s.Weight, 'f', -1, 64), render.Thousands(s.Partitions),
 			render.Thousands(s.Capacity), render.Percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), render.Bar(s.Fraction/max(most, 1e-9)/2, render.BarWidth))
 	}
-	lines = append(lines, t.Lines()...)
+	lines = slices.Concat(lines, t.Lines(), planLines(r, all))
 	for _, w := range r.Waiting {
 		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, render.OneLine(w.Text)))
 	}
@@ -98,4 +99,26 @@ func ringLines(r *adminrpc.RingReply, all bool, now time.Time) []string {
 		changes.Add(render.Age(now.Sub(c.At).Seconds()), fmt.Sprint(c.Owners), render.Thousands(c.Moved), render.Thousands(c.Required), ratio, whoChanged(&c), c.New)
 	}
 	return append(append(lines, "", "recent table changes:"), changes.Lines()...)
+}
+
+// planLines describes the rollout and the plan. Unless all is set, it lists only the busiest overrides.
+func planLines(r *adminrpc.RingReply, all bool) (lines []string) {
+	if len(r.Adjusted) > 0 {
+		lines = append(lines, "a plan or a rollout changes this for "+render.Join(r.Adjusted, render.MaxNames)+"; see --service")
+	}
+	if r.Rollout.Version != "" {
+		lines = append(lines, fmt.Sprintf("a rollout gives %d%% of the keys to version %q; see 'meshnode rollout status'", r.Rollout.Percent, r.Rollout.Version))
+	}
+	for _, s := range r.Shares {
+		if percent, ok := r.Plan.Weights[s.Name]; ok {
+			lines = append(lines, fmt.Sprintf("balancing lowered the weight of %s to %d%%: it was overloaded", s.Name, percent))
+		}
+	}
+	for i, o := range slices.SortedStableFunc(slices.Values(r.Plan.Overrides), func(a, b placement.Override) int { return cmp.Compare(b.Share, a.Share) }) {
+		if i == shownShares && !all {
+			return append(lines, fmt.Sprintf("… %d more", len(r.Plan.Overrides)-i))
+		}
+		lines = append(lines, fmt.Sprintf("balancing placed partition %d on %s: %s", o.Partition, o.Member, o.Why()))
+	}
+	return lines
 }

@@ -156,7 +156,7 @@ func topSummary(m *overview.Mesh) []render.Line {
 	}
 	return append([]render.Line{
 		{Text: fmt.Sprintf("%s  %s, %s  %s", render.OneLine(m.Cluster), render.Plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), Color: render.Bold},
-		{Text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", perSecond(max(served.Calls, made.Calls)), perSecond(max(served.Errors, made.Errors)), millis(timed.P50), millis(timed.P99))},
+		{Text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", render.Rate(max(served.Calls, made.Calls)), render.Rate(max(served.Errors, made.Errors)), render.Millis(timed.P50), render.Millis(timed.P99))},
 	}, topApps(m)...)
 }
 
@@ -199,7 +199,7 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 		if busiest > 0 {
 			load = one.Calls / busiest
 		}
-		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), perSecond(one.Calls), render.Bar(load, render.BarWidth/4))
+		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), render.Rate(one.Calls), render.Bar(load, render.BarWidth/4))
 	}
 	lines := t.Colored(func(i int) string {
 		if shown[i].AppUnhealthy {
@@ -233,7 +233,7 @@ func topCalls(methods []overview.Method) []render.Line {
 		if r.Calls == 0 {
 			r = m.Made
 		}
-		t.Add(render.Truncate(render.OneLine(m.Name), 34), perSecond(r.Calls), perSecond(r.Errors), millis(r.P50), millis(r.P99))
+		t.Add(render.Truncate(render.OneLine(m.Name), 34), render.Rate(r.Calls), render.Rate(r.Errors), render.Millis(r.P50), render.Millis(r.P99))
 	}
 	return append([]render.Line{{}}, t.Colored(func(int) string { return "" })...)
 }
@@ -267,7 +267,7 @@ func keyTable(keys []adminrpc.HotKey) []render.Line {
 	t := render.NewTable("KEY", "SERVICE", "MEMBER", ">CALLS/S", ">TIME/S")
 	for _, k := range keys {
 		quoted := strconv.Quote(k.Key) // callers choose the keys, and must not control the terminal
-		t.Add(render.Truncate(quoted[1:len(quoted)-1], 40), render.OneLine(k.Service), render.OneLine(k.Node), perSecond(k.Calls), millis(1000*k.Busy))
+		t.Add(render.Truncate(quoted[1:len(quoted)-1], 40), render.OneLine(k.Service), render.OneLine(k.Node), render.Rate(k.Calls), render.Millis(1000*k.Busy))
 	}
 	return t.Colored(func(int) string { return "" })
 }
@@ -285,6 +285,9 @@ func eventText(e *overview.Event) string {
 	case adminrpc.EventMerged:
 		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
 	case adminrpc.EventMoved:
+		if c := e.Change; c.Cause != "" {
+			return fmt.Sprintf("%s: %s moved, %s", render.Join(c.Services, 3), render.Plural(c.Moved, "partition", "partitions"), c.Cause)
+		}
 		if of := e.Change.Services; of != nil {
 			return fmt.Sprintf("%s: %s", render.Join(of, 3), render.Plural(e.Change.Owners, "owner", "owners"))
 		}
@@ -301,23 +304,4 @@ func eventColor(kind string) string {
 		return render.Yellow
 	}
 	return ""
-}
-
-// perSecond formats a rate: with two significant digits below 10, otherwise as a whole number.
-func perSecond(rate float64) string {
-	switch {
-	case rate == 0:
-		return "0"
-	case rate < 10:
-		return fmt.Sprintf("%.2g", rate)
-	}
-	return render.Thousands(int64(rate + 0.5))
-}
-
-// millis formats a latency that is given in milliseconds. 0 means no samples and yields "-".
-func millis(ms float64) string {
-	if ms == 0 {
-		return "-"
-	}
-	return render.Duration(time.Duration(ms * float64(time.Millisecond)))
 }

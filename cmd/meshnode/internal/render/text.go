@@ -181,3 +181,22 @@ func ShellQuote(arg string) string {
 	}
 	return arg
 }
+
+// Rate formats a rate: with two significant digits below 10, otherwise as a whole number.
+func Rate(rate float64) string {
+	switch {
+	case rate == 0:
+		return "0"
+	case rate < 10:
+		return fmt.Sprintf("%.2g", rate)
+	}
+	return Thousands(int64(rate + 0.5))
+}
+
+// Millis formats a latency that is given in milliseconds. 0 means no samples and yields "-".
+func Millis(ms float64) string {
+	if ms == 0 {
+		return "-"
+	}
+	return Duration(time.Duration(ms * float64(time.Millisecond)))
+}
