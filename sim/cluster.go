@@ -244,8 +244,8 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables}
 	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
-	if c.opts.OnTableChange != nil {
-		h.Published = func(old, next *router.Table) { c.opts.OnTableChange(m.Index, old, next) }
+	if c.opts.OnView != nil {
+		h.Published = func(old, next *router.Table) { c.opts.OnView(m.Index, old, next) }
 	}
 	return h
 }

@@ -43,8 +43,8 @@ type Config struct {
 	// after a restart. i is the node's index. If Setup panics, that start fails with an error. May
 	// be nil.
 	Setup func(i int, n *node.Node)
-	// Node may modify the configuration of node i before each start. Name, Bind, Seeds and Network
-	// are already set. Do not change Network. May be nil.
+	// Node may modify the configuration of node i before each start, for example to set Rebalance or
+	// AppVersion. Name, Bind, Seeds and Network are already set. Do not change Network. May be nil.
 	Node func(i int, cfg *node.Config)
 	// Logger receives the logs of all nodes. Zero: nothing is logged.
 	Logger zerolog.Logger

@@ -15,10 +15,10 @@ import (
 // convergePoll is the polling interval of WaitConverged and Eventually, in virtual time.
 const convergePoll = 20 * time.Millisecond
 
-// WaitConverged waits until all running nodes are ready and have the same member list and table,
-// with one owner per node that is not an observer. It ignores paused nodes, which must have left
-// the table. It returns how long it waited. If ctx is done first, the error says which nodes
-// differ.
+// WaitConverged waits until all running nodes are ready and have the same members, plans, rollouts
+// and tables, with one owner per node that is not an observer. It ignores paused nodes, which must
+// have left the table. It returns how long it waited. If ctx is done first, the error says which
+// nodes differ.
 func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 	start := time.Now()
 	for {
@@ -36,7 +36,7 @@ func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 // tables it compares the membership digests, because a restart does not change the table.
 func (c *Cluster) divergence() string {
 	tables := map[router.Fingerprint][]string{}
-	digests := map[uint64][]string{}
+	digests, placements := map[uint64][]string{}, map[uint64][]string{}
 	var last *router.Table
 	running := 0
 	for i := range c.Len() {
@@ -55,6 +55,8 @@ func (c *Cluster) divergence() string {
 		tables[last.Fingerprint()] = append(tables[last.Fingerprint()], m.Name)
 		digest := extension.Of(n).Members().Digest
 		digests[digest] = append(digests[digest], m.Name)
+		_, digest = extension.Of(n).Placement()
+		placements[digest] = append(placements[digest], m.Name)
 	}
 	switch {
 	case len(tables) > 1:
@@ -63,6 +65,8 @@ func (c *Cluster) divergence() string {
 		return fmt.Sprintf("all tables have %d owners, but %d nodes run", last.Len(), running)
 	case len(digests) > 1:
 		return "tables match, but membership digests differ: " + describeGroups(digests)
+	case len(placements) > 1:
+		return "the services' tables, plans or rollouts differ: " + describeGroups(placements)
 	}
 	return ""
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -83,6 +84,8 @@ type Routing interface {
 	Members() *member.Snapshot
 	// TableOf returns a service's table, or an empty one. service is an wire.ServiceID.
 	TableOf(service uint64) *router.Table
+	// Placement returns the plans and rollouts, and a digest of them and of the tables of all services.
+	Placement() (records placement.Set, digest uint64)
 	// AwaitRoutable waits while a keyed call to the service would wait for the node to become ready.
 	// It fails with Unavailable after timeout.
 	AwaitRoutable(ctx context.Context, service uint64, timeout time.Duration) error

@@ -15,9 +15,8 @@ var Attach func(cluster any, opts Options) Cluster //nolint:gochecknoglobals // 
 
 // Options are hooks into every node of a cluster.
 type Options struct {
-	// OnTableChange is called before node i starts to route by a new table. It must not use the
-	// node. May be nil.
-	OnTableChange func(i int, old, next *router.Table)
+	// OnView is the simhook.Hooks.Published of node i. May be nil.
+	OnView func(i int, old, next *router.Table)
 }
 
 // Cluster is the non-public API of a sim.Cluster. Nodes are identified by index.

@@ -1,7 +1,9 @@
 package report
 
 import (
+	"maps"
 	"math"
+	"slices"
 
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 )
@@ -14,7 +16,42 @@ func plots(f *frame, r *scenario.Result) []*plot {
 	} {
 		all = append(all, f.draw(g))
 	}
+	if len(r.Load) > 0 {
+		all = slices.Insert(all, 3, loadPlot(*f, r.Load))
+	}
 	return all
+}
+
+// maxLoadCurves is the largest number of nodes that each get a curve.
+const maxLoadCurves = 50
+
+// loadPlot draws scenario.Result.Load, which has its own points in time, without its incomplete last step.
+func loadPlot(f frame, load map[string][]int) *plot {
+	steps := 0
+	for _, calls := range load {
+		steps = max(steps, min(len(calls), int(f.end/scenario.LoadStep)))
+	}
+	g := graph{title: "Load per node", axis: "calls/s", empty: "no samples", unit: perS, note: "calls that each node executed"}
+	busiest, mean := make([]float64, steps), make([]float64, steps)
+	for _, name := range slices.Sorted(maps.Keys(load)) {
+		rates := make([]float64, steps)
+		for i := range copy(rates, numbers(load[name])) {
+			rates[i] /= scenario.LoadStep
+			busiest[i], mean[i] = max(busiest[i], rates[i]), mean[i]+rates[i]/float64(len(load))
+		}
+		if len(load) <= maxLoadCurves {
+			g.curves = append(g.curves, curve{name, "c1 thin", rates})
+		}
+	}
+	g.curves = append(g.curves, curve{"busiest", "c2", busiest}, curve{"mean", "c3 dashed", mean})
+	f.times, f.xs = nil, nil
+	for i := range steps {
+		at := float64(i * scenario.LoadStep)
+		f.times, f.xs = append(f.times, at), append(f.xs, f.scale.at(at+scenario.LoadStep/2.0))
+	}
+	p := f.draw(g)
+	p.Legend = p.Legend[max(len(p.Legend)-2, 0):] // the tooltips name the nodes
+	return p
 }
 
 func members(s *scenario.Series) graph {

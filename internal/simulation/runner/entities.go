@@ -143,13 +143,13 @@ func (e *entities) stopped(n *node.Node, began time.Duration, err error) {
 	}
 }
 
-// faultSince reports whether the links are permanently degraded or a fault other than a join or a
-// leave began or ended after t.
+// faultSince reports whether the links are permanently degraded or a fault other than a join, a
+// leave, a plan or a rollout began or ended after t.
 func (r *run) faultSince(t time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.truth.degradedLinks || slices.ContainsFunc(r.faults, func(f scenario.FaultRecord) bool {
-		return f.Do != "add" && f.Do != "stop" && max(f.AtS, f.UntilS) > t.Seconds()
+		return f.Do != "add" && f.Do != "stop" && !isPlacement(f.Do) && max(f.AtS, f.UntilS) > t.Seconds()
 	})
 }
 

@@ -43,6 +43,10 @@ func (r *run) inject(ctx context.Context, ev *scenario.Event) {
 		r.startUnreachable(ctx, ev)
 		return
 	}
+	if isPlacement(ev.Do) {
+		r.changePlacement(ctx, ev)
+		return
+	}
 	lasting := ev.Until > 0 || ev.Do == "stop" || ev.Do == "half-open"
 	r.truth.begin(involved, lasting, isProcessFault(ev.Do), time.Now())
 	undo := r.apply(ev)
@@ -169,6 +173,8 @@ func (r *run) record(ev *scenario.Event) {
 		rec.Detail = ev.Fault.Work.String() + " for each packet and call"
 	case ev.Do == "clock":
 		rec.Detail = "by " + (ev.Fault.Ahead - ev.Fault.Behind).String()
+	case ev.Do == "rollout":
+		rec.Detail = fmt.Sprintf("%q to %d %%", ev.Fault.Version, ev.Fault.Percent)
 	case ev.Do == "link":
 		rec.Detail = linkText(&ev.Fault.Link)
 	case ev.Fault.OneWay:

@@ -34,13 +34,13 @@ const (
 
 func invariants() []scenario.CheckCount {
 	return []scenario.CheckCount{
-		{Invariant: invAgreement, Meaning: "after the last fault, all live nodes converge in time on one table that contains exactly them"},
+		{Invariant: invAgreement, Meaning: "after the last fault, all live nodes converge in time on one table that contains exactly them, and on each service's table, plan and rollout"},
 		{Invariant: invOwnership, Meaning: "a node executes calls only for keys that it owns in its own table, except in a failover"},
 		{Invariant: invFailover, Meaning: "a fallback owner serves a key only if the preferred owners were faulty"},
 		{Invariant: invOnce, Meaning: "no call that is not idempotent is executed twice"},
 		{Invariant: invDeadline, Meaning: "every call returns by its deadline"},
 		{Invariant: invAlive, Meaning: "after the convergence timeout, every live node lists every other live node"},
-		{Invariant: invMoves, Meaning: "a membership change moves few more partitions than necessary; a table depends only on its members"},
+		{Invariant: invMoves, Meaning: "a membership change moves few more partitions than necessary; a table depends only on its members, plan and rollout"},
 		{Invariant: invLeaks, Meaning: "an exited process leaks no goroutines and no memory"},
 		{Invariant: invName, Meaning: "a second process with the name of a live node is rejected"},
 		{Invariant: invReach, Meaning: "a node that is unreachable at its advertised address is rejected"},

@@ -74,7 +74,7 @@ func (r *run) result() *scenario.Result {
 	res := &scenario.Result{
 		Scenario: r.scenario.Name, Story: r.scenario.Story, Seed: r.scenario.Seed, Nodes: r.scenario.Nodes,
 		Profile: r.scenario.Profile.String(), VirtualS: r.virtual.Seconds(),
-		Summary: sum, Series: r.sampler.series,
+		Summary: sum, Series: r.sampler.series, Load: r.work.load,
 	}
 	res.Go = fmt.Sprintf("%s %s/%s", runtime.Version(), runtime.GOOS, runtime.GOARCH)
 	res.Replay = fmt.Sprintf("meshnode sim %s --nodes %d --seed %d", res.Scenario, res.Nodes, res.Seed)

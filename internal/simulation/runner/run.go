@@ -94,13 +94,13 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 	r.check = &checker{start: r.began, times: map[string]uint64{}, first: r.onViolation}
 	r.truth = newGroundTruth(r.began, hasDegradedLinks(s))
 	r.work = newWorkload(r)
-	r.tables = &tables{run: r, nodes: map[int]*nodeTables{}}
+	r.tables = &tables{run: r, used: map[nodeService][]usedTable{}, services: map[string]*router.Table{}}
 	cluster, err := sim.New(r.config())
 	if err != nil {
 		return nil, err
 	}
 	r.cluster = cluster
-	r.control = control.Attach(cluster, control.Options{OnTableChange: r.tables.onChange})
+	r.control = control.Attach(cluster, control.Options{OnView: r.tables.onView})
 	r.sampler = newSampler(r)
 	if err := r.play(ctx); err != nil {
 		r.cluster.Close()
@@ -119,6 +119,7 @@ func (r *run) config() sim.Config {
 		Setup: r.work.serve, Logger: r.opts.Logger, Trace: r.trace.network,
 		Node: func(i int, cfg *node.Config) {
 			cfg.Observer = r.isClient(i)
+			cfg.Rebalance, cfg.AppVersion, cfg.RolloutFile = s.Rebalance, r.versionOf(i), "placement/rollouts.json"
 			r.seeds(i, cfg)
 			r.book.boot(i, cfg.Seeds)
 		},

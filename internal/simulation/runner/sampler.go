@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -18,6 +19,7 @@ type sampler struct {
 	step   time.Duration
 	gossip map[int]uint64 // bytes sent by each node up to the last sample
 
+	agreedAt    time.Time // of the last sample in which the nodes agreed
 	series      scenario.Series
 	mu          sync.Mutex
 	convergedIn time.Time            // guarded by mu: start of the last quiet period in which the nodes converged
@@ -52,9 +54,10 @@ func newSampler(r *run) *sampler {
 type snapshot struct {
 	live, ready int
 	seen        []int
-	tables      map[router.Fingerprint]int
+	tables      map[uint64]int // by digest of all tables and records
 	digests     map[uint64]int // by digest of the members, because tables do not show restarts
 	last        *router.Table
+	lastNode    *node.Node
 	gossip      float64 // bytes per second and live node
 	missing     string  // describes a live node that a table lacks, or a dead one that it has
 	notReady    string
@@ -74,7 +77,7 @@ func (s *sampler) sample() {
 
 // takeSnapshot samples every node, and updates the address book and the damping deadline.
 func (s *sampler) takeSnapshot(now time.Time) snapshot {
-	l := snapshot{tables: map[router.Fingerprint]int{}, digests: map[uint64]int{}}
+	l := snapshot{tables: map[uint64]int{}, digests: map[uint64]int{}}
 	owners := s.run.owners()
 	var bytes uint64
 	for i := range s.run.cluster.Len() {
@@ -100,8 +103,9 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 			continue
 		}
 		l.ready++
-		l.last = n.ClusterTable()
-		l.tables[l.last.Fingerprint()]++
+		l.last, l.lastNode = n.ClusterTable(), n
+		_, digest := extension.Of(n).Placement()
+		l.tables[digest^uint64(l.last.Fingerprint())]++
 		l.digests[extension.Of(n).Members().Digest]++
 		if l.last.Len() != owners && l.missing == "" {
 			l.missing = s.run.tableMismatch(m.Name, l.last)
@@ -138,12 +142,17 @@ func (r *run) tableMismatch(who string, table *router.Table) string {
 	return ""
 }
 
+// planSpread is how long the nodes may disagree without a fault, while the planner publishes a plan.
+const planSpread = 3 * time.Second
+
 // checkConvergence checks that the nodes converge within the convergence timeout after the last
 // fault or damping. A mesh whose nodes cannot find each other is exempt.
 func (s *sampler) checkConvergence(l *snapshot, now time.Time) {
 	agreed := len(l.tables) == 1 && len(l.digests) == 1 && l.missing == "" && l.notReady == ""
 	if agreed && l.last.Len() > 0 {
 		s.run.tables.onConverged(l.last)
+		s.run.tables.onServicesConverged(l.lastNode, l.live)
+		s.agreedAt = now
 	}
 	since, quiet := s.run.truth.quietSince()
 	if !quiet || l.cannotJoin {
@@ -166,6 +175,7 @@ func (s *sampler) checkConvergence(l *snapshot, now time.Time) {
 		return
 	}
 	switch {
+	case s.run.scenario.Rebalance && l.missing == "" && l.notReady == "" && now.Sub(s.agreedAt) <= planSpread:
 	case strings.Contains(l.missing, " lacks "):
 		s.run.check.fail(invAlive, "%v after the last fault %s", now.Sub(since).Round(time.Millisecond), l.missing)
 	default:

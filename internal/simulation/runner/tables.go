@@ -1,7 +1,7 @@
 package runner
 
 import (
-	"cmp"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,13 +12,15 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// tables tracks the previous routing table of each node, and counts partition moves.
+// tables tracks the recent routing tables of each node, and counts partition moves.
 type tables struct {
 	run *run
 
-	mu     sync.Mutex
-	nodes  map[int]*nodeTables
-	agreed *router.Table // the latest table that all live nodes had
+	mu       sync.Mutex
+	used     map[nodeService][]usedTable
+	agreed   *router.Table            // the latest table that all live nodes had
+	services map[string]*router.Table // the same for each service; used only by the sampler
+	digest   uint64                   // of services and their records
 
 	falsePositives int
 	changes        int
@@ -28,18 +30,43 @@ type tables struct {
 	interval       int // partitions moved between agreed tables since the last sample
 }
 
-type nodeTables struct {
-	before   *router.Table
-	services map[string]*router.Table // previous table of each service; nil with only one service
-	at       time.Time
+type nodeService struct {
+	node    int
+	service string
 }
 
-// onChange records and checks a table change. It runs before node i starts to route by next.
-func (t *tables) onChange(i int, old, next *router.Table) {
-	former := t.run.serviceTables(t.run.cluster.Node(i))
+// usedTable is a table that a node routed by, at least until the given time.
+type usedTable struct {
+	*router.Table
+	until time.Time
+}
+
+// remember records the current tables of node i, and forgets those replaced over failoverSlack ago.
+func (t *tables) remember(i int, n *node.Node) {
 	t.mu.Lock()
-	t.nodes[i] = &nodeTables{before: old, services: former, at: time.Now()}
-	t.mu.Unlock()
+	defer t.mu.Unlock()
+	for _, s := range t.run.work.services {
+		at, table := nodeService{i, s.name}, n.TableOf(s.name)
+		obsolete := func(u usedTable) bool { return u.Table == table || time.Since(u.until) > failoverSlack }
+		t.used[at] = append(slices.DeleteFunc(t.used[at], obsolete), usedTable{table, time.Now()})
+	}
+}
+
+// recently reports whether node i has had a matching table for a service within the given time.
+func (t *tables) recently(i int, service string, within time.Duration, matches func(*router.Table) bool) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.used[nodeService{i, service}], func(u usedTable) bool { return time.Since(u.until) <= within && matches(u.Table) })
+}
+
+// onView runs before node i starts to route by a new view, and checks a change of the cluster-wide table.
+func (t *tables) onView(i int, old, next *router.Table) {
+	if n := t.run.cluster.Node(i); n != nil {
+		t.remember(i, n)
+	}
+	if old == next {
+		return
+	}
 	t.run.checkNoFlapping(i, time.Now())
 	t.run.trace.note("table", t.run.cluster.Member(i).Name, next.Fingerprint().String())
 	t.run.checkFirstTable(i, old, next)
@@ -97,22 +124,11 @@ func (t *tables) owned(i int, service string, partition uint32, now *router.Tabl
 	if now.Owner(partition) == name {
 		return true
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	nt := t.nodes[i]
 	slack := tableSlack
 	if t.run.truth.halted(i, tableSlack, time.Now()) {
 		slack = failoverSlack // a slow or paused process starts the handler long after admitting the call
 	}
-	if nt == nil || nt.before == nil || time.Since(nt.at) > slack {
-		return false
-	}
-	return nt.previous(service).Owner(partition) == name
-}
-
-// previous returns the table of a service before the last change.
-func (nt *nodeTables) previous(service string) *router.Table {
-	return cmp.Or(nt.services[service], nt.before)
+	return t.recently(i, service, slack, func(before *router.Table) bool { return before.Owner(partition) == name })
 }
 
 // tableSlack is how long a node may still execute a call after its table has moved the partition
@@ -145,7 +161,7 @@ func (r *run) checkOwner(i int, n *node.Node, info *rpc.Info, key string) {
 const failoverSlack = 3 * time.Second
 
 // checkFailover checks a call that node i served as a fallback owner. Unless node i may look faulty
-// itself, it must not have bypassed a healthy owner in both its current and its recent table.
+// itself, it must not have bypassed a healthy owner in both its current and its recent tables.
 func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.Info, key string) {
 	now := time.Now()
 	if r.truth.mayLookFaulty(i, failoverSlack, now) {
@@ -154,10 +170,11 @@ func (r *run) checkFailover(i int, n *node.Node, table *router.Table, info *rpc.
 	}
 	caller, _ := r.index(info.Peer)
 	healthy := r.bypassedOwner(i, caller, n.Name(), table, info.Partition, now)
-	if before := r.tables.before(i, wire.ServiceOf(info.Method), now); healthy != "" && before != nil {
-		healthy = r.bypassedOwner(i, caller, n.Name(), before, info.Partition, now)
-	}
-	r.check.check(invFailover, healthy == "", "%s served key %q instead of %s, which is healthy (called by %s)",
+	// The call may have been admitted under an earlier table, and then waited for a probe.
+	justified := healthy == "" || r.tables.recently(i, wire.ServiceOf(info.Method), failoverSlack, func(before *router.Table) bool {
+		return r.bypassedOwner(i, caller, n.Name(), before, info.Partition, now) == ""
+	})
+	r.check.check(invFailover, justified, "%s served key %q instead of %s, which is healthy (called by %s)",
 		n.Name(), key, healthy, info.Peer)
 }
 
@@ -185,18 +202,6 @@ func (r *run) knows(i, j int) bool {
 	seen, ok := extension.Of(n).Members().Find(other.Name())
 	own, joined := extension.Of(other).Members().Find(other.Name())
 	return ok && joined && seen.Addr == own.Addr && seen.Boot == own.Boot
-}
-
-// before returns the table that node i replaced within failoverSlack, or nil. A call may have been
-// admitted under that table and then waited for a probe.
-func (t *tables) before(i int, service string, now time.Time) *router.Table {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	nt := t.nodes[i]
-	if nt == nil || now.Sub(nt.at) > failoverSlack {
-		return nil
-	}
-	return nt.previous(service)
 }
 
 // healthy reports whether node i has no reason to bypass node j: j has been ready and free of
@@ -253,16 +258,22 @@ func (t *tables) onConverged(now *router.Table) {
 			required++
 		}
 	}
-	t.mu.Lock()
-	t.changes++
-	t.moved += uint64(len(moves))
-	t.required += uint64(required)
-	t.interval += len(moves)
-	t.mu.Unlock()
+	t.count(len(moves), required, 0)
 	partitions := int(now.Params().Partitions)
 	limit := required + required*6/10 + partitions*3/100
 	t.run.check.check(invMoves, len(moves) <= limit, "%d partitions moved where %d had to (%d owners before, %d after)",
 		len(moves), required, old.Len(), now.Len())
+}
+
+// count records a change between two agreed tables. unseen are its moves, on all nodes, that onView misses.
+func (t *tables) count(moved, required, unseen int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.changes++
+	t.moved += uint64(moved)
+	t.required += uint64(required)
+	t.interval += moved
+	t.seen += unseen
 }
 
 // checkDeterministic checks that the converged table equals one built from scratch from its

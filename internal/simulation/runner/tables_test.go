@@ -34,8 +34,8 @@ func TestOwnershipSlackAfterTableChange(t *testing.T) {
 			truth.begin([]int{0}, true, true, now)
 		}
 		all := &tables{
-			run:   &run{truth: truth},
-			nodes: map[int]*nodeTables{0: {before: before, at: now.Add(-c.ago)}},
+			run:  &run{truth: truth},
+			used: map[nodeService][]usedTable{{}: {{before, now.Add(-c.ago)}}},
 		}
 		if got := all.owned(0, "", 7, after, "a"); got != c.want {
 			t.Errorf("%v after the change, slow %v: owned %v", c.ago, c.slow, got)

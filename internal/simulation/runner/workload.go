@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -13,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -39,12 +39,13 @@ type workload struct {
 	services []*service
 	entities *entities  // nil unless spec.Entities is set
 	rnd      *rand.Rand // used only by the dispatcher
-	zipf     *rand.Zipf
+	zipf     []float64  // the cumulative weights of the keys, the hottest first; nil if uniform
 
 	mu        sync.Mutex
 	writes    map[uint64]executed // by call ID, the first execution
 	byCode    map[string]int
-	interval  tally // since the last sample
+	load      map[string][]int // see scenario.Result.Load
+	interval  tally            // since the last sample
 	total     tally
 	inFlight  int
 	failovers uint64
@@ -60,7 +61,7 @@ type tally struct {
 func newWorkload(r *run) *workload {
 	w := &workload{
 		run: r, spec: r.scenario.Workload, rnd: rand.New(rand.NewPCG(r.scenario.Seed, 0x70616c6c)),
-		writes: map[uint64]executed{}, byCode: map[string]int{},
+		writes: map[uint64]executed{}, byCode: map[string]int{}, load: map[string][]int{},
 	}
 	w.services = newServices(r.plan.Services)
 	if w.spec.Entities {
@@ -71,7 +72,11 @@ func newWorkload(r *run) *workload {
 	w.spec.Keys.Count = cmp.Or(w.spec.Keys.Count, defaultKeys)
 	w.spec.Keys.Skew = cmp.Or(w.spec.Keys.Skew, defaultSkew)
 	if w.spec.Keys.Distribution == "zipf" {
-		w.zipf = rand.NewZipf(w.rnd, w.spec.Keys.Skew, 1, uint64(w.spec.Keys.Count-1))
+		sum := 0.0
+		for rank := range w.spec.Keys.Count { // rand.Zipf needs a skew above 1
+			sum += math.Pow(float64(rank+1), -w.spec.Keys.Skew)
+			w.zipf = append(w.zipf, sum)
+		}
 	}
 	return w
 }
@@ -97,10 +102,21 @@ func (w *workload) serve(i int, n *node.Node) {
 }
 
 func (w *workload) reply(ctx context.Context, n *node.Node, req *workRequest) (*workReply, error) {
+	w.countLoad(n.Name())
 	if !w.spec.Work.IsZero() && !sleep(ctx, w.spec.Work.Draw(mix(w.run.scenario.Seed^req.ID))) {
 		return nil, ctx.Err()
 	}
 	return &workReply{Node: n.Name()}, nil
+}
+
+func (w *workload) countLoad(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	step := int(w.run.now().Seconds() / scenario.LoadStep)
+	for len(w.load[name]) <= step {
+		w.load[name] = append(w.load[name], 0)
+	}
+	w.load[name][step]++
 }
 
 // execute checks that node i may execute a call and that a write runs once. It counts failovers.
@@ -183,7 +199,11 @@ func keyName(k uint64) string { return "key-" + strconv.FormatUint(k, 10) }
 
 func (w *workload) key() uint64 {
 	if w.zipf != nil {
-		return w.zipf.Uint64()
+		k, _ := slices.BinarySearch(w.zipf, w.rnd.Float64()*w.zipf[len(w.zipf)-1])
+		if every := w.spec.Keys.Shift.D(); every > 0 {
+			return (uint64(k) + mix(uint64(time.Since(w.run.start)/every))) % uint64(len(w.zipf))
+		}
+		return uint64(k)
 	}
 	return w.rnd.Uint64N(uint64(w.spec.Keys.Count))
 }
@@ -327,19 +347,6 @@ func newService(name string, nodes []int) *service {
 
 // defaultService is the service of a scenario that names none.
 const defaultService = "sim"
-
-// serviceTables returns a node's current table for each service, or nil if there is only one
-// service.
-func (r *run) serviceTables(n *node.Node) map[string]*router.Table {
-	if n == nil || len(r.work.services) < 2 {
-		return nil
-	}
-	all := make(map[string]*router.Table, len(r.work.services))
-	for _, s := range r.work.services {
-		all[s.name] = n.TableOf(s.name)
-	}
-	return all
-}
 
 // newServices returns the services of a plan, sorted by name.
 func newServices(nodes map[string][]int) (all []*service) {

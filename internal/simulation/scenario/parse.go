@@ -97,8 +97,8 @@ func (s *Scenario) checkFields() error {
 		return bad("workload.writes: %v; want 0 to 1", w.Writes)
 	case w.Keys.Distribution != "" && w.Keys.Distribution != "uniform" && w.Keys.Distribution != "zipf":
 		return bad("workload.keys.distribution: %q; want uniform or zipf", w.Keys.Distribution)
-	case w.Keys.Skew != 0 && w.Keys.Skew <= 1:
-		return bad("workload.keys.skew: %v; want more than 1", w.Keys.Skew)
+	case !(w.Keys.Skew >= 0):
+		return bad("workload.keys.skew: %v; want more than 0", w.Keys.Skew)
 	case w.Keys.Count < 0 || w.Keys.Count > 10_000_000:
 		return bad("workload.keys.count: %d; want up to 10000000", w.Keys.Count)
 	case w.Entities && len(s.Services) > 0:

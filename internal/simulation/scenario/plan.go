@@ -27,7 +27,7 @@ func kindOf(name string) (k faultKind, ok bool) {
 		return faultKind{nodes: true, lasting: true, durable: true}, true
 	case "lose-majority":
 		return faultKind{lasting: true, durable: true}, true
-	case "restart", "move", "impostor", "reset", "half-open":
+	case "restart", "move", "impostor", "reset", "half-open", "plan", "rollout":
 		return faultKind{nodes: true}, true
 	case "add":
 		return faultKind{}, true
@@ -121,6 +121,8 @@ func (s *Scenario) expand(f *Fault, rnd *rand.Rand) ([]Event, error) {
 		return nil, fmt.Errorf("want either ahead or behind")
 	case f.Do == "add" && f.Count < 1:
 		return nil, fmt.Errorf("count: want how many nodes")
+	case f.Percent < 0 || f.Percent > 100:
+		return nil, fmt.Errorf("percent: %d; want 0 to 100", f.Percent)
 	case f.At.D() > s.Duration.D():
 		return nil, fmt.Errorf("at: after the end of the run at %v", s.Duration)
 	case f.Times > 1 && f.Every <= 0:

@@ -20,8 +20,41 @@ import (
 // Every fourth has entities, whose handoffs coincide with faults, and finishes with a rolling
 // restart. Every sixth has a fault that outlasts gossip's memory of dead members. In every
 // thirtieth, most of a larger mesh crashes and a partition between the survivors must heal in time.
-// Every tenth has durable entities, and an operator who makes mistakes.
+// Every tenth has durable entities, and an operator who makes mistakes. Half of all scenarios also
+// have balancing, arbitrary plans and rollouts.
 func Random(seed uint64) *Scenario {
+	s := randomVariant(seed)
+	if rnd := rand.New(rand.NewPCG(seed, 0x706c616e)); rnd.IntN(2) == 0 && s.Expect.Heal == 0 {
+		s.addPlacement(rnd)
+	}
+	return s
+}
+
+// addPlacement adds a plan or a rollout just before or during each fault. The first and the last node are
+// on different sides of every partition.
+func (s *Scenario) addPlacement(rnd *rand.Rand) {
+	s.Rebalance, s.Versions = true, []string{"v1", "v2"}
+	if !s.Workload.Entities {
+		s.Workload.Keys.Distribution, s.Workload.Keys.Shift = "zipf", logUniform(rnd, 3*time.Second, 3*time.Minute)
+	}
+	for _, other := range s.Timeline {
+		f := Fault{At: max(other.At-logUniform(rnd, time.Millisecond, time.Second), 0), Do: "plan", Nodes: Nodes{"random:1"}}
+		if rnd.IntN(3) > 0 {
+			f.At = min(other.At+Duration(rnd.Int64N(other.For.D().Milliseconds()+50))*Duration(time.Millisecond), s.Duration)
+		}
+		if other.Do == "partition" || rnd.IntN(4) == 0 {
+			f.Nodes = Nodes{"first", "last"}
+		}
+		if rnd.IntN(3) == 0 {
+			f.Do, f.Version, f.Percent = "rollout", []string{"", "v1", "v2", "v2", "absent"}[rnd.IntN(5)], 25*rnd.IntN(5)
+		} else if rnd.IntN(3) == 0 && s.Expect.Availability == 0 {
+			f.To = Nodes{"random:1"} // as if the planner had crashed while it published
+		}
+		s.Timeline = append(s.Timeline, f)
+	}
+}
+
+func randomVariant(seed uint64) *Scenario {
 	if seed%mistakesEvery == mistakesAt {
 		return randomMistakes(seed)
 	}

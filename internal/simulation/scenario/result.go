@@ -20,7 +20,12 @@ type Result struct {
 	Faults  []FaultRecord `json:"faults"`
 	Summary Summary       `json:"summary"`
 	Series  Series        `json:"series"`
+	// Load has the calls that each node executed in each LoadStep, by name. Trailing zeros are left out.
+	Load map[string][]int `json:"load,omitempty"`
 }
+
+// LoadStep is the resolution of Result.Load, in seconds. Shorter steps would show mostly noise.
+const LoadStep = 3
 
 // Provenance holds the data needed to reproduce a run and to compare it with another.
 type Provenance struct {
@@ -85,7 +90,7 @@ type CallStats struct {
 
 type TableStats struct {
 	MovedPartitions uint64 `json:"moved_partitions"` // by all changes of the table
-	MovedRequired   uint64 `json:"moved_required"`   // of these, from members that left or to new ones
+	MovedRequired   uint64 `json:"moved_required"`   // of these, from members that left or to new ones, or by a plan or rollout
 	TableChanges    int    `json:"table_changes"`    // different tables that all nodes agreed on
 	Partitions      int    `json:"partitions"`       // partitions of the key space
 }

@@ -126,7 +126,7 @@ func TestValidate(t *testing.T) {
 		"workload.rate: -1":          func(s *scenario.Scenario) { s.Workload.Rate = -1 },
 		"workload.clients: 1001":     func(s *scenario.Scenario) { s.Workload.Clients = 1001 },
 		"workload.writes: 2":         func(s *scenario.Scenario) { s.Workload.Writes = 2 },
-		"workload.keys.skew: 0.5":    func(s *scenario.Scenario) { s.Workload.Keys.Skew = 0.5 },
+		"workload.keys.skew: -1":     func(s *scenario.Scenario) { s.Workload.Keys.Skew = -1 },
 		"workload.keys.count: -1":    func(s *scenario.Scenario) { s.Workload.Keys.Count = -1 },
 		"workload.keys.distribution": func(s *scenario.Scenario) { s.Workload.Keys.Distribution = "normal" },
 		"join: \"last\"":             func(s *scenario.Scenario) { s.Join = "last" },

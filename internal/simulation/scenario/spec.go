@@ -25,6 +25,10 @@ type Scenario struct {
 	Duration Duration `yaml:"duration"`
 	// Zones are assigned to the nodes round-robin.
 	Zones []string `yaml:"zones,omitempty"`
+	// Versions are app versions, which are assigned to the nodes round-robin.
+	Versions []string `yaml:"versions,omitempty"`
+	// Rebalance turns on balancing by load.
+	Rebalance bool `yaml:"rebalance,omitempty"`
 	// Partitions is the number of partitions of the key space. 0 means the router's default.
 	Partitions uint32 `yaml:"partitions,omitempty"`
 	// Stagger is the time between the starts of two nodes. 0 means 20 ms.
@@ -93,9 +97,10 @@ type Workload struct {
 
 // Keys describes a set of keys and how often each is used.
 type Keys struct {
-	Count        int     `yaml:"count,omitempty"`        // 0 means 1000
-	Distribution string  `yaml:"distribution,omitempty"` // uniform (the default) or zipf
-	Skew         float64 `yaml:"skew,omitempty"`         // exponent of zipf, above 1; 0 means 1.1
+	Count        int      `yaml:"count,omitempty"`        // 0 means 1000
+	Distribution string   `yaml:"distribution,omitempty"` // uniform (the default) or zipf
+	Skew         float64  `yaml:"skew,omitempty"`         // exponent of zipf; 0 means 1.1
+	Shift        Duration `yaml:"shift,omitempty"`        // how often other keys become the hot ones; 0 means never
 }
 
 // Fault is an entry of the timeline: a failure or a membership change at a given time.
@@ -105,7 +110,7 @@ type Fault struct {
 	// Do is the kind of fault, such as "crash" or "partition". Template lists all kinds.
 	Do    string `yaml:"do"`
 	Nodes Nodes  `yaml:"nodes,omitempty"`
-	// To are the nodes at the other end of a link fault. Empty means all others.
+	// To are the nodes at the other end of a link fault, or those that get a plan. Empty means all others.
 	To Nodes `yaml:"to,omitempty"`
 	// For is the duration of the fault. 0 means permanent. If faults that keep a node down, paused
 	// or slow overlap, the node recovers with the last one. "restart" and "move" start it at once.
@@ -122,6 +127,9 @@ type Fault struct {
 	Behind Duration `yaml:"behind,omitempty"`
 	// Count is the number of nodes to add.
 	Count int `yaml:"count,omitempty"`
+	// Version and Percent are those of a "rollout". An empty version clears it.
+	Version string `yaml:"version,omitempty"`
+	Percent int    `yaml:"percent,omitempty"`
 	// Link holds the settings that a "link" fault applies.
 	Link Link `yaml:"link,omitempty"`
 	// OneWay restricts the fault to the direction from Nodes to To.

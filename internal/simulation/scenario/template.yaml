@@ -8,6 +8,8 @@ duration: 60s            # of virtual time, from when all have joined
 # seed: 1                # decides all chance
 # profile: lan           # how failures are detected: lan, wan or local
 # zones: [a, b, c]       # given to the nodes in turn
+# versions: [v1, v2]     # of the app, given to the nodes in turn
+# rebalance: true        # move keys away from overloaded nodes
 # partitions: 16384      # of the key space
 # stagger: 20ms          # between the starts of two nodes
 # seeds: 3               # how many of the first nodes each node knows
@@ -40,7 +42,7 @@ workload:
   # durable: true        # those entities are in the built-in store instead
   # timeout: 2s
   # work: uniform 1ms 5ms            # of a handler
-  # keys: {count: 1000, distribution: zipf, skew: 1.1}
+  # keys: {count: 1000, distribution: zipf, skew: 1.1, shift: 60s}   # shift: other keys become hot
 
 # What goes wrong, and when. do is one of
 #   crash, power-off       for: start them again after that time
@@ -51,6 +53,8 @@ workload:
 #   wrong-store, new-disk  restart on another store, or on an empty disk; for: the old one returns
 #   lose-majority          crash most voters of the store, and recover it by force; for: they return
 #   add                    start new nodes (count: 3)
+#   plan                   each publishes an arbitrary plan, to all or only to those in to
+#   rollout                each is told to roll out a version (version: v2, percent: 10)
 #   impostor               start a second process under a node's name
 #   unreachable            start a node that nobody reaches where it says (for: 30s)
 #   partition, isolate     cut nodes off from to (all others); each off from everybody

@@ -14,8 +14,8 @@ import (
 type Hooks struct {
 	// Tables, if not nil, creates the tables for all nodes, which otherwise create their own.
 	Tables *Tables
-	// Published, if not nil, is called with each change of the node's table before the node uses
-	// the new one. It must not use the node.
+	// Published, if not nil, is called before the node uses a new view, with the cluster-wide tables,
+	// which may be the same. It must use the node only to read its tables.
 	Published func(old, next *router.Table)
 	// Disk, if not nil, replaces the operating system's file system for the built-in store.
 	Disk disk.FS
@@ -44,7 +44,7 @@ func (h *Hooks) With(old *router.Table, members []router.Member) (*router.Table,
 }
 
 func (h *Hooks) Publish(old, next *router.Table) {
-	if h != nil && h.Published != nil && old != next {
+	if h != nil && h.Published != nil {
 		h.Published(old, next)
 	}
 }

@@ -65,9 +65,9 @@ func TestHooksAreCalled(t *testing.T) {
 	var got []*router.Table
 	h := &Hooks{Published: func(old, next *router.Table) { got = append(got, old, next) }}
 	a, b := newTable(t, members(0, 3)), newTable(t, members(0, 4))
-	h.Publish(a, a) // no change
+	h.Publish(a, a) // a service's table may have changed
 	h.Publish(a, b)
-	if !slices.Equal(got, []*router.Table{a, b}) {
+	if !slices.Equal(got, []*router.Table{a, a, a, b}) {
 		t.Errorf("told of %d tables", len(got))
 	}
 }

@@ -3,13 +3,14 @@
 package planner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -47,13 +48,13 @@ type Planner struct {
 	previewing atomic.Bool
 	fetchErr   atomic.Pointer[error] // why Fetch is still waiting
 
-	saveMu sync.Mutex
-	saved  string // the contents of File
+	saving chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
+	saved  string        // the contents of File
 }
 
 // New registers the methods of placement with srv.
 func New(srv rpc.Registrar, cfg Config) *Planner {
-	p := &Planner{Config: cfg, saved: "[]"}
+	p := &Planner{Config: cfg, saving: make(chan struct{}, 1), saved: "[]"}
 	exchange.Handle(srv, p.serveExchange)
 	measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
@@ -87,13 +88,14 @@ func (p *Planner) save() {
 	if p.File == "" {
 		return
 	}
-	p.saveMu.Lock()
-	defer p.saveMu.Unlock()
+	p.saving <- struct{}{}
+	defer func() { <-p.saving }()
 	data, _ := json.Marshal(slices.DeleteFunc(p.Router.View().Records.All(), func(r placement.Record) bool { return r.Kind == placement.KindPlan }))
 	if string(data) == p.saved {
 		return
 	}
-	if err := disk.WriteFile(p.Router.Config().Hooks.FileSystem(), p.File, data); err != nil {
+	files := p.Router.Config().Hooks.FileSystem()
+	if err := cmp.Or(files.MkdirAll(filepath.Dir(p.File)), disk.WriteFile(files, p.File, data)); err != nil {
 		p.Stats.Add(stats.PlacementErrors)
 		p.Log.Error().Err(err).Msg("failed to save the rollouts; a restart of all nodes may lose them")
 		return

@@ -68,3 +68,12 @@ func (v *View) causeSince(old *View, service uint64) string {
 	}
 	return "balancing by load"
 }
+
+// Placement returns the current records, and a digest of them and of the tables of all services.
+func (r *Router) Placement() (records placement.Set, digest uint64) {
+	v := r.View()
+	for id, p := range v.services {
+		digest += (id | 1) * uint64(p.Table.Fingerprint())
+	}
+	return v.Records, digest ^ v.Records.Digest()
+}
