@@ -162,13 +162,14 @@ func (e *entities) audit(ctx context.Context) {
 	}
 	keys, deadline := e.run.work.spec.Keys.Count, time.Now().Add(e.run.convergeTimeout())
 	for {
-		lost, copies := e.lostWrites(n), keys
+		lost, existing := e.lostWrites(n)
+		copies := existing
 		if !e.durable { // any node may cache a durable entity
 			copies = e.copies()
 		}
-		if len(lost) == 0 && copies == keys || time.Now().After(deadline) {
+		if len(lost) == 0 && copies == existing || time.Now().After(deadline) {
 			e.run.check.check(invState, len(lost) == 0, "%d of %d entities: %s", len(lost), keys, cmp.Or(lost...))
-			e.run.check.check(invCopies, copies == keys, "the nodes hold %d copies of %d entities", copies, keys)
+			e.run.check.check(invCopies, copies == existing, "the nodes hold %d copies of %d entities", copies, existing)
 			return
 		}
 		if !pause.For(ctx, e.run.convergeTimeout()/4) {
@@ -178,13 +179,18 @@ func (e *entities) audit(ctx context.Context) {
 }
 
 // lostWrites reads every entity through n and describes those that are missing an acknowledged
-// write that no crash or conflict explains. It returns early if a read fails.
-func (e *entities) lostWrites(n *node.Node) (lost []string) {
+// write that no crash or conflict explains. It returns early if a read fails. An entity whose
+// writes were all lost does not exist, because reading it creates no state.
+func (e *entities) lostWrites(n *node.Node) (lost []string, existing int) {
+	existing = e.run.work.spec.Keys.Count
 	for k := range uint64(e.run.work.spec.Keys.Count) {
 		key := keyName(k)
 		j, err := e.dump.Call(context.Background(), n, key, &struct{}{})
 		if err != nil {
-			return append(lost, fmt.Sprintf("%s does not answer: %v", key, err))
+			return append(lost, fmt.Sprintf("%s does not answer: %v", key, err)), existing
+		}
+		if len(j.Writes) == 0 {
+			existing--
 		}
 		distinct := slices.Compact(slices.Sorted(slices.Values(j.Writes)))
 		e.run.check.check(invOnce, len(distinct) == len(j.Writes), "%s has a write twice: %v", key, j.Writes)
@@ -192,7 +198,7 @@ func (e *entities) lostWrites(n *node.Node) (lost []string) {
 			lost = append(lost, fmt.Sprintf("%s has %d writes and lacks %d, the last %s", key, len(j.Writes), len(missing), missing[len(missing)-1]))
 		}
 	}
-	return lost
+	return lost, existing
 }
 
 func (e *entities) missing(key string, j *journal) (writes []string) {
