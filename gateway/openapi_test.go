@@ -31,8 +31,7 @@ func deriveSchemas(t *testing.T) string {
 	types := map[string]any{
 		"Accepted": acceptedCall{}, "Counters": map[string]uint64{},
 		"Explanation": explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
-		"Mesh":    overview.Mesh{},
-		"Rollout": overview.Rollout{}, "Problem": problem{}, "Rates": overview.Rates{},
+		"Mesh": overview.Mesh{}, "Rollout": overview.Rollout{}, "Problem": problem{}, "Rates": overview.Rates{},
 		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{}, "Ticket": ticketReply{},
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},

@@ -34,6 +34,9 @@ type (
 		App           *admin.AppStatus `json:"app,omitempty"`      // nil: the node has no app
 		// Proxy counts the responses of the node's HTTP proxy. Failed has the errors that it generated itself.
 		Proxy CallCounts `json:"proxy"`
+		// Proxied counts the requests that any proxy passed to this node's app, as "SERVICE.Proxy". That is the
+		// prefix of the methods that forward some of them. A status from 500 is a failure.
+		Proxied MethodActivity `json:"proxied,omitzero"`
 		// Transactions counts the runs on borrowed participants. Failed has the conflicts, and Took the waits for loans.
 		Transactions CallCounts `json:"transactions"`
 		// HotKeys has the ten busiest keys of each service by calls, and the ten by handler time.

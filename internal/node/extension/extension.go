@@ -56,6 +56,8 @@ type Node struct {
 	Policy       *policy.Enforcer
 	Budget       *connlimit.Budget
 	HotKeys      *hotkeys.Set // its times are those of Routing.Now
+	// CountProxied returns the function that counts a request in adminrpc.ActivityReply.Proxied.
+	CountProxied func(service string) func(code rpc.Code, took time.Duration)
 	// Transactions is set by a host with a store.
 	Transactions *atomic.Pointer[Transactions]
 

@@ -178,6 +178,9 @@ func (s *fakeCaller) Invoke(_ context.Context, call *rpc.Call) error {
 		call.Reply = &admin.MembersReply{Members: []admin.MemberInfo{{Name: "a", State: "alive", Boot: "1"}, {Name: "b", State: "alive", Boot: "2"}}}
 		return nil
 	}
+	if call.Spec.Name() == adminrpc.Placement.Name() {
+		return rpc.Errorf(rpc.Unimplemented, "an older node")
+	}
 	r := &adminrpc.ActivityReply{Node: call.Dest.Peer, Boot: "1", AgeSeconds: float64(s.polls)}
 	if r.Node == "b" { // the smallest positive interval
 		r.Boot, r.AgeSeconds = "2", float64(s.polls-1)*5e-324

@@ -66,6 +66,10 @@ func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
 	s.transactions.add(&now.Transactions, &before.Transactions, seconds)
+	proxied := now.Proxied.Method
+	if proxied != "" {
+		s.addVersion(serviceVersion{wire.ServiceOf(proxied), now.AppVersion}, &now.Proxied.Served, &before.Proxied.Served, seconds)
+	}
 	earlier := make(map[string]*adminrpc.MethodActivity, len(before.Methods))
 	for i := range before.Methods {
 		earlier[before.Methods[i].Method] = &before.Methods[i]
@@ -84,7 +88,9 @@ func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 		e.add(m, was, seconds)
 		if !isBuiltin(m.Method) {
 			s.total.add(m, was, seconds)
-			s.addVersion(serviceVersion{wire.ServiceOf(m.Method), now.AppVersion}, &m.Served, &was.Served, seconds)
+			if proxied == "" || !strings.HasPrefix(m.Method, proxied) {
+				s.addVersion(serviceVersion{wire.ServiceOf(m.Method), now.AppVersion}, &m.Served, &was.Served, seconds)
+			}
 			served += float64(m.Served.Calls-min(was.Served.Calls, m.Served.Calls)) / seconds
 		}
 	}

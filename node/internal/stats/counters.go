@@ -100,6 +100,7 @@ var counters = [counterCount]struct{ name, help string }{
 // Stats holds all counters of one node or client. It is safe for concurrent use.
 type Stats struct {
 	HotKeys      hotkeys.Set
+	proxied      atomic.Pointer[Method] // nil without a proxy
 	Methods      Methods
 	Transactions atomic.Pointer[extension.Transactions]
 	counts       [counterCount]atomic.Uint64

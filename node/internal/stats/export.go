@@ -1,6 +1,8 @@
 package stats
 
 import (
+	"time"
+
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
@@ -62,6 +64,24 @@ func addCalls(c *adminrpc.CallCounts, code string, n uint64) {
 		c.Failed = make(map[string]uint64)
 	}
 	c.Failed[code] += n
+}
+
+// CountProxied returns the function that counts a request to the app of the node's proxy.
+func (s *Stats) CountProxied(service string) func(rpc.Code, time.Duration) {
+	m := newMethod(service + ".Proxy")
+	s.proxied.Store(m)
+	return func(code rpc.Code, took time.Duration) {
+		m.Served.Add(code)
+		m.Running.Observe(took)
+	}
+}
+
+// ProxiedActivity returns adminrpc.ActivityReply.Proxied.
+func (s *Stats) ProxiedActivity() adminrpc.MethodActivity {
+	if m := s.proxied.Load(); m != nil {
+		return m.activity()
+	}
+	return adminrpc.MethodActivity{}
 }
 
 // TransactionActivity returns adminrpc.ActivityReply.Transactions.

@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 const (
@@ -41,11 +42,18 @@ const (
 // callApp sends x.req to the local app and sets x.resp. It calls connected once it has a connection,
 // before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
+	began, code := time.Now(), rpc.OK
 	if p.cfg.App.H2C() && x.req.Upgrade == "" {
 		err = p.callH2C(ctx, x, connected)
 	} else {
 		err = p.callHTTP1(ctx, x, connected)
 	}
+	if err != nil {
+		code = rpc.CodeOf(err)
+	} else if x.resp.Status >= http.StatusInternalServerError {
+		code = rpc.Internal
+	}
+	p.countApp(code, time.Since(began))
 	p.recordServed(x)
 	x.resp.Fields = slices.DeleteFunc(x.resp.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
 	x.resp.Close, x.resp.HTTP10 = false, false

@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 type Config struct {
@@ -73,6 +74,7 @@ type Proxy struct {
 	methods   methods
 	epochs    extension.Epochs
 	hotKeys   *hotkeys.Sketch
+	countApp  func(rpc.Code, time.Duration)
 	exchanges sync.Pool
 
 	server    server
@@ -91,6 +93,7 @@ func New(cfg Config) *Proxy {
 	cfg.IdleTimeout, cfg.grpcGrace = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout), cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
 	p := &Proxy{cfg: cfg, service: wire.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
 	p.epochs, p.hotKeys = extension.Of(cfg.Node).Epochs(p.service), extension.Of(cfg.Node).HotKeys.Of(cfg.Service)
+	p.countApp = extension.Of(cfg.Node).CountProxied(cfg.Service)
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
 	for _, route := range cfg.Routes {

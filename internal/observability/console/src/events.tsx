@@ -32,6 +32,7 @@ function Sentence({ e }: { e: MeshEvent }) {
     case 'merged':
       return <><b>{e.by}</b> merged {plural(e.count ?? 0, 'partition')} from {name}</>
     case 'moved':
+      if (e.change!.cause) return <><b>{list(e.change!.services ?? [])}</b>: {plural(e.change!.moved, 'partition')} moved, {e.change!.cause}</>
       return e.change!.services
         ? <><b>{list(e.change!.services)}</b> {e.change!.services.length > 1 ? 'have' : 'has'} {plural(e.change!.owners, 'owner')}</>
         : <>{plural(e.change!.moved, 'partition')} moved</>

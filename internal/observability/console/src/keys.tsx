@@ -41,7 +41,7 @@ function useAnswer(key: string, service: string, table: string): [Answer | undef
 export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
   const [key, setKey] = useState(words.get('key') ?? '')
   const [service, setService] = useState(words.get('service') ?? '')
-  const [answer, problem] = useAnswer(key, service, mesh.fingerprint)
+  const [answer, problem] = useAnswer(key, service, JSON.stringify([mesh.fingerprint, mesh.plans, mesh.rollouts?.map((r) => [r.version, r.percent])]))
   useEffect(() => {
     const asked = { ...(key && { key }), ...(service && { service }) }
     history.replaceState(null, '', '#keys' + (key || service ? query(asked) : ''))
@@ -123,8 +123,9 @@ function Views({ explanation: x }: { explanation?: Explanation }) {
     <section class="panel">
       <h2>{x.agree ? `All ${plural(x.members.length, 'member')} agree` : 'The members do not agree yet'}</h2>
       {first?.last_change && (
-        <p>It has been so for at least {age(first.age_s)}. The latest change: {why(first.last_change) || 'another table'}.</p>
+        <p>It has been so for at least {age(first.age_s)}. The latest change: {first.last_change.cause || why(first.last_change) || 'another table'}.</p>
       )}
+      {first?.placement?.map((text) => <p key={text}>Placement: {text}.</p>)}
       {!x.agree && (
         <ul class="views">
           {[...said].map(([text, nodes]) => <li key={text}><b>{text}</b> <small>{list(nodes, 5)}</small></li>)}

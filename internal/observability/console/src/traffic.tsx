@@ -3,6 +3,7 @@ import { Chart } from './chart'
 import { Bar, Name } from './cluster'
 import { millis, rate } from './format'
 import { HotKeys } from './hotkeys'
+import { Balancing, Rollouts } from './placement'
 import type { State } from './state'
 import type { Mesh } from './types'
 
@@ -61,7 +62,9 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
         )}
         <p class="hint">Handlers: the time that the program’s code takes, at its node. Callers: the time that a call takes with network and retries, as members see it.</p>
       </section>
+      <Rollouts mesh={mesh} />
       <HotKeys keys={mesh.hot_keys ?? []} />
+      <Balancing mesh={mesh} />
     </>
   )
 }

@@ -21,6 +21,7 @@ export interface Member {
 }
 
 export interface HotKey {
+  partition: number
   service: string
   key: string
   node: string
@@ -54,6 +55,7 @@ export interface Change {
   left?: string[]
   crashed?: string[]
   changed?: string[]
+  cause?: string
   moved: number
 }
 
@@ -69,7 +71,24 @@ export interface MeshEvent {
   seen: number
 }
 
+export interface Rollout {
+  service: string
+  version: string
+  percent: number
+  versions: { version: string; members: string[]; share: number; served: Rates }[]
+  warning?: string
+}
+
+export interface Plan {
+  weights?: Record<string, number>
+  overrides?: { partition: number; member: string; reason: string; share: number }[]
+}
+
 export interface Mesh {
+  rollouts?: Rollout[]
+  plans?: Record<string, Plan>
+  planner?: string
+  paused?: boolean
   hot_keys?: HotKey[]
   at: string
   node: string
@@ -104,6 +123,7 @@ export interface Explanation {
     owners: { name: string; zone?: string; passed?: boolean }[]
     held: boolean
     fingerprint: string
+    placement?: string[]
     last_change?: Change
     age_s: number
   }[]
