@@ -226,6 +226,14 @@ groups:
           summary: 'Deliveries of messages or timers keep failing.'
           description: 'A failing call blocks the later calls to its key.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliveriesfailing
+      - alert: MeshnodePlacementErrors
+        expr: increase(meshnode_placement_errors_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot save its rollouts, or gets invalid plans or load reports.'
+          description: 'A restart of all nodes may lose the rollouts, or a member is not balanced.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeplacementerrors
       - alert: MeshnodeReloadFailing
         expr: meshnode_reload_failing == 1
         for: 2m

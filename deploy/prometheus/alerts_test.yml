@@ -90,6 +90,8 @@ tests:
         values: 0+0x70
       - series: 'meshnode_raft_directory{job="meshnode", instance="b", condition="superseded"}'
         values: 0+0x50 1+0x20
+      - series: 'meshnode_placement_errors_total{job="meshnode", instance="b"}'
+        values: 0+0x50 1+0x20
       - series: 'meshnode_reload_failing{job="meshnode", instance="b", flag="http-token"}'
         values: 0+0x50 1+0x20
       - series: 'meshnode_raft_disk_low{job="meshnode", instance="b"}'
@@ -283,6 +285,14 @@ tests:
               summary: 'The database clock of b is 1m 0s off.'
               description: 'Timers with a time of day fire at the wrong time if a majority of the clocks is wrong.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeclockskew
+      - eval_time: 1h
+        alertname: MeshnodePlacementErrors
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b cannot save its rollouts, or gets invalid plans or load reports.'
+              description: 'A restart of all nodes may lose the rollouts, or a member is not balanced.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeplacementerrors
       - eval_time: 1h
         alertname: MeshnodeReloadFailing
         exp_alerts:

@@ -45,6 +45,7 @@ policy: {}
 # More flags of "meshnode run". A change restarts the pods.
 config:
   log-level: info
+  # rebalance: true
 
 # For repairs: your reason to upgrade although the built-in store may lose its majority.
 # It applies only to the upgrade that changes this text.
