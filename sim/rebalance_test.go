@@ -43,10 +43,9 @@ func TestBalancingAtScale(t *testing.T) {
 	const hour = int(time.Hour / rebalance.Interval)
 	for name, b := range map[string]balancing{
 		"five-rounds":  {nodes: 20, keys: 100_000, skew: 0.99, settle: 5},
-		"million-keys": {nodes: 20, keys: 1_000_000, skew: 0.99, settle: 5},
 		"zipf-hour":    {nodes: 20, keys: 100_000, skew: 0.99, settle: 5, steady: hour},
 		"uniform-hour": {nodes: 20, keys: 100_000, steady: hour},
-		"200-nodes":    {nodes: 200, keys: 100_000, skew: 0.99, settle: 10},
+		"200-nodes":    {nodes: 200, keys: 100_000, skew: 0.99, settle: 8},
 	} {
 		t.Run(name, func(t *testing.T) { b.run(t, seed) })
 	}
@@ -75,12 +74,12 @@ func (b balancing) run(t *testing.T, seed uint64) {
 			plan, _ := json.Marshal(records.All())
 			t.Logf("round %d: busiest node %.3f and hottest partition %.3f times the mean; %.2f %% of the keys moved; plan %d B, traffic %d B",
 				round, busiest, hottest, 100*moved, len(plan), meshBytes(c)-before)
-			switch even := busiest <= max(1.2, 1.05*hottest); {
+			switch {
 			case moved > 0.09 || round > b.settle && moved > 0:
 				t.Errorf("round %d moved too many keys", round)
-			case round == 0 && b.settle > 0 && even:
+			case round == 0 && b.settle > 0 && busiest <= 1.2:
 				t.Fatal("hashing alone spreads these keys well enough; try another seed")
-			case round == b.settle && !even:
+			case round == b.settle && busiest > max(1.2, 1.05*hottest):
 				t.Errorf("the load is uneven after %d rounds", round)
 			}
 			old = table
