@@ -156,18 +156,21 @@ func TestRelayKeepsOrderOfMessagesAndOneWayCalls(t *testing.T) {
 					return err
 				}
 			}
-			return h.set().SetTimer(ctx, "set", entity.After(3*time.Second), &newRequest{-1})
+			return nil
 		})
+		h.define("timer", func(ctx *entity.Context) error { return h.set().SetTimer(ctx, "set", entity.After(0), &newRequest{-1}) })
 		for i := range count {
 			if err := h.do.Notify(t.Context(), h.b, h.key, new(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		h.wantBalance(t, h.b, h.key, count)
-		h.mustDo(h.a, h.key, "send")
-		for _, want := range []int{2 * count, -1} {
+		await := func(action string, want int) {
+			h.mustDo(h.a, h.key, action)
 			testkit.Eventually(t, timeout, fmt.Sprint("the balance is ", want), func() bool { return h.deposit(h.a, h.key, 0) == want })
 		}
+		await("send", 2*count)
+		await("timer", -1)
 	})
 }
 
