@@ -138,14 +138,18 @@ type ErrorState struct {
 type InfoState struct {
 	Transaction TransactionStats
 	Queued      Queued // nil unless the call holds an admission slot or a place in its sender's order
+	// Waited is how long the handler has waited for its key's turn, which is not load on the node.
+	Waited time.Duration
+	// Counted means that the handler itself adds the call to the hot keys.
+	Counted bool
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
 	Traced   bool // the call has a server span
 	Relayed  bool // see CallState.RelayedPeer
 
-	key         string
-	keyBorrowed bool // key points into a buffer that is reused after the call
 	refused     bool
+	keyBorrowed bool // key points into a buffer that is reused after the call
+	key         string
 }
 
 // TransactionStats describes a call to a durable entity, for traces. It is zero for other calls.

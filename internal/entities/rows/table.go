@@ -21,6 +21,14 @@ func (t Table) Read(q store.RowQuery) (Page, error) {
 	return Page{}, nil
 }
 
+// Size estimates the memory of the rows, in bytes.
+func (t Table) Size() (bytes int) {
+	for _, l := range t {
+		bytes += l.size
+	}
+	return bytes
+}
+
 // Set adds a row, or deletes it if its value is empty. It ignores a key that no collection can have.
 func (t *Table) Set(row store.Row) {
 	if len(row.Key) <= prefixSize {

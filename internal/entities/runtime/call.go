@@ -280,7 +280,9 @@ func (c *call) beginStream() (err error) {
 // awaitTurn blocks while the call is queued.
 func (c *call) awaitTurn() error {
 	c.reportWaiting()
+	began := time.Now()
 	err := c.entity.Mailbox().Wait(&c.Ticket)
+	rpcstate.OfInfo(c.Info).Waited += time.Since(began)
 	if err != nil && err == c.Err() && !time.Now().Before(mailbox.Deadline(c)) {
 		_ = c.overloaded(mailbox.ErrShed) // counts and logs it; the caller gets its timeout
 	}

@@ -222,11 +222,11 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 	if e != nil {
 		code = e.Code
 	}
-	if count := t.h.stats.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) {
+	if count := t.h.stats.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
 		if rpcstate.OfSpec(t.h.Spec).Stream { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}
-		call := hotkeys.Call{Partition: t.info.Partition, Took: elapsed, Load: elapsed}
+		call := hotkeys.Call{Partition: t.info.Partition, Took: elapsed, Load: max(elapsed-rpcstate.OfInfo(t.info).Waited, 0)}
 		if code == rpc.ResourceExhausted {
 			call.Load = rebalance.Shed
 		}

@@ -74,7 +74,6 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	}
 	if h.StoreClock != nil || req.ID != "" || len(call.Metadata) > 0 {
 		if refused := req.checkMetadata(h); refused != nil {
-			s.countShed(h, req.Key, req.Call.Dest.Key)
 			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -18,6 +19,9 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
+	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -57,6 +61,24 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 	p.recordServed(x)
 	x.resp.Fields = slices.DeleteFunc(x.resp.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
 	x.resp.Close, x.resp.HTTP10 = false, false
+	return err
+}
+
+// callAppForKey is callApp for a request with a key. However the request has arrived, its load is the time until
+// the response begins: the rest of a streamed response is mostly idle.
+func (p *Proxy) callAppForKey(ctx context.Context, x *exchange, partition uint32, connected func()) error {
+	p.setEpoch(x, partition)
+	if !p.hotKeys.Sampled(rand.Uint64()) {
+		return p.callApp(ctx, x, connected)
+	}
+	began := time.Now()
+	err := p.callApp(ctx, x, connected)
+	took := time.Since(began)
+	call := hotkeys.Call{Partition: partition, Took: took, Load: took}
+	if err != nil || x.resp.Status == http.StatusTooManyRequests || x.resp.Status == http.StatusServiceUnavailable {
+		call.Load = rebalance.Shed
+	}
+	p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), unescape(x.req.Fields.Get("Mesh-Key")), call)
 	return err
 }
 

@@ -163,19 +163,18 @@ func (remoteDrop) Unwrap() error   { return errDropped }
 // callAppForPeer is callApp for a forwarded request. The node has already checked ownership for a
 // keyed request; any other is rejected if this node has left the service's table, or does not own its key.
 func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func()) error {
-	table, self := p.table(), p.cfg.Node.Name()
+	table, self, err := p.table(), p.cfg.Node.Name(), sidecar.ErrNotRunning
 	if info, _ := rpc.InfoFrom(ctx); info.Keyed {
-		p.setEpoch(x, info.Partition)
+		rpcstate.OfInfo(info).Counted = true
+		err = p.callAppForKey(ctx, x, info.Partition, connected)
 	} else if key := unescape(x.req.Fields.Get("Mesh-Key")); key != "" { // a retry
-		partition, owner := table.Lookup(key)
-		if owner != self {
-			return toMesh(sidecar.ErrNotRunning)
+		if partition, owner := table.Lookup(key); owner == self {
+			err = p.callAppForKey(ctx, x, partition, connected)
 		}
-		p.setEpoch(x, partition)
-	} else if !table.Has(self) {
-		return toMesh(sidecar.ErrNotRunning)
+	} else if table.Has(self) {
+		err = p.callApp(ctx, x, connected)
 	}
-	if err := p.callApp(ctx, x, connected); err != nil {
+	if err != nil {
 		return toMesh(err)
 	}
 	return nil

@@ -14,8 +14,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -176,14 +174,7 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 	case dest.Peer == p.cfg.Node.Name():
 		x.node = dest.Peer
 		if x.key != "" {
-			partition := p.table().Partition(x.key)
-			p.setEpoch(x, partition)
-			if p.hotKeys.Sampled(uint64(x.began.UnixNano())) { // the node counts only forwarded requests
-				defer func() {
-					took := time.Since(x.began)
-					p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), x.key, hotkeys.Call{Partition: partition, Took: took, Load: took})
-				}()
-			}
+			return p.callAppForKey(ctx, x, p.table().Partition(x.key), x.upload.start)
 		}
 		return p.callApp(ctx, x, x.upload.start)
 	case p.cfg.Trace != nil:

@@ -45,6 +45,13 @@ func (b *Backend) export(partition uint32, w io.Writer) (err error) {
 	return nil
 }
 
+// size estimates the bytes that export writes.
+func (b *Backend) size(partition uint32) (bytes int) {
+	const overhead = 32 // of a record
+	b.shards[partition].Load().each(func(e *entity) { bytes += overhead + len(e.key) + len(e.state.Data) + e.rows.Size() })
+	return bytes
+}
+
 // shareLocked returns the entity's record, which another node may have from now on.
 func (e *entity) shareLocked() record {
 	e.shared = true

@@ -89,7 +89,7 @@ func New(cfg backend.Config, opts Options) (*Backend, error) {
 		start: time.Now(), stampID: stamp(wire.ServiceID(n.Name()) % stampTick), log: n.Logger(),
 	}
 	return b, n.OnHandoff(cfg.Kind, node.Handoff{
-		Export: b.export, Import: b.importPartition, Drop: b.drop, Interrupt: b.interrupt,
+		Export: b.export, Import: b.importPartition, Drop: b.drop, Size: b.size, Interrupt: b.interrupt,
 		InterruptAfter: opts.InterruptAfter, Takeovers: opts.Takeovers,
 	})
 }
