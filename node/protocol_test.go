@@ -14,9 +14,12 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/join"
+	"github.com/meshnode/meshnode/node/internal/planner"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
@@ -49,7 +52,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 	add := func(format string, args ...any) { facts = append(facts, fmt.Sprintf(format, args...)) }
 	params := n.ClusterTable().Params()
 	both := member.NewServices("cart", "example.v1.Orders")
-	event := adminrpc.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille}
+	event := adminrpc.WatchEvent{All: true, Partitions: params.Partitions, Slack: params.SlackPermille, Records: pinnedRecords()}
 	for i, meta := range []member.Meta{
 		{Zone: "z1", Weight: 1, Services: both},
 		{Zone: "z1", Weight: 2.5, Services: both, Storage: member.Storage{Store: 7, Usable: true, Classes: "\x02\x01"}},
@@ -57,6 +60,9 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 		{Zone: "z2", Weight: 0.5, Services: member.NewServices("cart")},
 		{Zone: "z3", Weight: 1, Services: member.NewServices("cart")},
 		{Weight: 1},
+		{Weight: 1, Services: member.NewServices("planned"), Placement: member.Placement{Version: placement.VersionID("v1")}},
+		{Weight: 2, Services: member.NewServices("planned"), Placement: member.Placement{Version: placement.VersionID("v2"), Digest: 1 << 63}},
+		{Weight: 1, Services: member.NewServices("planned"), Placement: member.Placement{Rebalance: true}},
 	} {
 		meta.Boot, meta.Protocol = 1<<60+uint64(i), Protocol
 		meta.Params = member.TableParams{Partitions: params.Partitions, SlackPermille: uint16(params.SlackPermille)}
@@ -65,6 +71,7 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 			t.Fatal(err)
 		}
 		m := adminrpc.WatchMember{Name: fmt.Sprint("node-", i), Addr: "10.0.0.1:1", State: "serving", Zone: meta.Zone, Weight: meta.Weight, Services: []byte(meta.Services)}
+		m.Version = meta.Placement.Version
 		event.Changed = append(event.Changed, m)
 		add("metadata %s %x", m.Name, encoded)
 	}
@@ -78,7 +85,8 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 		t.Fatal(err)
 	}
 	placed := n.router.View()
-	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved"} {
+	add("records digest %x", placed.Records.Digest())
+	for _, service := range []string{"mesh", "cart", "example.v1.Orders", "unserved", "planned"} {
 		id := wire.ServiceID(wire.ServiceOf(service + ".Get"))
 		table, sum := placed.Of(id).Table, sha256.New()
 		for p := range params.Partitions {
@@ -87,6 +95,15 @@ func placementFacts(t *testing.T, n *Node) (facts []string) {
 		add("service %s id %x fingerprint %v owners %x", service, id, table.Fingerprint(), sum.Sum(nil)[:12])
 	}
 	return facts
+}
+
+func pinnedRecords() []placement.Record {
+	plan := placement.Plan{Weights: map[string]int{"node-6": 40}, Overrides: []placement.Override{{Partition: 9000, Member: "node-6", Reason: placement.ReasonHot, Share: 0.25}}}
+	return []placement.Record{
+		{Kind: placement.KindPlan, Service: "planned", Counter: 1, Author: "node-8", Plan: plan},
+		{Kind: placement.KindRollout, Service: "planned", Counter: 2, Author: "node-0", Rollout: placement.Rollout{Version: "v2", Percent: 30}},
+		{Kind: placement.KindPause, Counter: 3, Author: "node-0", Paused: true},
+	}
 }
 
 // methodFacts describes the built-in methods, and the messages that members send each other.
@@ -99,7 +116,7 @@ func methodFacts(n *Node) (facts []string) {
 		switch typ.Kind() {
 		case reflect.Pointer:
 			describe(path, typ.Elem())
-		case reflect.Slice:
+		case reflect.Slice, reflect.Map:
 			describe(path+"[]", typ.Elem())
 		case reflect.Struct:
 			for f := range typ.Fields() {
@@ -115,6 +132,8 @@ func methodFacts(n *Node) (facts []string) {
 		join.Reach.Name():          {join.ReachRequest{}, join.ReachReply{}},
 		handoff.Confirm.Name():     {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Spec().Name(): {handoff.PushRequest{}, handoff.PushReply{}},
+		planner.Exchange.Name():    {planner.Records{}, planner.Records{}},
+		planner.Measure.Name():     {planner.MeasureRequest{}, map[string]rebalance.Report{}},
 	} {
 		describe(name+" request", reflect.TypeOf(messages[0]))
 		describe(name+" reply", reflect.TypeOf(messages[1]))

@@ -176,7 +176,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 					WhyWaiting: impostor.router.Config().WhyWaiting,
 				})
 				impostor.router.Endpoint = endpoint
-				impostor.joiner = join.New(impostor.ctx, impostor.router, announce.New(impostor.router, announce.Config{Name: "c", Weight: 1}), nil, join.Events{})
+				impostor.joiner = join.New(impostor.ctx, impostor.router, announce.New(impostor.router, announce.Config{Name: "c", Weight: 1}), nil, join.Events{BeforeServing: impostor.planner.Fetch})
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
 					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)

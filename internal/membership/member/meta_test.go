@@ -31,6 +31,7 @@ func anyMeta() *rapid.Generator[Meta] {
 
 			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
 			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01", Objections: NewServices("a")}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}}).Draw(t, "storage"),
+			Placement:    rapid.SampledFrom([]Placement{{}, {Rebalance: true}, {Version: 1 << 31, Digest: 1 << 63}}).Draw(t, "placement"),
 		}
 	})
 }
@@ -78,7 +79,7 @@ func TestDecodeMeta(t *testing.T) {
 		text string // of the error; empty: decoding succeeds
 	}{
 		{"good", metaArray(t, good...), ""},
-		{"later version", metaArray(t, append(good, "", "", false, 0, false, "", "", "new", []any{1, map[string]any{"a": nil}})...), ""},
+		{"later version", metaArray(t, append(good, "", "", false, 0, false, "", "", 0, false, 0, "new", []any{1, map[string]any{"a": nil}})...), ""},
 		{"ninth element of protocol 1", metaArray(t, append(good, "cart")...), ""},
 		{"services out of order", metaArray(t, append(good, "", "b a")...), "not a sorted set"},
 		{"services twice", metaArray(t, append(good, "", "a a")...), "not a sorted set"},

@@ -55,8 +55,8 @@ type Planner struct {
 // New registers the methods of placement with srv.
 func New(srv rpc.Registrar, cfg Config) *Planner {
 	p := &Planner{Config: cfg, saving: make(chan struct{}, 1), saved: "[]"}
-	exchange.Handle(srv, p.serveExchange)
-	measure.Handle(srv, p.serveMeasure)
+	Exchange.Handle(srv, p.serveExchange)
+	Measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
 	adminrpc.Rebalance.Handle(srv, p.control)
 	adminrpc.Preview.Handle(srv, p.preview)

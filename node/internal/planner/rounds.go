@@ -17,11 +17,11 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// measure returns a member's load by service since the previous call, unless that was at the wrong time, and
+// Measure returns a member's load by service since the previous call, unless that was at the wrong time, and
 // starts the next window. So members measure only while somebody asks.
-var measure = rpc.NewMethod[measureRequest, map[string]rebalance.Report]("mesh.MeasureLoad", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
+var Measure = rpc.NewMethod[MeasureRequest, map[string]rebalance.Report]("mesh.MeasureLoad", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
 
-type measureRequest struct {
+type MeasureRequest struct {
 	Preview bool `json:"preview,omitempty"` // previews have their own windows
 }
 
@@ -56,7 +56,7 @@ func (p *Planner) lastRound() services {
 	return nil
 }
 
-func (p *Planner) serveMeasure(_ context.Context, req *measureRequest) (*map[string]rebalance.Report, error) {
+func (p *Planner) serveMeasure(_ context.Context, req *MeasureRequest) (*map[string]rebalance.Report, error) {
 	v, now, reports := p.Router.View(), p.Router.Now(), map[string]rebalance.Report{}
 	slot, window := 0, rebalance.Interval
 	if req.Preview {
@@ -74,8 +74,8 @@ func (p *Planner) serveMeasure(_ context.Context, req *measureRequest) (*map[str
 
 // collect ends the members' windows, which began in the view since. It returns an input for each service whose
 // table is still the same, and whether there were others.
-func (p *Planner) collect(ctx context.Context, req *measureRequest, since *routing.View) (inputs map[string]rebalance.Input, stale bool) {
-	results, _ := measure.Gather(ctx, p.Caller, req) // none on an error
+func (p *Planner) collect(ctx context.Context, req *MeasureRequest, since *routing.View) (inputs map[string]rebalance.Input, stale bool) {
+	results, _ := Measure.Gather(ctx, p.Caller, req) // none on an error
 	inputs = map[string]rebalance.Input{}
 	for _, result := range results {
 		if result.Err != nil {
@@ -113,7 +113,7 @@ func (p *Planner) Balance(ctx context.Context) {
 			p.last.Store(nil)
 			continue
 		}
-		inputs, _ := p.collect(ctx, &measureRequest{}, since)
+		inputs, _ := p.collect(ctx, &MeasureRequest{}, since)
 		if plans := p.decide(inputs, since); p.mayPlan() && time.Now().Before(next) { // the process may have been frozen
 			_ = p.publish(ctx, plans) // it logs the error
 		}
@@ -151,7 +151,7 @@ func (p *Planner) preview(ctx context.Context, _ *struct{}) (*map[string]rebalan
 		return nil, rpc.Errorf(rpc.Unavailable, "another preview is measuring the load; try again in %v", adminrpc.PreviewWindow)
 	}
 	defer p.previewing.Store(false)
-	req, decisions := &measureRequest{Preview: true}, map[string]rebalance.Decision{}
+	req, decisions := &MeasureRequest{Preview: true}, map[string]rebalance.Decision{}
 	for range 2 { // the planner changes a table at most once in that time
 		since, end := p.Router.View(), time.Now().Add(adminrpc.PreviewWindow)
 		if p.collect(ctx, req, since); !pause.For(ctx, time.Until(end)) {

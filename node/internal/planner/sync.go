@@ -15,10 +15,10 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// exchange merges the sender's records. If the request has Fetch, the reply has the records that it lacks.
-var exchange = rpc.NewMethod[records, records]("mesh.ExchangePlacement", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
+// Exchange merges the sender's records. If the request has Fetch, the reply has the records that it lacks.
+var Exchange = rpc.NewMethod[Records, Records]("mesh.ExchangePlacement", rpc.MethodTimeout(callTimeout), rpc.Requires(rpc.RoleAdmin))
 
-type records struct {
+type Records struct {
 	Records []placement.Record `json:"records,omitempty"`
 	Fetch   bool               `json:"fetch,omitempty"`
 	Have    []uint64           `json:"have,omitempty"` // placement.Set.Hashes of the sender
@@ -37,7 +37,7 @@ const (
 func (p *Planner) publish(ctx context.Context, list []placement.Record) error {
 	err := p.merge(list)
 	if err == nil && len(list) > 0 {
-		_, _ = exchange.Gather(ctx, p.Caller, &records{Records: list}, rpc.Timeout(callTimeout/2))
+		_, _ = Exchange.Gather(ctx, p.Caller, &Records{Records: list}, rpc.Timeout(callTimeout/2))
 	}
 	return err
 }
@@ -55,33 +55,34 @@ func (p *Planner) merge(list []placement.Record) error {
 	return nil
 }
 
-func (p *Planner) serveExchange(_ context.Context, req *records) (*records, error) {
+func (p *Planner) serveExchange(_ context.Context, req *Records) (*Records, error) {
 	if err := p.merge(req.Records); err != nil || !req.Fetch {
-		return &records{}, err
+		return &Records{}, err
 	}
 	own := p.Router.View().Records
-	return &records{Records: own.Except(req.Have), Have: own.Hashes()}, nil
+	return &Records{Records: own.Except(req.Have), Have: own.Hashes()}, nil
 }
 
 // exchangeWith leaves this node and a peer with the newest records of both.
 func (p *Planner) exchangeWith(ctx context.Context, peer string) error {
-	theirs, err := exchange.Call(ctx, p.Caller, &records{Fetch: true, Have: p.Router.View().Records.Hashes()}, rpc.Peer(peer))
+	theirs, err := Exchange.Call(ctx, p.Caller, &Records{Fetch: true, Have: p.Router.View().Records.Hashes()}, rpc.Peer(peer))
 	if err != nil {
 		return err
 	}
 	err = p.merge(theirs.Records)
 	if newer := p.Router.View().Records.Except(theirs.Have); err == nil && len(newer) > 0 {
-		_, err = exchange.Call(ctx, p.Caller, &records{Records: newer}, rpc.Peer(peer))
+		_, err = Exchange.Call(ctx, p.Caller, &Records{Records: newer}, rpc.Peer(peer))
 	}
 	return err
 }
 
 // compare reports whether this node is an announcer: one of the first joined members by name. If another
 // member announces other records, it also returns the peer for the given attempt at an exchange. Every second
-// attempt is at any member, in case this node cannot reach the announcers.
-func compare(v *routing.View, attempt int) (announces bool, peer string) {
+// attempt is at any member, in case this node cannot reach the announcers. With insist, there is a peer even if
+// none differs.
+func compare(v *routing.View, attempt int, insist bool) (announces bool, peer string) {
 	var differing, joined []string
-	if v.Records.Digest() == 0 && !slices.ContainsFunc(v.Members.Members, func(m member.Info) bool { return m.Placement.Digest != 0 }) {
+	if !insist && v.Records.Digest() == 0 && !slices.ContainsFunc(v.Members.Members, func(m member.Info) bool { return m.Placement.Digest != 0 }) {
 		return false, ""
 	}
 	rank := 0
@@ -99,10 +100,14 @@ func compare(v *routing.View, attempt int) (announces bool, peer string) {
 		}
 	}
 	switch {
-	case len(differing) == 0:
+	case len(joined) == 0 || len(differing) == 0 && !insist:
 		return announces, ""
+	case len(differing) == 0:
+		return announces, joined[attempt%len(joined)]
 	case attempt%2 == 0:
 		return announces, differing[attempt/2%len(differing)]
+	case len(joined) > announcers:
+		joined = joined[announcers:]
 	}
 	next, _ := slices.BinarySearch(joined, v.Members.Self)
 	return announces, joined[(next+attempt/2)%len(joined)]
@@ -114,7 +119,7 @@ func (p *Planner) Sync(ctx context.Context) {
 	var announced uint64
 	for attempt := 0; ctx.Err() == nil; {
 		v := p.Router.View()
-		announces, peer := compare(v, attempt)
+		announces, peer := compare(v, attempt, false)
 		digest := v.Records.Digest()
 		if !announces {
 			digest = 0
@@ -143,7 +148,7 @@ func (p *Planner) Sync(ctx context.Context) {
 func (p *Planner) Fetch(ctx context.Context) error {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		var err error
-		if _, peer := compare(p.Router.View(), attempt); peer != "" {
+		if _, peer := compare(p.Router.View(), attempt, attempt > 0); peer != "" { // the records outlive their announcers
 			err = p.exchangeWith(ctx, peer)
 		}
 		if err == nil {
