@@ -42,14 +42,14 @@ type Report struct {
 	LogTime float64 `json:"time"`
 }
 
-// Plausible reports whether all numbers are in range, and the named member owns what it lists.
+// Plausible reports whether all numbers are in range, and the named member owns what it reports on.
 func (r *Report) Plausible(table *router.Table, member string) bool {
 	within := func(x, limit float64) bool { return x >= 0 && x <= limit }
 	plausible := func(u Usage) bool {
 		return within(u.Calls, 1e8) && within(u.LogTime, 40) && within(u.Bytes, 1e15) && u.Samples >= 0
 	}
 	return len(r.Listed) <= 2*maxListed+placement.MaxEntries && plausible(r.Rest) && within(r.LogTime, 40) &&
-		within(float64(r.Timed), float64(table.Params().Partitions)) &&
+		within(float64(r.Timed), float64(table.Params().Partitions)) && (r.Rest.Calls == 0 || len(table.Owned(member)) > len(r.Listed)) &&
 		!slices.ContainsFunc(r.Listed, func(u Usage) bool { return !plausible(u) || table.Owner(u.Partition) != member })
 }
 

@@ -537,6 +537,36 @@
       old: table := s.node.TableOf(id.Kind)
       new: table := s.node.TableOf("unserved")
 
+- name: handoff-ignores-plan
+  why: A table seems to change only with its members, so the handoff compares those.
+  package: entity
+  test: TestPlannerFails
+  reports: deposit to key
+  edits:
+    - file: node/internal/handoff/driver.go
+      old: c.Table.Fingerprint() == d.table.Fingerprint()
+      new: c.Table.Len() == d.table.Len()
+
+- name: failover-ignores-rollout
+  why: A rollout chooses only the owner, and the fallback owners follow by rank.
+  package: entity
+  test: TestFailoverStaysOnItsVersion
+  reports: failed over to
+  edits:
+    - file: router/plan.go
+      old: return append(slices.DeleteFunc(owners, func(m int) bool { return !o.eligible(partition, m) }), others...)
+      new: return append(owners, others[:0]...)
+
+- name: rollout-saved-only-by-author
+  why: The member that took the command saves it, which seems enough.
+  package: entity
+  test: TestRolloutSurvivesRestartOfAllNodes
+  reports: percent of the partitions
+  edits:
+    - file: node/internal/planner/planner.go
+      old: return r.Kind == placement.KindPlan
+      new: return r.Kind == placement.KindPlan || r.Author != p.Name
+
 - name: txn-unordered-loans
   why: A batch borrows its entities in the order in which its calls name them, which saves sorting.
   package: entity
