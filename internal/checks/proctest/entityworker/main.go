@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -35,6 +36,8 @@ func main() {
 	flag.DurationVar(&cfg.Limits.DrainTimeout, "drain-timeout", 0, "how long a leave may take; 0: the default")
 	flag.DurationVar(&cfg.Limits.ProbeTimeout, "probe-timeout", 0, "how long an owner may be unresponsive; 0: the default")
 	location := flag.String("store", "", "URL of PostgreSQL, or directory of the built-in store")
+	flag.BoolVar(&cfg.Rebalance, "rebalance", false, "balance by load")
+	work := flag.Duration("work", 0, "how long an increment in memory occupies the process's only worker")
 	flag.Parse()
 	if *location != "" { // the test restarts members repeatedly
 		cfg.Limits.Damping = -1
@@ -42,13 +45,13 @@ func main() {
 	if join != "" {
 		cfg.Seeds = strings.Split(join, ",")
 	}
-	if err := serve(cfg, *location); err != nil {
+	if err := serve(cfg, *location, *work); err != nil {
 		cfg.Logger.Error().Err(err).Msg("exiting")
 		os.Exit(1)
 	}
 }
 
-func serve(cfg node.Config, location string) error {
+func serve(cfg node.Config, location string, work time.Duration) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	n, err := node.New(cfg)
@@ -58,7 +61,15 @@ func serve(cfg node.Config, location string) error {
 	if location != "" {
 		return serveStored(ctx, n, location)
 	}
-	bump.Handle(entity.NewHost(n), add)
+	worker := make(chan struct{}, 1)
+	bump.Handle(entity.NewHost(n), func(ctx *entity.Context, c *Counter, by *int) (*int, error) {
+		if work > 0 && *by != 0 {
+			worker <- struct{}{}
+			time.Sleep(work)
+			<-worker
+		}
+		return add(ctx, c, by)
+	})
 	return n.Run(ctx)
 }
 
