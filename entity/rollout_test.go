@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -94,6 +95,11 @@ func TestRolloutWithoutMembersOfItsVersion(t *testing.T) {
 		c.rollOut("a", "v2", 100)
 		c.wantNoMoves(1)
 		c.join("c")
+		for version, want := range map[string]rpc.Code{"V2": rpc.FailedPrecondition, "": rpc.InvalidArgument} {
+			if _, err := admin.SetRollout.Call(t.Context(), c.Node("a"), &admin.Rollout{Service: "account", Version: version, Percent: 5}, rpc.Peer("a")); rpc.CodeOf(err) != want {
+				t.Errorf("the version %q: %v; want %v", version, err, want)
+			}
+		}
 		c.wantOnV2("a", 100)
 		if err := c.Stop("c"); err != nil {
 			t.Fatal(err)

@@ -96,9 +96,9 @@ type Call struct {
 	Ticket mailbox.Ticket
 	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
 	Streamed bool
-	// Relaying means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
-	Relaying bool
-	*Dedup   // nil for an in-memory kind
+	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.
+	RelayAttempted bool
+	*Dedup         // nil for an in-memory kind
 }
 
 // Dedup tells a call to a durable entity from others, and from its own retries.

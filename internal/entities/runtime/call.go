@@ -88,7 +88,7 @@ func (c *call) identify() (err error) {
 	switch text, identified := c.Info.Metadata[callid.Metadata]; {
 	case c.Receipt != nil:
 		c.machine = machine{message: true}
-		if c.isRelayed() { // the owner has ordered the batch
+		if c.servesAsReader() { // the owner has ordered the batch
 			c.Receipt.Index, c.Receipt.More = 0, false
 		}
 	case identified:
@@ -134,7 +134,7 @@ func (c *call) transact() (_ any, err error) {
 	if out.Err != nil {
 		return nil, out.Err
 	}
-	relayed := c.Relaying && c.run.call == nil
+	relayed := c.RelayAttempted && c.run.call == nil
 	if !relayed {
 		state.Consumed = c.machine.message
 	}
@@ -271,7 +271,7 @@ func (c *call) enter() (err error) {
 
 // beginStream waits for a streamed call at the key's previous owner, if this one is streamed too.
 func (c *call) beginStream() (err error) {
-	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover && !c.isRelayed() {
+	if k := c.kind; c.Streamed && k.cfg.Durable && !c.Info.Failover && !c.servesAsReader() {
 		c.finishStream, err = k.host.streams.Begin(c, k.cfg.Name, c.Key)
 	}
 	return err
@@ -350,7 +350,7 @@ func (c *call) backOff() error {
 func (c *call) obstacles() obstacles {
 	return obstacles{
 		streamed: c.run.Streamed(), expired: !c.ID.Explicit() && !c.kind.backend.Now().Before(c.ID.Expires),
-		foreign: !c.kind.Owns(c.Info.Partition) && !c.isRelayed(), failover: c.Info.Failover,
+		foreign: !c.kind.Owns(c.Info.Partition) && !c.servesAsReader(), failover: c.Info.Failover,
 	}
 }
 

@@ -175,7 +175,7 @@ func (r *Run) Emit(event []byte) error {
 	if err := r.AwaitCommits(r); err != nil {
 		return err
 	}
-	if r.call.isRelayed() && r.checkWritable() == nil { // the subscribers are at the owner
+	if r.call.servesAsReader() && r.checkWritable() == nil { // the subscribers are at the owner
 		r.call.kind.stats.emitted.Add(1)
 		return r.txn.Emit(event)
 	}

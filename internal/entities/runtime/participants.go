@@ -44,7 +44,7 @@ type transaction struct {
 }
 
 // borrows reports whether the call runs on loans, rather than in its entity's mailbox.
-func (c *call) borrows() bool { return len(c.method.Participants) > 0 || c.isRelayed() }
+func (c *call) borrows() bool { return len(c.method.Participants) > 0 || c.servesAsReader() }
 
 func (c *call) entityID() store.EntityID { return store.EntityID{Kind: c.kind.cfg.Name, Key: c.Key} }
 

@@ -14,7 +14,9 @@ func (c *call) query() (reply any, err error) {
 	if c.machine.explicit {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
 	}
-	c.kind.stats.queries.Add(1)
+	if !c.RelayAttempted {
+		c.kind.stats.queries.Add(1)
+	}
 	r := c.run
 	c.machine = machine{}
 	var needed relay.Schemas

@@ -33,14 +33,14 @@ func (h *Host) schemas() relay.Schemas {
 	return known
 }
 
-// isRelayed reports whether this node serves the call as a reader.
-func (c *call) isRelayed() bool { return rpcstate.OfInfo(c.Info).Relayed }
+// servesAsReader reports whether this node serves the call as a reader.
+func (c *call) servesAsReader() bool { return rpcstate.OfInfo(c.Info).Relayed }
 
 // newerSchemas returns the schemas of the run's entity and participants that this node does not know, or nil. It also
 // returns nil once the call has found no reader: the handler then reports the state.
 func (r *Run) newerSchemas() (needed relay.Schemas) {
 	c := r.call
-	if !c.kind.cfg.Durable || c.Relaying {
+	if !c.kind.cfg.Durable || c.RelayAttempted {
 		return nil
 	}
 	check := func(k *Kind, schema uint32) {
@@ -66,7 +66,7 @@ func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
 	ticket := &mailbox.Ticket{Call: c, Method: c.Info.Method}
 	queued, err := queue.Enter(ticket, c.kind.cfg.MaxQueued)
 	defer queue.Leave(ticket)
-	c.Relaying = true
+	c.RelayAttempted = true
 	c.closeEntity()
 	c.entity, c.finishStream, c.Ticket, c.run = nil, nil, mailbox.Ticket{}, new(Run)
 	c.reportWaiting()
@@ -83,7 +83,7 @@ func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
 
 // relay returns the call's outcome at a reader, or nil if there is no reader.
 func (c *call) relay(needed relay.Schemas) (*backend.Outcome, error) {
-	if c.isRelayed() {
+	if c.servesAsReader() {
 		return nil, (&Run{call: c}).Refuse(rpc.Errorf(rpc.Unavailable, "%s has a newer schema than node %s knows", c, c.kind.node.Name()))
 	}
 	req, err := c.relayRequest()
@@ -146,7 +146,7 @@ func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
 
 // relayQuery is relay for a query.
 func (c *call) relayQuery(needed relay.Schemas) (any, error) {
-	c.Relaying = true
+	c.RelayAttempted = true
 	switch out, err := c.relay(needed); {
 	case err != nil:
 		return nil, c.failure(err)

@@ -75,6 +75,9 @@ func (p *Poller) rolloutOf(want admin.Rollout, shares []adminrpc.ShareInfo, serv
 		v, calls := versions[name], served[serviceVersion{want.Service, name}]
 		v.Served = calls.rates()
 		r.Versions = append(r.Versions, v)
+		if r.Warning == "" && v.Share == 0 && v.Served.Calls > 0 {
+			r.Warning = fmt.Sprintf("version %q owns no keys, but still serves calls; if it has migrated states to a newer schema, their calls fail without it", name)
+		}
 	}
 	return r
 }
@@ -83,11 +86,11 @@ func (p *Poller) rolloutOf(want admin.Rollout, shares []adminrpc.ShareInfo, serv
 func warningOf(r admin.Rollout, fair float64) string {
 	switch share := float64(r.Percent) / 100; {
 	case fair == 0:
-		return fmt.Sprintf("no member serves %s with version %q, so the rollout has no effect; check the spelling, or start members with that --app-version", r.Service, r.Version)
+		return fmt.Sprintf("no member serves %s with version %q, so the other versions have all keys; check the spelling, or start members with that --app-version", r.Service, r.Version)
 	case fair == 1:
 		return fmt.Sprintf("all members of %s have version %q, so it has all keys; clear the rollout before the next deploy", r.Service, r.Version)
 	case share >= overloaded*fair:
-		return fmt.Sprintf("the members with version %q own %.1f times their fair share of the keys; if they are overloaded, start more of them", r.Version, share/fair)
+		return fmt.Sprintf("the members with version %q own %.1f times their fair share of the keys; if they are overloaded, start more of them, or clear the rollout if it is over", r.Version, share/fair)
 	case 1-share >= overloaded*(1-fair):
 		return fmt.Sprintf("the members without version %q own %.1f times their fair share of the keys; if they are overloaded, raise the percentage", r.Version, (1-share)/(1-fair))
 	}

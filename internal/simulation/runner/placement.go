@@ -42,8 +42,11 @@ func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 		}
 		r.faultTasks.Go(func() {
 			for _, s := range r.work.services {
-				if ev.Do == "rollout" {
-					_, _ = admin.SetRollout.Call(ctx, n, &admin.Rollout{Service: s.name, Version: ev.Fault.Version, Percent: ev.Fault.Percent}, rpc.Peer(n.Name()))
+				if percent := ev.Fault.Percent; ev.Do == "rollout" {
+					if ev.Fault.Version == "" {
+						percent = 0
+					}
+					_, _ = admin.SetRollout.Call(ctx, n, &admin.Rollout{Service: s.name, Version: ev.Fault.Version, Percent: percent}, rpc.Peer(n.Name()))
 					continue
 				}
 				plan := r.randomPlan(n, s.name, rnd)

@@ -100,17 +100,29 @@ type Record struct {
 
 // check bounds a record. Its counter must leave room for successors, and be exact in JSON.
 func (r *Record) check() error {
-	ok := r.Kind == KindPause && r.Service == "" || (r.Kind == KindPlan || r.Kind == KindRollout) && wire.ValidName(r.Service)
-	ok = ok && r.Counter < 1<<53 && wire.ValidName(r.Author) && max(len(r.Plan.Overrides), len(r.Plan.Weights)) <= MaxEntries &&
-		len(r.Rollout.Version) <= MaxVersion && r.Rollout.Percent >= 0 && r.Rollout.Percent <= 100
+	invalid := func(field string) error {
+		return fmt.Errorf("placement: the %.16q record of service %.128q has an invalid %s", r.Kind, r.Service, field)
+	}
+	ofCluster, ofService := r.Kind == KindPause && r.Service == "", (r.Kind == KindPlan || r.Kind == KindRollout) && wire.ValidName(r.Service)
+	switch {
+	case !ofCluster && !ofService:
+		return invalid("kind or service")
+	case r.Counter >= 1<<53 || !wire.ValidName(r.Author):
+		return invalid("counter or author")
+	case len(r.Rollout.Version) > MaxVersion || r.Rollout.Percent < 0 || r.Rollout.Percent > 100:
+		return invalid("rollout")
+	case max(len(r.Plan.Overrides), len(r.Plan.Weights)) > MaxEntries:
+		return invalid("number of entries")
+	}
 	for name, percent := range r.Plan.Weights {
-		ok = ok && wire.ValidName(name) && percent >= 0 && percent < 100
+		if !wire.ValidName(name) || percent < 0 || percent >= 100 {
+			return invalid("weight")
+		}
 	}
 	for _, o := range r.Plan.Overrides {
-		ok = ok && wire.ValidName(o.Member) && wire.ValidName(o.Reason) && o.Share >= 0 && o.Share <= 1
-	}
-	if !ok {
-		return fmt.Errorf("placement: the %.16q record of service %.128q has a value out of range", r.Kind, r.Service)
+		if !wire.ValidName(o.Member) || !wire.ValidName(o.Reason) || !(o.Share >= 0 && o.Share <= 1) {
+			return invalid("override")
+		}
 	}
 	return nil
 }

@@ -53,6 +53,15 @@ func (r *Report) Plausible(table *router.Table, member string) bool {
 		!slices.ContainsFunc(r.Listed, func(u Usage) bool { return !plausible(u) || table.Owner(u.Partition) != member })
 }
 
+// busy reports whether the load is worth balancing: 10 calls a second, or a handler that runs a tenth of the time.
+func (r *Report) busy() bool {
+	calls, nanos := r.Rest.Calls, r.Rest.Calls*math.Exp(r.LogTime)
+	for _, u := range r.Listed {
+		calls, nanos = calls+u.Calls, nanos+u.Calls*math.Exp(u.LogTime)
+	}
+	return calls >= 10 || nanos >= 1e8
+}
+
 // Meter counts the sampled calls of one service by partition, for one window. Times are durations since
 // any fixed origin. It is not safe for concurrent use.
 type Meter struct {
@@ -78,7 +87,8 @@ func (m *Meter) Add(now time.Duration, partition uint32, took time.Duration, wei
 	}
 	c := m.cells[partition]
 	c.calls[(now-m.began)*3/m.window] += weight
-	if c.samples++; took >= 0 {
+	c.samples++
+	if took >= 0 {
 		c.timed, c.logTimes = c.timed+1, c.logTimes+math.Log(float64(took+callOverhead))
 	}
 	m.cells[partition] = c
@@ -92,7 +102,7 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 		c := m.cells[p]
 		calls := c.calls[0] + c.calls[1] + c.calls[2]
 		if c.samples >= minSamples { // a burst would be over before its partition has moved
-			calls = min(calls, 6*slices.Min(c.calls[:]))
+			calls = min(calls, 2*3*slices.Min(c.calls[:])) // twice the rate of the quietest third
 		}
 		u := Usage{Partition: p, Calls: calls / m.window.Seconds(), Samples: c.samples, Bytes: float64(max(bytes[p], 0))}
 		if c.timed > 0 {
@@ -113,7 +123,8 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 		case u.Bytes > maxPartitionBytes && largest < maxListed:
 			largest++
 		default:
-			if r.Rest.Bytes += u.Bytes; u.Calls > 0 {
+			r.Rest.Bytes += u.Bytes
+			if u.Calls > 0 {
 				r.Rest.Calls, r.Rest.Samples = r.Rest.Calls+u.Calls, r.Rest.Samples+u.Samples
 			}
 			continue

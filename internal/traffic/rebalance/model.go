@@ -23,6 +23,7 @@ type member struct {
 	router.Member
 	canary   bool
 	reported bool
+	busy     bool // see Report.busy
 	load     float64
 	noise    float64 // the standard error of the measured load
 	share    float64 // the load that it should have; 0 without a report
@@ -41,7 +42,7 @@ func newModel(in *Input) *model {
 	usual := usualTime(in.Reports)
 	for _, one := range in.Table.Members() {
 		r, reported := in.Reports[one.Name]
-		owner := &member{Member: one, canary: slices.Contains(in.Canaries, one.Name), reported: reported}
+		owner := &member{Member: one, canary: slices.Contains(in.Canaries, one.Name), reported: reported, busy: r.busy()}
 		m.members, m.byName[one.Name] = append(m.members, owner), owner
 		owned := in.Table.Owned(one.Name)
 		rest := float64(max(len(owned)-len(r.Listed), 1))
@@ -73,7 +74,8 @@ func usualTime(reports map[string]Report) float64 {
 			times = append(times, r.LogTime)
 		}
 	}
-	if slices.Sort(times); len(times) == 0 {
+	slices.Sort(times)
+	if len(times) == 0 {
 		return 0
 	}
 	return times[(len(times)-1)/2]
@@ -131,6 +133,9 @@ func (m *model) hotLoad(owner *member) float64 {
 
 // utilization returns the load per weight that a member would have with extra load.
 func (m *member) utilization(extra float64) float64 { return (m.load + extra) / m.Weight }
+
+// negligible returns a load that is not worth a move. It exceeds the rounding error of the member's load.
+func (m *member) negligible() float64 { return max(minGain*m.share, 1e-9*m.load) }
 
 // relativeLoads returns the load of each member that has reported, relative to the mean for its weight.
 func (m *model) relativeLoads() map[string]float64 {

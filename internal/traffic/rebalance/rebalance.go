@@ -35,6 +35,12 @@ const (
 	maxMovedPercent, maxMovedBytes = 8, 128 << 20
 	// maxPartitionBytes is the largest state that balancing moves. Calls wait while their state moves.
 	maxPartitionBytes = 32 << 20
+	// moveOverheadBytes is the amount of state that doubles the cost of a move.
+	moveOverheadBytes = 1 << 20
+	// maxMoveOverrides leaves room in a plan for the partitions that stay with a member which loses weight.
+	maxMoveOverrides = placement.MaxEntries * 3 / 4
+	// minMeanWeight is the percentage of its weight that a side of the rollout keeps, whatever its members report.
+	minMeanWeight = 50
 )
 
 // Input is what a round knows about one service.
@@ -54,6 +60,7 @@ type History struct {
 	active   bool           // the last round relieved a member
 	cooldown map[uint32]int // by partition, the rounds until it may move again
 	unneeded map[any]int    // by partition or member name, for how many rounds its entry has not been needed
+	flaps    flapDamping
 }
 
 // Decision is the result of a round.
@@ -86,7 +93,7 @@ type round struct {
 func Next(in Input) (Decision, History) {
 	r := &round{
 		model: newModel(&in), in: &in, weights: map[string]int{}, overrides: map[uint32]placement.Override{},
-		history: History{cooldown: map[uint32]int{}, unneeded: map[any]int{}},
+		history: History{cooldown: map[uint32]int{}, unneeded: map[any]int{}, flaps: in.History.flaps.nextRound()},
 	}
 	maps.Copy(r.weights, in.Plan.Weights)
 	for _, o := range in.Plan.Overrides {
@@ -136,9 +143,10 @@ func (r *round) overrideOf(p *partition) placement.Override {
 
 // exceeds reports whether a member's load is above a threshold by that many standard errors, and moves could
 // lower it. They cannot if nearly all of it is one hot partition, and no member is larger.
-func (r *round) exceeds(m *member, threshold, errors float64) bool {
+func (r *round) exceeds(m *member, threshold, stdErrors float64) bool {
 	larger := func(o *member) bool { return o.Weight > m.Weight && r.mayReceive(o, m) }
-	return m.reported && m.load-errors*m.noise > threshold*m.share && (m.load > 1.03*r.hotLoad(m) || slices.ContainsFunc(r.members, larger))
+	overloaded := m.busy && m.load-stdErrors*m.noise > threshold*m.share
+	return overloaded && (m.load-r.hotLoad(m) > m.negligible() || slices.ContainsFunc(r.members, larger))
 }
 
 func (r *round) mayReceive(to, from *member) bool {
@@ -174,10 +182,14 @@ func (r *round) moveBusiest(m *member) {
 		return
 	}
 	listed := r.listedOf(m)
-	worth := func(p *partition) float64 { return p.load / (1<<20 + p.bytes) }
+	worth := func(p *partition) float64 { return p.load / (moveOverheadBytes + p.bytes) }
 	for _, p := range slices.SortedStableFunc(slices.Values(listed), func(a, b *partition) int { return cmp.Compare(worth(b), worth(a)) }) {
-		if m.load <= m.share || p.samples < minMoveSamples || p.load < minGain*m.share || p.bytes > maxPartitionBytes ||
-			r.history.cooldown[p.id] > 0 || !r.affords(1, p.bytes) || len(r.overrides) >= placement.MaxEntries*3/4 { // the rest is for pins
+		if m.load <= m.share || len(r.overrides) >= maxMoveOverrides {
+			break
+		}
+		significant := p.samples >= minMoveSamples && p.load >= m.negligible()
+		movable := p.bytes <= maxPartitionBytes && r.history.cooldown[p.id] == 0
+		if !significant || !movable || !r.affords(1, p.bytes) {
 			continue
 		}
 		if to := r.destination(p, p == listed[0]); to != nil {
@@ -216,9 +228,11 @@ func (r *round) weightOf(m *member) int {
 	return 100
 }
 
-// lowerWeight scatters enough of an overloaded member's quiet partitions, and pins the others to it. At
-// least half of the weight on its side of the rollout remains, whatever the members report.
+// lowerWeight scatters enough of an overloaded member's quiet partitions, and pins the others to it.
 func (r *round) lowerWeight(m *member) {
+	if r.history.flaps.now < r.history.flaps.until {
+		return
+	}
 	old := r.weightOf(m)
 	if isolating := old < 100 && r.hotLoad(m) > 0; !isolating && !r.exceeds(m, lowerAbove, 2) {
 		return
@@ -231,11 +245,16 @@ func (r *round) lowerWeight(m *member) {
 	}
 	for _, o := range r.members {
 		if o.canary == m.canary {
-			spare += float64(r.weightOf(o)-50) * o.Weight / m.Weight
+			spare += float64(r.weightOf(o)-minMeanWeight) * o.Weight / m.Weight
 		}
 	}
-	worthwhile := quiet > 2*minGain*m.load*float64(old)/100 && len(r.overrides) <= placement.MaxEntries && len(r.weights) < placement.MaxEntries
-	if !worthwhile || !r.shiftWeight(m, -int(max(min(float64(old)*min((m.load-m.share)/quiet, 1), spare), 0))) {
+	step := 0
+	fits := len(r.overrides) <= placement.MaxEntries && (old < 100 || len(r.weights) < placement.MaxEntries)
+	if fits && quiet > m.negligible() {
+		excess := min((m.load-m.share)/quiet, 1) // as a part of the quiet load
+		step = int(max(min(float64(old)*excess, spare), 0))
+	}
+	if !r.shiftWeight(m, -step) {
 		r.overrides = before
 	}
 }
@@ -258,6 +277,7 @@ func (r *round) shiftWeight(m *member, step int) bool {
 				r.move(p, r.byName[table.Owner(p.id)])
 			}
 			r.weights = plan.Weights
+			r.history.flaps.note(m.Name, step)
 			return true
 		}
 	}
@@ -268,14 +288,15 @@ func (r *round) shiftWeight(m *member, step int) bool {
 func (r *round) withWeight(m *member, percent int) (placement.Plan, *router.Table) {
 	plan := r.plan()
 	plan.Weights = maps.Clone(r.weights)
-	if plan.Weights[m.Name] = percent; percent == 100 {
+	plan.Weights[m.Name] = percent
+	if percent == 100 {
 		delete(plan.Weights, m.Name)
 	}
 	return plan, r.table(plan)
 }
 
-// expired counts a round in which an entry was not needed, and reports whether there were enough in a row.
-func (r *round) expired(entry any) bool {
+// markUnneeded counts a round in which an entry was not needed, and reports whether there were enough in a row.
+func (r *round) markUnneeded(entry any) bool {
 	r.history.unneeded[entry] = r.in.History.unneeded[entry] + 1
 	return r.history.unneeded[entry] >= patience
 }
@@ -285,7 +306,7 @@ func (r *round) expired(entry any) bool {
 func (r *round) restoreWeights(urgent bool) {
 	for _, name := range slices.Sorted(maps.Keys(r.weights)) {
 		m := r.byName[name]
-		if m == nil && r.expired(name) {
+		if m == nil && r.markUnneeded(name) {
 			delete(r.weights, name)
 		}
 		if m == nil || !m.reported || m.load > moveAbove*m.share {
@@ -297,7 +318,9 @@ func (r *round) restoreWeights(urgent bool) {
 		if !fits {
 			step = int(float64(step) * (m.share - m.load) / (restored - m.load))
 		}
-		if high := m.load + 2*m.noise; (fits || high < restoreBelow*m.share) && r.expired(name) || urgent && high*moveAbove < m.share {
+		upperBound := m.load + 2*m.noise
+		expired := (fits || upperBound < restoreBelow*m.share) && r.markUnneeded(name)
+		if expired || urgent && upperBound*moveAbove < m.share {
 			r.shiftWeight(m, step)
 		}
 	}
@@ -318,7 +341,9 @@ func (r *round) dropOverrides() {
 		}
 		p := &r.partitions[o.Partition]
 		cooled := p.owner.reported && r.fraction(p.load) <= o.Share/4 && (p.load <= minGain*home.share || home.load+p.load <= moveAbove*home.share)
-		if (p.owner == home || (cooled || even) && p.bytes <= maxPartitionBytes) && r.expired(p.id) && (p.owner == home || r.affords(1, p.bytes)) {
+		redundant, mayReturn := p.owner == home, (cooled || even) && p.bytes <= maxPartitionBytes
+		expired := (redundant || mayReturn) && r.markUnneeded(p.id)
+		if expired && (redundant || r.affords(1, p.bytes)) {
 			delete(r.overrides, p.id)
 			r.move(p, home)
 		}

@@ -155,6 +155,25 @@ func TestBurstsMoveNothing(t *testing.T) {
 	}
 }
 
+func TestWeightsStopChasingAHotKey(t *testing.T) {
+	c, moving := newCluster(t, 3, 0), 0
+	for round := range 80 {
+		c.burst = func(time.Duration) uint32 { return uint32(round / 2) }
+		if len(c.run(1)) > 40 {
+			moving++
+		}
+	}
+	if moving > 25 {
+		t.Errorf("%d of 80 rounds moved over 1 %% of the keys", moving)
+	}
+}
+
+func TestNearlyIdleClusterMovesNothing(t *testing.T) {
+	c := newCluster(t, 3, 0)
+	c.calls, c.rates[0] = 40, 200_000
+	c.wantStill(10)
+}
+
 func TestPlanEmptiesWhenTheSkewEnds(t *testing.T) {
 	c := newCluster(t, 20, 0.99)
 	c.run(5)

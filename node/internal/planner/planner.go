@@ -19,12 +19,14 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -111,12 +113,25 @@ func (p *Planner) setRollout(ctx context.Context, req *admin.Rollout) (*struct{}
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a rollout to %d percent; want 0 to 100", req.Percent)
 	case len(req.Version) > placement.MaxVersion || !utf8.ValidString(req.Version):
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a version is at most %d bytes of UTF-8", placement.MaxVersion)
+	case req.Version == "" && req.Percent != 0:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "a rollout to %d percent needs a version", req.Percent)
+	case endsByMistake(v, req):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "no member has the version %q, so this would end the running rollout of %s; correct it, or clear that rollout first", req.Version, req.Service)
 	case v.Joined && v.Records.Get(placement.KindRollout, wire.ServiceID(req.Service)).Counter == 0:
 		if _, _, err := v.Named(req.Service + ".*"); err != nil {
 			return nil, err
 		}
 	}
 	return p.publishCommand(ctx, placement.Record{Kind: placement.KindRollout, Service: req.Service, Rollout: placement.Rollout{Version: req.Version, Percent: req.Percent}})
+}
+
+// endsByMistake reports whether req would replace a rollout that divides the members by one that matches none of them.
+func endsByMistake(v *routing.View, req *admin.Rollout) bool {
+	id := wire.ServiceID(req.Service)
+	canaries, percent := v.Canaries(id)
+	hashed := v.Announced(id).WithPlan(router.Plan{})
+	hasVersion := func(m member.Info) bool { return m.Placement.Version == placement.VersionID(req.Version) }
+	return req.Version != "" && !slices.ContainsFunc(v.Members.Members, hasVersion) && hashed.WithPlan(router.Plan{Canaries: canaries, Percent: percent}) != hashed
 }
 
 func (p *Planner) control(ctx context.Context, action *string) (*struct{}, error) {
@@ -175,7 +190,7 @@ func (p *Planner) Collect(s *metrics.Sink) {
 	}
 	s.Family("meshnode_hot_partitions", "Partitions that alone exceed a node's share of a service's load, so that more nodes do not help. Only the planner has this metric.", "service")
 	for name, service := range last {
-		s.Gauge(float64(service.hot), name)
+		s.Gauge(float64(len(service.hot)), name)
 	}
 }
 

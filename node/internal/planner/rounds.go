@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -46,7 +47,7 @@ type services map[string]service
 
 type service struct {
 	history rebalance.History
-	hot     int // partitions
+	hot     []placement.Override
 }
 
 func (p *Planner) lastRound() services {
@@ -63,6 +64,9 @@ func (p *Planner) serveMeasure(_ context.Context, req *MeasureRequest) (*map[str
 		slot, window = 1, adminrpc.PreviewWindow
 	}
 	for _, name := range p.Services() {
+		if strings.HasPrefix(name, routing.MeshName+".") {
+			continue
+		}
 		id := wire.ServiceID(name)
 		meter := p.Stats.HotKeys.Of(name).SwapMeter(slot, rebalance.NewMeter(now, window))
 		if table := v.Announced(id); meter != nil && meter.Covers(now) && table.Has(p.Name) {
@@ -114,8 +118,8 @@ func (p *Planner) Balance(ctx context.Context) {
 			continue
 		}
 		inputs, _ := p.collect(ctx, &MeasureRequest{}, since)
-		if plans := p.decide(inputs, since); p.mayPlan() && time.Now().Before(next) { // the process may have been frozen
-			_ = p.publish(ctx, plans) // it logs the error
+		if p.mayPlan() && time.Now().Before(next) { // the process may have been frozen
+			_ = p.publish(ctx, p.decide(inputs, since)) // it logs the error
 		}
 	}
 }
@@ -131,11 +135,15 @@ func (p *Planner) decide(inputs map[string]rebalance.Input, since *routing.View)
 	maps.Copy(next, p.lastRound())
 	for _, name := range slices.Sorted(maps.Keys(inputs)) {
 		d, history := rebalance.Next(inputs[name])
-		for _, hot := range d.Hot[min(next[name].hot, len(d.Hot)):] {
+		for _, hot := range d.Hot {
+			if slices.ContainsFunc(next[name].hot, func(o placement.Override) bool { return o.Partition == hot.Partition }) {
+				continue
+			}
 			p.Log.Warn().Str("service", name).Uint32("partition", hot.Partition).Str("member", hot.Member).
 				Msg("a key alone exceeds a node's share of the load, so more nodes will not help; 'meshnode top' names it")
 		}
-		if next[name] = (service{history, len(d.Hot)}); d.Changed {
+		next[name] = service{history, d.Hot}
+		if d.Changed {
 			counter := since.Records.Get(placement.KindPlan, wire.ServiceID(name)).Counter + 1
 			plans = append(plans, placement.Record{Kind: placement.KindPlan, Service: name, Counter: counter, Author: p.Name, Plan: d.Plan})
 			p.Stats.AddN(stats.RebalancedPartitions, uint64(d.Moved))
@@ -154,7 +162,8 @@ func (p *Planner) preview(ctx context.Context, _ *struct{}) (*map[string]rebalan
 	req, decisions := &MeasureRequest{Preview: true}, map[string]rebalance.Decision{}
 	for range 2 { // the planner changes a table at most once in that time
 		since, end := p.Router.View(), time.Now().Add(adminrpc.PreviewWindow)
-		if p.collect(ctx, req, since); !pause.For(ctx, time.Until(end)) {
+		p.collect(ctx, req, since) // starts the members' windows
+		if !pause.For(ctx, time.Until(end)) {
 			return nil, ctx.Err()
 		}
 		inputs, stale := p.collect(ctx, req, since)

@@ -99,7 +99,9 @@ func preview(ctx context.Context, a *cli.App, c rpc.Caller, services []string) e
 
 func decisionLines(m *overview.Mesh, service string, d rebalance.Decision) []string {
 	heading := service + ": a round would move " + render.Plural(d.Moved, "partition", "partitions")
-	if d.Bytes > 0 {
+	if d.Moved == 0 {
+		heading += "; the load is even, too light to judge, or cannot be improved"
+	} else if d.Bytes > 0 {
 		heading += " with " + render.Bytes(d.Bytes) + " of state"
 	}
 	t := render.NewTable("MEMBER", ">LOAD", ">AFTER", "")

@@ -20,7 +20,8 @@ const rolloutLong = `Gives a percentage of a service's keys to the members with 
 other members. Raising the percentage moves no key back. If either group is empty, the other serves
 all keys. Calls without a key ignore the rollout. Each kind of entity is a service.
 
-Set the rollout to 0 percent before you start the new members, or they take their share at once.`
+Set the rollout to 0 percent before you start the new members, or they take their share at once.
+Lowering it does not undo a migration: states with a newer schema still need a member that knows it.`
 
 func newRollout(a *cli.App) *cobra.Command {
 	return cli.Parent(&cobra.Command{
@@ -42,7 +43,7 @@ func newRollout(a *cli.App) *cobra.Command {
 		if _, err := admin.SetRollout.Call(ctx, c, &admin.Rollout{Service: args[0]}); err != nil {
 			return err
 		}
-		return a.Print(map[string]string{"service": args[0], "result": "cleared"}, args[0]+" has no rollout now")
+		return a.Print(map[string]string{"service": args[0], "result": "cleared"}, args[0]+" has no rollout now, so all its members share its keys")
 	}))
 }
 
@@ -79,7 +80,9 @@ func printRollouts(ctx context.Context, a *cli.App, c rpc.Caller, services []str
 		return err
 	}
 	list := slices.DeleteFunc(m.Rollouts, func(r overview.Rollout) bool { return len(services) > 0 && !slices.Contains(services, r.Service) })
-	if len(list) == 0 {
+	if len(list) == 0 && len(services) > 0 {
+		return a.Print(list, services[0]+" has no rollout")
+	} else if len(list) == 0 {
 		return a.Print(list, "no rollout is set")
 	}
 	var lines []string

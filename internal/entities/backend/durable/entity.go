@@ -191,7 +191,7 @@ func (e *entity) Close(c *backend.Call) {
 	defer e.mu.Unlock()
 	if e.running == c {
 		e.running = nil
-		if e.pipeline.Len() == 0 && !c.Relaying {
+		if e.pipeline.Len() == 0 && !c.RelayAttempted {
 			e.pipeline.Abort() // the next call reloads, because a stale state may have caused the failure
 		}
 	}
