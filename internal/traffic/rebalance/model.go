@@ -84,12 +84,13 @@ func usualTime(reports map[string]Report) float64 {
 // relativeCost returns how many typical calls one call to a partition is worth. Handler time includes
 // queueing, so all partitions of a saturated member look expensive, and would look cheap after a move. So
 // it compares a partition with the others of the same member; the cluster's usual time counts as one of
-// them, in case there are none. A factor below 1.5 is taken for noise.
+// them, in case there are none. That time includes queueing too, so it never makes a partition cheap. A
+// factor below 1.5 is taken for noise.
 func relativeCost(u Usage, r *Report, usual float64) float64 {
 	if u.LogTime == 0 || u.Samples < minSamples {
 		return 1
 	}
-	others := r.LogTime + (usual-u.LogTime)/float64(max(r.Timed, 1))
+	others := r.LogTime + min(usual-u.LogTime, 0)/float64(max(r.Timed, 1))
 	factor := max(math.Exp(math.Abs(u.LogTime-others))-0.5, 1)
 	if u.LogTime < others {
 		return 1 / factor

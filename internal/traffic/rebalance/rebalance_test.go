@@ -198,6 +198,15 @@ func TestExpensiveKeyGetsTheLargestMemberToItself(t *testing.T) {
 	c.wantStill(20)
 }
 
+// An entity runs one call at a time, so alone on its member it never queues, while the other members do.
+func TestIsolatedKeyDoesNotLookCheap(t *testing.T) {
+	c := newCluster(t, 10, 0)
+	c.rates[0] = 13_000
+	c.run(6)
+	c.took = func(p uint32, _ float64) float64 { return 1 + 4*float64(min(p, 1)) }
+	c.wantStill(10)
+}
+
 func TestOverridesStayInTheirZone(t *testing.T) {
 	c := newCluster(t, 16, 0, func(i int, m *router.Member) { m.Zone = fmt.Sprint(i % 2) })
 	c.calls = 20_000

@@ -9,8 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -177,20 +179,29 @@ func (p *Planner) status() *adminrpc.PlacementReply {
 	return reply
 }
 
+// appServices returns the node's services without the built-in ones.
+func (p *Planner) appServices() []string {
+	return slices.DeleteFunc(p.Services(), func(name string) bool { return strings.HasPrefix(name, routing.MeshName+".") })
+}
+
 // Collect adds the metrics of placement.
 func (p *Planner) Collect(s *metrics.Sink) {
-	status, last := p.status(), p.lastRound()
+	status, last, own := p.status(), p.lastRound(), p.appServices()
 	s.Family("meshnode_plan_overrides", "Partitions of a service that balancing has placed one by one; at most 512.", "service")
-	for service, plan := range status.Plans {
-		s.Gauge(float64(len(plan.Overrides)), service)
+	for _, service := range own {
+		s.Gauge(float64(len(status.Plans[service].Overrides)), service)
 	}
-	s.Family("meshnode_rollout_percent", "Percentage of a service's keys that a rollout gives to an app version.", "service", "version")
-	for service, r := range status.Rollouts {
-		s.Gauge(float64(r.Percent), service, r.Version)
+	s.Family("meshnode_rollout_percent", "Percentage of a service's keys that a rollout gives to an app version. Without a rollout, the version is empty.", "service", "version")
+	for _, service := range own {
+		s.Gauge(float64(status.Rollouts[service].Percent), service, status.Rollouts[service].Version)
 	}
-	s.Family("meshnode_hot_partitions", "Partitions that alone exceed a node's share of a service's load, so that more nodes do not help. Only the planner has this metric.", "service")
-	for name, service := range last {
-		s.Gauge(float64(len(service.hot)), name)
+	s.Family("meshnode_hot_partitions", "Partitions that alone exceed a node's share of a service's load, so that more nodes do not help. It is 0 except on the planner.", "service")
+	hot := map[string]int{}
+	for _, service := range slices.AppendSeq(own, maps.Keys(last)) {
+		hot[service] = len(last[service].hot)
+	}
+	for service, count := range hot {
+		s.Gauge(float64(count), service)
 	}
 }
 

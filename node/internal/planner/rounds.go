@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -63,10 +62,7 @@ func (p *Planner) serveMeasure(_ context.Context, req *MeasureRequest) (*map[str
 	if req.Preview {
 		slot, window = 1, adminrpc.PreviewWindow
 	}
-	for _, name := range p.Services() {
-		if strings.HasPrefix(name, routing.MeshName+".") {
-			continue
-		}
+	for _, name := range p.appServices() {
 		id := wire.ServiceID(name)
 		meter := p.Stats.HotKeys.Of(name).SwapMeter(slot, rebalance.NewMeter(now, window))
 		if table := v.Announced(id); meter != nil && meter.Covers(now) && table.Has(p.Name) {
