@@ -13,13 +13,15 @@ import (
 
 // Host runs the entities of one node. Every node that serves a kind needs a Host with the same methods.
 type Host struct {
-	cfg     runtime.HostConfig
-	runtime *runtime.Host
+	cfg runtime.HostConfig
+	holder
 	catalog *entityrpc.Catalog
 
 	mu    sync.Mutex
 	kinds map[*kind]*runtime.Kind
 }
+
+type holder = runtime.Holder
 
 // HostOption configures a Host.
 type HostOption func(*Host)
@@ -55,7 +57,7 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	if h.cfg.Store == nil && h.cfg != (runtime.HostConfig{}) {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
-	h.runtime, h.catalog = runtime.NewHost(n, h.cfg), entityrpc.CatalogOf(n)
+	h.holder, h.catalog = runtime.NewHost(n, h.cfg).Holder(), entityrpc.CatalogOf(n)
 	return h
 }
 
@@ -67,7 +69,7 @@ func (h *Host) handle(k *kind, m *runtime.Method) {
 	var err error
 	if h.kinds[k] == nil {
 		k.served.Store(true)
-		h.kinds[k], err = h.runtime.AddKind(k.cfg)
+		h.kinds[k], err = runtime.HostOf(h).AddKind(k.cfg)
 	}
 	if err == nil {
 		err = h.kinds[k].Handle(m)

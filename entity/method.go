@@ -169,6 +169,9 @@ func CachedRead() rpc.MethodOption {
 // Name returns the full name of the query, such as "cart.Show".
 func (q Query[S, Req, Reply]) Name() string { return q.method.Name() }
 
+// RPC returns the underlying rpc.Method.
+func (q Query[S, Req, Reply]) RPC() rpc.Method[Req, Reply] { return q.method.rpc }
+
 // Call queries the entity with the given key. One that does not exist has the zero state. Errors are those
 // of rpc.Method.Call. A handler may query any entity, and sees its own as it was before the call.
 // c may be nil only for one of its [Participants].

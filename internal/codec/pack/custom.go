@@ -20,7 +20,12 @@ const (
 	byBinary                   // by methods of package encoding
 	byText
 	byEither // for decoding: strings as text, everything else as binary
+	verbatim // for Raw
 )
+
+// Raw is one encoded value, which must be valid, or is empty. Unlike every other type it keeps a decoded nil, so a
+// field with omitempty tells that from an absent value.
+type Raw []byte
 
 // customCodec describes a type with custom marshalling in at least one direction.
 type customCodec struct {
@@ -33,6 +38,9 @@ type customCodec struct {
 func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 	if k := t.Kind(); k == reflect.Interface || k == reflect.Pointer || t == reflect.TypeFor[time.Time]() {
 		return nil
+	}
+	if t == reflect.TypeFor[Raw]() {
+		return &customCodec{encode: verbatim, decode: verbatim}
 	}
 	var o customCodec
 	if lib := c.types.cfg.Library; lib != nil {
@@ -137,8 +145,11 @@ func (r *reader) methods(how mechanism, v any) error {
 // encodeCustom encodes a value with its type's custom encoder, or else by its kind. nil stays nil.
 func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 	switch how := n.custom.encode; {
-	case n.nilValue(p):
+	case n.nilValue(p), how == verbatim && len(*(*Raw)(p)) == 0:
 		w.dst = append(w.dst, 0xc0)
+		return nil
+	case how == verbatim:
+		w.dst = append(w.dst, *(*Raw)(p)...)
 		return nil
 	case how == byLibrary:
 		out, err := w.types.cfg.Library.Append(w.dst, reflect.NewAt(n.typ, p).Elem(), Bounds{
@@ -159,6 +170,11 @@ func (w *writer) encodeCustom(n *node, p unsafe.Pointer) error {
 // decodeCustom decodes with the type's custom decoder, or else by kind. nil becomes the zero value.
 func (r *reader) decodeCustom(n *node, p unsafe.Pointer) error {
 	r.customPos = r.pos
+	if n.custom.decode == verbatim {
+		b, err := r.rawValue()
+		*(*Raw)(p) = append(Raw(nil), b...)
+		return err
+	}
 	if r.pos < len(r.buf) && r.buf[r.pos] == 0xc0 {
 		r.pos++
 		reflect.NewAt(n.typ, p).Elem().SetZero()

@@ -21,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
+	"github.com/meshnode/meshnode/internal/entities/engine"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -43,8 +44,9 @@ type Host struct {
 	runtime *runtime.Host
 	log     zerolog.Logger
 
-	mu    sync.Mutex
-	kinds map[string]*kind
+	mu        sync.Mutex
+	kinds     map[string]*kind
+	workflows map[string]*engine.Workflow
 }
 
 // kind serves one kind through an app.
@@ -58,7 +60,7 @@ type kind struct {
 
 // NewHost returns a host for the kinds of n's app.
 func NewHost(n *node.Node, rt *runtime.Host) *Host {
-	h := &Host{node: n, runtime: rt, log: ratelog.Limit(n.Logger(), 5), kinds: map[string]*kind{}}
+	h := &Host{node: n, runtime: rt, log: ratelog.Limit(n.Logger(), 5), kinds: map[string]*kind{}, workflows: map[string]*engine.Workflow{}}
 	extension.Of(n).Metrics.Add(h.collect)
 	return h
 }
@@ -71,6 +73,9 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 	declaration := runtime.Declaration{Schema: declared.Schema, Expire: declared.Expire, Methods: declared.Methods, Indexes: declared.Indexes}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if declared.Workflow != nil {
+		return h.serveWorkflowLocked(declared, app)
+	}
 	if k := h.kinds[declared.Name]; k != nil {
 		if wasDurable := k.Describe().Durable; wasDurable == declared.Memory {
 			return errStorageChanged(k.name, wasDurable)

@@ -6,6 +6,7 @@ package appproto
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -73,12 +75,32 @@ func Invalidf(member, format string, args ...any) error {
 
 // Kind is an app's declaration of a kind.
 type Kind struct {
-	Name    string
-	Memory  bool               // in memory, even on a node with a store; otherwise durable
-	Schema  uint32             // the newest that the app can read; 0 if unknown
-	Expire  time.Duration      // 0: never
-	Methods []entityrpc.Method // sorted by name; empty if unknown
-	Indexes []entityrpc.Index  // sorted by name
+	Name     string
+	Memory   bool               // in memory, even on a node with a store; otherwise durable
+	Schema   uint32             // the newest that the app can read; 0 if unknown
+	Expire   time.Duration      // 0: never
+	Methods  []entityrpc.Method // sorted by name; empty if unknown
+	Indexes  []entityrpc.Index  // sorted by name
+	Workflow *Workflow          // nil unless the kind is one
+}
+
+// Workflow holds the options of a workflow. See engine.Config.
+type Workflow struct {
+	Concurrency               int
+	Cron                      schedule.Schedule
+	InputSchema, ResultSchema json.RawMessage
+}
+
+func parseWorkflow(o *object) *Workflow {
+	w := &Workflow{Concurrency: o.count("concurrency"), InputSchema: o.schema("input_schema"), ResultSchema: o.schema("result_schema")}
+	if cron, zone := o.text("cron", false), o.text("zone", false); cron != "" {
+		var err error
+		if w.Cron, err = schedule.CheckedCron(cron, zone); err != nil {
+			o.fail("cron", "%v", err)
+		}
+	}
+	o.finish()
+	return w
 }
 
 // maxTimeout is the longest timeout of a method.
@@ -100,6 +122,11 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 			o.fail("name", "%s", rpc.AsError(err).Message)
 		} else if slices.ContainsFunc(kinds, func(other Kind) bool { return other.Name == k.Name }) {
 			o.fail("name", "%q occurs twice", k.Name)
+		}
+		if raw := o.optional("workflow"); raw != nil { // any other member is unknown
+			k.Workflow = parseWorkflow(o.object(o.pathOf("workflow"), raw))
+			kinds = append(kinds, k)
+			continue
 		}
 		k.Memory = o.choice("storage", "durable", "memory") == "memory"
 		for m := range o.objects("methods") {

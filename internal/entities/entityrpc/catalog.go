@@ -27,12 +27,13 @@ var Kinds = rpc.NewMethod[struct{}, []Kind](Service+".Kinds", rpc.Idempotent(), 
 
 // Kind describes a kind on one node.
 type Kind struct {
-	Name    string   `json:"name"`
-	Durable bool     `json:"durable"`
-	App     bool     `json:"app"`               // an app serves it over HTTP, rather than Go handlers
-	Methods []Method `json:"methods"`           // sorted; empty if an app has not announced them
-	Indexes []Index  `json:"indexes,omitempty"` // sorted by name
-	Active  int64    `json:"active"`            // entities in memory
+	Name     string   `json:"name"`
+	Durable  bool     `json:"durable"`
+	App      bool     `json:"app"`                // an app serves it over HTTP, rather than Go handlers
+	Workflow bool     `json:"workflow,omitempty"` // its entities are runs
+	Methods  []Method `json:"methods"`            // sorted; empty if an app has not announced them
+	Indexes  []Index  `json:"indexes,omitempty"`  // sorted by name
+	Active   int64    `json:"active"`             // entities in memory
 }
 
 // Method describes a method of a kind.

@@ -128,8 +128,6 @@ func (r *Run) Send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	switch {
 	case len(m.Body) > k.maxBody:
 		return "", errTooLarge("a request", len(m.Body), k.maxBody)
-	case m.ID != "": // the store would drop the message if any other had that id
-		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
 	case k.cfg.Durable:
 	case len(m.Body) > maxOneWay:
 		return "", errTooLarge("from an in-memory kind, a request", len(m.Body), maxOneWay)

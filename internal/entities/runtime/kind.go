@@ -38,8 +38,9 @@ const (
 
 // KindConfig configures a Kind. Zero limits select the defaults.
 type KindConfig struct {
-	Name    string
-	Durable bool
+	Name     string
+	Durable  bool
+	Workflow bool // only for the catalog
 	backend.Limits
 	Memory memory.Options
 	Declaration
@@ -176,7 +177,7 @@ func (k *Kind) Declare(d Declaration) {
 // Describe returns the kind's entry in the catalog.
 func (k *Kind) Describe() entityrpc.Kind {
 	d := k.declared.Load()
-	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Methods: d.Methods, Indexes: d.Indexes, Active: k.stats.Active.Load()}
+	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Workflow: k.cfg.Workflow, Methods: d.Methods, Indexes: d.Indexes, Active: k.stats.Active.Load()}
 }
 
 // Owns reports whether this node owns a partition of the kind, by its own table.

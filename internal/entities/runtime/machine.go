@@ -26,6 +26,7 @@ const (
 type machine struct {
 	// These describe the call. All are false for an in-memory kind, which has no retries to detect.
 	message    bool // it delivers a message, which its commit consumes; it needs no stored outcome
+	repeatable bool // its handler recognizes its own changes; it needs no stored outcome
 	oneWay     bool // no caller retries it
 	explicit   bool // its id is an idempotency key
 	idempotent bool // its method is
@@ -75,7 +76,9 @@ func (m *machine) mayBeDuplicate() bool { return m.mayBeApplied() || m.explicit 
 
 // mayBeApplied reports whether the caller of a failed call must be told that its outcome is unknown. A
 // message can always be delivered again.
-func (m *machine) mayBeApplied() bool { return (m.retry || m.unknown > 0) && !m.message }
+func (m *machine) mayBeApplied() bool {
+	return (m.retry || m.unknown > 0) && !m.message && !m.repeatable
+}
 
 func (m *machine) lookedUp(found bool) step {
 	switch {
@@ -103,7 +106,7 @@ func (m *machine) revised(r result) step {
 
 func (m *machine) storesOutcome(r result) bool {
 	switch {
-	case m.message:
+	case m.message, m.repeatable:
 		return false
 	case r == changed:
 		return true

@@ -28,7 +28,9 @@ func (r *Run) ReplyTo(method string) (*queuerpc.ReplyTo, error) {
 
 // SendMessage is Send for rpc.Method.Send, which passes its own spec, and the name given to rpc.ReplyTo or "".
 func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity, spec *rpc.Spec, replyTo string) (id string, err error) {
-	if replyTo == "" {
+	if m.ID != "" { // the store would drop the message if any other had that id
+		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
+	} else if replyTo == "" {
 		return r.Send(m, sender, nil)
 	}
 	to, err := r.ReplyTo(replyTo)

@@ -89,6 +89,15 @@ func Cron(expression, zone string) (Schedule, error) {
 	return Schedule{Periodic: cronPrefix + location.String() + " " + expression}, nil
 }
 
+// CheckedCron is Cron for a schedule that is declared long before its first Advance.
+func CheckedCron(expression, zone string) (Schedule, error) {
+	s, err := Cron(expression, zone)
+	if err == nil {
+		_, err = Next(s.Periodic, time.Time{}, time.Now())
+	}
+	return s, err
+}
+
 // errNoTick means that a cron expression matches no time in the next five years.
 var errNoTick = errors.New("it never matches")
 

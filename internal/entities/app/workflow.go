@@ -1,0 +1,109 @@
+package app
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func (h *Host) serveWorkflowLocked(declared appproto.Kind, app appproto.App) error {
+	d := declared.Workflow
+	cfg := engine.Config{
+		Expire: declared.Expire, Concurrency: d.Concurrency, Cron: d.Cron, InputSchema: d.InputSchema, ResultSchema: d.ResultSchema, Caller: h.identity(),
+		Open: func(key string) engine.Instance {
+			return &instance{host: h, app: app, workflow: declared.Name, key: key, id: rand.Text()}
+		},
+	}
+	if w := h.workflows[declared.Name]; w != nil {
+		w.Configure(cfg)
+		return nil
+	}
+	w, err := engine.Serve(h.runtime, declared.Name, cfg)
+	if err == nil {
+		h.workflows[declared.Name] = w
+	}
+	return err
+}
+
+// instance implements engine.Instance with ordinary calls to the app, whose call id names it. They reach the same
+// process while that lives. Any other one has no such instance, and gives no reply.
+type instance struct {
+	host              *Host
+	app               appproto.App
+	workflow, key, id string
+	gone              bool // the app has dropped it
+}
+
+func (i *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Progress, error) {
+	p := new(engine.Progress)
+	err := i.call(ctx, "Advance", &appproto.Request{Run: indexRun(0)}, turn, p)
+	if invalid, ok := err.(invalidReply); ok {
+		return &engine.Progress{End: &engine.Outcome{Invalid: invalid.Error()}}, nil
+	}
+	i.gone = err == nil && p.End != nil && !turn.Events[len(turn.Events)-1].Replay
+	return p, err
+}
+
+func (i *instance) Step(ctx context.Context, a *engine.Attempt) (*engine.Outcome, error) {
+	out := new(engine.Outcome)
+	err := i.call(ctx, "Step", &appproto.Request{Metadata: a.Trace, Run: stepRun{emit: a.Emit}}, a, out)
+	if invalid, ok := err.(invalidReply); ok {
+		return &engine.Outcome{Invalid: invalid.Error()}, nil
+	}
+	return out, err
+}
+
+func (i *instance) Close() {
+	if !i.gone {
+		go func() {
+			ctx, cancel := context.WithTimeout(extension.Of(i.host.node).Lifetime, 10*time.Second)
+			defer cancel()
+			_ = i.call(ctx, "Close", &appproto.Request{Run: indexRun(0)}, struct{}{}, new(any)) // the app also drops idle instances
+		}()
+	}
+}
+
+// invalidReply is a reply that violates the protocol or a limit, and would do so again.
+type invalidReply struct{ error }
+
+func (i *instance) call(ctx context.Context, method string, req *appproto.Request, request, reply any) error {
+	req.Method, req.Key, req.CallID, req.Caller, req.State = i.workflow+"."+method, i.key, i.id, *i.host.identity(), []byte("null")
+	body, err := rpc.Encode(nil, request)
+	if err == nil {
+		req.Request, err = jsonpack.ToJSON(body)
+	}
+	if err != nil {
+		return err
+	}
+	resp, err := i.app.Invoke(ctx, req)
+	switch fault, _ := errors.AsType[*appproto.Fault](err); {
+	case err == appproto.ErrRetry, err == nil && len(resp.Reply) == 0:
+		return engine.ErrLost
+	case fault != nil && fault.Cause == appproto.Crash:
+		return fmt.Errorf("the app crashes: %w", err)
+	case fault != nil:
+		return invalidReply{err}
+	case err != nil:
+		return err
+	}
+	if err := rpc.Decode(resp.Reply, reply); err != nil {
+		return invalidReply{err}
+	}
+	return nil
+}
+
+// stepRun is the appproto.Run of a step, which can only emit.
+type stepRun struct {
+	indexRun
+	emit func([]byte) error
+}
+
+func (r stepRun) Emit(event []byte) error { return r.emit(event) }

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// attempt is one attempt of a step, on its own goroutine.
+type attempt struct {
+	Attempt
+	instance Instance
+	cancel   context.CancelFunc
+	began    atomic.Int64 // 0 while it is queued, and -1 if it was withdrawn from the queue
+	// result is set once: by the step, or by its timeout.
+	result atomic.Pointer[attemptResult]
+}
+
+type attemptResult struct {
+	*Outcome
+	err error
+}
+
+func (x *execution) steps() (all []wf.Step) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, op := range slices.Sorted(maps.Keys(x.attempts)) {
+		all = append(all, wf.Step{Op: op, Attempt: x.attempts[op].Attempt.Attempt, Began: max(x.attempts[op].began.Load(), 0)})
+	}
+	return all
+}
+
+func (x *execution) remove(a *attempt) {
+	a.cancel()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	delete(x.attempts, a.Op)
+}
+
+// collectAttempts passes the attempts that have ended to the machine. A lost one does not count.
+func (x *execution) collectAttempts(now instant) {
+	for _, o := range slices.Clone(x.m.pending) {
+		a := x.attempts[o.Op]
+		if a == nil || a.result.Load() == nil {
+			continue
+		}
+		x.remove(a)
+		r := *a.result.Load()
+		if errors.Is(r.err, ErrLost) {
+			if a.instance == x.instance {
+				x.lose(r.err)
+			}
+			continue
+		} else if r.err != nil {
+			r.Outcome = &Outcome{Error: wf.FailureOf(r.err)}
+		}
+		if x.w.stepTime.Observe(time.Duration(max(now.wall-a.began.Load(), 0)) * time.Millisecond); r.Error != nil {
+			x.w.fails.Add(1)
+		}
+		if err := x.m.attempted(now, o, a.began.Load(), r.Outcome); err != nil {
+			x.halt = &release{status: wf.Paused, detail: err.Error()}
+		}
+	}
+}
+
+// updateAttempts starts the steps that are due, and cancels those that are no longer needed.
+func (x *execution) updateAttempts(now instant) {
+	unneeded := maps.Clone(x.attempts)
+	for _, o := range x.m.pending {
+		if a := x.attempts[o.Op]; a != nil && (x.halt == nil || !a.began.CompareAndSwap(0, -1)) {
+			delete(unneeded, o.Op)
+		} else if o.Op.Type() == wf.OpStep && o.due <= now.store && x.halt == nil && x.instance != nil && x.ctx.Err() == nil {
+			x.start(o)
+		}
+	}
+	for _, a := range unneeded {
+		x.remove(a)
+		pause.Wake(x.wake)
+	}
+}
+
+func (x *execution) start(o *operation) {
+	ctx, cancel := context.WithCancel(x.ctx)
+	a := &attempt{Attempt: Attempt{Op: o.Op, ID: x.m.stepID(o.Op), Attempt: o.failures + 1, Trace: x.trace}, instance: x.instance, cancel: cancel}
+	a.Emit = func(event []byte) error { return x.emit(ctx, event) }
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.attempts[o.Op] = a
+	go x.attempt(ctx, a, time.Duration(min(max(*cmp.Or(o.Timeout, new(int64(defaultTimeout))), 1), maxDelay))*time.Millisecond)
+}
+
+// attempt holds a slot until the step returns, even after its timeout, so that steps which hang cannot pile up.
+func (x *execution) attempt(ctx context.Context, a *attempt, timeout time.Duration) {
+	slots := *x.w.slots.Load()
+	x.w.queued.Add(1)
+	select {
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
+	case <-ctx.Done():
+	}
+	if x.w.queued.Add(-1); ctx.Err() != nil || !a.began.CompareAndSwap(0, x.w.now().wall) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	finish := func(out *Outcome, err error) {
+		if ctx.Err() != nil {
+			err = rpc.Errorf(rpc.DeadlineExceeded, "the step has not returned within %v", timeout)
+		}
+		a.result.CompareAndSwap(nil, &attemptResult{out, err})
+		pause.Wake(x.wake)
+	}
+	defer context.AfterFunc(ctx, func() { finish(nil, nil) })()
+	finish(a.instance.Step(ctx, &a.Attempt))
+}
+
+// emit sends an event to the run's subscribers, which are at its owner. Losing it is no reason to fail a step.
+func (x *execution) emit(ctx context.Context, event []byte) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	} else if owner := x.w.ownerOf(x.key); owner == x.w.node.Name() || owner == "" {
+		return x.w.kind.Emit(x.key, event)
+	}
+	_, _ = x.w.internal.emit.Call(ctx, dispatch.IsolatedCaller{Caller: x.w.node}, &event, rpc.Key(x.key), rpc.Timeout(time.Second))
+	return nil
+}

@@ -1,0 +1,301 @@
+// Package engine runs workflows, for Go and for the SDKs. A run is a durable entity with a journal, an inbox and one
+// timer. Its function runs outside the entity's mailbox, in an execution:
+//
+//	Start, Signal, Cancel, timer → entity ⇄ execution ⇄ Instance (the function and its steps)
+//
+// machine.go decides what an execution does, and execution.go performs it. methods.go has the entity's handlers.
+package engine
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// Config configures a Workflow. See the options of package workflow.
+type Config struct {
+	Expire      time.Duration
+	Concurrency int
+	Cron        schedule.Schedule // zero: none
+	Replay      bool              // after every commit
+	// InputSchema and ResultSchema are JSON Schemas, or empty.
+	InputSchema, ResultSchema json.RawMessage
+	Caller                    *rpc.Identity // of the runs' calls; nil: a member
+	// Open returns a new instance of the function for the run with this id. It must not block.
+	Open func(id string) Instance
+}
+
+// Workflow serves one workflow on one node. It is safe for concurrent use.
+//
+// Invariant: an execution is in executions from before the commit that starts it, until it has returned.
+type Workflow struct {
+	name     string
+	node     *node.Node
+	ctx      context.Context // done when the node closes
+	kind     *runtime.Kind
+	methods  wf.Methods
+	internal internalMethods
+	log      zerolog.Logger // rate-limited
+	cfg      atomic.Pointer[Config]
+	slots    atomic.Pointer[chan struct{}] // has an element for each running step
+	queued   atomic.Int64                  // steps that wait for a slot
+
+	reached        map[string]*atomic.Uint64 // by status
+	replays, fails atomic.Uint64
+	stepTime       metrics.Histogram
+
+	mu         sync.Mutex
+	executions map[string]*execution       // by id
+	waiters    map[string][]chan *wf.Entry // the calls of Result, by the run's id
+}
+
+// Serve makes a host serve a workflow.
+func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
+	n := h.Node()
+	w = &Workflow{
+		name: name, node: n, ctx: extension.Of(n).Lifetime, methods: wf.Of(name), log: ratelog.Limit(n.Logger(), 5),
+		executions: map[string]*execution{}, waiters: map[string][]chan *wf.Entry{},
+		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
+	}
+	w.kind, err = h.AddKind(runtime.KindConfig{
+		Name: name, Durable: true, Workflow: true, Limits: backend.Limits{Idle: 2 * checkInterval},
+		IndexState: func(context.Context, string, backend.Snapshot) ([]store.IndexEntry, error) { // for an entity that is no run
+			return index.Add(nil, wf.StatusIndex, 1, nil)
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	w.Configure(cfg)
+	extension.Of(n).Metrics.Add(w.collect)
+	n.OnDrain(func(ctx context.Context) {
+		for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {
+		}
+	})
+	if err = w.register(); err == nil {
+		go w.keepCron()
+	}
+	return w, err
+}
+
+// Configure replaces the configuration, after an app was redeployed.
+func (w *Workflow) Configure(cfg Config) {
+	if old := w.cfg.Swap(&cfg); old == nil || old.Concurrency != cfg.Concurrency {
+		w.slots.Store(new(make(chan struct{}, cmp.Or(cfg.Concurrency, 1000))))
+	}
+	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
+		{Name: "Cancel"},
+		{Name: "Journal", Query: true},
+		{Name: "Result", Query: true, Timeout: rpcstate.OfSpec(w.methods.Result.Spec()).Policy.Timeout, ReplySchema: cfg.ResultSchema},
+		{Name: "Retry"},
+		{Name: "Signal"},
+		{Name: "Start", RequestSchema: cfg.InputSchema},
+		{Name: "Status", Query: true},
+	}})
+}
+
+func (w *Workflow) now() instant {
+	return instant{w.kind.Clock().Now().UnixMilli(), w.kind.Clock().Wall().UnixMilli()}
+}
+
+func (w *Workflow) ownerOf(key string) string {
+	_, owner := w.node.TableOf(w.name).Lookup(key)
+	return owner
+}
+
+// keepCron stores the cron schedule whenever it changes, or this node becomes the owner of cronKey.
+func (w *Workflow) keepCron() {
+	for stored := ""; pause.For(w.ctx, time.Second); {
+		if cron := w.cfg.Load().Cron.Periodic; cron == "" || w.ownerOf(cronKey) != w.node.Name() {
+			stored = ""
+		} else if cron != stored {
+			if _, err := w.internal.schedule.Call(w.ctx, dispatch.IsolatedCaller{Caller: w.node}, nil, rpc.Key(cronKey)); err == nil {
+				stored = cron
+			}
+		}
+	}
+}
+
+// reserve returns an execution that has not begun, but that a probe finds.
+func (w *Workflow) reserve(key string) *execution {
+	x := &execution{w: w, key: key, id: rand.Text(), owner: w.ownerOf(key), wake: make(chan struct{}, 1), attempts: map[wf.Op]*attempt{}}
+	x.ctx, x.stop = context.WithCancel(w.ctx)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.executions[x.id] = x
+	return x
+}
+
+func (w *Workflow) countExecutions() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.executions)
+}
+
+// afterCall acts on the last run of a method's handler. Unless that is known to be committed, a new execution first
+// reads whether it is the run's.
+func (w *Workflow) afterCall(t *txn, committed bool) {
+	if t.next != nil {
+		if !committed || t.Execution != t.next.id {
+			t.next.journal = nil
+		}
+		go t.next.run()
+	}
+	if committed {
+		w.announce(t)
+	}
+	if was := &t.before; committed && was.Execution != "" && (t.Execution != was.Execution || t.Received != was.Received) {
+		go w.probe(was.Node, &probeRequest{was.Execution, t.Received, t.Execution != was.Execution})
+	}
+}
+
+// announce reports a committed change of the status.
+func (w *Workflow) announce(t *txn) {
+	key, status := t.run.Key(), t.Status.Status
+	if status == t.before.Status.Status {
+		return
+	}
+	if w.reached[status].Add(1); status == wf.Paused || status == wf.Failed {
+		w.log.Error().Str("workflow", w.name).Str("run", key[:min(len(key), 128)]).Str("status", status).Str("error", t.Detail).Msg("a run has failed or paused; see 'meshnode workflow show'")
+	}
+	if t.ended != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for _, waiter := range w.waiters[key] {
+			waiter <- t.ended
+		}
+		delete(w.waiters, key)
+	}
+}
+
+type probeRequest struct {
+	Execution string `json:"execution"`
+	Received  int64  `json:"received"` // the inbox has items up to this one
+	Stop      bool   `json:"stop"`     // the run no longer has this execution
+}
+
+// probe reports whether an execution answers, and returns its steps. One that does not may still be running, but
+// cannot commit once it is replaced.
+func (w *Workflow) probe(node string, req *probeRequest) (_ []wf.Step, alive bool) {
+	steps, err := w.serveProbe(w.ctx, req)
+	if err != nil && node != "" && node != w.node.Name() {
+		steps, err = w.internal.probe.Call(w.ctx, dispatch.IsolatedCaller{Caller: w.node}, req, rpc.Peer(node), rpc.Timeout(time.Second))
+	}
+	if err != nil {
+		return nil, false
+	}
+	return *steps, true
+}
+
+func (w *Workflow) serveProbe(_ context.Context, req *probeRequest) (*[]wf.Step, error) {
+	w.mu.Lock()
+	x := w.executions[req.Execution]
+	w.mu.Unlock()
+	if x == nil {
+		return nil, rpc.NotFound
+	} else if req.Stop {
+		x.stop()
+	}
+	x.noteReceived(req.Received)
+	return new(x.steps()), nil
+}
+
+// serveResult waits for a run's end. It also polls, because a previous owner may commit that.
+func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, error) {
+	info, _ := rpc.InfoFrom(ctx)
+	ended, expired := make(chan *wf.Entry, 1), time.After(runtime.TimeLeft(ctx))
+	defer w.addWaiter(info.Key(), ended)()
+	t := &txn{w: w}
+	for t.ended == nil {
+		if _, err := serve(t.readEnd); err != nil {
+			return nil, err
+		} else if t.ended != nil {
+			break
+		}
+		var poll <-chan time.Time
+		if runtime.TimeLeft(ctx) > 2*time.Second {
+			poll = time.After(time.Second)
+		}
+		select {
+		case t.ended = <-ended:
+		case <-poll:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-expired:
+			if t.Status.Status == wf.Paused {
+				return nil, rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is paused: %s", info.Key(), t.Detail)
+			}
+			return nil, rpc.Errorf(rpc.DeadlineExceeded, "the run %.128q is still %s; ask again", info.Key(), t.Status.Status)
+		}
+	}
+	if t.ended.Error != nil {
+		return nil, errorOf(t.ended.Error)
+	}
+	return new([]byte(t.ended.Value)), nil
+}
+
+func (t *txn) readEnd(r *runtime.Run, _ any) (any, error) {
+	waited := t.run != nil
+	if err := cmp.Or(t.begin(r), t.checkExists()); err != nil {
+		return nil, err
+	} else if t.Ended() {
+		t.ended = t.lastEntry()
+	} else if waited && !t.w.kind.Owns(r.Info().Partition) {
+		return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the run %.128q has moved", r.Key()))
+	}
+	return nil, t.err
+}
+
+func (w *Workflow) addWaiter(key string, waiter chan *wf.Entry) (remove func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waiters[key] = append(w.waiters[key], waiter)
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.waiters[key] = slices.DeleteFunc(w.waiters[key], func(c chan *wf.Entry) bool { return c == waiter }); len(w.waiters[key]) == 0 {
+			delete(w.waiters, key)
+		}
+	}
+}
+
+func (w *Workflow) collect(s *metrics.Sink) {
+	s.Family("meshnode_workflow_transitions_total", "Times that a run has reached a status. Alert on any increase of paused; the log has the reason.", "workflow", "status")
+	for status, count := range w.reached {
+		s.Counter(count.Load(), w.name, status)
+	}
+	s.Family("meshnode_workflow_executions", "Runs whose function is in memory on this node. Steady growth means slow steps.", "workflow")
+	s.Gauge(float64(w.countExecutions()), w.name)
+	s.Family("meshnode_workflow_replays_total", "Journals that were read and replayed. It rises after crashes, moves and long waits.", "workflow")
+	s.Counter(w.replays.Load(), w.name)
+	s.Family("meshnode_workflow_steps", "Steps on this node that are running, or queued behind the workflow's limit on concurrent steps.", "workflow", "state")
+	s.Gauge(float64(len(*w.slots.Load())), w.name, "running")
+	s.Gauge(float64(w.queued.Load()), w.name, "queued")
+	s.Family("meshnode_workflow_step_failures_total", "Attempts of steps that failed or timed out. An increase means that a system which they call is failing.", "workflow")
+	s.Counter(w.fails.Load(), w.name)
+	s.Family("meshnode_workflow_step_seconds", "Duration of the attempts of steps. A graceful leave waits for them, up to the drain timeout.", "workflow")
+	s.Histogram(&w.stepTime, w.name)
+}

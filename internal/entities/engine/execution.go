@@ -1,0 +1,328 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// turnTimeout limits Instance.Advance. It may fail maxFaults times in a row, because its process may have been frozen.
+	turnTimeout, maxFaults = 10 * time.Second, 3
+	// maxLosses is how often in a row an instance may be lost before its run is postponed. That takes about 10 s.
+	maxLosses = 16
+	// maxQueued is the number of a workflow's queued steps from which further runs wait in the store, not in memory.
+	maxQueued = 2000
+	// An idle execution stays this many milliseconds for each entry that a replay would cost, up to maxLinger.
+	lingerPerEntry, maxLinger = 100, 30_000
+)
+
+// execution drives the machine of one run, until the run ends, waits for long, or moves.
+//
+// Invariant: a step starts only while the machine has no uncommitted change. The function itself runs ahead of the
+// commit, so that a result and the operations that follow from it share one.
+type execution struct {
+	w       *Workflow
+	key, id string
+	owner   string // of the key when it began; a fallback owner executes too
+	trace   map[string]string
+	journal []wf.Entry // saves a new run from reading it
+	ctx     context.Context
+	stop    context.CancelFunc
+	wake    chan struct{}
+
+	// Only the goroutine of run uses these.
+	m              *machine
+	instance       Instance // nil unless it has all the events that m has given out
+	inbox          []item
+	seen           int64 // the latest item.Seq that was read
+	commits        int
+	active         int64 // the store time of the last commit
+	faults, losses int
+	halt           *release // why it must end as soon as no step runs
+
+	mu       sync.Mutex
+	received int64              // the latest item.Seq that it has heard of
+	attempts map[wf.Op]*attempt // only the goroutine of run writes it
+}
+
+// release is the end of an execution before that of its run.
+type release struct {
+	status, detail string
+	due            int64 // when the run resumes; 0: not by itself
+	postpone       bool  // it resumes after a backoff
+	idle           bool  // it does not apply if the inbox has grown
+}
+
+func (x *execution) run() {
+	defer x.close()
+	for x.m = new(machine); x.ctx.Err() == nil; {
+		changed, owner := x.w.node.Changed(), x.w.ownerOf(x.key)
+		if owner != x.w.node.Name() && (owner != x.owner || owner == "") && x.halt == nil {
+			x.halt = &release{status: wf.Waiting, detail: "its next owner", due: 1}
+		}
+		now := x.w.now()
+		x.collectAttempts(now)
+		if x.instance == nil && x.halt == nil && len(x.m.changes) == 0 {
+			x.load()
+		}
+		x.decide(now)
+		until, rel := x.plan(now)
+		wrote := len(x.m.changes) > 0
+		if x.commit(rel); x.m.over || wrote && x.w.cfg.Load().Replay && len(x.attempts) == 0 {
+			x.dropInstance()
+		}
+		if x.updateAttempts(now); x.instance == nil && x.halt == nil {
+			until = x.w.now().store + min(int64(1)<<x.losses-1, 1000)
+		} else if rel != nil { // the inbox has grown, or the execution has ended
+			continue
+		}
+		select {
+		case <-x.wake:
+		case <-changed:
+		case <-time.After(time.Duration(until-x.w.now().store) * time.Millisecond):
+		case <-x.ctx.Done():
+		}
+	}
+}
+
+func (x *execution) close() {
+	x.dropInstance()
+	x.w.mu.Lock()
+	defer x.w.mu.Unlock()
+	delete(x.w.executions, x.id)
+}
+
+func (x *execution) dropInstance() {
+	if x.instance != nil {
+		x.instance.Close()
+		x.instance = nil
+	}
+}
+
+// lose drops an instance that has failed with err.
+func (x *execution) lose(err error) {
+	x.dropInstance()
+	if x.losses++; x.losses >= maxLosses {
+		x.halt = &release{status: wf.Waiting, detail: err.Error(), postpone: true}
+	}
+	if !errors.Is(err, ErrLost) {
+		if x.faults++; x.faults >= maxFaults {
+			x.halt = &release{status: wf.Paused, detail: "the function blocks or crashes outside its steps: " + err.Error()}
+		}
+	}
+}
+
+// noteReceived wakes the execution if its inbox has grown to this item. It returns the latest one.
+func (x *execution) noteReceived(seq int64) int64 {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if seq > x.received {
+		x.received = seq
+		pause.Wake(x.wake)
+	}
+	return x.received
+}
+
+// access runs fn on the run's entity until that succeeds, and returns false if the execution has ended instead. It
+// bypasses routing, so that a node that leaves can record its last steps even if no other node is there.
+func (x *execution) access(query bool, fn func(*txn)) bool {
+	for delay := 10 * time.Millisecond; x.ctx.Err() == nil; delay = min(2*delay, time.Second) {
+		t := &txn{w: x.w}
+		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
+		err := x.w.kind.Local(ctx, x.key, query, func(r *runtime.Run) error {
+			if err := t.begin(r); err != nil || t.Execution != x.id {
+				return err
+			} else if fn(t); query {
+				return t.err
+			}
+			return t.save()
+		})
+		if cancel(); err == nil {
+			if x.w.announce(t); t.Execution != x.id {
+				x.stop()
+			}
+			x.noteReceived(t.Received)
+			break
+		} else if wf.FailureOf(err).Permanent() && x.ctx.Err() == nil {
+			x.abort(err)
+		}
+		pause.For(x.ctx, delay)
+	}
+	return x.ctx.Err() == nil
+}
+
+// abort pauses a run whose journal cannot be read or written. If even that fails, its timer takes over.
+func (x *execution) abort(err error) {
+	const problem = "its journal cannot be read or written: "
+	if detail := problem + rpc.AsError(err).Message; x.halt == nil || !strings.HasPrefix(x.halt.detail, problem) {
+		x.halt = &release{status: wf.Paused, detail: detail}
+		x.access(false, x.halt.apply)
+	}
+	x.stop()
+}
+
+// readAll returns the rows of a collection from a cursor on.
+func readAll[T any](x *execution, name, cursor string) (all []T) {
+	var page []T
+	var next string
+	for x.access(true, func(t *txn) { page, next = readPage[T](t, name, cursor) }) {
+		if all, cursor = append(all, page...), next; next == "" {
+			return all
+		}
+	}
+	return nil
+}
+
+// load replays the journal to a new instance.
+func (x *execution) load() {
+	journal := x.journal
+	if x.journal = nil; journal == nil {
+		x.w.replays.Add(1)
+		if journal = readAll[wf.Entry](x, journalList, ""); journal == nil {
+			return
+		}
+	}
+	m, patches := replay(journal)
+	if x.instance = x.w.cfg.Load().Open(x.key); x.advance(m, Turn{Seed: m.seed, Patches: patches}) {
+		x.m = m // until now, the old one has taken the outcomes of running steps
+	}
+}
+
+// advance passes the events of m to the function, and its reaction to m. It reports whether both have succeeded.
+func (x *execution) advance(m *machine, turn Turn) bool {
+	var all Progress
+	for events := m.events; len(events) > 0; events, turn = events[len(turn.Events):], (Turn{}) {
+		turn.Events = events[:batchLength(events, func(e Event) int { return max(sizeOf(e.Value, e.Error), maxValue/500) })]
+		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
+		p, err := x.instance.Advance(ctx, &turn)
+		if cancel(); err != nil {
+			x.lose(err)
+			return false
+		}
+		all = Progress{all.Consumed + min(max(p.Consumed, 0), len(turn.Events)), append(all.Commands, p.Commands...), append(all.Patches, p.Patches...), cmp.Or(all.End, p.End)}
+		if p.Consumed < len(turn.Events) {
+			break
+		}
+	}
+	if err := m.advanced(x.w.now(), &all); err != nil {
+		x.dropInstance()
+		x.halt = cmp.Or(x.halt, &release{status: wf.Paused, detail: err.Error(), postpone: true}) // a deploy may fix it
+		return false
+	}
+	return true
+}
+
+// batchLength returns how many of the first elements make about maxValue bytes.
+func batchLength[T any](all []T, size func(T) int) (n int) {
+	for sum := 0; n < len(all) && sum < maxValue; n++ {
+		sum += size(all[n])
+	}
+	return n
+}
+
+// decide lets the function react to all that has happened by now.
+func (x *execution) decide(now instant) {
+	// Before a timeout, read the inbox in any case: another node may have accepted the signal.
+	due, _, expectsItem := x.m.waits(now)
+	if x.instance != nil && (x.noteReceived(0) > x.seen || expectsItem && due != 0 && due <= now.store) {
+		x.readInbox()
+	}
+	for x.instance != nil && !x.m.over && x.ctx.Err() == nil {
+		if len(x.m.events) > 0 {
+			x.advance(x.m, Turn{})
+			continue
+		}
+		before := len(x.m.changes)
+		if x.inbox = x.m.resolve(now, x.inbox); len(x.m.changes) == before {
+			x.m.beginWaits(x.w.now())
+			return
+		}
+	}
+}
+
+func (x *execution) readInbox() {
+	var page []item
+	var next string
+	var received int64
+	for x.access(true, func(t *txn) {
+		page, next = readPage[item](t, inboxMap, inboxKey(x.seen))
+		received = t.Received
+	}) {
+		if x.inbox = append(x.inbox, page...); next == "" {
+			x.seen = received
+			return
+		}
+		x.seen = page[len(page)-1].Seq
+	}
+}
+
+// plan returns until when the execution may wait, or else how it ends.
+func (x *execution) plan(now instant) (until int64, _ *release) {
+	if len(x.m.changes) > 0 {
+		x.active = now.store
+	}
+	due, steps, expectsItem := x.m.waits(now)
+	lingered := x.active + min(int64(x.m.entries)*lingerPerEntry, maxLinger)
+	switch {
+	case x.halt != nil && (x.m.over || len(x.attempts) == 0):
+		return 0, x.halt
+	case x.m.over || x.instance == nil:
+		return now.store + maxLinger, nil
+	case steps && len(x.attempts) == 0 && x.w.queued.Load() >= maxQueued:
+		return 0, &release{status: wf.Waiting, detail: fmt.Sprintf("%s, behind %d queued steps", x.m.describe(), maxQueued), due: due, postpone: true, idle: true}
+	case steps || due != 0 && due <= lingered:
+		return min(cmp.Or(due, now.store+maxLinger), now.store+maxLinger), nil
+	case expectsItem && now.store < lingered:
+		return lingered, nil
+	}
+	return 0, &release{status: wf.Waiting, detail: x.m.describe(), due: due, idle: true}
+}
+
+// commit stores the machine's changes, and with the last of them rel, which may be nil.
+func (x *execution) commit(rel *release) {
+	for more := len(x.m.changes) > 0 || rel != nil; more; {
+		changes := x.m.changes
+		n := batchLength(changes, func(c change) int { return max(sizeOf(c.Value, c.Error), maxValue/2000) })
+		for n < len(changes) && changes[n].item != 0 && changes[n].item == changes[n-1].item { // of one cancellation
+			n++
+		}
+		if x.commits, x.m.changes = x.commits+1, changes[n:]; n > 0 {
+			x.faults, x.losses = 0, 0
+		}
+		more = x.access(false, func(t *txn) {
+			if t.Commits == x.commits { // only its acknowledgment was lost
+				return
+			}
+			t.Commits, t.Lost = x.commits, 0
+			for _, c := range changes[:n] {
+				t.apply(c)
+			}
+			if rel != nil && n == len(changes) && !t.Ended() && (!rel.idle || t.Received == x.seen) {
+				rel.apply(t)
+			}
+		}) && n < len(changes)
+	}
+}
+
+func (r *release) apply(t *txn) {
+	t.release(r.status, r.detail)
+	now, due := t.w.now().store, r.due
+	if r.postpone {
+		later := now + backoff(2000, 5*60_000, t.Postponed, t.run.Key())
+		due, t.Postponed = min(cmp.Or(due, later), later), t.Postponed+1
+	}
+	if due != 0 {
+		t.setTimer(schedule.After(time.Duration(due-now) * time.Millisecond))
+	}
+}

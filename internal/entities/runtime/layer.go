@@ -1,0 +1,73 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// This file is for a layer that also acts outside its kind's calls, as the workflow engine does.
+
+// Holder is embedded, under an unexported name, by entity.Host.
+type Holder struct{ host *Host }
+
+func (h *Holder) runtimeHost() *Host { return h.host }
+
+// Holder returns a Holder of h.
+func (h *Host) Holder() Holder { return Holder{h} }
+
+// HostOf returns the host of a type that embeds a Holder.
+func HostOf(h interface{ runtimeHost() *Host }) *Host { return h.runtimeHost() }
+
+func (h *Host) Node() *node.Node { return h.node }
+
+// Clock returns the clock of the kind's timers.
+func (k *Kind) Clock() schedule.Clock { return k.backend }
+
+// Emit sends a transient event to an entity's subscribers on this node.
+func (k *Kind) Emit(key string, event []byte) error {
+	if len(event) > maxEventSize {
+		return errTooLarge("an event", len(event), maxEventSize)
+	}
+	k.stats.emitted.Add(1)
+	k.feeds.Emit(key, event)
+	return nil
+}
+
+// Serve serves a call with the given handler.
+type Serve func(handle func(*Run, any) (any, error)) (any, error)
+
+// Intercept serves a method through around, which calls serve once, or for a query any number of times. It does not
+// declare the method, and ignores m.Handle.
+func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve) (any, error)) error {
+	h := k.handler(&m)
+	h.Serve = func(ctx context.Context, req any) (any, error) {
+		return around(ctx, func(handle func(*Run, any) (any, error)) (any, error) {
+			one := m
+			one.Handle = handle
+			return k.serve(ctx, &one, req)
+		})
+	}
+	return k.node.Register(h)
+}
+
+// Local runs a handler for a durable entity on this node, whether or not it owns the key. It stores no outcome, so
+// the handler must recognize its own changes when it runs again. ctx must have a deadline.
+func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*Run) error) (err error) {
+	c := &call{kind: k, req: new(struct{}), machine: machine{repeatable: true}}
+	c.run, c.Context, c.Key, c.Dedup = &c.first, ctx, key, &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
+	c.Info = &rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}
+	c.method = &Method{Spec: k.builtin.Delete.Spec(), Query: query, NewReply: func() any { return nil }} // only for its empty types
+	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }
+	if rpcstate.OfInfo(c.Info).SetKey(key); query {
+		_, err = c.query()
+	} else {
+		_, err = c.transact()
+	}
+	return err
+}

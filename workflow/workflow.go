@@ -1,0 +1,184 @@
+// Package workflow runs functions that survive crashes and deploys. Use one for long work with side effects, retries and
+// waits, which an entity's handler cannot do:
+//
+//	var Checkout = workflow.New[Order, string]("checkout")
+//
+//	Checkout.Handle(host, func(run *workflow.Run, order Order) (string, error) {
+//		charge, err := workflow.Step(run, "charge", func(ctx *workflow.Attempt) (string, error) { return pay(ctx, order, ctx.ID) })
+//		if err != nil {
+//			return "", err
+//		}
+//		return charge, run.Sleep("follow-up", 24*time.Hour)
+//	})
+//
+// A run is a durable entity, whose key is the run's id. It records the result of each operation in a journal. After a
+// crash, a move or a long wait, the function runs again from its start, and gets the recorded results. So outside its
+// steps it must be deterministic: no I/O, goroutines, iteration over maps, clocks or random numbers other than those of Run.
+//
+// Values pass through rpc.Encode, also in the first execution, and have at most 1 MB. A run pauses, and says why, if one
+// cannot be encoded, or if the code no longer matches its journal. docs/how-to/run-workflows.md has the details.
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"reflect"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/entities/schedule"
+	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Workflow declares a function from In to Out. It is immutable. Its methods that take an id fail like rpc.Method.Call, and
+// except for Start with NotFound if there is no such run. With the context of an entity's handler, Start, Signal and Cancel
+// send a message that commits with its call, and c may be nil.
+type Workflow[In, Out any] struct {
+	name    string
+	methods wf.Methods
+}
+
+// New declares a workflow. It panics if the name is not valid for a kind, or In or Out cannot be encoded.
+func New[In, Out any](name string) Workflow[In, Out] {
+	entity.New[struct{}](name)              // checks the name
+	rpc.NewMethod[In, Out](name + ".Start") // checks the types
+	return Workflow[In, Out]{name, wf.Of(name)}
+}
+
+// Option configures how a host serves a workflow. Give all hosts the same.
+type Option func(*engine.Config) error
+
+// Expire deletes a run d after it has ended, and so frees its id. The default is 7 days.
+func Expire(d time.Duration) Option {
+	return func(c *engine.Config) error { c.Expire = d; return positive("Expire", d) }
+}
+
+// Concurrency limits the workflow's running steps on each node. The default is 1,000.
+func Concurrency(steps int) Option {
+	return func(c *engine.Config) error { c.Concurrency = steps; return positive("Concurrency", steps) }
+}
+
+func positive[T int | time.Duration](option string, value T) error {
+	if value <= 0 {
+		return fmt.Errorf("%s(%v); want a positive value", option, value)
+	}
+	return nil
+}
+
+// Cron starts a run with a zero input at each tick of an entity.Cron schedule. Its id is the tick's time in UTC, such as
+// "2027-01-01T03:00:00Z". Runs may overlap.
+func Cron(expression, zone string) Option {
+	return func(c *engine.Config) (err error) {
+		c.Cron, err = schedule.CheckedCron(expression, zone)
+		return err
+	}
+}
+
+// Replay runs the function again from its start after every step. Use it in tests, where it pauses a run whose
+// operations are not deterministic. Package sim skips the waits.
+func Replay() Option { return func(c *engine.Config) error { c.Replay = true; return nil } }
+
+// Handle makes h serve the workflow with fn. A run fails if fn returns an error or panics, and is canceled if the error
+// wraps ErrCanceled. While a run waits for long, its goroutines exit through runtime.Goexit: deferred functions then run,
+// but their operations have no effect.
+//
+// Handle panics if h has no store or already serves the name, or if an option is invalid.
+func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (Out, error), opts ...Option) {
+	host := runtime.HostOf(h)
+	log := ratelog.Limit(host.Node().Logger(), 5)
+	cfg := engine.Config{Open: func(id string) engine.Instance {
+		return newInstance(id, log, func(run *Run, input wf.Value) (any, error) {
+			in, err := decode[In](input)
+			if err != nil {
+				return nil, rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
+			}
+			return fn(run, in)
+		})
+	}}
+	var err error
+	for _, o := range opts {
+		err = cmp.Or(err, o(&cfg))
+	}
+	if err == nil {
+		_, err = engine.Serve(host, w.name, cfg)
+	}
+	if err != nil {
+		panic(fmt.Sprintf("workflow: %s: %v", w.name, err))
+	}
+}
+
+// Start starts a run, unless there is one with this id, which has 1 to 1,024 bytes. It returns once that is stored.
+func (w Workflow[In, Out]) Start(ctx context.Context, c rpc.Caller, id string, input In) error {
+	body, err := rpc.Encode(nil, &input)
+	if err == nil {
+		err = callOrSend(ctx, c, w.methods.Start, id, &body)
+	}
+	return err
+}
+
+// callOrSend sends a message from an entity's handler, and otherwise makes a call.
+func callOrSend[Req any](ctx context.Context, c rpc.Caller, m rpc.Method[Req, wf.Status], id string, req *Req) (err error) {
+	if ctx.Value(callid.ParentKey{}) != nil {
+		_, err = m.Send(ctx, c, req, rpc.Key(id))
+	} else {
+		_, err = m.Call(ctx, c, req, rpc.Key(id))
+	}
+	return err
+}
+
+// Signal passes a value to the run's next wait for that name. A run keeps up to 1,024 signals or 8 MiB; then the error is
+// ResourceExhausted. It is FailedPrecondition if the run is completed or canceled.
+func (w Workflow[In, Out]) Signal(ctx context.Context, c rpc.Caller, id, name string, value any) error {
+	body, err := rpc.Encode(nil, &value)
+	if err == nil {
+		err = callOrSend(ctx, c, w.methods.Signal, id, &wf.Signal{Name: name, Value: body})
+	}
+	return err
+}
+
+// Cancel asks a run to stop, unless it has ended or was asked before. See ErrCanceled.
+func (w Workflow[In, Out]) Cancel(ctx context.Context, c rpc.Caller, id string) error {
+	return callOrSend(ctx, c, w.methods.Cancel, id, nil)
+}
+
+// Status returns "running", "waiting", "paused", "completed", "failed" or "canceled". detail says what the run waits for,
+// or why it has paused or failed.
+func (w Workflow[In, Out]) Status(ctx context.Context, c rpc.Caller, id string) (status, detail string, err error) {
+	s, err := w.methods.Status.Call(ctx, c, nil, rpc.Key(id))
+	if err != nil {
+		return "", "", err
+	}
+	return s.Status, s.Detail, nil
+}
+
+// Result waits for the run's end, or until ctx is done. The error of a failed run has the text of the function's. It is
+// ErrCanceled for a canceled run, and FailedPrecondition for one that is still paused after a wait of up to 30 s.
+func (w Workflow[In, Out]) Result(ctx context.Context, c rpc.Caller, id string) (out Out, _ error) {
+	result, err := w.methods.AwaitResult(ctx, c, id)
+	if err != nil && wf.FailureOf(err).Status == wf.StatusCanceled {
+		return out, ErrCanceled
+	} else if err != nil {
+		return out, err
+	}
+	return decode[Out](result)
+}
+
+// Subscribe iterates over the events that a run's steps emit, like entity.Events.Subscribe.
+func Subscribe[E, In, Out any](ctx context.Context, c rpc.Caller, w Workflow[In, Out], id, after string) iter.Seq2[entity.Notice[E], error] {
+	return entity.NewEvents[E](entity.New[struct{}](w.name)).Subscribe(ctx, c, id, after)
+}
+
+// decode returns the zero value if v is absent, or T holds nothing.
+func decode[T any](v wf.Value) (value T, err error) {
+	if len(v) > 0 && reflect.TypeFor[T]().Size() > 0 {
+		err = rpc.Decode(v, &value)
+	}
+	return value, err
+}
