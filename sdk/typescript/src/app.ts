@@ -2,6 +2,7 @@ import type { Entity, Handler } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 import { parse } from "./json.js";
 import { jsonSchemaOf, validate } from "./schema.js";
+import { isWorkflow, type Workflow } from "./workflow.js";
 
 /** A handler under its full name, such as "cart.Add". */
 export interface Route {
@@ -17,11 +18,13 @@ export const indexState: Handler = { run() {}, query: true };
 export class App {
   #entities = new Map<string, Entity>();
   #routes = new Map<string, Route>();
+  #workflows = new Map<string, Workflow>(); // by the names of their instances' calls
 
   constructor(entities: Entity | Entity[]) {
     for (const entity of [entities].flat()) {
       if (this.#entities.has(entity.kind)) throw new TypeError(`the kind ${entity.kind} is defined twice`);
       this.#entities.set(entity.kind, entity);
+      if (isWorkflow(entity)) for (const method of ["Advance", "Step", "Close"]) this.#workflows.set(`${entity.kind}.${method}`, entity);
       for (const [method, handler] of new Map(entity.handlers).set("IndexState", indexState)) {
         const name = `${entity.kind}.${method}`;
         this.#routes.set(name, { name, entity, handler });
@@ -35,7 +38,12 @@ export class App {
 
   /** Returns the kinds of the manifest. */
   kinds(): unknown[] {
-    return Array.from(this.#entities.values(), ({ kind, expire, storage, schema, handlers, indexes }) => {
+    return Array.from(this.#entities.values(), (entity) => {
+      const { kind, expire, storage, schema, handlers, indexes } = entity;
+      if (isWorkflow(entity)) {
+        const { concurrency, cron, zone, input } = entity.workflow;
+        return { name: kind, expire, workflow: { concurrency, cron, zone, input_schema: jsonSchemaOf(input) } };
+      }
       const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, participants, request }]) => {
         return { name, query: query || undefined, timeout, attempts, backoff, participants, request_schema: jsonSchemaOf(request) };
       });
@@ -46,6 +54,11 @@ export class App {
 
   entity(kind: string): Entity | undefined {
     return this.#entities.get(kind);
+  }
+
+  /** Returns the workflow of a call to an instance, such as "checkout.Advance". */
+  workflowOf(name: string): Workflow | undefined {
+    return this.#workflows.get(name);
   }
 
   /** Reports whether the app has the kind of a full name. */

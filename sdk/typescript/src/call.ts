@@ -1,6 +1,7 @@
 import { EffectError, isDeliberate, problemOf } from "./errors.js";
 import { parse, stringify } from "./json.js";
-import type { Envelope, Host, Run } from "./run.js";
+import type { Envelope, Host } from "./run.js";
+import type { Scope } from "./shared.js";
 import { problemError } from "./transport.js";
 
 // The protocol's window of unanswered requests, and the limits of the queue behind it.
@@ -30,7 +31,8 @@ export interface Output {
  * Invariant: it writes its requests in order and within the window, then exactly one result, and no request after that.
  */
 export class Call implements Host {
-  run?: Run;
+  run?: Scope & { cancel(): void };
+  onClose?: () => void;
   finished = false;
   #requests?: Map<number, Request>; // unanswered, by seq; those after #sent are queued
   #seq = 0;
@@ -138,6 +140,7 @@ export class Call implements Host {
     this.finished = true;
     this.output.write(`{"id":${this.id},${members}}\n`);
     this.output.forget(this.id);
+    this.onClose?.();
     this.#requests?.forEach((request) => {
       if (request.hasReply) request.reject(new EffectError(`${nameOf(request.type)} gets no reply: ${reason}`));
       else request.resolve();

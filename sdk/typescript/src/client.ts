@@ -1,11 +1,12 @@
 import type { Duration } from "./context.js";
 import { duration, rejectOptions, type Entity } from "./entity.js";
-import { CallError, EffectError } from "./errors.js";
+import { CallError, Canceled, EffectError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
 import { parse, randomToken, stringify } from "./json.js";
 import { runningHandler } from "./shared.js";
 import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
+import type { Workflow, WorkflowHandle } from "./workflow.js";
 
 export interface ClientOptions {
   /** The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
@@ -60,6 +61,8 @@ export interface Stream<Chunk, Reply> extends AsyncIterable<Chunk> {
 const maxDeadlineLag = 1000; // lets the node report a timeout first, because it may know the outcome
 const maxMethodTimeout = 3_600_000;
 const idExpiresEarly = 428; // the status of a call whose method may run for longer than its id is valid
+const resultTimeout = 30_000; // of a workflow's query Result
+const runCanceled = 410;
 const maxSilence = 45_000; // three of the node's heartbeats
 
 /**
@@ -172,6 +175,20 @@ export class Client<E extends Entity = Entity> {
     }
   }
 
+  /** Returns the handle of a workflow's run, which need not exist yet. */
+  workflow<Input = any, Result = any>(workflow: Workflow<string, Input, Result> | string, id: string): WorkflowHandle<Input, Result> {
+    const kind = typeof workflow === "string" ? workflow : workflow.kind;
+    const call = (method: string, request: unknown, options?: CallOptions) => (this as Client<any> as Client).call(`${kind}.${method}`, id, request, options);
+    return {
+      start: (...args) => call("Start", args[0], args[1]),
+      signal: (name, value, options) => call("Signal", { name, value }, options),
+      cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
+      status: (options) => call("Status", undefined, options),
+      result: ({ timeout = Infinity, signal } = {}) => awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
+      events: (options) => this.subscribe(kind, id, options),
+    };
+  }
+
   #post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
     const { timeout, idempotencyKey, signal, independent, ...rest } = options;
     rejectOptions(method, rest);
@@ -236,6 +253,22 @@ export class Client<E extends Entity = Entity> {
       if (unknown && error.outcome === "not-executed") throw unknown;
       if (unknown) error.outcome = "unknown";
       throw error;
+    }
+  }
+}
+
+/** Repeats the query Result. One that fails late has no time left for its retries, so a transient failure gets a second call. */
+async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: number): Promise<any> {
+  const deadline = performance.now() + timeout;
+  for (let failed = false; ; ) {
+    const left = deadline - performance.now();
+    try {
+      return await ask(left < resultTimeout ? left : undefined);
+    } catch (error) {
+      if (!(error instanceof CallError)) throw error;
+      if (error.status === runCanceled) throw new Canceled(error.message);
+      if (performance.now() >= deadline || (error.status !== 504 && (failed || !isTransient(error, false)))) throw error;
+      failed = error.status !== 504;
     }
   }
 }

@@ -3,6 +3,7 @@ import type { App } from "./app.js";
 import { Cache } from "./cache.js";
 import { Call, canceled, type Output } from "./call.js";
 import { EntityError } from "./errors.js";
+import { Instances } from "./instances.js";
 import { parse } from "./json.js";
 import { watchRejections } from "./process.js";
 import { Run, type Result } from "./run.js";
@@ -29,6 +30,7 @@ export class Connection implements Output {
   #calls = new Map<number, Call>();
   #deferred = new Map<number, Buffer[]>(); // the lines of large calls that have not started
   #cache = new Cache();
+  #instances = new Instances();
   #partial: Buffer[] = []; // of the line that is being received
   #partialBytes = 0;
   #output = "";
@@ -62,6 +64,7 @@ export class Connection implements Output {
     this.socket.destroy();
     this.#deferred.clear();
     this.#cache.close();
+    this.#instances.close();
     for (const id of this.#calls.keys()) this.#cancel(id);
   }
 
@@ -117,6 +120,8 @@ export class Connection implements Output {
     this.#calls.set(id, call);
     try {
       if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0) throw new EntityError(400, "the line is not a call to an entity");
+      const workflow = this.app.workflowOf(method);
+      if (workflow) return this.#instances.serve(workflow, call);
       const route = this.app.route(method);
       if (route.handler.participants) watchRejections();
       const cached = route.handler.query ? undefined : this.#cache.take(route.entity.kind, key, envelope.cache);

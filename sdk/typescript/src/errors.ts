@@ -1,7 +1,7 @@
 // A bundler may load the SDK twice, and instanceof would not recognize the errors of the other copy.
 const brand = Symbol.for("meshnode.error");
 
-type Errors = { EntityError: EntityError; JsonError: JsonError; EffectError: EffectError; CallError: CallError };
+type Errors = { EntityError: EntityError; JsonError: JsonError; EffectError: EffectError; CallError: CallError; Canceled: Canceled };
 
 /** Reports whether a value is an error of that class, from any copy of the SDK. */
 export function isError<N extends keyof Errors>(error: any, name: N): error is Errors[N] {
@@ -30,6 +30,11 @@ export class JsonError extends TypeError {
 /** A handler has tried an effect that is invalid, would be discarded or could not be delivered. */
 export class EffectError extends Error {
   override name = "EffectError";
+}
+
+/** A workflow's run was canceled. Catch it in the function to compensate, and then throw it again. */
+export class Canceled extends Error {
+  override name = "Canceled" as const;
 }
 
 /** Whether a failed call ran: never, up to an error, or possibly to its commit. */
@@ -68,6 +73,6 @@ export function isDeliberate(error: unknown): error is EntityError | CallError {
   return isError(error, "EntityError") || isError(error, "CallError");
 }
 
-for (const [value, { prototype }] of Object.entries({ EntityError, JsonError, EffectError, CallError })) {
+for (const [value, { prototype }] of Object.entries({ EntityError, JsonError, EffectError, CallError, Canceled })) {
   Object.defineProperty(prototype, brand, { value });
 }

@@ -2,11 +2,12 @@
 export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
 export type { Caller, Context, Duration, ListRange, MapRange, Outcome, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
 export { entity, type Definition, type Entity, type IndexValue } from "./entity.js";
-export { CallError, EffectError, EntityError, JsonError, type CallOutcome } from "./errors.js";
+export { CallError, Canceled, EffectError, EntityError, JsonError, type CallOutcome } from "./errors.js";
 export type { Filter, Page } from "./find.js";
 export { parse, stringify } from "./json.js";
 export type { Schema } from "./schema.js";
 export type { IndexValues, Participant, Signatures } from "./types.js";
+export { workflow, type Attempt, type OperationOptions, type RunStatus, type StepOptions, type Workflow, type WorkflowHandle, type WorkflowOptions, type WorkflowRun } from "./workflow.js";
 
 /**
  * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`

@@ -1,12 +1,11 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { isError } from "./errors.js";
-import type { Run } from "./run.js";
-import { shared } from "./shared.js";
+import { shared, type Scope } from "./shared.js";
 
 /** Has a server drained on SIGTERM, until you call the result. The first server also prepares the process. */
 export function register(drain: () => Promise<void>): () => void {
   if (!shared.register) {
-    shared.current = new AsyncLocalStorage<Run>();
+    shared.current ??= new AsyncLocalStorage<Scope>();
     shared.register = drainOnSignal();
     process.prependListener("uncaughtException", surviveLateEffect);
   }
