@@ -10,23 +10,29 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar, overload
 from urllib.parse import quote
 
 from ._codec import convert
 from ._entity import Duration, duration, present
 from ._errors import CallError
+from ._handle import AsyncWorkflowHandle
 from ._hints import cached_codec_of, export
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
+from ._loop import Loop
 from ._run import await_committed, current_run
 from ._transport import Endpoint, problem_error
+from ._workflow import Workflow
+
+T = TypeVar("T")
 
 _MAX_DEADLINE_LAG = 1.0  # lets the node report a timeout first, because it may know the outcome
 _MAX_METHOD_TIMEOUT = 3600
 _ID_EXPIRES_EARLY = 428  # the status of a call whose method may run for longer than its id is valid
 _MAX_SILENCE = 45.0  # three of the node's heartbeats
 _NDJSON = "application/x-ndjson"
+CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a step"
 
 Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …}, then one {"reply": …}
 
@@ -143,6 +149,15 @@ class AsyncClient:
             pass
         return id
 
+    @overload
+    def workflow(self, workflow: Workflow[T], id: str) -> AsyncWorkflowHandle[T]: ...
+    @overload
+    def workflow(self, workflow: str, id: str) -> AsyncWorkflowHandle[Any]: ...
+
+    def workflow(self, workflow: Workflow[Any] | str, id: str) -> AsyncWorkflowHandle[Any]:
+        """Return the handle of a run, which need not exist yet."""
+        return AsyncWorkflowHandle(self, workflow, id)
+
     async def find(
         self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
         to: IndexValue | None = None, key_prefix: str | None = None, reverse: bool = False, limit: int | None = None, cursor: str | None = None,
@@ -192,6 +207,8 @@ class AsyncClient:
 
     async def _request(self, verb: str, path: str, body: bytes, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
         """Make the attempts of one call."""
+        if isinstance(loop := asyncio.get_running_loop(), Loop):
+            await loop.invalid(CLIENT_IN_WORKFLOW)
         await await_committed()
         headers.update(self._authorization)
         timeout = self._timeout if timeout is None else timeout

@@ -13,9 +13,11 @@ from . import _fork
 from ._entity import Entity
 from ._errors import CallError, EffectError, EntityError, JsonError, log
 from ._hints import export
+from ._instance import Instances
 from ._json import LARGE, dumps, loads
 from ._run import Run, Until
 from ._transport import problem_error
+from ._workflow import Attempt, Workflow
 
 _MAX_LINE = 64 << 20
 _WINDOW, _WINDOW_BYTES = 64, 1 << 20  # of a call's unanswered requests
@@ -27,8 +29,9 @@ _CALL = re.compile(rb'\{"id":(\d+),"call":')
 class Connection(asyncio.Protocol):
     """One connection to a node. Invariant: each unfinished call is either in calls or in _deferred."""
 
-    def __init__(self, entities: Mapping[str, Entity[Any]]) -> None:
+    def __init__(self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]) -> None:
         self.entities, self.loop, self.cache = entities, asyncio.get_running_loop(), _Cache()
+        self.instances = Instances(workflows, entities)
         self.calls: dict[int, _Call] = {}
         self.welcomed: asyncio.Future[None] = self.loop.create_future()
         self.closed: asyncio.Future[dict[str, str]] = self.loop.create_future()  # with a reason and a detail
@@ -56,6 +59,7 @@ class Connection(asyncio.Protocol):
             self.cache.entries.clear()
             for call in list(self.calls.values()):
                 call.cancel()
+            self.instances.close()
 
     def write(self, line: bytes) -> None:
         if not self._output:
@@ -122,6 +126,7 @@ class _Call:
     def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
         self._connection, self._id = connection, id
         self._run: Run | None = None
+        self._attempt: Attempt | None = None
         self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = deque()  # a future completes when its line is written
         self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
         self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
@@ -131,31 +136,41 @@ class _Call:
         self._task = connection.loop.create_task(self._serve(call, line))
 
     async def _serve(self, call: dict[str, Any], line: bytes) -> None:
-        connection = self._connection
         try:
-            run = self._run = Run(connection.entities, call, line, self)
-            key = (run.entity.kind, call["key"])
-            if not run.method.is_query:
-                run.cache = connection.cache.take(key, call.get("cache"))
-            result = b'"done":' + await run.execute()
-            if run.cache is not None and not self._cancelled:
-                connection.cache.put(key, self._id, run.cache)
-                result += b',"cache":true'
-            for future, until in self._replies.values():
-                if not future.done():
-                    detail = "a task was still waiting for the node"
-                    future.set_exception(run.late(detail, stack=False) if until == "reply" else EffectError(f"{detail} after the handler returned"))
-                    future.exception()  # asyncio then logs it only if it ends a task
+            is_workflow = call["method"].rpartition(".")[0] in self._connection.instances.workflows
+            result = await (self._serve_workflow(call) if is_workflow else self._serve_entity(call, line))
         except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
             result = b"" if self._cancelled else b'"error":' + problem(error, call)
-        self._run = None  # frees the state without the cycle collector
+        self._run = self._attempt = None  # frees the state without the cycle collector
         if not self._cancelled:
             self._finish(result)
 
+    async def _serve_workflow(self, call: dict[str, Any]) -> bytes:
+        if call["method"].endswith(".Step"):
+            self._attempt = Attempt(call["request"]["id"], call["request"]["attempt"], lambda event: self.request("emit", event, "written"))
+        return b'"done":' + await self._connection.instances.serve(call, self._attempt)
+
+    async def _serve_entity(self, call: dict[str, Any], line: bytes) -> bytes:
+        connection = self._connection
+        run = self._run = Run(connection.entities, call, line, self)
+        key = (run.entity.kind, call["key"])
+        if not run.method.is_query:
+            run.cache = connection.cache.take(key, call.get("cache"))
+        result = b'"done":' + await run.execute()
+        if run.cache is not None and not self._cancelled:
+            connection.cache.put(key, self._id, run.cache)
+            result += b',"cache":true'
+        for future, until in self._replies.values():
+            if not future.done():
+                detail = "a task was still waiting for the node"
+                future.set_exception(run.late(detail, stack=False) if until == "reply" else EffectError(f"{detail} after the handler returned"))
+                future.exception()  # asyncio then logs it only if it ends a task
+        return result
+
     def cancel(self) -> None:
         self._cancelled = True
-        if self._run:
-            self._run.cancelled = True
+        if running := self._run or self._attempt:
+            running.cancelled = True
         self._task.cancel()
         self._connection.tasks.add(self._task)
         self._task.add_done_callback(self._connection.tasks.discard)

@@ -17,6 +17,10 @@ class EntityError(Exception):
         self.status, self.data = int(status), data
 
 
+class Canceled(Exception):
+    """A workflow's run was canceled. Its function may catch this to compensate. It is unrelated to asyncio.CancelledError."""
+
+
 class JsonError(TypeError):
     """A value would not survive JSON, or does not match its type hint. The message starts with its path, such as state.items[2]."""
 

@@ -32,7 +32,7 @@ class Method:
                 self.handle_hints[field] = _resolve(signature.parameters[python_name(field)].annotation, handler)
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
-        self._needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL
+        self.needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL
         self.state_hint = (get_args(_resolve(parameters[0].annotation, handler)) or (Any,))[0]
         self._request = codec_of(_resolve(request.annotation, handler) if request else Any, "request")
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
@@ -44,7 +44,7 @@ class Method:
     def arguments(self, request: Any) -> tuple[Any, ...]:
         """Return the handler's arguments after the context, or raise the status 400."""
         try:
-            if request is ABSENT and self._needs_request:
+            if request is ABSENT and self.needs_request:
                 raise Invalid("required")
             return (self._request.load(request),) if self._takes_request and request is not ABSENT else ()
         except Invalid as error:
@@ -59,6 +59,12 @@ class Method:
     def encode_reply(self, reply: Any) -> bytes | None:
         data = reply if self.reply is ANY else convert(self.reply.dump, reply, "reply")
         return export(data, "reply") if self._has_reply else None
+
+
+def result_hint(function: abc.Callable[..., Any]) -> Any:
+    """Return the type that a function declares for its result, once that is awaited."""
+    annotations = getattr(function.func if isinstance(function, functools.partial) else function, "__annotations__", {})
+    return _results(_resolve(annotations["return"], function))[1] if "return" in annotations else Any
 
 
 def _resolve(annotation: Any, handler: Any) -> Any:

@@ -12,13 +12,14 @@ from ._connection import Connection
 from ._entity import Entity, present
 from ._errors import log
 from ._json import dumps
+from ._workflow import Workflow
 
 _FATAL = ("wrong-secret", "unsupported-protocol", "invalid-hello")
 _MIN_BACKOFF, _MAX_BACKOFF, _MAX_STARTUP_DELAY = 0.05, 1.0, 5.0  # seconds
 
 
-def serve(*entities: Entity[Any], socket: str | None = None, secret: str | None = None) -> None:
-    """Serve entities to a node until SIGTERM or SIGINT, and then complete the calls in flight. A second signal cancels them.
+def serve(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None) -> None:
+    """Serve entities and workflows to a node until SIGTERM or SIGINT, and then complete the calls in flight. A second signal cancels them.
 
     It connects again whenever the node is absent, and raises ConnectionError if the node rejects it for good.
     socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a node sets for its command.
@@ -46,7 +47,7 @@ def serve(*entities: Entity[Any], socket: str | None = None, secret: str | None 
 
 
 @asynccontextmanager
-async def serving(*entities: Entity[Any], socket: str | None = None, secret: str | None = None) -> AsyncIterator[None]:
+async def serving(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None) -> AsyncIterator[None]:
     """Like serve, but on the running event loop and for the duration of a block, such as a web framework's lifespan.
 
     It handles no signals. Entering waits only for the first attempt to connect. Leaving completes the calls in flight.
@@ -65,9 +66,10 @@ async def serving(*entities: Entity[Any], socket: str | None = None, secret: str
 class _Dialer:
     """Keeps one connection to the node, until it has drained."""
 
-    def __init__(self, entities: Sequence[Entity[Any]], socket: str | None, secret: str | None) -> None:
-        self._entities = {entity.kind: entity for entity in entities}
-        if len(self._entities) < len(entities):
+    def __init__(self, entities: Sequence[Entity[Any] | Workflow[Any]], socket: str | None, secret: str | None) -> None:
+        self._entities = {entity.kind: entity for entity in entities if isinstance(entity, Entity)}
+        self._workflows = {entity.kind: entity for entity in entities if isinstance(entity, Workflow)}
+        if len({entity.kind for entity in entities}) < len(entities):
             raise ValueError("a kind is defined twice")
         self._socket = socket or os.environ.get("MESHNODE_APP_SOCKET") or ""
         secret = secret or os.environ.get("MESHNODE_APP_SECRET")
@@ -118,7 +120,7 @@ class _Dialer:
             self.attempted.set_result(None)
 
     async def _connect(self) -> Connection:
-        connection = Connection(self._entities)
+        connection = Connection(self._entities, self._workflows)
         if "/" in self._socket:
             await self._loop.create_unix_connection(lambda: connection, self._socket)
         else:

@@ -1,18 +1,23 @@
 import asyncio
 import functools
+import math
 import os
 import ssl
 import sys
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar, overload
 
-from ._client import AsyncClient, AsyncStream, Notice
+from ._client import CLIENT_IN_WORKFLOW, AsyncClient, AsyncStream, Notice
 from ._context import running_loop
 from ._entity import Duration
+from ._handle import AsyncWorkflowHandle
 from ._index import IndexValue, Page
+from ._instance import current_attempt
 from ._json import ABSENT
+from ._loop import Dropped, Loop
 from ._run import scope
+from ._workflow import Workflow
 
 T = TypeVar("T")
 
@@ -31,10 +36,14 @@ def _wait(awaitable: Awaitable[T]) -> T:
     async def run() -> T:
         return await awaitable
 
-    if (current := scope.get()) and current.run.loop is running_loop():
+    current, attempt, caller = scope.get(), current_attempt.get(), running_loop()
+    if current and current.run.loop is caller or attempt and attempt._loop is caller or isinstance(caller, Loop):
         if isinstance(awaitable, Coroutine):
             awaitable.close()
-        raise RuntimeError("Client would block the event loop that serves the entities; in an async handler, use AsyncClient")
+        if isinstance(caller, Loop):
+            caller.invalid(CLIENT_IN_WORKFLOW)
+            raise Dropped
+        raise RuntimeError("Client would block the event loop that serves the entities; in an async handler or step, use AsyncClient")
     with _starting:
         loop = _loop(os.getpid())
     future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -72,6 +81,31 @@ class Stream:
     def reply(self) -> Any:
         """The committed reply. Reading it raises until the iteration has completed."""
         return self._stream.reply
+
+
+class WorkflowHandle(Generic[T]):
+    """The blocking form of AsyncWorkflowHandle, which describes the methods."""
+
+    def __init__(self, handle: AsyncWorkflowHandle[T]) -> None:
+        self.id, self._handle = handle.id, handle
+
+    def start(self, input: Any = ABSENT) -> dict[str, Any]:
+        return _wait(self._handle.start(input))
+
+    def signal(self, name: str, value: Any = True) -> dict[str, Any]:
+        return _wait(self._handle.signal(name, value))
+
+    def cancel(self, *, force: bool = False) -> dict[str, Any]:
+        return _wait(self._handle.cancel(force=force))
+
+    def status(self) -> dict[str, Any]:
+        return _wait(self._handle.status())
+
+    def result(self, *, timeout: float = math.inf) -> T:
+        return _wait(self._handle.result(timeout=timeout))
+
+    def events(self, *, after: str | None = None) -> Generator[Notice, None, None]:
+        return _iterate(self._handle.events(after=after))
 
 
 class Client:
@@ -113,6 +147,15 @@ class Client:
     ) -> str:
         """Send a message and return its id. See AsyncClient.send."""
         return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout, independent=independent))
+
+    @overload
+    def workflow(self, workflow: Workflow[T], id: str) -> WorkflowHandle[T]: ...
+    @overload
+    def workflow(self, workflow: str, id: str) -> WorkflowHandle[Any]: ...
+
+    def workflow(self, workflow: Workflow[Any] | str, id: str) -> WorkflowHandle[Any]:
+        """Return the handle of a run, which need not exist yet."""
+        return WorkflowHandle(self._client.workflow(workflow, id))
 
     def find(
         self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
