@@ -1,4 +1,4 @@
-"""A client's handles of one run of a workflow."""
+"""A client's handle of one run of a workflow."""
 
 import math
 import time
@@ -13,6 +13,7 @@ from ._workflow import Workflow
 
 if TYPE_CHECKING:
     from ._client import AsyncClient, Notice
+    from ._harness_workflows import Engine
 
 T = TypeVar("T")
 
@@ -20,7 +21,7 @@ T = TypeVar("T")
 class AsyncWorkflowHandle(Generic[T]):
     """One run of a workflow. start, signal and cancel return its status. All but start fail with the status 404 if it does not exist."""
 
-    def __init__(self, client: "AsyncClient", workflow: Workflow[T] | str, id: str) -> None:
+    def __init__(self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str) -> None:
         self.id, self._client = id, client
         self._kind, self._declared = (workflow, None) if isinstance(workflow, str) else (workflow.kind, workflow._method)
 

@@ -131,7 +131,8 @@ class Call:
             harness.sent += done.get("send", ())
             harness.events += done.get("publish", ())
             harness.emitted += call._emitted
-            harness._app.messages += [(harness, copy.deepcopy(message)) for message in done.get("send", ()) if message["method"].rpartition(".")[0] in harness._app.kinds]
+            served = {*harness._app.kinds, *harness._app.engine.workflows}
+            harness._app.messages += [(harness, copy.deepcopy(message)) for message in done.get("send", ()) if message["method"].rpartition(".")[0] in served]
 
     def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
         harness, value = self._harness, json.loads(text)

@@ -34,6 +34,7 @@ class Instance:
         self.entities, self.loop = entities, Loop(first_turn["seed"])
         self._workflow, self._id, self._seed = workflow, id, first_turn["seed"]
         self._patches = dict.fromkeys(first_turn.get("patches", ()), True)
+        self.children: dict[str, Workflow[Any]] = {}  # those that it has called, for the harness
         self._counts: Counter[tuple[str, str]] = Counter()
         self._pending: dict[str, tuple[Future[Any], Codec, Any]] = {}  # with a step's function
         self._event: Json = {}  # the latest
@@ -65,7 +66,7 @@ class Instance:
             if future.done():  # cancelled
                 return
             if "error" in event:
-                future.set_exception(error_of(event["error"]))
+                future.set_exception(_error_of(event["error"]))
             else:
                 future.set_result(None if is_signal and "value" not in event else convert(codec.load, event.get("value"), "value"))
         except Exception as error:
@@ -156,7 +157,7 @@ class Instance:
         self._pending.clear()
 
 
-def error_of(failure: Json) -> Exception:
+def _error_of(failure: Json) -> Exception:
     return Canceled(failure["detail"]) if failure.get("canceled") else EntityError(failure["status"], failure["detail"], failure.get("data"))
 
 
@@ -177,7 +178,7 @@ async def _invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
     takes_attempt = False
     with suppress(ValueError):  # some built-in functions have no signature
         takes_attempt = any(p.default is p.empty and p.kind <= p.POSITIONAL_OR_KEYWORD for p in inspect.signature(function).parameters.values())
-    result = call() if inspect.iscoroutinefunction(function) else await asyncio.wrap_future(_threads.submit(contextvars.copy_context().run, call))
+    result = call() if inspect.iscoroutinefunction(function) else await asyncio.get_running_loop().run_in_executor(_threads, contextvars.copy_context().run, call)
     return await result if inspect.isawaitable(result) else result
 
 
@@ -208,7 +209,7 @@ class Instances:
                 self._drop(id)
             return b"{}" if reply is None else dumps({"reply": reply})
         except JsonError as error:
-            outcome = {"invalid": f"an operation cannot be encoded: {error}"}
+            outcome: Json = {"invalid": f"an operation cannot be encoded: {error}"}
             return dumps({"reply": outcome if attempt else {"consumed": 0, "end": outcome}})
         finally:
             self._calls[id] -= 1

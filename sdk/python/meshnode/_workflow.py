@@ -127,6 +127,7 @@ class Run:
         declared: Method | None
         if isinstance(method, Workflow):
             declared, target = method._method, {"workflow": method.kind}
+            self._instance.children[method.kind] = method
         else:
             kind, _, member = method.rpartition(".")
             entity = self._instance.entities.get(kind)

@@ -1,4 +1,4 @@
-"""Unit-test entities without a node."""
+"""Unit-test entities and workflows without a node."""
 
 import asyncio
 import copy
@@ -12,14 +12,18 @@ from weakref import WeakKeyDictionary
 
 from ._codec import convert, dump_or_plain
 from ._context import Caller
-from ._entity import Entity
+from ._entity import Duration, Entity, milliseconds
 from ._errors import CallError, EntityError
+from ._handle import AsyncWorkflowHandle
 from ._harness_node import Call, Stored, failure_of
 from ._harness_rows import within
+from ._harness_workflows import Engine
 from ._hints import cached_codec_of
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
 from ._method import Method
+from ._sync import WorkflowHandle
+from ._workflow import Workflow
 
 __all__ = ["Harness"]
 
@@ -37,6 +41,7 @@ class _App:
     kinds: dict[str, Entity[Any]]
     queries: Mapping[str, Callable[..., Any]]
     harnesses: dict[tuple[str, str], "Harness[Any]"]  # by kind and key
+    engine: Engine
     messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(default_factory=list)  # undelivered, with their senders
     turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(default_factory=WeakKeyDictionary)  # a lock works on only one loop
 
@@ -49,10 +54,13 @@ class Harness(Generic[S]):
 
     entities are the app's other kinds, for participants, queries and messages. queries answers ctx.query in
     their place: each function, under a name such as "stock.Level", takes the key and any request.
+
+    entity and entities may be workflows. With replay, their functions are replayed after every operation, and a difference raises AssertionError.
     """
 
     def __init__(
-        self, entity: Entity[S], key: str = "test", *, state: Any = None, schema: int | None = None, entities: Iterable[Entity[Any]] = (),
+        self, entity: Entity[S] | Workflow[S], key: str = "test", *, state: Any = None, schema: int | None = None,
+        entities: Iterable[Entity[Any] | Workflow[Any]] = (), replay: bool = True,
         queries: Mapping[str, Callable[..., Any]] | None = None, caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
     ) -> None:
         self.caller, self.metadata = caller, metadata or {}
@@ -65,12 +73,15 @@ class Harness(Generic[S]):
         self.chunks: list[Any] = []
         """The chunks of the last call."""
         self.emitted: list[Any] = []
-        """The transient events of all calls."""
+        """The transient events of all calls. The first harness also has those of all steps."""
         self.late: list[str] = []
         """The effects that were tried after their handler had returned."""
         self.cache: Any = None
-        self._entity, self._key, self._stored = entity, key, Stored()
-        self._app = _App({kind.kind: kind for kind in (*entities, entity)}, queries or {}, {(entity.kind, key): self})
+        self._entity: Entity[Any] = entity if isinstance(entity, Entity) else Entity[Any](entity.kind, state=None)
+        self._key, self._stored, served = key, Stored(), (*entities, entity)
+        kinds = {kind.kind: kind for kind in served if isinstance(kind, Entity)}
+        self._app = _App(kinds, queries or {}, {(entity.kind, key): self}, Engine(kinds, self._route, self.emitted, replay))
+        self._app.engine.workflows.update((kind.kind, kind) for kind in served if isinstance(kind, Workflow))
         self._prepare(state, schema)
 
     def _prepare(self, state: Any, schema: int | None) -> None:
@@ -88,6 +99,23 @@ class Harness(Generic[S]):
             other._app = self._app
         other._prepare(state, schema)
         return other
+
+    def workflow(self, workflow: Workflow[T], id: str = "test") -> WorkflowHandle[T]:
+        """Like Client.workflow. Each method returns once no step runs. result skips time, and raises AssertionError if it would wait forever."""
+        return WorkflowHandle(self.aworkflow(workflow, id))
+
+    def aworkflow(self, workflow: Workflow[T], id: str = "test") -> AsyncWorkflowHandle[T]:
+        """Like workflow, on the running event loop."""
+        self._app.engine.workflows[workflow.kind] = workflow
+        return AsyncWorkflowHandle(self._app.engine, workflow, id)
+
+    def advance(self, duration: Duration) -> None:
+        """Skip time for the workflows' sleeps, signal timeouts and retries. It fires no timers of entities."""
+        asyncio.run(self.aadvance(duration))
+
+    async def aadvance(self, duration: Duration) -> None:
+        """Like advance, on the running event loop."""
+        await self._app.engine.settle(self._app.engine.now + (milliseconds(duration) or 0))
 
     @property
     def exists(self) -> bool:
@@ -174,13 +202,22 @@ class Harness(Generic[S]):
             sender, message = app.messages.pop(next((i for i, (_, pending) in enumerate(app.messages) if "after" not in pending), 0))
             message.pop("after", None)
             await sender._deliver(message)
+            await self.aadvance(0)
         raise RuntimeError(f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle")
 
+    async def _route(self, method: str, key: str, request: Any, caller: Caller = _APP) -> Any:
+        kind, _, name = method.rpartition(".")
+        if kind in self._app.engine.workflows:
+            return self._app.engine.receive(method, key, request).status()
+        if kind not in self._app.kinds:
+            raise EntityError(501, f"the harness does not serve {method}; add its kind to entities")
+        return await self.entity(self._app.kinds[kind], key)._execute(name, request, caller)
+
     async def _deliver(self, message: dict[str, Any]) -> None:
-        (kind, _, name), reply_to = message["method"].rpartition("."), message.pop("reply_to", None)
+        reply_to = message.pop("reply_to", None)
         outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}  # the handler may change its request
         try:
-            reply = await self.entity(self._app.kinds[kind], message["key"])._execute(name, message.get("request", ABSENT), message.get("caller", _APP))
+            reply = await self._route(message["method"], message["key"], message.get("request", ABSENT), message.get("caller", _APP))
             if reply is not ABSENT:
                 outcome["reply"] = reply
         except Exception as error:
