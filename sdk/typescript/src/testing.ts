@@ -1,8 +1,9 @@
 import { App, type Route } from "./app.js";
 import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
-import type { Caller, RowList, RowMap } from "./context.js";
+import type { Caller, Duration, RowList, RowMap } from "./context.js";
 import { Draft, failureOf, participantsOf, type Snapshot } from "./harness-node.js";
-import type { Entity } from "./entity.js";
+import { TestRuns } from "./harness-workflows.js";
+import { milliseconds, type Entity } from "./entity.js";
 import { CallError, EntityError, isError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
 import { indexValue } from "./indexes.js";
@@ -11,6 +12,7 @@ import { Run, type Host } from "./run.js";
 import { loadState } from "./state.js";
 import { compare, Table } from "./table.js";
 import type { ReplyOf, RequestOf } from "./types.js";
+import { isWorkflow, type Workflow, type WorkflowHandle } from "./workflow.js";
 
 const maxDeliveries = 10_000;
 const appCaller = { name: "app@test", role: "call", verified: true };
@@ -28,6 +30,7 @@ export interface Message {
 /** What the harnesses of one test share. */
 interface Cluster {
   readonly app: App;
+  readonly runs: TestRuns;
   readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
   readonly undelivered: { message: Message; sender: Harness<any, any, any>; caller: Caller }[];
   turn: Promise<unknown>; // of the last method
@@ -53,8 +56,10 @@ export interface HarnessOptions {
   schema?: number;
   caller?: Caller;
   metadata?: Record<string, string>;
-  /** The app's other kinds, for participants, messages and queries. */
+  /** The app's other kinds and workflows, for participants, messages and queries. */
   entities?: Entity[];
+  /** Whether to replay a workflow after each operation, to expose code that is not deterministic. The default is true. */
+  replay?: boolean;
   /** Answers `ctx.query` in place of other entities, by a name such as "stock.Level". */
   queries?: Record<string, (key: string, request: any) => unknown>;
 }
@@ -88,7 +93,8 @@ export class Harness<S, M, Q = {}, I = any> {
     this.#entity = entity;
     this.#key = options.key ?? "test";
     const app = new App([...new Set([entity, ...(options.entities ?? [])])]);
-    this.#cluster = { app, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [], turn: Promise.resolve() };
+    const runs = new TestRuns({ app, replay: options.replay ?? true, call: this.#callForRun.bind(this), deliver: () => this.#deliver(false) });
+    this.#cluster = { app, runs, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [], turn: Promise.resolve() };
     this.#prepare(options);
   }
 
@@ -102,6 +108,29 @@ export class Harness<S, M, Q = {}, I = any> {
     other.#cluster = this.#cluster;
     other.#prepare(options);
     return other;
+  }
+
+  /**
+   * Returns a handle like that of `client.workflow`. `start`, `signal` and `cancel` resolve once all runs wait, and throw
+   * if one pauses. `result` skips time until the run has ended. Steps take no time on that clock.
+   */
+  workflow<Input = any, Result = any>(workflow: Workflow<string, Input, Result> | string, id: string): Omit<WorkflowHandle<Input, Result>, "events"> & { emitted: unknown[] } {
+    const { runs } = this.#cluster;
+    const run = runs.get(typeof workflow === "string" ? workflow : workflow.kind, id);
+    const call = async (method: string, request?: unknown) => runs.serve(run, method, copy(request, "request"));
+    return {
+      start: (...args) => call("Start", args[0]),
+      signal: (name, value) => call("Signal", { name, value }),
+      cancel: ({ force } = {}) => call("Cancel", { force }),
+      status: () => call("Status"),
+      result: () => runs.skip(Infinity, run).then(() => call("Result")),
+      emitted: run.emitted,
+    };
+  }
+
+  /** Skips time for workflows, and delivers the messages that have no delay. Entities' timers need `fire`. */
+  advance(duration: Duration): Promise<void> {
+    return this.#cluster.runs.skip(this.#cluster.runs.now + milliseconds(duration)!);
   }
 
   /** Whether a state is stored. */
@@ -149,11 +178,16 @@ export class Harness<S, M, Q = {}, I = any> {
    * Delivers the messages among this test's entities, and their replies, until none is left; delayed ones come last.
    * The first failure of a message is final. Without `replyTo`, it is thrown.
    */
-  async deliver(): Promise<void> {
+  deliver(): Promise<void> {
+    return this.#deliver(true);
+  }
+
+  async #deliver(delayed: boolean) {
     const { app, undelivered } = this.#cluster;
     for (let count = 0; undelivered.length > 0; count++) {
       if (count === maxDeliveries) throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
       const next = undelivered.findIndex(({ message }) => !message.after);
+      if (next < 0 && !delayed) return;
       const { message, sender, caller } = undelivered.splice(Math.max(next, 0), 1)[0]!;
       const { method, key, request, reply_to } = message;
       const route = app.route(method);
@@ -192,7 +226,16 @@ export class Harness<S, M, Q = {}, I = any> {
     this.cache = undefined;
   }
 
+  async #callForRun(method: string, key: string, request: unknown) {
+    const { app } = this.#cluster;
+    if (!app.serves(method)) throw new TypeError(`the harness does not serve ${method}: add its kind to the option entities`);
+    const route = app.route(method);
+    return this.entity(route.entity, key).#call(route, request, appCaller).then((value) => ({ value }), (error) => ({ error: failureOf(method, error) }));
+  }
+
   #call(route: Route, request: unknown, caller = this.#options.caller): Promise<any> {
+    const [{ runs }, { kind }] = [this.#cluster, route.entity];
+    if (isWorkflow(route.entity)) return runs.serve(runs.get(kind, this.#key), route.name.slice(kind.length + 1), copy(request, "request"));
     const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
     return route.handler.query ? transact() : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
   }

@@ -1,6 +1,6 @@
 // Covers the parts that are specific to this SDK. sdk/conformance covers the protocol.
 import assert from "node:assert/strict";
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Client, entity, EntityError, parse, stringify } from "meshnode";
 import { Harness } from "meshnode/testing";
@@ -68,9 +68,13 @@ test("durations are checked as on a node", async () => {
   await assert.rejects(new Harness(timed).call("Set", "1w"), /want milliseconds/);
 });
 
-test("only meshnode/node imports from Node.js", () => {
-  const importers = readdirSync("dist").filter((file) => file.endsWith(".js") && /from "[^.]/.test(readFileSync(`dist/${file}`, "utf8")));
-  assert.deepEqual(importers, ["node.js", "process.js"]);
+test("the main entry imports nothing from Node.js", () => {
+  const modules = new Set(["./index.js"]);
+  for (const name of modules) {
+    assert.match(name, /^\.\//);
+    for (const [, imported] of readFileSync(`dist/${name}`, "utf8").matchAll(/^(?:import|export) (?:.* from )?"(.+)";/gm)) modules.add(imported!);
+  }
+  assert(modules.has("./transport.js"));
 });
 
 // The compiler checks this function; it never runs.

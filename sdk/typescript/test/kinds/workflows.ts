@@ -1,0 +1,40 @@
+// The compiler checks this file; it never runs.
+import { workflow, type Client, type Context } from "meshnode";
+import { serve } from "meshnode/node";
+import { Harness } from "meshnode/testing";
+import { z } from "zod";
+import { cart, typeOf } from "./types.js";
+
+declare module "meshnode" {
+  interface Kinds {
+    checkout: typeof checkout;
+  }
+}
+
+const child = workflow("child", async (run, n) => (n > 0 ? run.continueAsNew(`${n - 1}`) : n), { input: z.string().transform(Number) });
+
+export const checkout = workflow("checkout", async (run, order: { item: string }) => {
+  typeOf(await run.call("c", child, "k", "1")).is<number>();
+  typeOf(await run.signal<string>("a")).is<string>();
+  typeOf(await run.signal<string>("a", { timeout: "1d" })).is<string | undefined>();
+  await run.call("add", "cart.Add", "k", order, { shield: true });
+  // @ts-expect-error: the wrong request
+  await run.call("add", "cart.Add", "k", 1);
+  // @ts-expect-error: the schema's output
+  await run.call("c", child, "k", 1);
+  return run.step("s", async ({ id }) => id);
+});
+
+export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
+  await serve([cart, checkout, child]);
+  typeOf(await client.workflow(checkout, "k").result()).is<string>();
+  typeOf(await new Harness(child).workflow(child, "k").result()).is<number>();
+  await client.workflow("other", "k").start();
+  await client.workflow(workflow("none", async (run) => run.id), "k").start();
+  workflow("untyped", async (_, order) => order.item);
+  ctx.send("checkout.Start", "k", { item: "tea" });
+  // @ts-expect-error: no input
+  await client.workflow(checkout, "k").start();
+  // @ts-expect-error: the wrong input
+  ctx.send("checkout.Start", "k", 1);
+}
