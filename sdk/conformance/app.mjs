@@ -1,7 +1,7 @@
 // The conformance app in JavaScript. See README.md.
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, entity, EntityError } from "meshnode";
+import { Canceled, Client, entity, EntityError, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 import { z } from "zod";
 
@@ -199,5 +199,41 @@ const deal = entity("deal", {
 
 const note = entity("note", { state: null, storage: "memory", methods: { Get() {} } });
 
-export const entities = process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, note];
+const script = workflow("script", async (run, instructions = []) => {
+  const perform = async ([op, ...args]) => (await operations[op](...args)) ?? null;
+  const operations = {
+    step: (name, value, options) => run.step(name, (attempt) => attemptStep(run, attempt, name, value), options),
+    call: (method, ...args) => run.call("c", method === "script" ? script : method, ...args),
+    sleep: (...args) => run.sleep(...args),
+    signal: (...args) => run.signal(...args),
+    patched: (name) => run.patched(name),
+    values: () => [run.id, run.now(), run.random(), run.uuid()],
+    all: (...branches) => Promise.all(branches.map(perform)),
+    race: (...branches) => Promise.race(branches.map(perform)),
+    catch: (...instruction) => perform(instruction).catch((error) => (error instanceof Canceled ? "canceled" : [error.status, error.message, error.data ?? null])),
+    forget: (op, ...args) => void operations[op](...args),
+    invalid: () => NaN,
+  };
+  const results = [];
+  for (const instruction of instructions) {
+    if (instruction[0] === "continue") return run.continueAsNew(instruction[1]);
+    results.push(await perform(instruction));
+  }
+  return results;
+}, { expire: "1h", concurrency: 50 });
+
+async function attemptStep(run, { id, attempt, emit, signal }, name, value) {
+  if (name === "attempt") return [id, attempt];
+  if (name === "invalid") return NaN;
+  if (name === "refuse") throw new EntityError(value, "refused", [attempt]);
+  if (name === "flaky" && attempt < value) throw new TypeError("flaky");
+  if (name === "nest") await run.sleep("nested", "1s");
+  if (name === "hang") {
+    await emit(value);
+    await sleep(60_000, null, { signal }).finally(() => console.error(`canceled ${value}`));
+  }
+  return value;
+}
+
+export const entities = process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, script, note];
 if (process.env.MESHNODE_APP_SOCKET) await serve(entities); // harness.mjs imports this file

@@ -6,8 +6,9 @@ import os
 import sys
 import time
 from dataclasses import asdict, dataclass
+from functools import partial
 
-from meshnode import CallError, Client, Entity, EntityError, serve
+from meshnode import CallError, Canceled, Client, Entity, EntityError, serve, workflow
 
 interrupted = set()
 cyclic = []
@@ -315,9 +316,63 @@ async def pause(ctx, file) -> None:
         await asyncio.sleep(0.01)
 
 
+@workflow("script", expire="1h", concurrency=50)
+async def script(run, instructions=()):
+    async def perform(instruction):
+        result = operations[instruction[0]](*instruction[1:])
+        return await result if hasattr(result, "__await__") else result
+
+    async def race(*branches):
+        done, _ = await asyncio.wait([asyncio.create_task(perform(b)) for b in branches], return_when=asyncio.FIRST_COMPLETED)
+        return done.pop().result()
+
+    async def catch(*instruction):
+        try:
+            return await perform(instruction)
+        except Canceled:
+            return "canceled"
+        except EntityError as error:
+            return [error.status, str(error), error.data]
+
+    def forget(op, *args):
+        operations[op](*args)
+
+    operations = {
+        "step": lambda name, value=None, options={}: run.step(name, partial(attempt_step, run, name, value), **options),
+        "call": lambda method, *args: run.call("c", script if method == "script" else method, *args),
+        "sleep": lambda name, duration, options={}: run.sleep(name, duration, **options),
+        "signal": lambda name, options={}: run.signal(name, **options),
+        "values": lambda: [run.id, round(run.now().timestamp() * 1000), run.random(), run.uuid()],
+        "all": lambda *branches: asyncio.gather(*map(perform, branches)),
+        "patched": run.patched, "race": race, "catch": catch, "forget": forget, "invalid": lambda: math.nan,
+    }
+    results = []
+    for instruction in instructions:
+        if instruction[0] == "continue":
+            return run.continue_as_new(instruction[1])
+        results.append(await perform(instruction))
+    return results
+
+
+async def attempt_step(run, name, value, attempt):
+    if name == "refuse":
+        raise EntityError(value, "refused", [attempt.attempt])
+    if name == "flaky" and attempt.attempt < value:
+        raise TypeError("flaky")
+    if name == "nest":
+        await run.sleep("nested", "1s")
+    if name == "hang":
+        try:
+            await attempt.emit(value)
+            await asyncio.sleep(60)
+        finally:
+            print(f"canceled {value}", file=sys.stderr, flush=True)
+    return {"attempt": [attempt.id, attempt.attempt], "invalid": math.nan}.get(name, value)
+
+
 note = Entity("note", state=None, storage="memory")
 note.method("Get")(lambda ctx: None)
-entities = [probe, shelf, deal, note] if probe.storage == "durable" else [probe, shelf]
+entities = [probe, shelf, deal, script, note] if probe.storage == "durable" else [probe, shelf]
 
 if __name__ == "__main__":  # the tests of the harness import it
     serve(*entities)

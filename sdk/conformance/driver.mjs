@@ -16,6 +16,9 @@ async function run(step, result) {
     result.reply = await client.call(method, key, request, options);
   } else if (op === "send") {
     result.id = await client.send(method, key, request, options);
+  } else if (op === "workflow") {
+    result.reply = await client.workflow("script", key)[method](...(step.args ?? []), step.options);
+    if (method !== "result") result.reply = result.reply.status;
   } else if (op === "find") {
     const page = await client.find("shelf", step.index ?? "value", { ...step.filter, keyPrefix: key, cursor: step.resume && cursor });
     cursor = page.next;

@@ -2,7 +2,7 @@
 import json
 import sys
 
-from meshnode import CallError, Client
+from meshnode import CallError, Canceled, Client
 
 client = subscription = held = cursor = None
 
@@ -19,6 +19,9 @@ def run(step, result):
         result["reply"] = client.call(*target, **options)
     elif op == "send":
         result["id"] = client.send(*target, **options)
+    elif op == "workflow":
+        reply = getattr(client.workflow("script", step["key"]), step["method"])(*step.get("args", []), **step.get("options", {}))
+        result["reply"] = reply if step["method"] == "result" else reply["status"]
     elif op == "find":
         filters = {name.replace("from", "from_"): value for name, value in step.get("filter", {}).items()}
         page = client.find("shelf", step.get("index", "value"), **filters, key_prefix=step["key"], cursor=step.get("resume") and cursor)
@@ -47,7 +50,7 @@ for line in sys.stdin.buffer:
         run(json.loads(line), result)
     except CallError as e:
         result["error"] = {"message": str(e), "status": e.status, "outcome": e.outcome, "code": e.code, "data": e.data}
-    except (TypeError, ValueError) as e:
+    except (Canceled, TypeError, ValueError) as e:
         result["error"] = {"message": str(e), "outcome": "local"}
     if "reply" in result:
         result["absent"] = result["reply"] is None  # Python has one value for both

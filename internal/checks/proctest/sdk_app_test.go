@@ -30,6 +30,7 @@ func TestSDKApp(t *testing.T) {
 		runTranscripts(t, s, "calls", "unix", filepath.Join(t.TempDir(), "s"))
 		runTranscripts(t, s, "rows", "unix", filepath.Join(t.TempDir(), "s"))
 		runTranscripts(t, s, "transactions", "unix", filepath.Join(t.TempDir(), "s"))
+		runTranscripts(t, s, "workflows", "unix", filepath.Join(t.TempDir(), "s"))
 		runTranscripts(t, s, "connection", "tcp", sdkAddrs(t, 1)[0])
 	})
 }
@@ -140,6 +141,7 @@ func (n *scriptedNode) accept(t *testing.T) {
 		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
 		`"name":"probe","schema":2,"storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
 		`"name":"shelf","schema":2,"storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
+		`{"expire":"1h","name":"script","workflow":{"concurrency":50}}`,
 		`"name":"note","schema":1,"storage":"memory"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
 	} {
 		if !strings.Contains(hello, want) {

@@ -174,7 +174,7 @@ func TestSDKThroughNode(t *testing.T) {
 		if store != "postgres" {
 			cases = append(cases, loadCases[nodeCase](t, "node")...)
 		}
-		rowCases := slices.Concat(loadCases[nodeCase](t, "rows"), loadCases[nodeCase](t, "indexes"), loadCases[nodeCase](t, "transactions"))
+		rowCases := slices.Concat(loadCases[nodeCase](t, "rows"), loadCases[nodeCase](t, "indexes"), loadCases[nodeCase](t, "transactions"), loadCases[nodeCase](t, "workflows"))
 		var apps sync.WaitGroup // t.Setenv rules out t.Parallel
 		for _, app := range sdks {
 			apps.Go(func() {
