@@ -4,11 +4,12 @@ import json
 import re
 import runpy
 import unittest
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from meshnode import CallError, EffectError, EntityError, JsonError
+from meshnode import CallError, Canceled, EffectError, EntityError, JsonError
 from meshnode.testing import Harness
 
 CONFORMANCE = Path(__file__).parents[2] / "conformance"
@@ -44,3 +45,21 @@ class ConformanceTest(unittest.TestCase):
         else:
             reply = harness.call(method, *arguments)
             self.assertTrue(matches(want.get("reply", reply), reply), reply)
+
+    @mock.patch("meshnode._errors.log.disabled", True)
+    def test_the_harness_runs_workflows_like_a_node(self) -> None:
+        app = runpy.run_path(str(CONFORMANCE / "app.py"))
+        for case in json.loads((CONFORMANCE / "cases/workflows.json").read_bytes()):
+            harness = Harness(app["probe"])
+            for step in case["steps"]:
+                handle, want = harness.workflow(app["script"], "$KEY" + step.get("suffix", "")), step["want"]
+                call = partial(getattr(handle, step["method"]), *step.get("args", ()), **step.get("options", {}))
+                with self.subTest(case["name"], step=step):
+                    if "error" in want:
+                        with self.assertRaisesRegex((CallError, Canceled), want["error"].pop("message").removeprefix("~")) as caught:
+                            call()
+                        error = {"outcome": "local", **vars(caught.exception)}
+                        self.assertEqual(error, {**error, **want["error"]})
+                    else:
+                        reply = call() if step["method"] == "result" else call()["status"]
+                        self.assertEqual(reply, want.get("reply", reply))
