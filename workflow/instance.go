@@ -228,6 +228,7 @@ func (in *instance) perform(kind, name string, cmd engine.Command, opts []OpOpti
 
 // random derives 32 bytes from the latest event, so that a new draw in the code changes none after the next operation.
 func (in *instance) random() []byte {
+	defer in.current.Store(in.enter())
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s:%s:%d", in.seed, in.event.Load().Op, in.draws.Add(1)))
 	return sum[:]
 }

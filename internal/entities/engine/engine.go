@@ -62,6 +62,7 @@ type Workflow struct {
 	cfg      atomic.Pointer[Config]
 	slots    atomic.Pointer[chan struct{}] // has an element for each running step
 	queued   atomic.Int64                  // steps that wait for a slot
+	draining atomic.Bool
 
 	reached        map[string]*atomic.Uint64 // by status
 	replays, fails atomic.Uint64
@@ -92,6 +93,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	w.Configure(cfg)
 	extension.Of(n).Metrics.Add(w.collect)
 	n.OnDrain(func(ctx context.Context) {
+		w.draining.Store(true)
 		for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {
 		}
 	})
@@ -167,8 +169,8 @@ func (w *Workflow) afterCall(t *txn, committed bool) {
 	if committed {
 		w.announce(t)
 	}
-	if was := &t.before; committed && was.Execution != "" && (t.Execution != was.Execution || t.Received != was.Received) {
-		go w.probe(was.Node, &probeRequest{was.Execution, t.Received, t.Execution != was.Execution})
+	if was := &t.before; was.Execution != "" && (t.Execution != was.Execution || t.Received != was.Received) {
+		go w.probe(was.Node, &probeRequest{Execution: was.Execution, Received: t.Received, Stop: committed && t.Execution != was.Execution})
 	}
 }
 
@@ -195,6 +197,7 @@ type probeRequest struct {
 	Execution string `json:"execution"`
 	Received  int64  `json:"received"` // the inbox has items up to this one
 	Stop      bool   `json:"stop"`     // the run no longer has this execution
+	Steps     bool   `json:"steps"`    // list them, although that may exceed the size of a reply
 }
 
 // probe reports whether an execution answers, and returns its steps. One that does not may still be running, but
@@ -219,7 +222,9 @@ func (w *Workflow) serveProbe(_ context.Context, req *probeRequest) (*[]wf.Step,
 	} else if req.Stop {
 		x.stop()
 	}
-	x.noteReceived(req.Received)
+	if x.noteReceived(req.Received); !req.Steps {
+		return new([]wf.Step), nil
+	}
 	return new(x.steps()), nil
 }
 

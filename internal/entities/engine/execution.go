@@ -25,6 +25,8 @@ const (
 	maxQueued = 2000
 	// An idle execution stays this many milliseconds for each entry that a replay would cost, up to maxLinger.
 	lingerPerEntry, maxLinger = 100, 30_000
+	// renewInterval, in milliseconds, is shorter than checkInterval.
+	renewInterval = 2000
 )
 
 // execution drives the machine of one run, until the run ends, waits for long, or moves.
@@ -48,6 +50,7 @@ type execution struct {
 	seen           int64 // the latest item.Seq that was read
 	commits        int
 	active         int64 // the store time of the last commit
+	renewAt        int64 // the store time of the next renewal
 	faults, losses int
 	halt           *release // why it must end as soon as no step runs
 
@@ -66,9 +69,10 @@ type release struct {
 
 func (x *execution) run() {
 	defer x.close()
+	x.renewAt = x.w.now().store + renewInterval
 	for x.m = new(machine); x.ctx.Err() == nil; {
-		changed, owner := x.w.node.Changed(), x.w.ownerOf(x.key)
-		if owner != x.w.node.Name() && (owner != x.owner || owner == "") && x.halt == nil {
+		changed := x.w.node.Changed()
+		if x.halt == nil && x.hasMoved() {
 			x.halt = &release{status: wf.Waiting, detail: "its next owner", due: 1}
 		}
 		now := x.w.now()
@@ -82,6 +86,7 @@ func (x *execution) run() {
 		if x.commit(rel); x.m.over || wrote && x.w.cfg.Load().Replay && len(x.attempts) == 0 {
 			x.dropInstance()
 		}
+		x.renew()
 		if x.updateAttempts(now); x.instance == nil && x.halt == nil {
 			until = x.w.now().store + min(int64(1)<<x.losses-1, 1000)
 		} else if rel != nil { // the inbox has grown, or the execution has ended
@@ -90,10 +95,25 @@ func (x *execution) run() {
 		select {
 		case <-x.wake:
 		case <-changed:
-		case <-time.After(time.Duration(until-x.w.now().store) * time.Millisecond):
+		case <-time.After(time.Duration(min(until, x.renewAt)-x.w.now().store) * time.Millisecond):
 		case <-x.ctx.Done():
 		}
 	}
+}
+
+// renew keeps the run's timer from firing, so that two nodes which reach the store but not each other do not take the
+// run from each other. It also ends an execution that was replaced, or whose run was deleted.
+func (x *execution) renew() {
+	if x.w.now().store >= x.renewAt {
+		x.access(false, func(t *txn) { t.setTimer(schedule.After(checkInterval)) })
+		x.renewAt = x.w.now().store + renewInterval
+	}
+}
+
+// hasMoved reports whether the run should continue on another node.
+func (x *execution) hasMoved() bool {
+	owner := x.w.ownerOf(x.key)
+	return x.w.draining.Load() || owner != x.w.node.Name() && (owner != x.owner || owner == "")
 }
 
 func (x *execution) close() {
@@ -154,12 +174,17 @@ func (x *execution) access(query bool, fn func(*txn)) bool {
 			}
 			x.noteReceived(t.Received)
 			break
-		} else if wf.FailureOf(err).Permanent() && x.ctx.Err() == nil {
+		} else if isPermanent(rpc.AsError(err)) && x.ctx.Err() == nil {
 			x.abort(err)
 		}
 		pause.For(x.ctx, delay)
 	}
 	return x.ctx.Err() == nil
+}
+
+// isPermanent includes the errors of size limits.
+func isPermanent(e *rpc.Error) bool {
+	return wf.FailureOf(e).Permanent() || e.Code == rpc.ResourceExhausted && e.RetryAfter == rpc.NeverRetry
 }
 
 // abort pauses a run whose journal cannot be read or written. If even that fails, its timer takes over.
@@ -252,6 +277,9 @@ func (x *execution) decide(now instant) {
 }
 
 func (x *execution) readInbox() {
+	x.mu.Lock()
+	x.received = x.seen // a probe may name an item before its commit, and the next one must wake the execution again
+	x.mu.Unlock()
 	var page []item
 	var next string
 	var received int64
@@ -302,6 +330,9 @@ func (x *execution) commit(rel *release) {
 		}
 		more = x.access(false, func(t *txn) {
 			if t.Commits == x.commits { // only its acknowledgment was lost
+				return
+			} else if t.Commits != x.commits-1 { // appending would leave a gap in the journal
+				(&release{status: wf.Waiting, detail: "a replay, because the store has lost commits", due: 1}).apply(t)
 				return
 			}
 			t.Commits, t.Lost = x.commits, 0

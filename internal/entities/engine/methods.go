@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// checkInterval is how often a run's timer checks that its execution exists.
+	// checkInterval is when a run's timer checks that its execution exists, unless that renews it first.
 	checkInterval = 3 * time.Second
 	// maxLost is the state.Lost at which a run pauses, because it may be what crashes the nodes.
 	maxLost = 5
@@ -187,8 +187,8 @@ func (t *txn) cancel(c *wf.Cancel) error {
 	case c.Force:
 		t.apply(change{Entry: wf.Entry{Type: wf.EntryEnd, Time: t.w.now().wall, Error: canceled()}})
 	case !t.CancelRequested: // a second request would interrupt the compensation
-		t.CancelRequested = true
 		t.deliver(item{})
+		t.CancelRequested, t.CancelItem = true, t.Received
 	}
 	return nil
 }
@@ -208,7 +208,10 @@ func (t *txn) retry(*struct{}) error {
 }
 
 func (t *txn) addSteps(*struct{}) error {
-	t.Steps, _ = t.w.probe(t.Node, &probeRequest{Execution: t.Execution})
+	t.Steps, _ = t.w.probe(t.Node, &probeRequest{Execution: t.Execution, Steps: true})
+	if i := slices.IndexFunc(t.Steps, func(s wf.Step) bool { return s.Began == 0 }); i >= 0 && len(*t.w.slots.Load()) == cap(*t.w.slots.Load()) {
+		t.Detail = string(t.Steps[i].Op) + " is queued behind the limit on concurrent steps"
+	}
 	return nil
 }
 

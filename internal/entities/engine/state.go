@@ -27,16 +27,17 @@ const journalList, inboxMap, wakeTimer = "journal", "inbox", "wake"
 // Invariant: Execution is set exactly while the status is Running, and then the timer checks that it still exists. Only
 // that execution appends to the journal. Without one, the timer is set for the next due operation, or for the expiry.
 type state struct {
-	wf.Status `json:"run"`      // its Status is empty if there is no run
-	Execution string            `json:"execution,omitempty"` // random
-	Commits   int               `json:"commits,omitempty"`   // of that execution
-	Lost      int               `json:"lost,omitempty"`      // executions in a row that vanished without a commit
-	Postponed int               `json:"postponed,omitempty"` // executions in a row that could not proceed
-	Received  int64             `json:"received,omitempty"`  // the latest item.Seq
-	Buffered  int               `json:"buffered,omitempty"`  // the signalSize of the inbox
-	Trace     map[string]string `json:"trace,omitempty"`
-	Parents   []parent          `json:"parents,omitempty"`
-	Cron      string            `json:"cron,omitempty"` // only in the entity cronKey
+	wf.Status  `json:"run"`      // its Status is empty if there is no run
+	Execution  string            `json:"execution,omitempty"`   // random
+	Commits    int               `json:"commits,omitempty"`     // of that execution
+	Lost       int               `json:"lost,omitempty"`        // executions in a row that vanished without a commit
+	Postponed  int               `json:"postponed,omitempty"`   // executions in a row that could not proceed
+	Received   int64             `json:"received,omitempty"`    // the latest item.Seq
+	Buffered   int               `json:"buffered,omitempty"`    // the signalSize of the inbox
+	CancelItem int64             `json:"cancel_item,omitempty"` // the item.Seq of a request to cancel that is still in the inbox
+	Trace      map[string]string `json:"trace,omitempty"`
+	Parents    []parent          `json:"parents,omitempty"`
+	Cron       string            `json:"cron,omitempty"` // only in the entity cronKey
 }
 
 // parent is a call of another run that waits for this one's end.
@@ -104,11 +105,11 @@ func readRows[T any](t *txn, read func(*rows.Txn) ([]rows.Row, error)) (values [
 	return values
 }
 
-// readPage returns about a megabyte of a collection from a cursor of rows.Txn.Page, and the next cursor.
+// readPage returns up to a megabyte of a collection from a cursor of rows.Txn.Page, and the next cursor.
 func readPage[T any](t *txn, name, cursor string) (values []T, next string) {
 	values = readRows[T](t, func(all *rows.Txn) (page []rows.Row, err error) {
 		if t.Entries > 0 && (name == journalList || t.Received > 0) { // or the collection does not exist
-			page, next, err = all.Page(name, cursor, entityrpc.PageSize, maxValue)
+			page, next, err = all.Page(name, cursor, entityrpc.PageSize, min(maxValue, extension.Of(t.w.node).MaxBody/2))
 		}
 		return page, err
 	})
@@ -150,8 +151,11 @@ func (t *txn) apply(c change) {
 		if c.item != 0 {
 			t.check(all.Set(inboxMap, inboxKey(c.item), nil))
 		}
+		if c.item == t.CancelItem {
+			t.CancelItem = 0
+		}
 		if c.Type == wf.EntryStart && t.Entries > 0 {
-			t.CancelRequested = false
+			t.CancelRequested = t.CancelItem != 0
 			t.check(all.Clear(journalList, true))
 		}
 		if c.Type != "" {
@@ -214,7 +218,12 @@ func (t *txn) answerParents(e *wf.Entry) {
 		if e.Error != nil {
 			out.Error = wf.FailureOf(errorOf(e.Error))
 		}
-		t.check(t.send(rpcstate.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: t.encode(&out)}, nil, nil))
+		body := t.encode(&out)
+		if limit := extension.Of(t.w.node).MaxBody; len(body) > limit { // the child must end nevertheless
+			detail := fmt.Sprintf("the child is %s, but its outcome exceeds the %d bytes of a message", t.Status.Status, limit)
+			body = t.encode(&callOutcome{ID: p.ID, Error: &wf.Failure{Status: 500, Detail: detail}})
+		}
+		t.check(t.send(rpcstate.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body}, nil, nil))
 	}
 	t.Parents = nil
 }
