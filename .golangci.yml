@@ -63,7 +63,7 @@ linters:
         #
         #   6  cmd
         #   5  sim, internal/simulation/{runner,report,scenario,exact}
-        #   4  entity, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
+        #   4  entity, workflow, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
         #   3  node, node/client
         #   2  membership, admin, node/internal, the rest of internal
         #   1  certs, router, rpc, store, transport, internal/{base,call,codec,transport}
@@ -112,6 +112,7 @@ linters:
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
+            - {pkg: github.com/meshnode/meshnode/workflow, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/queue, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/gateway, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/prom, desc: it is in a higher layer}

@@ -154,3 +154,59 @@ func TestLeaveLetsAStepFinish(t *testing.T) {
 		}
 	})
 }
+
+func TestCancelOutlastsContinueAsNew(t *testing.T) {
+	withAndWithoutReplay(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, round int) (string, error) {
+			if round == 0 {
+				_, _ = h.step(run, "charge", time.Second, nil, workflow.Shield())
+			} else if err := run.Sleep(fmt.Sprint("nap", round), time.Hour); round == 2 {
+				return "", err
+			} else if _, err := h.step(run, "refund", time.Second, nil); err != nil {
+				return "interrupted", nil
+			}
+			return "", run.ContinueAsNew(round + 1)
+		}, "x")
+		for i := range 2 { // the second request repeats the first
+			h.awaitSteps(i + 1)
+			h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
+		}
+		h.awaitStatus("x", "waiting", "nap2")
+		h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
+		h.wantResult("x", workflow.ErrCanceled.Error())
+	})
+}
+
+func TestCancelReachesDescendants(t *testing.T) {
+	withAndWithoutReplay(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, depth int) (string, error) {
+			if depth < 2 {
+				return h.job.Call(run, "child", run.ID()+"x", depth+1)
+			}
+			return h.step(run, "long", time.Minute, nil)
+		}, "x")
+		h.awaitSteps(1)
+		h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
+		for _, id := range []string{"x", "xx", "xxx"} {
+			h.wantResult(id, workflow.ErrCanceled.Error())
+		}
+	})
+}
+
+func TestCallToATransactionThatStartsARun(t *testing.T) {
+	withAndWithoutReplay(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, input int) (string, error) {
+			if input > 0 {
+				return h.step(run, run.ID(), 0, nil)
+			}
+			_, refused := workflow.Call(run, "move", h.move, "from", &transfer{"never"})
+			_, _ = workflow.Call(run, "add", h.add, "from", new(5))
+			moved, _ := workflow.Call(run, "move", h.move, "from", &transfer{"to"})
+			left, err := workflow.Call(run, "add", h.add, "from", nil)
+			return fmt.Sprint(rpc.CodeOf(refused), moved, left), err
+		}, "x")
+		h.wantResult("x", "InvalidArgument 1 4")
+		h.awaitStatus("to", "completed", "")
+		h.wantSteps("to")
+	})
+}

@@ -9,7 +9,7 @@ import (
 // adapters are in prom, telemetry and store/postgres.
 func TestCoreHasNoHeavyDependencies(t *testing.T) {
 	heavy := regexp.MustCompile(`^(github\.com/(prometheus|jackc)|go\.opentelemetry\.io|google\.golang\.org/protobuf|github\.com/(golang|gogo)/protobuf)/`)
-	for _, root := range []string{"node", "node/client", "entity", "store"} {
+	for _, root := range []string{"node", "node/client", "entity", "workflow", "store"} {
 		t.Run(root, func(t *testing.T) {
 			for _, p := range goList(t, "-deps", "./"+root) {
 				for _, imported := range p.Imports {
@@ -23,7 +23,7 @@ func TestCoreHasNoHeavyDependencies(t *testing.T) {
 }
 
 func TestNodeKnowsNothingOfEntities(t *testing.T) {
-	entities := regexp.MustCompile(`^` + module + `(entity$|internal/entities/)`)
+	entities := regexp.MustCompile(`^` + module + `(entity$|workflow$|internal/entities/)`)
 	for _, p := range goList(t, "-deps", "./node") {
 		for _, imported := range p.Imports {
 			if entities.MatchString(imported) && !entities.MatchString(p.ImportPath) {

@@ -591,3 +591,56 @@
     - file: internal/entities/loan/txn.go
       old: t.draft.Discard()
       new: ''
+
+- name: workflow-step-before-commit
+  why: A step starts while the previous result is being committed, which hides the store's latency.
+  package: workflow
+  test: TestCrashAroundEachCommit
+  reports: the attempts were
+  edits:
+    - file: internal/entities/engine/execution.go
+      old: wrote := len(x.m.changes) > 0
+      new: x.updateAttempts(now); wrote := len(x.m.changes) > 0
+
+- name: workflow-unfenced-execution
+  why: The store checks the entity's version, so any execution of a running run seems safe to commit.
+  package: workflow
+  test: TestFrozenOwnerRecordsNothing
+  reports: after1
+  edits:
+    - file: internal/entities/engine/execution.go
+      old: err != nil || t.Execution != x.id {
+      new: err != nil || t.Execution == "" {
+
+- name: workflow-commit-repeated
+  why: A commit that has failed seems safe to repeat.
+  package: workflow
+  test: TestUnknownCommitsRepeatNothing
+  reports: does not match
+  edits:
+    - file: internal/entities/engine/execution.go
+      old: if t.Commits == x.commits {
+      new: if false {
+    - file: internal/entities/engine/execution.go
+      old: t.Commits != x.commits-1
+      new: t.Commits < x.commits-1
+
+- name: workflow-move-abandons-steps
+  why: A run follows its key at once, because steps may run twice anyway.
+  package: workflow
+  test: TestLeaveLetsAStepFinish
+  reports: the step ran again
+  edits:
+    - file: internal/entities/engine/execution.go
+      old: 'case x.halt != nil && (x.m.over || len(x.attempts) == 0):'
+      new: 'case x.halt != nil:'
+
+- name: workflow-ignores-recorded-waits
+  why: A function that has consumed all results seems to match its journal.
+  package: workflow
+  test: TestChangedCodePausesUntilItIsPatched
+  reports: want paused
+  edits:
+    - file: internal/entities/engine/machine.go
+      old: missing = min(cmp.Or(missing, op), op)
+      new: _ = op
