@@ -61,12 +61,13 @@ type Detector struct {
 type Peer struct {
 	failures     atomic.Int64 // consecutive
 	good, bad    atomic.Uint64
-	took         atomic.Int64 // total latency of the good calls, in nanoseconds
+	timed        atomic.Uint64 // the good calls that were not Untimed
+	took         atomic.Int64  // total latency of the timed calls, in nanoseconds
 	ejectedUntil atomic.Int64
 
 	// The fields below are guarded by the detector's mu.
 	ejections int       // recent ejections
-	seen      [2]uint64 // good and bad at the last comparison
+	seen      [3]uint64 // good, bad and timed at the last comparison
 	seenTook  int64     // took at the last comparison
 }
 
@@ -101,6 +102,9 @@ func (p *Peer) Ejected(now time.Duration) bool { return p.ejectedUntil.Load() > 
 // call even if you record only a sample of them.
 func (p *Peer) Failing() bool { return p.failures.Load() != 0 }
 
+// Untimed is the latency of a call whose duration says nothing about its node.
+const Untimed time.Duration = -1
+
 // Record records the outcome of a call to a node. latency counts only if ok is true.
 func (d *Detector) Record(p *Peer, now time.Duration, ok bool, latency time.Duration) {
 	d.RecordSample(p, now, ok, latency, 1)
@@ -111,7 +115,10 @@ func (d *Detector) Record(p *Peer, now time.Duration, ok bool, latency time.Dura
 func (d *Detector) RecordSample(p *Peer, now time.Duration, ok bool, latency time.Duration, weight uint64) {
 	if ok {
 		p.good.Add(weight)
-		p.took.Add(int64(latency) * int64(weight))
+		if latency != Untimed {
+			p.timed.Add(weight)
+			p.took.Add(int64(latency) * int64(weight))
+		}
 		if p.failures.Load() != 0 {
 			p.failures.Store(0)
 		}
@@ -154,7 +161,7 @@ type sample struct {
 	p       *Peer
 	calls   float64
 	rate    float64
-	latency float64 // mean, in nanoseconds
+	latency float64 // mean, in nanoseconds; negative if too few calls were timed
 }
 
 // compareLocked compares the nodes over the past interval and ejects those that are far worse than
@@ -173,15 +180,19 @@ func (d *Detector) compareLocked(now time.Duration) {
 	for _, s := range samples {
 		sum += s.rate
 		squares += s.rate * s.rate
-		latencies = append(latencies, s.latency)
+		if s.latency >= 0 {
+			latencies = append(latencies, s.latency)
+		}
 	}
 	mean := sum / float64(len(samples))
 	deviation := math.Sqrt(max(squares/float64(len(samples))-mean*mean, 0))
 	// With few nodes, one outlier moves the mean and the deviation so far that it cannot fall below
 	// the limit. In that case two thirds of the mean is the limit.
 	poor := min(max(mean-d.cfg.Sigmas*deviation, mean*2/3), healthyRate)
-	slices.Sort(latencies)
-	slow := max(d.cfg.Slower*latencies[(len(latencies)-1)/2], float64(slowLatency))
+	slow := math.Inf(1)
+	if slices.Sort(latencies); len(latencies) >= minPeers {
+		slow = max(d.cfg.Slower*latencies[(len(latencies)-1)/2], float64(slowLatency))
+	}
 	slices.SortFunc(samples, func(a, b sample) int { // worst first, while ejections are left
 		return cmp.Or(cmp.Compare(a.rate, b.rate), cmp.Compare(b.latency, a.latency))
 	})
@@ -199,17 +210,21 @@ func (d *Detector) compareLocked(now time.Duration) {
 func (d *Detector) samplesLocked(now time.Duration) []sample {
 	var samples []sample
 	for _, p := range d.peers {
-		good, bad, took := p.good.Load(), p.bad.Load(), p.took.Load()
-		g, b, t := good-p.seen[0], bad-p.seen[1], took-p.seenTook
-		p.seen, p.seenTook = [2]uint64{good, bad}, took
+		good, bad, timed, took := p.good.Load(), p.bad.Load(), p.timed.Load(), p.took.Load()
+		g, b, n, t := good-p.seen[0], bad-p.seen[1], timed-p.seen[2], took-p.seenTook
+		p.seen, p.seenTook = [3]uint64{good, bad, timed}, took
 		if p.Ejected(now) {
 			continue
 		}
 		if b == 0 && g > 0 && p.ejections > 0 {
 			p.ejections--
 		}
+		latency := float64(Untimed)
+		if n+b >= d.cfg.Volume {
+			latency = float64(t) / float64(max(n, 1))
+		}
 		if g+b >= d.cfg.Volume {
-			samples = append(samples, sample{p, float64(g + b), float64(g) / float64(g+b), float64(t) / float64(max(g, 1))})
+			samples = append(samples, sample{p, float64(g + b), float64(g) / float64(g+b), latency})
 		}
 	}
 	return samples

@@ -132,6 +132,17 @@ func TestSlowNodeIsEjected(t *testing.T) {
 }
 
 // TestEqualNodesAreNotEjected checks that no peer is ejected when all are equally bad.
+func TestUntimedCallsDoNotMakeOthersLookSlow(t *testing.T) {
+	d := New(Config{})
+	d.OnEject(func(*Peer, time.Duration) { t.Error("a node was ejected") })
+	latencies := map[*Peer]time.Duration{d.Peer(): time.Second, d.Peer(): Untimed, d.Peer(): Untimed, d.Peer(): Untimed}
+	for now := time.Duration(0); now < time.Minute; now += 10 * time.Millisecond {
+		for p, latency := range latencies {
+			d.Record(p, now, true, latency)
+		}
+	}
+}
+
 func TestEqualNodesAreNotEjected(t *testing.T) {
 	d := New(Config{Failures: 1000})
 	all := peers(d, 10)

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
+	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -188,7 +189,11 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh
 	default:
 		t.peer.Load.End(now, now-start, failed)
 	}
-	cc.caller.router.Links.RecordAttempt(t.peer, code, failed, now, now-start)
+	took := now - start
+	if keyed { // its handler may wait on purpose until the deadline, as a workflow's Result does
+		failed, took = code == rpc.Unavailable, outlier.Untimed
+	}
+	cc.caller.router.Links.RecordAttempt(t.peer, code, failed, now, took)
 }
 
 // servesItself reports whether this node serves its own calls to rpc.Any when no member is
