@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/simcmd"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/storecmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/workflowcmd"
 )
 
 const rootLong = `meshnode lets a service's processes discover each other and agree on who owns which
@@ -44,7 +45,7 @@ func main() {
 func newRoot(a *cli.App) *cobra.Command {
 	root := cli.NewRoot(a,
 		cli.Group{Title: "Run nodes:", Commands: slices.Concat(runcmd.Commands(a), devcmd.Commands(a), simcmd.Commands(a))},
-		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), entitycmd.Commands(a), queuecmd.Commands(a), storecmd.Commands(a))},
+		cli.Group{Title: "Inspect and call running nodes:", Commands: slices.Concat(inspectcmd.Commands(a), callcmd.Commands(a), entitycmd.Commands(a), workflowcmd.Commands(a), queuecmd.Commands(a), storecmd.Commands(a))},
 		cli.Group{Title: "Maintain a cluster:", Commands: admincmd.Commands(a)},
 		cli.Group{Title: "Other:", Commands: certcmd.Commands(a)},
 	)

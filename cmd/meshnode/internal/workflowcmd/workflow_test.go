@@ -1,0 +1,75 @@
+package workflowcmd
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/workflow"
+)
+
+// serveJob serves a workflow whose step fails twice in all, and which returns the signal "go".
+func serveJob(t *testing.T) *node.Node {
+	n := clitest.StartCluster(t, 1)[0]
+	var attempts atomic.Int64
+	workflow.New[int, string]("job").Handle(entity.NewHost(n, entity.WithStore(store.NewMemory())), func(run *workflow.Run, input int) (value string, err error) {
+		_, err = workflow.Step(run, "charge", func(*workflow.Attempt) (int, error) {
+			if attempts.Add(1) <= 2 {
+				return 0, errors.New("declined\x1b")
+			}
+			return 2 * input, nil
+		}, workflow.Retries(2, time.Millisecond))
+		if err == nil {
+			value, _, err = workflow.Signal[string](run, "go", workflow.Timeout(time.Hour))
+		}
+		return value, err
+	}, workflow.Cron("0 0 29 2 *", "UTC"))
+	clitest.WaitFor(t, func() bool {
+		_, err := entityrpc.Of("job").Inspect.Call(t.Context(), n, nil, rpc.Key("mesh-cron"))
+		return err == nil
+	})
+	return n
+}
+
+func TestCommandsOperateRuns(t *testing.T) {
+	addr := serveJob(t).Addr().String()
+	execute := func(command string) clitest.Result {
+		return clitest.With(Commands).Run(t, "", strings.Fields("workflow "+command+" --addr "+addr)...)
+	}
+	expect := func(command string, status int, pattern string) {
+		t.Helper()
+		r := execute(command)
+		if text := r.Stdout + r.Stderr; r.Status != status || !regexp.MustCompile(pattern).MatchString(text) || strings.Contains(text, "\x1b") {
+			t.Errorf("%s: %+v; want status %d and %s", command, r, status, pattern)
+		}
+	}
+	expect("start jbo a", 1, "the workflows are job")
+	expect("start job a tea", 2, "want JSON")
+	expect("list --status stuck", 2, "paused")
+	expect("show job a", 1, `job has no run "a"`)
+	expect("start job a 21 --wait", 1, "declined.*workflow show job a")
+	expect("retry job a", 0, "job a: running")
+	clitest.WaitFor(t, func() bool { return strings.Contains(execute("show job a").Stdout, "waits until") })
+	expect(`signal job a go "tea"`, 0, "job a: running")
+	expect("start job a --wait", 0, `^"tea"\n$`)
+	expect("show job a", 0, `(?s)job a: completed.*start +21.*step:charge:1 .*declined.*retry in.*end +error 500.*retry.*s +42\n.*signal:go:1 +\S+s +"tea"`)
+	expect("show job a -o json", 0, `(?s)"status": "completed".*"value": 42`)
+	expect("retry job a", 1, "is completed")
+	expect("start job b -o json", 0, `"status": "running"`)
+	expect("cancel job b", 0, "asked to cancel")
+	expect("start job b --wait", 1, "canceled")
+	expect("start job c", 0, "running")
+	expect("cancel job c --force", 0, "job c: canceled")
+	expect("list", 0, `STATUS\njob +a +completed\njob +c +canceled\njob +b +canceled\n$`)
+	expect("list job --status canceled -n 1", 0, `STATUS\njob +c +canceled\nthere are more`)
+	expect("list --prefix x -o json", 0, `"runs": \[\]`)
+}
