@@ -5,6 +5,7 @@ import { Find, progress } from './find'
 import { count, millis, rate } from './format'
 import { Pages, pageSize } from './pages'
 import { Failure, useGet } from './request'
+import { Run, Runs } from './runs'
 import type { EntityPage, Kind, Rates } from './types'
 
 const pollInterval = 3000 // of the kinds, in milliseconds
@@ -48,7 +49,7 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
       </section>
     )
   }
-  const [shown, find] = [kinds.find((k) => k.name === kind), words.get('find')]
+  const [shown, find, status] = [kinds.find((k) => k.name === kind), words.get('find'), words.get('status') ?? '']
   return (
     <div class="split entities">
       <section class={'panel' + (key === null ? '' : ' wide')}>
@@ -56,13 +57,14 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
         {failure}
         <ul class="kinds">{kinds.map((k) => <KindLink key={k.name} kind={k} current={k.name === kind} />)}</ul>
       </section>
-      <div>
+      {shown?.workflow && (key === null ? <Runs key={kind + ' ' + status} kind={kind} status={status} /> : <Run key={kind + ' ' + key} kind={kind} id={key} back={linkTo({ kind, status })} />)}
+      {!shown?.workflow && <div>
         {key === null && shown?.methods?.some((m) => m.participants) && <Transactions rates={transactions} />}
         {key === null && shown?.indexes && <Find key={'find ' + kind} kind={kind} indexes={shown.indexes} words={words} />}
         {key === null
           ? !(find && shown?.indexes) && <KeyList key={kind} kind={kind} initialPrefix={prefix} />
           : <Entity key={kind + ' ' + key} kind={kind} id={key} methods={shown?.methods ?? []} back={linkTo({ kind, ...(prefix && { prefix }), ...(find && { find }) })} />}
-      </div>
+      </div>}
     </div>
   )
 }
@@ -84,7 +86,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
   return (
     <li data-entity-kind={kind.name}>
       <a href={linkTo({ kind: kind.name })} aria-current={current || undefined}>
-        <span><b class="cut">{kind.name}</b> <span class={'state' + (kind.durable ? ' good' : '')}>{kind.durable ? 'durable' : 'in memory'}</span></span>
+        <span><b class="cut">{kind.name}</b> <span class={'state' + (kind.durable ? ' good' : '')}>{kind.workflow ? 'workflow' : kind.durable ? 'durable' : 'in memory'}</span></span>
         <small>{count(kind.active)} active, served by {kind.app ? 'an app' : 'Go handlers'}</small>
         <small>{methods.join(', ') || 'The app has not announced its methods.'}</small>
         {kind.methods?.map((m) => m.participants && <small key={'method ' + m.name}>Participants of {m.name}: {m.participants.map((p) => `${p.field} (${p.kind})`).join(', ')}</small>)}

@@ -5,11 +5,11 @@ export const count = (n: number) => n.toFixed(0).replace(/\B(?=(\d{3})+$)/g, ','
 const two = (n: number) => String(n).padStart(2, '0')
 
 // time and day format a moment in the time of the browser: 14:03:22, Wed Dec 23.
-export function time(at: string): string {
+export function time(at: string | number): string {
   const t = new Date(at)
   return [t.getHours(), t.getMinutes(), t.getSeconds()].map(two).join(':')
 }
-export const day = (at: string) => new Date(at).toDateString().slice(0, 10)
+export const day = (at: string | number) => new Date(at).toDateString().slice(0, 10)
 
 // byName compares names as people sort them: node-2 before node-10.
 export function byName(a: string, b: string): number {

@@ -191,6 +191,7 @@ export interface Kind {
   name: string
   durable: boolean
   app: boolean
+  workflow?: boolean
   methods: EntityMethod[] | null
   indexes?: Index[]
   active: number
