@@ -83,10 +83,12 @@ groups:
           summary: '{{ $labels.instance }} has started {{ $value }} times within an hour.'
           description: 'Each crash moves keys. A flapping node is held down and temporarily owns none.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderestarts
+      # A workflow's Result waits for its run and returns that run's error, so the next two alerts ignore it.
       - alert: MeshnodeCallsFail
         expr: |
           sum by (job, method) (rate(meshnode_calls_total{role="client", code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted"}[5m]))
             / sum by (job, method) (rate(meshnode_calls_total{role="client"}[5m])) > 0.05
+            unless on (job, method) label_replace(meshnode_workflow_executions, "method", "${1}.Result", "workflow", "(.+)")
         for: 5m
         labels:
           severity: critical
@@ -95,7 +97,9 @@ groups:
           description: 'These calls failed with Unavailable, DeadlineExceeded, Internal or ResourceExhausted, after all retries.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecallsfail
       - alert: MeshnodeCallsSlow
-        expr: histogram_quantile(0.99, sum by (job, method, le) (rate(meshnode_call_duration_seconds_bucket{role="client", method!~"mesh\\..+"}[5m]))) > 1
+        expr: |
+          histogram_quantile(0.99, sum by (job, method, le) (rate(meshnode_call_duration_seconds_bucket{role="client", method!~"mesh\\..+"}[5m]))) > 1
+            unless on (job, method) label_replace(meshnode_workflow_executions, "method", "${1}.Result", "workflow", "(.+)")
         for: 10m
         labels:
           severity: warning
@@ -226,6 +230,14 @@ groups:
           summary: 'Deliveries of messages or timers keep failing.'
           description: 'A failing call blocks the later calls to its key.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliveriesfailing
+      - alert: MeshnodeRunsPaused
+        expr: sum by (job, workflow) (increase(meshnode_workflow_transitions_total{status="paused"}[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Runs of {{ $labels.workflow }} have paused.'
+          description: 'They cannot continue without a fix.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderunspaused
       - alert: MeshnodePlacementErrors
         expr: increase(meshnode_placement_errors_total[15m]) > 0
         labels:

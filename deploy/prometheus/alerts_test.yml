@@ -114,6 +114,18 @@ tests:
         values: 10000000+0x70
       - series: 'meshnode_certificate_expiry_timestamp_seconds{job="meshnode", instance="b"}'
         values: 90000+0x70
+      - series: 'meshnode_workflow_executions{job="meshnode", instance="a", workflow="checkout"}'
+        values: 0+0x70
+      - series: 'meshnode_workflow_transitions_total{job="meshnode", instance="a", workflow="checkout", status="paused"}'
+        values: 0+0x55 1+0x20
+      - series: 'meshnode_workflow_transitions_total{job="meshnode", instance="a", workflow="agent", status="failed"}'
+        values: 0+1x70
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="checkout.Result", code="DeadlineExceeded"}'
+        values: 0+2x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="checkout.Result", le="2"}'
+        values: 0+0x70
+      - series: 'meshnode_call_duration_seconds_bucket{job="meshnode", instance="a", role="client", method="checkout.Result", le="+Inf"}'
+        values: 0+2x70
       - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="OK"}'
         values: 0+90x70
       - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="Unavailable"}'
@@ -357,3 +369,11 @@ tests:
               summary: '25% of the requests at b get no response from an app.'
               description: 'The proxy answers them with a 5xx status itself.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeproxyerrors
+      - eval_time: 1h
+        alertname: MeshnodeRunsPaused
+        exp_alerts:
+          - exp_labels: {job: meshnode, workflow: checkout, severity: warning}
+            exp_annotations:
+              summary: 'Runs of checkout have paused.'
+              description: 'They cannot continue without a fix.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderunspaused

@@ -148,7 +148,7 @@ func queries(t *testing.T) []string {
 	return all
 }
 
-// shop starts an app with one method that always fails and one transaction, and returns its URL.
+// shop starts an app with one method that always fails, a transaction and a workflow, and returns its URL.
 func shop(t *testing.T) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -157,7 +157,11 @@ func shop(t *testing.T) string {
 			return
 		}
 		if r.Method == http.MethodGet {
-			_, _ = io.WriteString(w, `{"kinds":[{"name":"cart","methods":[{"name":"Merge","participants":[{"field":"with","kind":"cart"}]}]}]}`)
+			_, _ = io.WriteString(w, `{"kinds":[{"name":"cart","methods":[{"name":"Merge","participants":[{"field":"with","kind":"cart"}]}]},{"name":"job","workflow":{}}]}`)
+			return
+		}
+		if strings.Contains(r.URL.Path, "job") { // answers both Advance and Step
+			_, _ = io.WriteString(w, `{"reply":{"consumed":1,"commands":[{"op":"step:work:1"}],"error":{"status":503,"detail":"busy"}}}`)
 			return
 		}
 		_, _ = io.WriteString(w, "{}")
@@ -208,7 +212,12 @@ func TestPrometheus(t *testing.T) {
 	c.drop(killed)
 
 	all := queries(t)
-	for _, query := range all {
+	for i, query := range all {
+		if strings.Contains(query, "meshnode_workflow") { // a quantile needs recent attempts
+			if status, text, err := c.call(c.http["node-1"], fmt.Sprint("job.Start?key=", i)); err != nil || status != 200 {
+				t.Errorf("job.Start: %d %s %v", status, text, err)
+			}
+		}
 		p.await(query, 1)
 	}
 	p.await(`ALERTS{alertname="MeshnodeDown",instance="`+addrs[2*n-1]+`"}`, 1)

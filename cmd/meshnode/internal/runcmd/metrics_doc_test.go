@@ -29,6 +29,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/workflow"
 )
 
 var update = flag.Bool("update", false, "regenerate docs/reference/metrics.md")
@@ -66,7 +67,8 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	}
 	t.Cleanup(s.Close)
 	count := entity.NewMethod[int, int](entity.New[int]("counter", entity.InMemory()), "Add")
-	host := app.NewHost(a, runtime.NewHost(a, runtime.HostConfig{Store: s}))
+	durable := entity.NewHost(a, entity.WithStore(s))
+	host := app.NewHost(a, runtime.HostOf(durable))
 	extension.Of(a).Transactions.Load().Wait.Observe(0) // an empty histogram is not exported
 	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
@@ -98,6 +100,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	runWorkflows(t, a, durable)
 	front := httptest.NewUnstartedServer(nil).Listener
 	requests.Start(front)
 	defer requests.Close()
@@ -118,6 +121,20 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		text = w.Body.String()
 	}
 	return text
+}
+
+// runWorkflows completes a run of two workflows, whose metrics share their families.
+func runWorkflows(t *testing.T, n *node.Node, host *entity.Host) {
+	for _, name := range []string{"checkout", "agent"} {
+		w := workflow.New[int, int](name)
+		w.Handle(host, func(run *workflow.Run, _ int) (int, error) {
+			return workflow.Step(run, "work", func(*workflow.Attempt) (int, error) { return 0, nil })
+		})
+		clitest.WaitFor(t, func() bool { return w.Start(t.Context(), n, "run", 0) == nil })
+		if _, err := w.Result(t.Context(), n, "run"); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // Every metric has a unique, informative help text, and docs/reference/metrics.md lists them all.
