@@ -138,6 +138,9 @@ func (g *Gossip) keys() [][]byte {
 type Interceptors struct {
 	Client []rpc.ClientInterceptor // around the calls that the node makes
 	Server []rpc.ServerInterceptor // around the calls that the node serves
+	// Step runs around each attempt of a workflow's step, and must call its handler once. The method is
+	// "WORKFLOW/STEP", the key is the run's id, and the metadata is the trace context of the run's start.
+	Step rpc.ServerInterceptor
 	// Skip reports whether a call may bypass the client interceptors. Use it if they ignore
 	// most calls, as package telemetry's does. Nil: no call bypasses them.
 	Skip func(ctx context.Context, call *rpc.Call) bool

@@ -106,7 +106,7 @@ func New(cfg Config) (*Node, error) {
 		Epochs: n.epochs.Track, Storage: n.announcer, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
-		HandleService: n.server.HandleAll, ResetService: n.server.ResetService,
+		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
 		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, Transactions: &n.stats.Transactions,
 	}
 	builtin.Register(n.ctx, builtin.Config{

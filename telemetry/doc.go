@@ -7,6 +7,7 @@
 //		Interceptors: node.Interceptors{
 //			Client: []rpc.ClientInterceptor{tracer.Client},
 //			Server: []rpc.ServerInterceptor{tracer.Server},
+//			Step:   tracer.Server, // for workflows
 //			Skip:   tracer.Skip, // if there is no other client interceptor
 //		},
 //	})

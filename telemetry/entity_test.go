@@ -34,7 +34,7 @@ type counters struct {
 func tracedCluster(t *testing.T, tracer *Tracer) *testcluster.Cluster[node.Config, *node.Node] {
 	return testcluster.New(t, node.New, func(h testcluster.Host) node.Config {
 		return node.Config{Name: h.Name, Bind: h.Bind, Seeds: h.Seeds, Network: h.Network, Interceptors: node.Interceptors{
-			Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
+			Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Step: tracer.Server, Skip: tracer.Skip,
 		}}
 	})
 }

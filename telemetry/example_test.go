@@ -27,6 +27,7 @@ func ExampleNew() {
 	n, err := node.New(node.Config{Interceptors: node.Interceptors{
 		Client: []rpc.ClientInterceptor{tracer.Client},
 		Server: []rpc.ServerInterceptor{tracer.Server},
+		Step:   tracer.Server,
 		Skip:   tracer.Skip,
 	}})
 	if err != nil {

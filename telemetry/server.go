@@ -11,8 +11,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Server is the interceptor for inbound calls. It records a span if the metadata names a sampled
-// parent. Without a parent, only a call sent directly by a client may start a trace.
+// Server is the interceptor for inbound calls and for the steps of workflows. It records a span if the metadata
+// names a sampled parent. Without a parent, only a call sent directly by a client may start a trace.
 func (t *Tracer) Server(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
 	if len(info.Metadata) == 0 && info.Peer != "" { // fast path: a member sends metadata with a sampled call
 		return next(ctx, req)

@@ -11,7 +11,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -120,7 +122,31 @@ func (x *execution) attempt(ctx context.Context, a *attempt, timeout time.Durati
 		pause.Wake(x.wake)
 	}
 	defer context.AfterFunc(ctx, func() { finish(nil, nil) })()
-	finish(a.instance.Step(ctx, &a.Attempt))
+	x.step(ctx, a, finish)
+}
+
+// step runs an attempt inside the node's interceptor, which can observe its outcome but not change it.
+func (x *execution) step(ctx context.Context, a *attempt, finish func(*Outcome, error)) {
+	intercept := extension.Of(x.w.node).InterceptStep
+	if intercept == nil {
+		finish(a.instance.Step(ctx, &a.Attempt))
+		return
+	}
+	info := &rpc.Info{Method: x.w.name + "/" + a.Op.Name(), Peer: x.w.node.Name(), Metadata: maps.Clone(a.Trace), Attempt: a.Attempt.Attempt - 1}
+	rpcstate.OfInfo(info).SetKey(x.key)
+	dispatch.GuardTo(func() (any, error) {
+		return intercept(ctx, info, nil, func(ctx context.Context, _ any) (any, error) {
+			a.Trace = info.Metadata // now names the attempt's span
+			out, err := a.instance.Step(ctx, &a.Attempt)
+			defer finish(out, err)
+			if err == nil && out.Error != nil {
+				return nil, out.Error.Err()
+			}
+			return nil, err
+		})
+	}, func(_ any, err error) {
+		finish(nil, cmp.Or(err, errors.New("the interceptor has not run the step"))) // only the first outcome counts
+	})
 }
 
 // emit sends an event to the run's subscribers, which are at its owner. Losing it is no reason to fail a step.

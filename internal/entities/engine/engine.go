@@ -114,7 +114,7 @@ func (w *Workflow) Configure(cfg Config) {
 		{Name: "Result", Query: true, Timeout: rpcstate.OfSpec(w.methods.Result.Spec()).Policy.Timeout, ReplySchema: cfg.ResultSchema},
 		{Name: "Retry"},
 		{Name: "Signal"},
-		{Name: "Start", RequestSchema: cfg.InputSchema},
+		{Name: "Start", RequestSchema: cfg.InputSchema, ReplySchema: entityrpc.SchemaOf(rpcstate.OfSpec(w.methods.Start.Spec()).Reply)},
 		{Name: "Status", Query: true},
 	}})
 }
@@ -233,6 +233,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 	info, _ := rpc.InfoFrom(ctx)
 	ended, expired := make(chan *wf.Entry, 1), time.After(runtime.TimeLeft(ctx))
 	defer w.addWaiter(info.Key(), ended)()
+	defer func(began time.Time) { rpcstate.OfInfo(info).Waited = time.Since(began) }(time.Now()) // no load to balance
 	t := &txn{w: w}
 	for t.ended == nil {
 		if _, err := serve(t.readEnd); err != nil {

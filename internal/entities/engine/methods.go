@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
@@ -68,6 +69,9 @@ func (w *Workflow) register() error {
 		internal[[]byte, struct{}](w.name + ".Emit"), internal[probeRequest, []wf.Step](w.name + ".Probe"),
 	}
 	public, own := &w.methods, &w.internal
+	for _, spec := range []*rpc.Spec{public.Signal.Spec(), public.Cancel.Spec(), public.Retry.Spec(), public.Status.Spec(), public.Journal.Spec()} {
+		entityrpc.CatalogOf(w.node).AddSchemas(spec)
+	}
 	own.probe.Handle(w.node, w.serveProbe)
 	own.emit.Handle(w.node, func(ctx context.Context, event *[]byte) (*struct{}, error) {
 		info, _ := rpc.InfoFrom(ctx)

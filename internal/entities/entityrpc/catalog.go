@@ -120,11 +120,12 @@ func (c *Catalog) Add(name string, describe func() Kind) (err error) {
 // AddSchemas makes Kinds report the schemas of a Go method. They are derived on first use.
 func (c *Catalog) AddSchemas(spec *rpc.Spec) {
 	c.schemas.Store(spec.Name(), sync.OnceValues(func() (request, reply json.RawMessage) {
-		return schemaOf(rpcstate.OfSpec(spec).Request), schemaOf(rpcstate.OfSpec(spec).Reply)
+		return SchemaOf(rpcstate.OfSpec(spec).Request), SchemaOf(rpcstate.OfSpec(spec).Reply)
 	}))
 }
 
-func schemaOf(codec rpcstate.Codec) (text json.RawMessage) {
+// SchemaOf returns the JSON Schema of a request or reply, or nil if it has none.
+func SchemaOf(codec rpcstate.Codec) (text json.RawMessage) {
 	if codec.Schema != nil {
 		if schema, err := codec.Schema(); err == nil {
 			text, _ = json.Marshal(schema) // it can be encoded

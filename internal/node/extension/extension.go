@@ -58,6 +58,8 @@ type Node struct {
 	HotKeys      *hotkeys.Set // its times are those of Routing.Now
 	// CountProxied returns the function that counts a request in adminrpc.ActivityReply.Proxied.
 	CountProxied func(service string) func(code rpc.Code, took time.Duration)
+	// InterceptStep is node.Interceptors.Step, and may be nil.
+	InterceptStep rpc.ServerInterceptor
 	// Transactions is set by a host with a store.
 	Transactions *atomic.Pointer[Transactions]
 

@@ -92,7 +92,7 @@ func (f *traceFlags) open(ctx context.Context, cfg *node.Config) (*tracing, erro
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.AlwaysSample())))
 	tracer := telemetry.New(telemetry.Config{Provider: calls, Ratio: sampleRatio(os.Getenv("OTEL_TRACES_SAMPLER"), os.Getenv("OTEL_TRACES_SAMPLER_ARG"))})
 	cfg.Interceptors = node.Interceptors{
-		Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Skip: tracer.Skip,
+		Client: []rpc.ClientInterceptor{tracer.Client}, Server: []rpc.ServerInterceptor{tracer.Server}, Step: tracer.Server, Skip: tracer.Skip,
 	}
 	return t, nil
 }
