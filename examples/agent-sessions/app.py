@@ -1,15 +1,22 @@
-"""One durable entity per conversation. It answers each stored prompt, whether or not a client is connected."""
+"""One durable entity per conversation. It keeps the history, and starts the agent for each prompt."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from meshnode import Context, Entity, serve
 
-from model import Turn, generate
+from agent import agent
+from model import Turn
 
 RECENT_TURNS = 100  # that the model and a new client see
 
-OpenTurns = list[Turn]  # the answered ones are in the list "history"
-session = Entity[OpenTurns]("session", state=[])
+
+@dataclass
+class Session:
+    open: dict[str, Turn] = field(default_factory=dict)  # the answered turns are in the list "history"
+    idle_seconds: int = 0
+
+
+session = Entity("session", state=Session())
 
 
 @dataclass
@@ -22,43 +29,41 @@ class Question:
             raise ValueError("idle_seconds must be from 1 to 86400")
 
 
-@session.method("Ask", timeout="2m")  # it may have to wait for the previous answer
-async def ask(ctx: Context[OpenTurns], question: Question) -> Turn:
-    """Commit the prompt together with the message that answers it."""
-    ctx.state.append(Turn(ctx.call_id, question.prompt))
-    ctx.send("session.Answer", ctx.key, question.idle_seconds)
+@session.method("Ask")
+async def ask(ctx: Context[Session], question: Question) -> Turn:
+    turn = ctx.state.open[ctx.call_id] = Turn(ctx.call_id, ctx.key, question.prompt)
+    ctx.state.idle_seconds = question.idle_seconds
+    ctx.send("turn.Start", turn.id, turn)
     ctx.cancel_timer("idle")
-    return ctx.state[-1]
+    return turn
 
 
-@session.method("Answer", timeout="2m")
-async def answer(ctx: Context[OpenTurns], idle_seconds: int) -> None:
-    """Answer the oldest open turn. After a crash, this runs again, and its tokens start over at offset 0."""
-    await ctx.committed()  # a real model is an external system
-    if ctx.state:
-        turn, answered = ctx.state.pop(0), ctx.list("history", Turn)
-        text = ""
-        async for token in generate([*await answered.last(RECENT_TURNS), turn]):
-            await ctx.emit({"turn": turn.id, "offset": len(text), "token": token})
-            text += token
-        turn.answer = text
-        await answered.push(turn)
-        ctx.publish({"turn": turn.id, "answer": text})
-    if ctx.state:  # also catches up after a dead letter
-        ctx.send("session.Answer", ctx.key, idle_seconds)
-    else:
-        ctx.set_timer("idle", "Expire", after=idle_seconds)
+@session.method("Stop")
+async def stop(ctx: Context[Session]) -> None:
+    for turn_id in ctx.state.open:
+        ctx.send("turn.Cancel", turn_id, {})
+
+
+@session.method("Save")
+async def save(ctx: Context[Session], turn: Turn) -> None:
+    """Store a turn that has its answer, or waits for the approval of its last tool."""
+    ctx.state.open[turn.id] = turn
+    ctx.publish(turn.id)
+    if turn.answer is not None:
+        await ctx.list("history", Turn).push(ctx.state.open.pop(turn.id))
+    if not ctx.state.open:
+        ctx.set_timer("idle", "Expire", after=ctx.state.idle_seconds)
 
 
 @session.query("History")
-async def history(ctx: Context[OpenTurns]) -> list[Turn]:
-    return [*await ctx.list("history", Turn).last(RECENT_TURNS), *ctx.state]
+async def history(ctx: Context[Session]) -> list[Turn]:
+    return [*await ctx.list("history", Turn).last(RECENT_TURNS), *ctx.state.open.values()]
 
 
 @session.method("Expire")
-async def expire(ctx: Context[OpenTurns]) -> None:
+async def expire(ctx: Context[Session]) -> None:
     ctx.delete()
 
 
 if __name__ == "__main__":
-    serve(session)
+    serve(session, agent)

@@ -1,37 +1,58 @@
 """Chat in a terminal. Prints the session's recent history, then answers each line that you type."""
 
 import argparse
+import asyncio
 import contextlib
 import sys
+from dataclasses import replace
 
-from meshnode import CallError, Client, JsonError
+from meshnode import AsyncClient, CallError, Client, JsonError
 
 from model import Turn
 
 DEV_NODES = [f"http://127.0.0.1:{port}" for port in (7180, 7181, 7182)]
 
 
-def history(client: Client, session: str) -> list[Turn]:
-    return list(client.call("session.History", session, returns=list[Turn]))
+async def follow(nodes: list[str], turn: Turn, live: bool) -> Turn:
+    """Print a turn's answer, as it grows if live, until the session stores a newer version of the turn."""
+    printed = ""
+
+    async def stream() -> None:
+        nonlocal printed
+        async for notice in client.subscribe("turn", turn.id):
+            if live and notice.type == "event":
+                printed = show(printed, notice.data)
+
+    async with AsyncClient(nodes) as client:  # if a node fails, its subscriptions resume at the next
+        streaming = asyncio.create_task(stream())
+        try:
+            async for _ in client.subscribe("session", turn.session):
+                history: list[Turn] = await client.call("session.History", turn.session, returns=list[Turn])
+                latest = next((t for t in history if t.id == turn.id), replace(turn, answer="[expired]"))
+                if latest != turn:
+                    break
+        finally:
+            live = False
+            streaming.cancel()
+    show(printed, latest.answer or "")
+    return latest
 
 
-def print_answer(client: Client, session: str, turn: Turn) -> None:
-    """Print a turn's tokens as they arrive, and complete them with its committed answer."""
-    print("assistant: ", end="", flush=True)
-    printed, answer = "", turn.answer
-    # "0-0" replays the events that the owner still has. If a node fails, the subscription resumes at the next.
-    with contextlib.closing(client.subscribe("session", session, after="0-0")) as notices:
-        while answer is None:
-            notice = next(notices)
-            if notice.type != "event":  # "open" or "gap": the answer may be complete already
-                answer = next((t.answer for t in history(client, session) if t.id == turn.id), "[expired]")
-            elif notice.data["turn"] != turn.id:
-                continue
-            elif not notice.transient:
-                answer = notice.data["answer"]
-            elif notice.data["offset"] in (0, len(printed)):  # otherwise tokens are missing, so wait for the answer
-                printed = show(printed, printed[: notice.data["offset"]] + notice.data["token"])
-    show(printed, answer + "\n")
+def print_answer(client: Client, nodes: list[str], turn: Turn) -> None:
+    print(f"assistant: {turn.answer or ''}", end="", flush=True)
+    stopped = False
+    while turn.answer is None:
+        try:
+            if turn.tools and not stopped:
+                reply = input(f"May I {turn.tools[-1].name} {turn.tools[-1].argument}? [y/n] ")
+                client.workflow("turn", turn.id).signal(f"approve-{len(turn.tools)}", reply == "y")
+            turn = asyncio.run(follow(nodes, turn, live=not stopped))
+        except KeyboardInterrupt:  # the stop button
+            if stopped:
+                raise
+            client.call("session.Stop", turn.session)
+            stopped = True
+    print(flush=True)
 
 
 def show(printed: str, text: str) -> str:
@@ -47,12 +68,12 @@ def main() -> None:
     args = parser.parse_args()
 
     with Client(args.nodes) as client, contextlib.suppress(EOFError, KeyboardInterrupt):
-        for turn in history(client, args.session):
+        for turn in client.call("session.History", args.session, returns=list[Turn]):
             print(f"user: {turn.prompt}")
-            print_answer(client, args.session, turn)
+            print_answer(client, args.nodes, turn)
         while True:
             question = {"prompt": input("user: "), "idle_seconds": args.idle}
-            print_answer(client, args.session, client.call("session.Ask", args.session, question, returns=Turn))
+            print_answer(client, args.nodes, client.call("session.Ask", args.session, question, returns=Turn))
     print()
 
 

@@ -1,20 +1,21 @@
 // The shop's entities. Messages and transactions are applied exactly once, so nothing here retries or compensates.
-import { entity, EntityError, type Outcome } from "meshnode";
+import { entity, EntityError } from "meshnode";
 import { serve } from "meshnode/node";
-import { catalog, total, type Item, type Product } from "./catalog.js";
+import { catalog, type Item, type Product } from "./catalog.js";
+import { checkout } from "./checkout.js";
 
-type Order = { customer: string; products: Product[]; items: Item[] };
+type Order = { products: Product[]; items: Item[] };
 export type Board = { sold: Partial<Record<Product, number>>; orders: { id: string; items: Item[]; status: string }[] };
-export type Shop = typeof cart | typeof wallet | typeof board;
+export type Shop = typeof cart | typeof board;
 
 // With this, the compiler checks the method and the request of each ctx.send.
 declare module "meshnode" {
-  interface Kinds { cart: typeof cart; order: typeof order; stock: typeof stock; wallet: typeof wallet; board: typeof board }
+  interface Kinds { cart: typeof cart; order: typeof order; stock: typeof stock; checkout: typeof checkout; board: typeof board }
 }
 
 /** One per customer. */
 const cart = entity("cart", {
-  state: { items: [] as Item[], checkouts: 0, lastOrder: "none" },
+  state: { items: [] as Item[], checkouts: 0 },
   queries: { Get: (ctx) => ctx.state },
   methods: {
     Add({ state }, product: Product) {
@@ -27,13 +28,9 @@ const cart = entity("cart", {
       const { items } = ctx.state;
       if (items.length === 0) throw new EntityError(409, "the cart is empty");
       const id = `${ctx.key}-${++ctx.state.checkouts}`;
-      ctx.send("order.Place", id, { customer: ctx.key, products: items.map((item) => item.product), items }, { replyTo: "Placed" });
+      ctx.send("checkout.Start", id, { customer: ctx.key, items });
       ctx.state.items = [];
       return id;
-    },
-    Placed(ctx, { key, request, error }: Outcome<Order>) {
-      ctx.state.lastOrder = error ? error.detail : "confirmed";
-      ctx.send("board.AddOrder", "shop", { id: key, items: request.items, status: ctx.state.lastOrder });
     },
   },
 });
@@ -51,27 +48,14 @@ const stock = entity("stock", {
   },
 });
 
-/** One per customer, who starts with $100. */
-const wallet = entity("wallet", {
-  state: { balance: 100 },
-  queries: { Get: (ctx) => ctx.state.balance },
-  methods: {
-    Charge(ctx, amount: number) {
-      if (amount > ctx.state.balance) throw new EntityError(402, "declined");
-      ctx.state.balance -= amount;
-    },
-  },
-});
-
-/** One per confirmed order. Place is a transaction: if any of its calls fails, nothing is taken or charged. */
+/** One per confirmed order. Place is a transaction: if any of its calls fails, nothing is taken. */
 const order = entity("order", {
   state: [] as Item[],
-  participants: { Place: { products: stock, customer: wallet } },
+  participants: { Place: { products: stock } },
   queries: { Get: (ctx) => ctx.state },
   methods: {
-    async Place(ctx, { items }: Order, { products, customer }) {
+    async Place(ctx, { items }: Order, { products }) {
       for (const [i, { quantity }] of items.entries()) await products[i]!.Take(quantity);
-      await customer.Charge(total(items));
       ctx.state = items;
     },
   },
@@ -93,4 +77,4 @@ const board = entity("board", {
   },
 });
 
-await serve([cart, order, stock, wallet, board]);
+await serve([cart, checkout, order, stock, board]);

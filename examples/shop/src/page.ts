@@ -15,8 +15,8 @@ function row(...cells: (string | Node)[]) {
 }
 
 async function showCart() {
-  const [{ items, lastOrder }, balance] = await Promise.all([client.call("cart.Get", customer), client.call("wallet.Get", customer)]);
-  element("wallet").textContent = `You are customer ${customer}, and you have $${balance}. Your last order: ${lastOrder}.`;
+  const [{ items }, balance] = await Promise.all([client.call("cart.Get", customer), fetch(`/balance/${customer}`).then((reply) => reply.text())]);
+  element("wallet").textContent = `You are customer ${customer}, and you have $${balance}.`;
   element("cart").textContent = items.length > 0 ? `${describe(items)}: $${total(items)}` : "Your cart is empty.";
   element("checkout").toggleAttribute("disabled", items.length === 0);
   element("error").textContent = "";

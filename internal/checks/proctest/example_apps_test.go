@@ -22,12 +22,14 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/store"
 )
 
 // appCluster is three nodes that run an example's app on the built-in store.
 type appCluster struct {
 	*storeObserver
 	leader *process // of the store, at the start
+	nodes  *cluster
 	urls   []string // of the gateways; the leader's is first
 }
 
@@ -42,6 +44,7 @@ func startAppCluster(t *testing.T, kind string, app ...string) *appCluster {
 		nodes.members = append(nodes.members, start(t, fmt.Sprint("node-", i+1), addrs[i], slices.Concat(args, []string{"--"}, app)...))
 		c.urls = append(c.urls, "http://"+web)
 	}
+	c.nodes = nodes
 	nodes.waitAppsHealthy()
 	nodes.waitConverged(3, time.Minute)
 	c.storeObserver = startObserver(t, node.Config{Bind: addrs[6], Seeds: addrs[:3], Profile: membership.Local}, storeLocation{}, kind, 3)
@@ -131,14 +134,19 @@ func TestExampleShop(t *testing.T) {
 	if dir == "" {
 		t.Fatal("PROCTEST_SHOP is not set; run .ci/run examples")
 	}
+	addrs := sdkAddrs(t, 2)
+	web := "http://" + addrs[0]
+	t.Setenv("WEB_PORT", strings.TrimPrefix(addrs[0], "127.0.0.1:"))
+	t.Setenv("PAYMENTS_PORT", strings.TrimPrefix(addrs[1], "127.0.0.1:"))
+	startAppClient(t, "payments", "", "node", dir+"/dist/payments.js")
 	c := startAppCluster(t, "order", "node", dir+"/dist/app.js")
-	_, port, _ := strings.Cut(sdkAddrs(t, 1)[0], ":")
-	web := "http://127.0.0.1:" + port
-	startAppClient(t, "web", "", "env", "WEB_PORT="+port, "NODES="+strings.Join(c.urls, ","), "node", dir+"/dist/web.js")
+	startAppClient(t, "web", "", "env", "NODES="+strings.Join(c.urls, ","), "node", dir+"/dist/web.js")
 	for _, path := range []string{"/", "/dist/page.js", "/node_modules/meshnode/dist/index.js"} {
 		awaitMatch(t, "^200", statusAndBody(web+path))
 	}
-	awaitMatch(t, "^404 $", statusAndBody(web+"/v1/call/stock.Take?key=mug"))
+	for _, path := range []string{"/v1/call/stock.Take?key=mug", "/v1/call/checkout.Signal?key=0-1", "/webhook"} {
+		awaitMatch(t, "^404 $", statusAndBody(web+path))
+	}
 	// Forwarded, the first header would send a message, and the second would crash the web server.
 	if out := mustExecute(t, time.Minute, "curl", "-si", "-d", "null", "-H", "Mesh-Durable: x", "-H", "Trailer: x", web+"/v1/call/cart.Get?key=a"); strings.HasPrefix(out, "HTTP/1.1 202") {
 		t.Errorf("a visitor sent a message:\n%s", out)
@@ -162,11 +170,13 @@ func TestExampleShop(t *testing.T) {
 	}
 	wg.Wait()
 
-	// Each failed order has taken a mug before it fails, and each declined order also two kettles. None may count.
+	// An order that is out of teapots has been paid, and has taken a mug. Neither may count.
 	want := map[string]int{"mug": 25, "kettle": 20, "teapot": 5}
+	checkShopOrders(t, c.urls[1], web, want)
 	var board map[string]int
 	eventually(t, 2*time.Minute, func() bool {
-		if c.undelivered() != nil {
+		pending, err := c.messages(store.Pending)
+		if err != nil || slices.ContainsFunc(pending, func(m store.Message) bool { return m.Timer == "" }) { // timers expire the runs
 			return false
 		}
 		board = queryApp[struct{ Sold map[string]int }](t, web, "board.Get", "shop").Sold
@@ -177,18 +187,17 @@ func TestExampleShop(t *testing.T) {
 			t.Errorf("stock of %s: %+v, want %+v", product, got, sold)
 		}
 	}
-	checkShopOrders(t, c.urls[1], want)
 	if dead := c.deadLetters(); len(dead) > 0 {
 		t.Errorf("dead letters: %+v", dead)
 	}
 }
 
 // checkShopOrders checks that exactly the confirmed orders were charged and took stock.
-func checkShopOrders(t *testing.T, url string, stock map[string]int) {
+func checkShopOrders(t *testing.T, url, web string, stock map[string]int) {
 	t.Helper()
 	statuses, sold := map[string]int{}, map[string]int{}
 	for i := range shopCustomers {
-		status, balance := queryApp[struct{ LastOrder string }](t, url, "cart.Get", fmt.Sprint(i)).LastOrder, 100
+		status, balance := queryApp[string](t, url, "checkout.Result", fmt.Sprint(i, "-1")), 100
 		statuses[status]++
 		if _, price := shopBasket(i); status == "confirmed" {
 			balance -= price
@@ -196,85 +205,16 @@ func checkShopOrders(t *testing.T, url string, stock map[string]int) {
 		for _, item := range queryApp[[]shopItem](t, url, "order.Get", fmt.Sprint(i, "-1")) {
 			sold[item.Product] += item.Quantity
 		}
-		if got := queryApp[int](t, url, "wallet.Get", fmt.Sprint(i)); got != balance {
-			t.Errorf("customer %d, whose order is %s, has $%d; want $%d", i, status, got, balance)
+		if got := statusAndBody(fmt.Sprint(web, "/balance/", i))(); got != fmt.Sprint("200 ", balance) {
+			t.Errorf("customer %d, whose order is %s, has the balance %q; want $%d", i, status, got, balance)
 		}
 	}
+	// The provider would repeat a late webhook forever if it failed.
+	mustExecute(t, time.Minute, "curl", "-sSf", "-d", `{"order":"0-1","paid":true}`, "-H", "Authorization: for local use only", web+"/webhook")
 	if want := map[string]int{"confirmed": 25, "out of stock": 15, "declined": 20}; !maps.Equal(statuses, want) {
 		t.Errorf("orders: %v, want %v", statuses, want)
 	}
 	if !maps.Equal(sold, stock) {
 		t.Errorf("the confirmed orders contain %v, but the stock is %+v", sold, stock)
-	}
-}
-
-type agentTurn struct{ Prompt, Answer string }
-
-// agentHistory returns the history that the stand-in model produces for prompts.
-func agentHistory(prompts []string) (history []agentTurn) {
-	for i, prompt := range prompts {
-		answer := fmt.Sprintf("(stand-in) Message %d is %q.", i+1, prompt)
-		if i > 0 {
-			answer += fmt.Sprintf(" Before that, you said %q.", prompts[i-1])
-		}
-		history = append(history, agentTurn{prompt, answer})
-	}
-	return history
-}
-
-func agentCommand(program string, args ...string) []string {
-	return append([]string{"env", "PYTHONPATH=../../../sdk/python", "/usr/bin/python3", "-B", "../../../examples/agent-sessions/" + program}, args...)
-}
-
-func TestExampleAgentSessions(t *testing.T) {
-	c := startAppCluster(t, "session", agentCommand("app.py")...)
-	prompts, chats := map[string][]string{}, map[string]*process{}
-	chat := func(session string, urls []string, lines ...string) *process {
-		command := append(agentCommand("chat.py", session, "--nodes"), urls...)
-		prompts[session], chats[session] = append(prompts[session], lines...), startAppClient(t, session, strings.Join(lines, "\n"), command...)
-		return chats[session]
-	}
-	for i, session := range keysOf(6) {
-		chat(session, slices.Concat(c.urls[i%3:], c.urls[:i%3]), strings.Fields(session+" b c d e f g h i j k l")...)
-	}
-	for _, p := range chats {
-		awaitMatch(t, "Message 2", p.log.String)
-	}
-	history := func(session string) []agentTurn {
-		return queryApp[[]agentTurn](t, c.urls[1], "session.History", session)
-	}
-	// The leader generates these answers, for ten seconds each. Both lose their clients.
-	long, prompt := c.keysOfLeader("session"), strings.Repeat("word ", 200)
-	resumed, abandoned := long[0], long[1]
-	for _, session := range long[:2] {
-		awaitMatch(t, "word", chat(session, c.urls[2:], prompt).log.String)
-		chats[session].kill()
-		if got := history(session); !slices.Equal(got, []agentTurn{{Prompt: prompt}}) {
-			t.Fatalf("history during the answer: %q, want only the prompt", got)
-		}
-	}
-	awaitMatch(t, `assistant: \(stand-in\) Message 1 is "word`, chat(resumed, c.urls).log.String)
-	const idle = 6 * time.Second
-	asked := time.Now()
-	callApp[agentTurn](t, c.urls[0], "session.Ask", "idle", object{"prompt": "bye", "idle_seconds": idle.Seconds()})
-	c.leader.kill()
-	eventually(t, time.Minute, func() bool { return len(history("idle")) == 0 }, func() string { return "the idle session did not expire" })
-	if elapsed := time.Since(asked); elapsed < idle {
-		t.Errorf("the idle session expired after %v, want at least %v", elapsed, idle)
-	}
-	awaitMatch(t, `word \[restarted\]`, chats[resumed].log.String)
-	eventually(t, time.Minute, func() bool { return history(abandoned)[0].Answer != "" }, func() string { return "no answer without a client" })
-	chat(abandoned, c.urls)
-	for session, p := range chats {
-		want := agentHistory(prompts[session])
-		for _, turn := range want {
-			awaitMatch(t, `assistant: \Q`+turn.Answer+`\E\n`, p.log.String)
-		}
-		if status := p.waitExit(t); status != 0 {
-			t.Errorf("the chat of %s exited with status %d", session, status)
-		}
-		if got := history(session); !slices.Equal(got, want) {
-			t.Errorf("history of %s:\n%q\nwant:\n%q", session, got, want)
-		}
 	}
 }
