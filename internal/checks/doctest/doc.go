@@ -20,6 +20,8 @@
 // Any other fence fails the test. In output, "..." matches any text, and the amount of white space
 // does not matter. In commands, PID_OF_NODE_4 is the PID that "meshnode dev" has printed for node-4.
 //
+// A page whose fences end in labels, such as "[Go]", runs once per label, without the other tabs.
+//
 // A line "<!-- test: COMMAND -->" is a hidden command, which is repeated until it succeeds. Where
 // the reader waits for "meshnode dev", use the command "ready SERVICE".
 package doctest

@@ -37,7 +37,9 @@ func TestPages(t *testing.T) {
 		t.Fatal("found no tutorials")
 	}
 	for _, path := range paths {
-		t.Run(filepath.Base(path), func(t *testing.T) { runPage(ctx, t, env, read(t, path)) })
+		for label, page := range splitTabs(read(t, path)) {
+			t.Run(filepath.Join(filepath.Base(path), label), func(t *testing.T) { runPage(ctx, t, env, page) })
+		}
 	}
 	t.Run("README.md", func(t *testing.T) {
 		before, demo, found := strings.Cut(read(t, *readme), demoHeading)

@@ -21,6 +21,21 @@ type step struct {
 
 var blockPattern = regexp.MustCompile("(?ms)^<!-- test: ([^\n]+) -->$|^ *```(\\w*) ?([^\n]*)\n(.*?)^ *```$")
 
+var tabPattern = regexp.MustCompile("(?m)^(```\\w+)(.*) \\[(.+)\\]$")
+
+// splitTabs returns, by label, the page with all other tabs skipped. A page without tabs has the empty label.
+func splitTabs(page string) map[string]string {
+	pages := map[string]string{}
+	for _, tab := range tabPattern.FindAllStringSubmatch(page, -1) {
+		selected := strings.ReplaceAll(page, " ["+tab[3]+"]\n", "\n")
+		pages[tab[3]] = tabPattern.ReplaceAllString(selected, "$1 skip")
+	}
+	if len(pages) == 0 {
+		pages[""] = page
+	}
+	return pages
+}
+
 func parse(page string) ([]step, error) {
 	var steps []step
 	for _, at := range blockPattern.FindAllStringIndex(page, -1) {
