@@ -8,7 +8,7 @@
 #   CHAOS_KILLS=20    kills per chaos test
 #   ENTITY_MOVES=6    joins and leaves in the step entities
 #   ENTITY_KILLS=6    kills in the step entities
-#   FAULT_SECONDS=60  duration of the faults in the step faults
+#   FAULT_SECONDS=60  duration of the faults in the step faults; 20 in the step runs
 #   FAULT_SEED=N      replays their order
 #   LEADER_KILLS=30   kills of the built-in store's leader in the step leader
 #   LEADER_RATE=2000  calls per second in the step leader
@@ -30,7 +30,7 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
 }
 
 run_dev() { proctest dev 5m '^TestDev'; }
@@ -175,14 +175,24 @@ run_sdk() {
   PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk 5m '^TestSDK' -test.parallel 4
 }
 
-# The gate runs each test with one SDK on the built-in store and the other in memory.
-run_chat() {
-  local dir=$work/chat
+# install_app NAME: puts an app of the process tests beside both SDKs.
+install_app() {
+  local dir=$work/$1
   require python3 test -x /usr/bin/python3
   mkdir -p "$dir/node_modules"
   npm_install sdk/typescript "$dir/node_modules/meshnode" # also builds it
-  cp -r internal/checks/proctest/testdata/assistant "$dir"
+  cp -r "internal/checks/proctest/testdata/$1" "$dir"
   export PROCTEST_SDK=$dir PYTHONPATH=$PWD/sdk/python PYTHONDONTWRITEBYTECODE=1
+}
+
+run_runs() {
+  install_app orders
+  proctest runs 20m '^TestWorkflows' -test.parallel 2
+}
+
+# The gate runs each test with one SDK on the built-in store and the other in memory.
+run_chat() {
+  install_app assistant
   proctest chat 15m '^Test(Chat|Subscribers)' -test.parallel 4
 }
 

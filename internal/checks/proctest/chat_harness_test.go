@@ -71,6 +71,8 @@ type chatCluster struct {
 	*storeObserver
 	t       *testing.T
 	durable bool
+	kind    string   // one that the app serves
+	flags   []string // of the nodes
 	app     []string // the command line of the nodes that start from now on
 	client  http.Client
 	started int
@@ -85,23 +87,28 @@ type chatCluster struct {
 // startChatCluster starts three nodes whose sessions expire after idle.
 func startChatCluster(t *testing.T, s sdk, durable bool, idle time.Duration) *chatCluster {
 	t.Helper()
-	c := &chatCluster{t: t, durable: durable}
+	c := &chatCluster{t: t, durable: durable, kind: "chat"}
 	c.app = append([]string{"env", "IDLE=" + idle.String(), "ARCHIVE=archive.Add"}, s.command(t, "assistant/assistant")...)
 	if !durable {
 		c.app = inMemory(c.app)
 	}
 	c.client.Transport = &http.Transport{MaxIdleConnsPerHost: 128}
 	t.Cleanup(c.client.CloseIdleConnections)
+	c.startNodes()
+	return c
+}
+
+func (c *chatCluster) startNodes() {
+	c.t.Helper()
 	c.startArchive()
 	for range 3 {
 		c.add()
 	}
 	c.awaitMembers()
-	if durable {
-		mustExecute(t, time.Minute, daemon, "store", "init", "--addr", c.nodes[0].addr)
+	if c.durable {
+		mustExecute(c.t, time.Minute, daemon, "store", "init", "--addr", c.nodes[0].addr)
 	}
 	c.settle()
-	return c
 }
 
 func (c *chatCluster) startArchive() {
@@ -147,7 +154,7 @@ func (c *chatCluster) run(name, addr, web, dir string) *chatNode {
 	if c.durable {
 		args = append(args, "--store", "builtin", "--data-dir", dir, "--store-replace-after", "2s")
 	}
-	n := &chatNode{process: start(c.t, name, addr, slices.Concat(args, []string{"--"}, c.app)...), web: web, dir: dir}
+	n := &chatNode{process: start(c.t, name, addr, slices.Concat(args, c.flags, []string{"--"}, c.app)...), web: web, dir: dir}
 	awaitMatch(c.t, "^200", statusAndBody("http://"+web+"/readyz"))
 	c.admit(n)
 	return n
@@ -215,14 +222,14 @@ func (c *chatCluster) leaderOrFirst() *chatNode {
 	return c.nodes[slices.IndexFunc(c.nodes, func(n *chatNode) bool { return n.name == leader })]
 }
 
-// awaitMembers waits until all nodes agree that exactly the admitted ones serve the chat.
+// awaitMembers waits until all nodes agree that exactly the admitted ones serve the kind.
 func (c *chatCluster) awaitMembers() {
 	c.t.Helper()
 	all := &cluster{t: c.t, members: []*process{{name: "archive", addr: c.n.Addr().String()}}}
 	for _, n := range c.nodes {
 		all.members = append(all.members, n.process)
 	}
-	c.awaitOwners("chat", len(c.nodes))
+	c.awaitOwners(c.kind, len(c.nodes))
 	all.waitConverged(len(all.members), time.Minute)
 }
 
