@@ -47,6 +47,7 @@ func comparisons() []comparison {
 		{"builtin", "durable entities on the built-in store, versus puts to etcd", 3, 10 * s, s, runStore},
 		{"postgres", "durable entities on PostgreSQL, versus bare updates", 3, 10 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
+		{"workflows", "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm", 3, 6 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
 		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
 		{"transfers", "transactions over two accounts on PostgreSQL, versus serializable ones in pgbench 15 or later", 3, 4 * s, s, runStore},
@@ -61,7 +62,7 @@ type options struct {
 	comparison            comparison
 	callers               []int
 	peers                 []string
-	rounds                int
+	rounds, partitions    int
 	window                time.Duration
 	output                string
 	quick                 bool
@@ -92,11 +93,12 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.IntSliceVar(&o.callers, "callers", []int{1, 64, 512}, "calls, raw, large: numbers of concurrent callers")
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
 	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor;\n"+
-		"commits: baseline, current or peer; transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows (default all)")
+		"commits: baseline, current or peer; transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows; workflows: restate, position or sleeping (default all)")
 	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both)")
 	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
 	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")
-	f.StringVar(&o.binary, "binary", "", "apps, restate: use this `file` instead of building meshnode from this tree")
+	f.StringVar(&o.binary, "binary", "", "apps, restate, workflows: use this `file` instead of building meshnode from this tree")
+	f.IntVar(&o.partitions, "partitions", 3, "workflows: partitions of Restate")
 	f.IntVar(&o.stored, "stored", 0, "capacity: entities to store (default 10,000,000)")
 	f.IntVar(&o.pending, "pending", 0, "timers: pending timers (default 1,000,000)")
 	f.StringArrayVar(&o.worker, "worker", nil, "run as a node with a store: its name, address, seed, and database or directory")

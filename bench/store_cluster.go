@@ -96,6 +96,8 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		c.runBuiltin(ctx, o, stdout)
 	case "restate":
 		c.runRestate(ctx, o, stdout)
+	case "workflows":
+		c.runWorkflows(ctx, o, stdout)
 	case "apps":
 		c.runApps(ctx, o, stdout)
 	case "commits":

@@ -109,9 +109,13 @@ func (s *counterService) increment(key int) error {
 
 // loadCounters increments random counters, numbered below keys, in a closed loop.
 func (c *storeCluster) loadCounters(ctx context.Context, s *counterService, callers, keys int, window time.Duration) updateRun {
+	return c.measureLoop(ctx, callers, window, func() error { return s.increment(randomIndex(keys)) })
+}
+
+func (c *storeCluster) measureLoop(ctx context.Context, callers int, window time.Duration, call func() error) updateRun {
 	began := time.Now()
 	h := c.closedLoop(ctx, callers, window, func(ctx context.Context) error {
-		return errors.Join(s.increment(randomIndex(keys)), ctx.Err())
+		return errors.Join(call(), ctx.Err())
 	})
 	return updateRun{rate: float64(h.total) / time.Since(began).Seconds(), p50: h.quantile(0.5), p99: h.quantile(0.99), updates: int64(h.total)}
 }

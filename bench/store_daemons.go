@@ -49,8 +49,8 @@ func (c *storeCluster) npm(ctx context.Context, args ...string) {
 	c.output(exec.CommandContext(ctx, "npm", append(args, "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")...))
 }
 
-// counterApp selects the counter's language and storage. The zero value is durable, in Node.js.
-type counterApp struct{ python, inMemory bool }
+// counterApp selects the counter's language and storage, or the workflows instead. The zero value is durable, in Node.js.
+type counterApp struct{ python, inMemory, workflows bool }
 
 // startDaemons starts three nodes with default settings, each with its own app.
 func (c *storeCluster) startDaemons(ctx context.Context, b build, app counterApp, dir string) *counterService {
@@ -59,6 +59,8 @@ func (c *storeCluster) startDaemons(ctx context.Context, b build, app counterApp
 	command := []string{"--", "node", filepath.Join(b.apps, "counter.mjs")}
 	if app.python {
 		command = []string{"--", "python3", filepath.Join(b.apps, "counter.py")}
+	} else if app.workflows {
+		command = []string{"--", "node", "--expose-gc", filepath.Join(b.apps, "workflows.mjs")}
 	}
 	for i, url := range s.urls {
 		name, storage := fmt.Sprint("node-", i+1), "memory"

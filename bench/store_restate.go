@@ -16,7 +16,7 @@ import (
 
 const restateVersion, restateSDKVersion = "1.8.1", "1.17.2"
 
-// restateComparison runs a Node.js counter on three nodes of meshnode or of Restate. Only one of
+// restateComparison runs a Node.js app on three nodes of meshnode or of Restate. Only one of
 // the two clusters exists at a time, so that neither pays for the other's background work.
 type restateComparison struct {
 	*storeCluster
@@ -39,14 +39,19 @@ func (c *storeCluster) runRestate(ctx context.Context, o options, out io.Writer)
 	for i := range rounds {
 		rounds[i] = append(r.measureMeshnode(ctx, o.window), r.measureRestate(ctx, partitions, o.window)...)
 	}
-	fmt.Fprintf(out, "medians of %s of %v; all counts are correct\n%-26s %10s %9s %9s\n", roundsText(o.rounds), o.window, "", "calls/s", "p50, µs", "p99, µs")
+	writeRestateTable(out, o, rounds, "calls/s", 10, 0.33)
+}
+
+// writeRestateTable prints rounds that have measured many callers and one, on meshnode and then on Restate.
+func writeRestateTable(out io.Writer, o options, rounds updateRounds, unit string, rateTarget, latencyTarget float64) {
+	fmt.Fprintf(out, "medians of %s of %v; all results are correct\n%-26s %10s %9s %9s\n", roundsText(o.rounds), o.window, "", unit, "p50, µs", "p99, µs")
 	many := fmt.Sprint(counterConnections, " connections")
 	for i, name := range []string{"meshnode, " + many, "meshnode, 1 caller", "Restate, " + many, "Restate, 1 caller"} {
 		fmt.Fprintf(out, "%-26s %10.0f %9.0f %9.0f\n", name, rounds.median(func(r []updateRun) float64 { return r[i].rate }),
 			rounds.median(func(r []updateRun) float64 { return micros(r[i].p50) }), rounds.median(func(r []updateRun) float64 { return micros(r[i].p99) }))
 	}
-	fmt.Fprintf(out, "within a round:\n  calls/s of meshnode / Restate  %5.2fx (target: at least 10)\n", rounds.median(func(r []updateRun) float64 { return r[0].rate / r[2].rate }))
-	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most 0.33)\n", rounds.median(func(r []updateRun) float64 { return float64(r[1].p50) / float64(r[3].p50) }))
+	fmt.Fprintf(out, "within a round:\n  %7s of meshnode / Restate  %5.2fx (target: at least %v)\n", unit, rounds.median(func(r []updateRun) float64 { return r[0].rate / r[2].rate }), rateTarget)
+	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most %v)\n", rounds.median(func(r []updateRun) float64 { return float64(r[1].p50) / float64(r[3].p50) }), latencyTarget)
 }
 
 // install installs Restate in the user's cache directory.
@@ -57,7 +62,7 @@ func (r *restateComparison) install(ctx context.Context) {
 	r.check(os.MkdirAll(r.packages, 0o755))
 	fmt.Fprintln(r.stderr, "installing Restate in", r.packages)
 	r.npm(ctx, "install", "--prefix", r.packages, "@restatedev/restate-server@"+restateVersion, "@restatedev/restate-sdk@"+restateSDKVersion)
-	r.copyFile("restate/counter.mjs", filepath.Join(r.packages, "restate.mjs"))
+	r.copyFile("restate/app.mjs", filepath.Join(r.packages, "restate.mjs"))
 }
 
 func (r *restateComparison) measureMeshnode(ctx context.Context, window time.Duration) []updateRun {
@@ -68,28 +73,32 @@ func (r *restateComparison) measureMeshnode(ctx context.Context, window time.Dur
 	return []updateRun{many, single}
 }
 
-// measureRestate runs nodes with restate/restate.toml, and one app for all of them.
 func (r *restateComparison) measureRestate(ctx context.Context, partitions int, window time.Duration) []updateRun {
 	dir, stop := r.newCluster()
 	defer stop()
+	many, single := r.measureCounter(ctx, r.startRestate(ctx, dir, partitions), window, func() error { return nil })
+	return []updateRun{many, single}
+}
+
+// startRestate runs nodes with restate/restate.toml and env, and one app for all of them.
+func (r *restateComparison) startRestate(ctx context.Context, dir string, partitions int, env ...string) *counterService {
 	urls := r.freeURLs(10)
 	fabric, admin, app := urls[:3], urls[3:6], urls[9]
 	s := &counterService{urls: urls[6:9], path: "/counter/key-%d/Add"}
 	platform := runtime.GOOS + "-" + strings.Replace(runtime.GOARCH, "amd64", "x64", 1)
 	server := filepath.Join(r.packages, "node_modules/@restatedev/restate-server-"+platform, "bin/restate-server")
 	for i, url := range s.urls {
-		r.startServer([]string{
+		r.startServer(append([]string{
 			`RESTATE_METADATA_CLIENT__ADDRESSES=["` + strings.Join(fabric, `","`) + `"]`,
 			"RESTATE_ADMIN__BIND_ADDRESS=" + hostOf(admin[i]), "RESTATE_INGRESS__BIND_ADDRESS=" + hostOf(url),
-		}, server, "--config-file", "restate/restate.toml", "--no-logo", "--listen-mode", "tcp", "--base-dir", dir,
+		}, env...), server, "--config-file", "restate/restate.toml", "--no-logo", "--listen-mode", "tcp", "--base-dir", dir,
 			"--node-name", fmt.Sprint("node-", i+1), "--bind-address", hostOf(fabric[i]), "--advertised-address", fabric[i],
 			"--auto-provision", fmt.Sprint(i == 0), "--default-num-partitions", fmt.Sprint(partitions))
 	}
 	port := app[strings.LastIndex(app, ":")+1:]
 	r.startServer([]string{"PORT=" + port, "RESTATE_LOGGING=ERROR"}, "node", filepath.Join(r.packages, "restate.mjs"))
 	r.awaitPost(ctx, admin[0], "/deployments", fmt.Sprintf(`{"uri":%q}`, app))
-	many, single := r.measureCounter(ctx, s, window, func() error { return nil })
-	return []updateRun{many, single}
+	return s
 }
 
 // bestPartitions returns the number of partitions with which Restate serves the most calls.
