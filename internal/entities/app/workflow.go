@@ -54,7 +54,7 @@ func (i *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Prog
 
 func (i *instance) Step(ctx context.Context, a *engine.Attempt) (*engine.Outcome, error) {
 	out := new(engine.Outcome)
-	err := i.call(ctx, "Step", &appproto.Request{Metadata: a.Trace, Run: stepRun{emit: a.Emit}}, a, out)
+	err := i.call(ctx, "Step", &appproto.Request{Step: string(a.Op), Metadata: a.Trace, Run: stepRun{emit: a.Emit}}, a, out)
 	if invalid, ok := err.(invalidReply); ok {
 		return &engine.Outcome{Invalid: invalid.Error()}, nil
 	}

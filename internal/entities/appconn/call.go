@@ -25,6 +25,7 @@ type call struct {
 	conn    *conn
 	id      uint64
 	run     appproto.Run
+	step    bool
 	fail    context.CancelCauseFunc
 	wake    chan struct{}
 	queries sync.WaitGroup
@@ -43,7 +44,7 @@ type cacheTag struct {
 
 func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
 	ctx, fail := context.WithCancelCause(ctx)
-	call := &call{conn: c, run: req.Run, fail: fail, wake: make(chan struct{}, 1)}
+	call := &call{conn: c, run: req.Run, step: req.Step != "", fail: fail, wake: make(chan struct{}, 1)}
 	if !c.begin(call, req.Process != nil) {
 		fail(nil)
 		return nil, appproto.ErrRetry

@@ -115,6 +115,8 @@ func (c *conn) serve() error {
 	return context.Cause(c.ctx)
 }
 
+var errHung = errors.New("the app has not answered for " + hungAfter.String() + "; it is frozen, or some code blocks its event loop")
+
 // tick is the watchdog.
 func (c *conn) tick() {
 	c.mu.Lock()
@@ -127,6 +129,8 @@ func (c *conn) tick() {
 		for id, call := range c.calls {
 			if id > c.liveness.lastCall && !call.finished {
 				call.fail(appproto.ErrRetry)
+			} else if verdict == hung && call.step && !call.finished { // its own timeout may be hours away
+				call.fail(errHung)
 			}
 		}
 	}

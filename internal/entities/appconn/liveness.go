@@ -16,7 +16,7 @@ const (
 	responsive health = iota
 	stalled           // it gets no new calls
 	blocked           // the calls that it has not started go elsewhere
-	hung              // it is replaced, and disconnected once its other calls have timed out
+	hung              // its steps fail; it is replaced, and disconnected once its other calls have timed out
 )
 
 // The silence after a ping at which each verdict applies.

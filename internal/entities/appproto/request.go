@@ -25,6 +25,7 @@ type Request struct {
 	Cache    any             // the Response.Cache of the run's direct predecessor
 	Run      Run
 	Process  Process // nil unless the entity is a participant
+	Step     string  // the operation, if this is an attempt of a workflow's step
 }
 
 // Process runs a participant's handler in the process of its transaction, so both use the same code, even while that

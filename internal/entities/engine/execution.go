@@ -335,7 +335,7 @@ func (x *execution) commit(rel *release) {
 				(&release{status: wf.Waiting, detail: "a replay, because the store has lost commits", due: 1}).apply(t)
 				return
 			}
-			t.Commits, t.Lost = x.commits, 0
+			t.Commits, t.Lost, t.Faults = x.commits, 0, x.faults
 			for _, c := range changes[:n] {
 				t.apply(c)
 			}

@@ -151,7 +151,7 @@ func (t *txn) execute() {
 	if t.next == nil {
 		t.next = t.w.reserve(t.run.Key())
 	}
-	t.next.journal, t.next.trace = nil, t.Trace
+	t.next.journal, t.next.trace, t.next.faults = nil, t.Trace, t.Faults
 	t.Status.Status, t.Detail, t.Execution, t.Node, t.Commits = wf.Running, "", t.next.id, t.w.node.Name(), 0
 	t.setTimer(schedule.After(checkInterval))
 }
@@ -198,7 +198,7 @@ func (t *txn) cancel(c *wf.Cancel) error {
 }
 
 func (t *txn) retry(*struct{}) error {
-	switch t.Lost, t.Postponed = 0, 0; t.Status.Status {
+	switch t.Lost, t.Faults, t.Postponed = 0, 0, 0; t.Status.Status {
 	case wf.Completed, wf.Canceled:
 		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s; start one with another id", t.run.Key(), t.Status.Status)
 	case wf.Running: // its timer may have become a dead letter

@@ -31,6 +31,7 @@ type state struct {
 	Execution  string            `json:"execution,omitempty"`   // random
 	Commits    int               `json:"commits,omitempty"`     // of that execution
 	Lost       int               `json:"lost,omitempty"`        // executions in a row that vanished without a commit
+	Faults     int               `json:"faults,omitempty"`      // see maxFaults; a function that blocks its app also moves its run
 	Postponed  int               `json:"postponed,omitempty"`   // executions in a row that could not proceed
 	Received   int64             `json:"received,omitempty"`    // the latest item.Seq
 	Buffered   int               `json:"buffered,omitempty"`    // the signalSize of the inbox

@@ -47,7 +47,7 @@ type App struct {
 	h2c     bool
 	epochs  map[string]extension.Epochs // by service; set by Register, before the node starts
 	client  http.Client
-	active  atomic.Int64  // in-flight HTTP requests
+	active  atomic.Int64  // in-flight HTTP requests and steps
 	changed chan struct{} // triggers a health check
 
 	entities *entities // nil unless the app may serve some

@@ -179,17 +179,23 @@ func (a *App) connectionsOf(worker int) appconn.Conns {
 }
 
 func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *appproto.Response, err error) {
+	if req.Step != "" { // it may call the gateway, which must stay open while the node leaves
+		defer e.app.Track()()
+	}
 	switch {
 	case req.Process != nil: // a crash counts against its transaction
 		resp, err = req.Process(ctx, req)
 	case e.rejected.Load():
 		err = appproto.ErrRetry
 	default:
-		err = e.suspects.invoke(ctx, callKey{req.Method, req.Key}, req.CallID, func() (err error) {
+		err = e.suspects.invoke(ctx, callKey{req.Method, req.Key, req.Step}, req.CallID, func() (err error) {
 			if e.overConnection() {
 				resp, err = e.pool.Invoke(ctx, req)
 			} else {
 				resp, err = e.post(ctx, req)
+			}
+			if req.Step != "" && err == nil && len(resp.Reply) == 0 { // it has not run, so it stays a suspect
+				return appproto.ErrRetry
 			}
 			return err
 		})

@@ -25,8 +25,8 @@ const (
 	maxSuspects                  = 10_000
 )
 
-// callKey identifies the calls of one method to one entity.
-type callKey struct{ method, key string }
+// callKey identifies the calls of one method to one entity, or the attempts of one step of a run.
+type callKey struct{ method, key, step string }
 
 // suspects finds the calls that crash an app. A call that was in flight when its connection broke is a
 // suspect. Suspects start again one after another, the likeliest first: the cause is in flight at every crash,
