@@ -74,7 +74,7 @@ func TestFrozenOwnerRecordsNothing(t *testing.T) {
 			winner, _ := workflow.Step(run, "a", func(ctx *workflow.Attempt) (int64, error) {
 				n := attempts.Add(1)
 				ids <- ctx.ID
-				<-time.After(time.Duration(n*n) * 5 * time.Second) // the first ends during the second
+				<-time.After(time.Second + time.Duration(n-1)*20*time.Second) // the first tries to commit during the second
 				return n, nil
 			})
 			return h.step(run, fmt.Sprint("after", winner), 0, nil)
@@ -172,6 +172,20 @@ func TestLastNodeRecordsItsStep(t *testing.T) {
 		h.wantResult("x", "ab")
 		h.wantResult("early", "ab")
 		h.wantSteps("a a b b")
+	})
+}
+
+func TestFallbackOwnerHandsOverWhenItLeaves(t *testing.T) {
+	runHarness(t, func(h *harness) {
+		id := h.startOwner()
+		h.Freeze("b")
+		h.deploy(h.sequence(4*time.Second, "a", "b", "c", "d"), id)
+		h.Resume("b")
+		h.awaitSteps(1)
+		h.must(h.Stop("a"))
+		h.n = h.Node("b")
+		h.wantResult(id, "abcd")
+		h.wantSteps("a b c d")
 	})
 }
 
