@@ -19,6 +19,7 @@ from ._errors import CallError
 from ._handle import AsyncWorkflowHandle
 from ._hints import cached_codec_of, export
 from ._index import IndexValue, Match, Page, conditions
+from ._instance import current_attempt
 from ._json import ABSENT, dumps
 from ._loop import Loop
 from ._run import await_committed, current_run
@@ -211,6 +212,8 @@ class AsyncClient:
             await loop.invalid(CLIENT_IN_WORKFLOW)
         await await_committed()
         headers.update(self._authorization)
+        if (step := current_attempt.get()) and "traceparent" in step.metadata:
+            headers["traceparent"] = quote(step.metadata["traceparent"])
         timeout = self._timeout if timeout is None else timeout
         start, retry_for = time.monotonic(), self._retry_for if timeout is None else min(self._retry_for, timeout)
         deadline = None if timeout is None else start + timeout

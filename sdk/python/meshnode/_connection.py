@@ -147,7 +147,7 @@ class _Call:
 
     async def _serve_workflow(self, call: dict[str, Any]) -> bytes:
         if call["method"].endswith(".Step"):
-            self._attempt = Attempt(call["request"]["id"], call["request"]["attempt"], lambda event: self.request("emit", event, "written"))
+            self._attempt = Attempt(call["request"]["id"], call["request"]["attempt"], lambda event: self.request("emit", event, "written"), call.get("metadata"))
         return b'"done":' + await self._connection.instances.serve(call, self._attempt)
 
     async def _serve_entity(self, call: dict[str, Any], line: bytes) -> bytes:

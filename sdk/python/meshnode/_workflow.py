@@ -59,10 +59,11 @@ class Attempt:
     """One attempt of a step. id is the same in all its attempts, so use it as an idempotency key. attempt counts from 1.
 
     At its timeout, or once its result is not needed, an async step is cancelled. A plain one can poll cancelled.
+    If the run is traced, metadata has the traceparent of this attempt, which the clients pass on.
     """
 
-    def __init__(self, id: str, attempt: int, emit: Callable[[bytes], Awaitable[None]]) -> None:
-        self.id, self.attempt, self.cancelled = id, attempt, False
+    def __init__(self, id: str, attempt: int, emit: Callable[[bytes], Awaitable[None]], metadata: dict[str, str] | None = None) -> None:
+        self.id, self.attempt, self.cancelled, self.metadata = id, attempt, False, metadata or {}
         self._emit, self._loop = emit, asyncio.get_running_loop()
 
     def emit(self, event: Any) -> Any:

@@ -3,7 +3,7 @@ import { duration, rejectOptions, type Entity } from "./entity.js";
 import { CallError, Canceled, EffectError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
 import { parse, randomToken, stringify } from "./json.js";
-import { runningHandler } from "./shared.js";
+import { runningHandler, shared } from "./shared.js";
 import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
 import type { Workflow, WorkflowHandle } from "./workflow.js";
@@ -203,6 +203,8 @@ export class Client<E extends Entity = Entity> {
     const run = runningHandler();
     await run?.committed(); // the call must not reveal uncommitted state
     const headers = new Headers({ ...this.#authorization, ...extra });
+    const parent = shared.current?.getStore()?.metadata?.traceparent ?? "";
+    if (/^[\da-f-]+$/.test(parent)) headers.set("traceparent", parent);
     if (run && method === "POST" && !options.independent) headers.set("mesh-from-handler", "true");
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);

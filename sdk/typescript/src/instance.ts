@@ -244,6 +244,7 @@ export class StepAttempt implements Attempt, Scope {
     readonly id: string,
     readonly attempt: number,
     push: (event: string) => Promise<void>,
+    readonly metadata: Attempt["metadata"] = {},
   ) {
     this.emit = (event) => (this.ended ? Promise.resolve() : push(stringify(event, "event")));
   }

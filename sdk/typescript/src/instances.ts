@@ -28,7 +28,7 @@ export class Instances {
       if (name === "Advance" && instance.over) this.#drop(id);
       call.finish(reply ? `"done":{"reply":${reply}}` : `"done":{}`);
     };
-    if (name === "Step") call.run = new StepAttempt(request.id, request.attempt, (event) => call.push("emit", event));
+    if (name === "Step") call.run = new StepAttempt(request.id, request.attempt, (event) => call.push("emit", event), call.envelope.metadata);
     const reply = call.run instanceof StepAttempt ? instance.attempt(request.op, call.run) : instance.advance(request.events);
     reply.then(finish, (error) => call.fail(error));
   }

@@ -4,6 +4,7 @@ import type { Run } from "./run.js";
 export interface Scope {
   /** Is false only while a handler runs. */
   readonly returned: boolean;
+  readonly metadata?: Readonly<Record<string, string>>;
   /** Handles an uncaught error of the task, and reports whether the process can go on. */
   absorb(error: Error, isRejection: boolean): boolean;
 }

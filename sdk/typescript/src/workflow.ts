@@ -34,6 +34,8 @@ export interface Attempt {
   readonly id: string;
   /** Counts from 1. */
   readonly attempt: number;
+  /** Has the `traceparent` of this attempt if the run is traced. A Client passes it on. */
+  readonly metadata: Readonly<Record<string, string>>;
   /** Aborts at the timeout, or once the result is no longer needed. */
   readonly signal: AbortSignal;
   /** Sends a transient event to the run's subscribers. It does nothing after the attempt's end. */

@@ -124,3 +124,11 @@ test("a mistake in an operation pauses the run", async () => {
   await assert.rejects(handleOf((run) => run.call("c", "y.Set", "k", new Date())).start(), /call.request: JSON cannot hold/);
   await assert.rejects(handleOf((run) => Promise.all([run.signal("a"), run.signal("a")])).start(), /already waits/);
 });
+
+test("a client continues the trace of its step", async (t) => {
+  const { node } = await connect(t, workflow("x", (run) => run.step("a", () => new Client().call("y.Get", "k"))));
+  t.mock.method(globalThis, "fetch", async (_: unknown, init: RequestInit) => Response.json(new Headers(init.headers).get("traceparent")));
+  await ask(node, "Advance", first);
+  node.send(call(1, "Step", { request: { op: "step:a:1", id: "i", attempt: 1 }, metadata: { traceparent: "00-a-b-01" } }));
+  assert.equal((await node.next()).done.reply.value, "00-a-b-01");
+});
