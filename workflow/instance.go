@@ -75,7 +75,8 @@ func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Pro
 		in.progress.Consumed++
 		in.event.Store(&e)
 		in.draws.Store(0)
-		if in.blocked = !in.runReady(ctx); in.blocked {
+		in.blocked = !in.runReady(ctx)
+		if in.blocked {
 			if end := in.end.Load(); end != nil && end.Invalid != "" {
 				return &engine.Progress{End: end}, nil
 			}
@@ -182,23 +183,27 @@ func (in *instance) spawn(fn func()) {
 }
 
 func (in *instance) awaitTurn(c *coroutine) {
-	if <-c.resume; in.end.Load() != nil {
+	<-c.resume
+	if in.end.Load() != nil {
 		runtime.Goexit()
 	}
 	in.current.Store(c)
 }
 
-// enter takes the current coroutine. Put it back, or pass it to await.
+// enter takes the current coroutine. Pass it to leave or await.
 func (in *instance) enter() *coroutine {
 	c := in.current.Swap(nil)
 	if c == nil || in.end.Load() != nil {
-		in.invalid("a step or a goroutine has used the run; operations cannot nest, and run in parallel through workflow.Go")
+		in.exitInvalid("a step or a goroutine has used the run; operations cannot nest, and run in parallel through workflow.Go")
 	}
 	return c
 }
 
-// invalid pauses the run, unless the function has ended. It exits the goroutine, so that no code can ignore it.
-func (in *instance) invalid(format string, args ...any) {
+// leave makes c the current coroutine again.
+func (in *instance) leave(c *coroutine) { in.current.Store(c) }
+
+// exitInvalid pauses the run, unless the function has ended. It exits the goroutine, so that no code can ignore it.
+func (in *instance) exitInvalid(format string, args ...any) {
 	in.end.CompareAndSwap(nil, &engine.Outcome{Invalid: fmt.Sprintf(format, args...)})
 	runtime.Goexit()
 }
@@ -228,7 +233,7 @@ func (in *instance) perform(kind, name string, cmd engine.Command, opts []OpOpti
 
 // random derives 32 bytes from the latest event, so that a new draw in the code changes none after the next operation.
 func (in *instance) random() []byte {
-	defer in.current.Store(in.enter())
+	defer in.leave(in.enter())
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s:%s:%d", in.seed, in.event.Load().Op, in.draws.Add(1)))
 	return sum[:]
 }

@@ -45,9 +45,10 @@ func (r *Run) UUID() string {
 // Patched guards a change of the operations. It is false for a run that passed this point before the code had it, and true
 // for all others. It stays the same for a name until the run continues as new.
 func (r *Run) Patched(name string) bool {
-	defer r.in.current.Store(r.in.enter())
+	defer r.in.leave(r.in.enter())
 	if _, known := r.in.patches[name]; !known {
-		if r.in.patches[name] = !r.in.event.Load().Replay; r.in.patches[name] {
+		r.in.patches[name] = !r.in.event.Load().Replay
+		if r.in.patches[name] {
 			r.in.progress.Patches = append(r.in.progress.Patches, name)
 		}
 	}
@@ -110,7 +111,7 @@ func Step[T any](run *Run, name string, fn func(ctx *Attempt) (T, error), opts .
 // it exactly once, or never if it fails; see rpc.ReplyTo. Req must not be []byte.
 func Call[Req, Reply any](run *Run, name string, method interface{ RPC() rpc.Method[Req, Reply] }, key string, req *Req, opts ...OpOption) (Reply, error) {
 	if rpcstate.OfSpec(method.RPC().Spec()).Request.Raw {
-		run.in.invalid("the call %q has a request of raw bytes; wrap them in a struct", name)
+		run.in.exitInvalid("the call %q has a request of raw bytes; wrap them in a struct", name)
 	}
 	return call[Reply](run, name, &wf.Target{Method: method.RPC().Name(), Key: key}, cmp.Or(req, new(Req)), opts)
 }
@@ -123,7 +124,7 @@ func (w Workflow[In, Out]) Call(parent *Run, name, id string, input In, opts ...
 func call[T any](run *Run, name string, target *wf.Target, req any, opts []OpOption) (T, error) {
 	body, err := rpc.Encode(nil, req)
 	if err != nil {
-		run.in.invalid("the request of the call %q cannot be encoded: %v", name, err)
+		run.in.exitInvalid("the request of the call %q cannot be encoded: %v", name, err)
 	}
 	return resultOf[T](run, run.in.perform(wf.OpCall, name, engine.Command{Target: target, Request: body}, opts, nil))
 }
@@ -156,7 +157,7 @@ func errorOf(e *engine.Event) error {
 func resultOf[T any](run *Run, e *engine.Event) (T, error) {
 	value, err := decode[T](e.Value)
 	if err != nil {
-		run.in.invalid("the recorded result of %s does not fit its type: %v", e.Op, err)
+		run.in.exitInvalid("the recorded result of %s does not fit its type: %v", e.Op, err)
 	}
 	return value, errorOf(e)
 }
@@ -172,7 +173,7 @@ type Future[T any] struct {
 // Go runs fn beside its caller, so that their operations overlap. The two take turns at those operations, in a
 // deterministic order, so they need no locks. When the workflow's function returns, fn stops and its steps are canceled.
 func Go[T any](run *Run, fn func() (T, error)) *Future[T] {
-	defer run.in.current.Store(run.in.enter())
+	defer run.in.leave(run.in.enter())
 	f := &Future[T]{in: run.in}
 	run.in.spawn(func() {
 		f.value, f.err = fn()

@@ -17,15 +17,21 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// The values of attempt.began before the step runs.
+const attemptQueued, attemptWithdrawn = 0, -1
+
 // attempt is one attempt of a step, on its own goroutine.
 type attempt struct {
 	Attempt
 	instance Instance
 	cancel   context.CancelFunc
-	began    atomic.Int64 // 0 while it is queued, and -1 if it was withdrawn from the queue
+	began    atomic.Int64 // the wall time, attemptQueued or attemptWithdrawn
 	// result is set once: by the step, or by its timeout.
 	result atomic.Pointer[attemptResult]
 }
+
+// withdraw takes the attempt out of the queue, and returns false if it is no longer there.
+func (a *attempt) withdraw() bool { return a.began.CompareAndSwap(attemptQueued, attemptWithdrawn) }
 
 type attemptResult struct {
 	*Outcome
@@ -65,8 +71,9 @@ func (x *execution) collectAttempts(now instant) {
 		} else if r.err != nil {
 			r.Outcome = &Outcome{Error: wf.FailureOf(r.err)}
 		}
-		if x.w.stepTime.Observe(time.Duration(max(now.wall-a.began.Load(), 0)) * time.Millisecond); r.Error != nil {
-			x.w.fails.Add(1)
+		x.w.stepTime.Observe(time.Duration(max(now.wall-a.began.Load(), 0)) * time.Millisecond)
+		if r.Error != nil {
+			x.w.stepFailures.Add(1)
 		}
 		if err := x.m.attempted(now, o, a.began.Load(), r.Outcome); err != nil {
 			x.halt = &release{status: wf.Paused, detail: err.Error()}
@@ -78,7 +85,7 @@ func (x *execution) collectAttempts(now instant) {
 func (x *execution) updateAttempts(now instant) {
 	unneeded := maps.Clone(x.attempts)
 	for _, o := range x.m.pending {
-		if a := x.attempts[o.Op]; a != nil && (x.halt == nil || !a.began.CompareAndSwap(0, -1)) {
+		if a := x.attempts[o.Op]; a != nil && (x.halt == nil || !a.withdraw()) {
 			delete(unneeded, o.Op)
 		} else if o.Op.Type() == wf.OpStep && o.due <= now.store && x.halt == nil && x.instance != nil && x.ctx.Err() == nil {
 			x.start(o)
@@ -97,11 +104,18 @@ func (x *execution) start(o *operation) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.attempts[o.Op] = a
-	go x.attempt(ctx, a, time.Duration(min(max(*cmp.Or(o.Timeout, new(int64(defaultTimeout))), 1), maxDelay))*time.Millisecond)
+	go x.runAttempt(ctx, a, o.attemptTimeout())
 }
 
-// attempt holds a slot until the step returns, even after its timeout, so that steps which hang cannot pile up.
-func (x *execution) attempt(ctx context.Context, a *attempt, timeout time.Duration) {
+func (o *operation) attemptTimeout() time.Duration {
+	if o.Timeout == nil {
+		return defaultTimeout * time.Millisecond
+	}
+	return time.Duration(min(max(*o.Timeout, 1), maxDelay)) * time.Millisecond
+}
+
+// runAttempt holds a slot until the step returns, even after its timeout, so that steps which hang cannot pile up.
+func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Duration) {
 	slots := *x.w.slots.Load()
 	x.w.queued.Add(1)
 	select {
@@ -109,7 +123,8 @@ func (x *execution) attempt(ctx context.Context, a *attempt, timeout time.Durati
 		defer func() { <-slots }()
 	case <-ctx.Done():
 	}
-	if x.w.queued.Add(-1); ctx.Err() != nil || !a.began.CompareAndSwap(0, x.w.now().wall) {
+	x.w.queued.Add(-1)
+	if ctx.Err() != nil || !a.began.CompareAndSwap(attemptQueued, x.w.now().wall) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -35,6 +35,9 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
+// The defaults of Config.
+const defaultExpire, defaultConcurrency = 7 * 24 * time.Hour, 1000
+
 // Config configures a Workflow. See the options of package workflow.
 type Config struct {
 	Expire      time.Duration
@@ -64,9 +67,10 @@ type Workflow struct {
 	queued   atomic.Int64                  // steps that wait for a slot
 	draining atomic.Bool
 
-	reached        map[string]*atomic.Uint64 // by status
-	replays, fails atomic.Uint64
-	stepTime       metrics.Histogram
+	reached      map[string]*atomic.Uint64 // by status
+	replays      atomic.Uint64
+	stepFailures atomic.Uint64
+	stepTime     metrics.Histogram
 
 	mu         sync.Mutex
 	executions map[string]*execution       // by id
@@ -98,7 +102,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		}
 	})
 	if err = w.register(); err == nil {
-		go w.keepCron()
+		go w.syncCron()
 	}
 	return w, err
 }
@@ -106,7 +110,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 // Configure replaces the configuration, after an app was redeployed.
 func (w *Workflow) Configure(cfg Config) {
 	if old := w.cfg.Swap(&cfg); old == nil || old.Concurrency != cfg.Concurrency {
-		w.slots.Store(new(make(chan struct{}, cmp.Or(cfg.Concurrency, 1000))))
+		w.slots.Store(new(make(chan struct{}, cmp.Or(cfg.Concurrency, defaultConcurrency))))
 	}
 	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
 		{Name: "Cancel"},
@@ -128,8 +132,8 @@ func (w *Workflow) ownerOf(key string) string {
 	return owner
 }
 
-// keepCron stores the cron schedule whenever it changes, or this node becomes the owner of cronKey.
-func (w *Workflow) keepCron() {
+// syncCron stores the cron schedule whenever it changes, or this node becomes the owner of cronKey.
+func (w *Workflow) syncCron() {
 	for stored := ""; pause.For(w.ctx, time.Second); {
 		if cron := w.cfg.Load().Cron.Periodic; cron == "" || w.ownerOf(cronKey) != w.node.Name() {
 			stored = ""
@@ -151,13 +155,19 @@ func (w *Workflow) reserve(key string) *execution {
 	return x
 }
 
+// atStepLimit reports whether a further step would be queued on this node.
+func (w *Workflow) atStepLimit() bool {
+	slots := *w.slots.Load()
+	return len(slots) == cap(slots)
+}
+
 func (w *Workflow) countExecutions() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.executions)
 }
 
-// afterCall acts on the last run of a method's handler. Unless that is known to be committed, a new execution first
+// afterCall acts on the last invocation of a method's handler. Unless that is known to be committed, a new execution first
 // reads whether it is the run's.
 func (w *Workflow) afterCall(t *txn, committed bool) {
 	if t.next != nil {
@@ -180,7 +190,8 @@ func (w *Workflow) announce(t *txn) {
 	if status == t.before.Status.Status {
 		return
 	}
-	if w.reached[status].Add(1); status == wf.Paused || status == wf.Failed {
+	w.reached[status].Add(1)
+	if status == wf.Paused || status == wf.Failed {
 		w.log.Error().Str("workflow", w.name).Str("run", key[:min(len(key), 128)]).Str("status", status).Str("error", t.Detail).Msg("a run has failed or paused; see 'meshnode workflow show'")
 	}
 	if t.ended != nil {
@@ -222,7 +233,8 @@ func (w *Workflow) serveProbe(_ context.Context, req *probeRequest) (*[]wf.Step,
 	} else if req.Stop {
 		x.stop()
 	}
-	if x.noteReceived(req.Received); !req.Steps {
+	x.noteReceived(req.Received)
+	if !req.Steps {
 		return new([]wf.Step), nil
 	}
 	return new(x.steps()), nil
@@ -282,7 +294,8 @@ func (w *Workflow) addWaiter(key string, waiter chan *wf.Entry) (remove func()) 
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.waiters[key] = slices.DeleteFunc(w.waiters[key], func(c chan *wf.Entry) bool { return c == waiter }); len(w.waiters[key]) == 0 {
+		w.waiters[key] = slices.DeleteFunc(w.waiters[key], func(c chan *wf.Entry) bool { return c == waiter })
+		if len(w.waiters[key]) == 0 {
 			delete(w.waiters, key)
 		}
 	}
@@ -301,7 +314,7 @@ func (w *Workflow) collect(s *metrics.Sink) {
 	s.Gauge(float64(len(*w.slots.Load())), w.name, "running")
 	s.Gauge(float64(w.queued.Load()), w.name, "queued")
 	s.Family("meshnode_workflow_step_failures_total", "Attempts of steps that failed or timed out. An increase means that a system which they call is failing.", "workflow")
-	s.Counter(w.fails.Load(), w.name)
+	s.Counter(w.stepFailures.Load(), w.name)
 	s.Family("meshnode_workflow_step_seconds", "Duration of the attempts of steps. A graceful leave waits for them, up to the drain timeout.", "workflow")
 	s.Histogram(&w.stepTime, w.name)
 }

@@ -27,6 +27,14 @@ const (
 	lingerPerEntry, maxLinger = 100, 30_000
 	// renewInterval, in milliseconds, is shorter than checkInterval.
 	renewInterval = 2000
+	// The backoff of a postponed run, in milliseconds.
+	firstPostponement, maxPostponement = 2000, 5 * 60_000
+	// dueAtOnce is a store time that has always passed.
+	dueAtOnce = 1
+	// The sizes of batches.
+	maxEventsPerTurn, maxChangesPerCommit = 500, 2000
+	// The values of the parameter query of access.
+	readOnly, readWrite = true, false
 )
 
 // execution drives the machine of one run, until the run ends, waits for long, or moves.
@@ -49,7 +57,7 @@ type execution struct {
 	inbox          []item
 	seen           int64 // the latest item.Seq that was read
 	commits        int
-	active         int64 // the store time of the last commit
+	lastCommit     int64 // in store time
 	renewAt        int64 // the store time of the next renewal
 	faults, losses int
 	halt           *release // why it must end as soon as no step runs
@@ -70,10 +78,11 @@ type release struct {
 func (x *execution) run() {
 	defer x.close()
 	x.renewAt = x.w.now().store + renewInterval
-	for x.m = new(machine); x.ctx.Err() == nil; {
+	x.m = new(machine)
+	for x.ctx.Err() == nil {
 		changed := x.w.node.Changed()
 		if x.halt == nil && x.hasMoved() {
-			x.halt = &release{status: wf.Waiting, detail: "its next owner", due: 1}
+			x.halt = &release{status: wf.Waiting, detail: "its next owner", due: dueAtOnce}
 		}
 		now := x.w.now()
 		x.collectAttempts(now)
@@ -83,11 +92,13 @@ func (x *execution) run() {
 		x.decide(now)
 		until, rel := x.plan(now)
 		wrote := len(x.m.changes) > 0
-		if x.commit(rel); x.m.over || wrote && x.w.cfg.Load().Replay && len(x.attempts) == 0 {
+		x.commit(rel)
+		if x.m.over || wrote && x.w.cfg.Load().Replay && len(x.attempts) == 0 {
 			x.dropInstance()
 		}
 		x.renew()
-		if x.updateAttempts(now); x.instance == nil && x.halt == nil {
+		x.updateAttempts(now)
+		if x.instance == nil && x.halt == nil {
 			until = x.w.now().store + min(int64(1)<<x.losses-1, 1000)
 		} else if rel != nil { // the inbox has grown, or the execution has ended
 			continue
@@ -105,7 +116,7 @@ func (x *execution) run() {
 // run from each other. It also ends an execution that was replaced, or whose run was deleted.
 func (x *execution) renew() {
 	if x.w.now().store >= x.renewAt {
-		x.access(false, func(t *txn) { t.setTimer(schedule.After(checkInterval)) })
+		x.access(readWrite, func(t *txn) { t.setTimer(schedule.After(checkInterval)) })
 		x.renewAt = x.w.now().store + renewInterval
 	}
 }
@@ -133,11 +144,13 @@ func (x *execution) dropInstance() {
 // lose drops an instance that has failed with err.
 func (x *execution) lose(err error) {
 	x.dropInstance()
-	if x.losses++; x.losses >= maxLosses {
+	x.losses++
+	if x.losses >= maxLosses {
 		x.halt = &release{status: wf.Waiting, detail: err.Error(), postpone: true}
 	}
 	if !errors.Is(err, ErrLost) {
-		if x.faults++; x.faults >= maxFaults {
+		x.faults++
+		if x.faults >= maxFaults {
 			x.halt = &release{status: wf.Paused, detail: "the function blocks or crashes outside its steps: " + err.Error()}
 		}
 	}
@@ -163,13 +176,17 @@ func (x *execution) access(query bool, fn func(*txn)) bool {
 		err := x.w.kind.Local(ctx, x.key, query, func(r *runtime.Run) error {
 			if err := t.begin(r); err != nil || t.Execution != x.id {
 				return err
-			} else if fn(t); query {
+			}
+			fn(t)
+			if query {
 				return t.err
 			}
 			return t.save()
 		})
-		if cancel(); err == nil {
-			if x.w.announce(t); t.Execution != x.id {
+		cancel()
+		if err == nil {
+			x.w.announce(t)
+			if t.Execution != x.id {
 				x.stop()
 			}
 			x.noteReceived(t.Received)
@@ -192,7 +209,7 @@ func (x *execution) abort(err error) {
 	const problem = "its journal cannot be read or written: "
 	if detail := problem + rpc.AsError(err).Message; x.halt == nil || !strings.HasPrefix(x.halt.detail, problem) {
 		x.halt = &release{status: wf.Paused, detail: detail}
-		x.access(false, x.halt.apply)
+		x.access(readWrite, x.halt.apply)
 	}
 	x.stop()
 }
@@ -201,8 +218,9 @@ func (x *execution) abort(err error) {
 func readAll[T any](x *execution, name, cursor string) (all []T) {
 	var page []T
 	var next string
-	for x.access(true, func(t *txn) { page, next = readPage[T](t, name, cursor) }) {
-		if all, cursor = append(all, page...), next; next == "" {
+	for x.access(readOnly, func(t *txn) { page, next = readPage[T](t, name, cursor) }) {
+		all, cursor = append(all, page...), next
+		if next == "" {
 			return all
 		}
 	}
@@ -212,14 +230,16 @@ func readAll[T any](x *execution, name, cursor string) (all []T) {
 // load replays the journal to a new instance.
 func (x *execution) load() {
 	journal := x.journal
-	if x.journal = nil; journal == nil {
+	x.journal = nil
+	if journal == nil {
 		x.w.replays.Add(1)
 		if journal = readAll[wf.Entry](x, journalList, ""); journal == nil {
 			return
 		}
 	}
 	m, patches := replay(journal)
-	if x.instance = x.w.cfg.Load().Open(x.key); x.advance(m, Turn{Seed: m.seed, Patches: patches}) {
+	x.instance = x.w.cfg.Load().Open(x.key)
+	if x.advance(m, Turn{Seed: m.seed, Patches: patches}) {
 		x.m = m // until now, the old one has taken the outcomes of running steps
 	}
 }
@@ -228,14 +248,20 @@ func (x *execution) load() {
 func (x *execution) advance(m *machine, turn Turn) bool {
 	var all Progress
 	for events := m.events; len(events) > 0; events, turn = events[len(turn.Events):], (Turn{}) {
-		turn.Events = events[:batchLength(events, func(e Event) int { return max(sizeOf(e.Value, e.Error), maxValue/500) })]
+		turn.Events = events[:batchLength(events, func(e Event) int { return max(sizeOf(e.Value, e.Error), maxValue/maxEventsPerTurn) })]
 		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
 		p, err := x.instance.Advance(ctx, &turn)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			x.lose(err)
 			return false
 		}
-		all = Progress{all.Consumed + min(max(p.Consumed, 0), len(turn.Events)), append(all.Commands, p.Commands...), append(all.Patches, p.Patches...), cmp.Or(all.End, p.End)}
+		all = Progress{
+			Consumed: all.Consumed + min(max(p.Consumed, 0), len(turn.Events)),
+			Commands: append(all.Commands, p.Commands...),
+			Patches:  append(all.Patches, p.Patches...),
+			End:      cmp.Or(all.End, p.End),
+		}
 		if p.Consumed < len(turn.Events) {
 			break
 		}
@@ -260,7 +286,8 @@ func batchLength[T any](all []T, size func(T) int) (n int) {
 func (x *execution) decide(now instant) {
 	// Before a timeout, read the inbox in any case: another node may have accepted the signal.
 	due, _, expectsItem := x.m.waits(now)
-	if x.instance != nil && (x.noteReceived(0) > x.seen || expectsItem && due != 0 && due <= now.store) {
+	mayTimeOut := expectsItem && due != 0 && due <= now.store
+	if x.instance != nil && (x.noteReceived(0) > x.seen || mayTimeOut) {
 		x.readInbox()
 	}
 	for x.instance != nil && !x.m.over && x.ctx.Err() == nil {
@@ -269,7 +296,8 @@ func (x *execution) decide(now instant) {
 			continue
 		}
 		before := len(x.m.changes)
-		if x.inbox = x.m.resolve(now, x.inbox); len(x.m.changes) == before {
+		x.inbox = x.m.resolve(now, x.inbox)
+		if len(x.m.changes) == before {
 			x.m.beginWaits(x.w.now())
 			return
 		}
@@ -283,11 +311,12 @@ func (x *execution) readInbox() {
 	var page []item
 	var next string
 	var received int64
-	for x.access(true, func(t *txn) {
+	for x.access(readOnly, func(t *txn) {
 		page, next = readPage[item](t, inboxMap, inboxKey(x.seen))
 		received = t.Received
 	}) {
-		if x.inbox = append(x.inbox, page...); next == "" {
+		x.inbox = append(x.inbox, page...)
+		if next == "" {
 			x.seen = received
 			return
 		}
@@ -298,21 +327,21 @@ func (x *execution) readInbox() {
 // plan returns until when the execution may wait, or else how it ends.
 func (x *execution) plan(now instant) (until int64, _ *release) {
 	if len(x.m.changes) > 0 {
-		x.active = now.store
+		x.lastCommit = now.store
 	}
-	due, steps, expectsItem := x.m.waits(now)
-	lingered := x.active + min(int64(x.m.entries)*lingerPerEntry, maxLinger)
+	due, stepDue, expectsItem := x.m.waits(now)
+	lingerUntil := x.lastCommit + min(int64(x.m.entries)*lingerPerEntry, maxLinger)
 	switch {
 	case x.halt != nil && (x.m.over || len(x.attempts) == 0):
 		return 0, x.halt
 	case x.m.over || x.instance == nil:
 		return now.store + maxLinger, nil
-	case steps && len(x.attempts) == 0 && x.w.queued.Load() >= maxQueued:
+	case stepDue && len(x.attempts) == 0 && x.w.queued.Load() >= maxQueued:
 		return 0, &release{status: wf.Waiting, detail: fmt.Sprintf("%s, behind %d queued steps", x.m.describe(), maxQueued), due: due, postpone: true, idle: true}
-	case steps || due != 0 && due <= lingered:
+	case stepDue || due != 0 && due <= lingerUntil:
 		return min(cmp.Or(due, now.store+maxLinger), now.store+maxLinger), nil
-	case expectsItem && now.store < lingered:
-		return lingered, nil
+	case expectsItem && now.store < lingerUntil:
+		return lingerUntil, nil
 	}
 	return 0, &release{status: wf.Waiting, detail: x.m.describe(), due: due, idle: true}
 }
@@ -321,18 +350,19 @@ func (x *execution) plan(now instant) (until int64, _ *release) {
 func (x *execution) commit(rel *release) {
 	for more := len(x.m.changes) > 0 || rel != nil; more; {
 		changes := x.m.changes
-		n := batchLength(changes, func(c change) int { return max(sizeOf(c.Value, c.Error), maxValue/2000) })
+		n := batchLength(changes, func(c change) int { return max(sizeOf(c.Value, c.Error), maxValue/maxChangesPerCommit) })
 		for n < len(changes) && changes[n].item != 0 && changes[n].item == changes[n-1].item { // of one cancellation
 			n++
 		}
-		if x.commits, x.m.changes = x.commits+1, changes[n:]; n > 0 {
+		x.commits, x.m.changes = x.commits+1, changes[n:]
+		if n > 0 {
 			x.faults, x.losses = 0, 0
 		}
-		more = x.access(false, func(t *txn) {
+		more = x.access(readWrite, func(t *txn) {
 			if t.Commits == x.commits { // only its acknowledgment was lost
 				return
 			} else if t.Commits != x.commits-1 { // appending would leave a gap in the journal
-				(&release{status: wf.Waiting, detail: "a replay, because the store has lost commits", due: 1}).apply(t)
+				(&release{status: wf.Waiting, detail: "a replay, because the store has lost commits", due: dueAtOnce}).apply(t)
 				return
 			}
 			t.Commits, t.Lost, t.Faults = x.commits, 0, x.faults
@@ -350,7 +380,7 @@ func (r *release) apply(t *txn) {
 	t.release(r.status, r.detail)
 	now, due := t.w.now().store, r.due
 	if r.postpone {
-		later := now + backoff(2000, 5*60_000, t.Postponed, t.run.Key())
+		later := now + backoff(firstPostponement, maxPostponement, t.Postponed, t.run.Key())
 		due, t.Postponed = min(cmp.Or(due, later), later), t.Postponed+1
 	}
 	if due != 0 {

@@ -73,11 +73,16 @@ type item struct {
 	Error   *wf.Failure `json:"error,omitempty"`
 }
 
+func (it item) isCancel() bool { return it.ID == "" && it.Name == "" }
+
+// entryOverhead estimates the bytes of an entry besides its value or error.
+const entryOverhead = 100
+
 func sizeOf(value wf.Value, f *wf.Failure) int {
 	if f != nil {
-		return 100 + len(f.Detail) + len(f.Data)
+		return entryOverhead + len(f.Detail) + len(f.Data)
 	}
-	return 100 + len(value)
+	return entryOverhead + len(value)
 }
 
 // checkValue returns an error that continues a sentence, unless v fits into an entry and into a page of entries.
@@ -96,7 +101,8 @@ func bounded(f *wf.Failure) *wf.Failure {
 		return nil
 	}
 	short := *f
-	if short.Detail = strings.ToValidUTF8(panics.Truncate(f.Detail), "?"); checkValue(f.Data) != nil {
+	short.Detail = strings.ToValidUTF8(panics.Truncate(f.Detail), "?")
+	if checkValue(f.Data) != nil {
 		short.Data = nil
 	}
 	return &short
@@ -107,7 +113,8 @@ func replay(journal []wf.Entry) (m *machine, patches []string) {
 	m = &machine{seed: journal[0].ID, entries: len(journal), recorded: map[wf.Op]*operation{}}
 	var effective []wf.Entry
 	for _, e := range journal {
-		switch m.size += sizeOf(e.Value, e.Error); e.Type {
+		m.size += sizeOf(e.Value, e.Error)
+		switch e.Type {
 		case wf.EntryPatch:
 			patches = append(patches, e.ID)
 		case wf.EntryEnd:
@@ -144,7 +151,8 @@ func (o *operation) apply(e *wf.Entry) {
 
 // record adds a change. o is nil unless the entry concerns an operation.
 func (m *machine) record(now instant, o *operation, c change) {
-	if c.Time, c.Error = now.wall, bounded(c.Error); o != nil {
+	c.Time, c.Error = now.wall, bounded(c.Error)
+	if o != nil {
 		c.Op = o.Op
 		o.apply(&c.Entry)
 	}
@@ -172,18 +180,20 @@ func (m *machine) advanced(now instant, p *Progress) error {
 			return err
 		}
 	}
-	if err := cmp.Or(m.checkReplay(p), m.checkEnd(p)); err != nil {
+	if err := cmp.Or(m.checkReplay(p), m.checkProgress(p)); err != nil {
 		return err
 	}
 	m.events, m.recorded = nil, nil
 	for _, name := range p.Patches {
 		m.record(now, nil, change{Entry: wf.Entry{Type: wf.EntryPatch, ID: name}})
 	}
-	if m.over = p.End != nil; m.over {
+	m.over = p.End != nil
+	if m.over {
 		m.pending = slices.DeleteFunc(m.pending, func(o *operation) bool { return o.Op.Type() != wf.OpCall || p.End.Error != nil })
-		m.beginWaits(now) // a call needs no await
+		m.beginWaits(now) // sends the calls that the function has not awaited
 		end := wf.Entry{Type: wf.EntryEnd, Value: p.End.Value, Error: p.End.Error}
-		if m.pending = nil; p.End.Continue {
+		m.pending = nil
+		if p.End.Continue {
 			end = wf.Entry{Type: wf.EntryStart, Value: p.End.Value, ID: callid.Digest(m.seed, "", "")}
 		}
 		m.record(now, nil, change{Entry: end})
@@ -238,7 +248,7 @@ func (m *machine) checkReplay(p *Progress) error {
 	return fmt.Errorf(mismatch, fmt.Sprintf("it has %s, but the function waits for %s", missing, p.Commands[len(p.Commands)-1].Op))
 }
 
-func (m *machine) checkEnd(p *Progress) error {
+func (m *machine) checkProgress(p *Progress) error {
 	switch {
 	case len(p.Patches) > maxPending || slices.ContainsFunc(p.Patches, func(name string) bool { return len(name) > maxName }):
 		return fmt.Errorf("want at most %d new patches, with names of at most %d bytes", maxPending, maxName)
@@ -314,8 +324,9 @@ func (m *machine) deliver(now instant, it item) (used bool) {
 		switch {
 		case it.ID != "" && it.ID == o.id:
 		case it.Name != "" && o.Op.Type() == wf.OpSignal && it.Name == o.Op.Name():
-		case it.ID+it.Name == "" && !o.Shield && (o.id == "" || o.Target.Workflow != ""): // a message that was sent will be applied
-			if e.Error = canceled(); o.id != "" {
+		case it.isCancel() && !o.Shield && (o.id == "" || o.Target.Workflow != ""): // a message that was sent will be applied
+			e.Error = canceled()
+			if o.id != "" {
 				e.Target = o.Target // the child to cancel
 			}
 		default:
@@ -353,24 +364,25 @@ func (m *machine) beginWaits(now instant) {
 
 // waits returns when the next operation is due, or 0 if none is. It also reports whether a step is due already, and
 // whether the inbox could end an operation.
-func (m *machine) waits(now instant) (due int64, steps, inbox bool) {
+func (m *machine) waits(now instant) (due int64, stepDue, expectsItem bool) {
 	for _, o := range m.pending {
 		kind := o.Op.Type()
 		if kind == wf.OpStep && o.due <= now.store {
-			steps = true
+			stepDue = true
 		} else if o.due != 0 {
 			due = min(cmp.Or(due, o.due), o.due)
 		}
-		inbox = inbox || kind == wf.OpSignal || kind == wf.OpCall
+		expectsItem = expectsItem || kind == wf.OpSignal || kind == wf.OpCall
 	}
-	return due, steps, inbox
+	return due, stepDue, expectsItem
 }
 
 // describe names the first pending operations.
 func (m *machine) describe() string {
 	var all []string
 	for _, o := range m.pending[:min(len(m.pending), 3)] {
-		if all = append(all, string(o.Op)); o.failures > 0 {
+		all = append(all, string(o.Op))
+		if o.failures > 0 {
 			all[len(all)-1] += fmt.Sprintf(" (attempt %d has failed: %.200s)", o.failures, o.lastError)
 		}
 	}

@@ -64,9 +64,13 @@ func internal[Req, Reply any](name string) rpc.Method[Req, Reply] {
 
 func (w *Workflow) register() error {
 	w.internal = internalMethods{
-		internal[struct{}, struct{}](w.name + ".Wake"), internal[struct{}, struct{}](w.name + ".Schedule"), internal[string, struct{}](w.name + ".Tick"),
-		internal[childRequest, struct{}](w.name + startChildName), internal[callOutcome, struct{}](w.name + resolveName),
-		internal[[]byte, struct{}](w.name + ".Emit"), internal[probeRequest, []wf.Step](w.name + ".Probe"),
+		wake:       internal[struct{}, struct{}](w.name + ".Wake"),
+		schedule:   internal[struct{}, struct{}](w.name + ".Schedule"),
+		tick:       internal[string, struct{}](w.name + ".Tick"),
+		startChild: internal[childRequest, struct{}](w.name + startChildName),
+		resolve:    internal[callOutcome, struct{}](w.name + resolveName),
+		emit:       internal[[]byte, struct{}](w.name + ".Emit"),
+		probe:      internal[probeRequest, []wf.Step](w.name + ".Probe"),
 	}
 	public, own := &w.methods, &w.internal
 	for _, spec := range []*rpc.Spec{public.Signal.Spec(), public.Cancel.Spec(), public.Retry.Spec(), public.Status.Spec(), public.Journal.Spec()} {
@@ -109,8 +113,11 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 	})
 }
 
+// exists reports whether the entity holds a run.
+func (t *txn) exists() bool { return t.Status.Status != "" }
+
 func (t *txn) checkExists() error {
-	if t.Status.Status == "" {
+	if !t.exists() {
 		return rpc.Errorf(rpc.NotFound, "%s has no run %.128q: it was not started, or has expired", t.w.name, t.run.Key())
 	}
 	return nil
@@ -132,7 +139,7 @@ func (t *txn) start(input wf.Value) error {
 		return rpc.Errorf(rpc.InvalidArgument, "the id of a run is UTF-8, and is neither empty nor %s", cronKey)
 	case err != nil:
 		return rpc.Errorf(rpc.InvalidArgument, "the input %v", err)
-	case t.Status.Status != "":
+	case t.exists():
 		return nil
 	}
 	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().wall, ID: rand.Text(), Value: slices.Clone(input)}
@@ -158,7 +165,8 @@ func (t *txn) execute() {
 
 // deliver adds an item to the inbox, and resumes the run if it waits.
 func (t *txn) deliver(it item) {
-	if t.receive(it); t.Status.Status == wf.Waiting {
+	t.receive(it)
+	if t.Status.Status == wf.Waiting {
 		t.execute()
 	}
 }
@@ -198,7 +206,8 @@ func (t *txn) cancel(c *wf.Cancel) error {
 }
 
 func (t *txn) retry(*struct{}) error {
-	switch t.Lost, t.Faults, t.Postponed = 0, 0, 0; t.Status.Status {
+	t.Lost, t.Faults, t.Postponed = 0, 0, 0
+	switch t.Status.Status {
 	case wf.Completed, wf.Canceled:
 		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s; start one with another id", t.run.Key(), t.Status.Status)
 	case wf.Running: // its timer may have become a dead letter
@@ -213,7 +222,7 @@ func (t *txn) retry(*struct{}) error {
 
 func (t *txn) addSteps(*struct{}) error {
 	t.Steps, _ = t.w.probe(t.Node, &probeRequest{Execution: t.Execution, Steps: true})
-	if i := slices.IndexFunc(t.Steps, func(s wf.Step) bool { return s.Began == 0 }); i >= 0 && len(*t.w.slots.Load()) == cap(*t.w.slots.Load()) {
+	if i := slices.IndexFunc(t.Steps, func(s wf.Step) bool { return s.Began == 0 }); i >= 0 && t.w.atStepLimit() {
 		t.Detail = string(t.Steps[i].Op) + " is queued behind the limit on concurrent steps"
 	}
 	return nil
@@ -231,7 +240,7 @@ func (t *txn) journal(req *wf.JournalRequest) (*[]wf.Entry, error) {
 // wake handles the run's timer.
 func (t *txn) wake(*struct{}) (*struct{}, error) {
 	switch _, alive := t.w.probe(t.Node, &probeRequest{Execution: t.Execution, Received: t.Received}); {
-	case t.Ended() || t.Status.Status == "":
+	case t.Ended() || !t.exists():
 		t.run.Delete()
 	case alive:
 		t.setTimer(schedule.After(checkInterval))
@@ -247,7 +256,9 @@ func (t *txn) wake(*struct{}) (*struct{}, error) {
 }
 
 func (t *txn) startChild(req *childRequest) (*struct{}, error) {
-	if t.Parents = append(t.Parents, req.Parent); len(t.Parents) > maxParents || req.Parent.Workflow == t.w.name && req.Parent.Key == t.run.Key() {
+	t.Parents = append(t.Parents, req.Parent)
+	callsItself := req.Parent.Workflow == t.w.name && req.Parent.Key == t.run.Key()
+	if len(t.Parents) > maxParents || callsItself {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the run %.128q calls itself, or has %d parents already; give the child an id of its own", t.run.Key(), maxParents)
 	} else if t.Ended() {
 		t.answerParents(t.lastEntry())
@@ -256,7 +267,8 @@ func (t *txn) startChild(req *childRequest) (*struct{}, error) {
 }
 
 func (t *txn) resolve(out *callOutcome) (*struct{}, error) {
-	if t.Status.Status == "" || t.final() || out.Error == nil && strings.HasSuffix(out.Method, startChildName) { // a child's end follows
+	childStarted := out.Error == nil && strings.HasSuffix(out.Method, startChildName) // its end follows
+	if !t.exists() || t.final() || childStarted {
 		return nil, nil
 	}
 	if out.Error == nil && (out.Truncated || checkValue(out.Reply) != nil) {

@@ -3,7 +3,6 @@ package engine
 import (
 	"cmp"
 	"fmt"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -48,7 +47,7 @@ type parent struct {
 	ID       string `json:"id"`
 }
 
-// txn is one run of a handler on a run's entity. It keeps its first error, which fails the handler.
+// txn is one invocation of a handler on a run's entity. It keeps its first error, which fails the handler.
 type txn struct {
 	state
 	before state
@@ -57,14 +56,14 @@ type txn struct {
 	err    error
 
 	// These are for after the commit.
-	next  *execution // reserved by an earlier run of the same call, or by this one
+	next  *execution // reserved by an earlier invocation for the same call, or by this one
 	ended *wf.Entry
 }
 
-// begin resets t for a run of a handler.
+// begin resets t for an invocation of a handler.
 func (t *txn) begin(r *runtime.Run) error {
 	*t = txn{w: t.w, run: r, next: t.next}
-	if data := r.State().Data; data != nil && (rpc.Decode(data, &t.state) != nil || t.Status.Status+t.Cron == "") {
+	if data := r.State().Data; data != nil && (rpc.Decode(data, &t.state) != nil || !t.exists() && t.Cron == "") {
 		return r.StateError(rpc.Errorf(rpc.FailedPrecondition, "is not that of a workflow; give the workflow a name that no kind has had"))
 	}
 	t.before = t.state
@@ -75,10 +74,10 @@ func (t *txn) begin(r *runtime.Run) error {
 func (t *txn) save() error {
 	data, _ := rpc.Encode(nil, &t.state) // it can be encoded
 	var status any
-	if t.Status.Status != "" {
+	if t.exists() {
 		status = t.Status.Status
 	}
-	if t.err != nil || status == nil && t.Cron == "" || string(data) == string(t.run.State().Data) {
+	if t.err != nil || !t.exists() && t.Cron == "" || string(data) == string(t.run.State().Data) {
 		return t.err
 	}
 	entries, _ := index.Add(nil, wf.StatusIndex, 1, status) // a status is a valid value
@@ -119,7 +118,11 @@ func readPage[T any](t *txn, name, cursor string) (values []T, next string) {
 
 // lastEntry returns the end of a run that has ended.
 func (t *txn) lastEntry() *wf.Entry {
-	return &append(readRows[wf.Entry](t, func(all *rows.Txn) ([]rows.Row, error) { return all.At(journalList, t.Entries-1) }), wf.Entry{})[0]
+	found := readRows[wf.Entry](t, func(all *rows.Txn) ([]rows.Row, error) { return all.At(journalList, t.Entries-1) })
+	if len(found) == 0 {
+		return new(wf.Entry)
+	}
+	return &found[0]
 }
 
 func (t *txn) setTimer(when schedule.Schedule) {
@@ -173,7 +176,7 @@ func (t *txn) apply(c change) {
 			t.receive(item{ID: c.ID, Error: wf.FailureOf(err)})
 		}
 	case c.Target != nil:
-		_ = t.send(rpcstate.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, nil, nil) // fails only if the call has
+		_ = t.send(rpcstate.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, nil, nil) // fails only if sending the call has failed too
 	case c.Op.Type() == wf.OpSignal && len(c.Value) > 0:
 		t.Buffered -= signalSize(c.Value)
 	}
@@ -201,7 +204,8 @@ func (t *txn) call(e *wf.Entry) error {
 }
 
 func (t *txn) end(e *wf.Entry) {
-	switch t.ended = e; {
+	t.ended = e
+	switch {
 	case e.Error == nil:
 		t.release(wf.Completed, "")
 	case e.Error.Canceled:
@@ -209,7 +213,7 @@ func (t *txn) end(e *wf.Entry) {
 	default:
 		t.release(wf.Failed, e.Error.Detail)
 	}
-	t.setTimer(schedule.After(cmp.Or(t.w.cfg.Load().Expire, 7*24*time.Hour)))
+	t.setTimer(schedule.After(cmp.Or(t.w.cfg.Load().Expire, defaultExpire)))
 	t.answerParents(e)
 }
 

@@ -64,7 +64,8 @@ func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*R
 	c.Info = &rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}
 	c.method = &Method{Spec: k.builtin.Delete.Spec(), Query: query, NewReply: func() any { return nil }} // only for its empty types
 	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }
-	if rpcstate.OfInfo(c.Info).SetKey(key); query {
+	rpcstate.OfInfo(c.Info).SetKey(key)
+	if query {
 		_, err = c.query()
 	} else {
 		_, err = c.transact()

@@ -67,7 +67,9 @@ func (m Methods) AwaitResult(ctx context.Context, c rpc.Caller, id string) ([]by
 		if err == nil {
 			return *result, nil
 		}
-		if deadline, ok := ctx.Deadline(); !errors.Is(err, rpc.DeadlineExceeded) || ok && time.Until(deadline) < time.Second {
+		deadline, ok := ctx.Deadline()
+		outOfTime := ok && time.Until(deadline) < time.Second
+		if !errors.Is(err, rpc.DeadlineExceeded) || outOfTime {
 			return nil, err
 		}
 	}
