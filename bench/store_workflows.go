@@ -37,7 +37,7 @@ func (c *storeCluster) runWorkflows(ctx context.Context, o options, out io.Write
 	}
 }
 
-// workflowService is a running cluster whose path starts a run of "order".
+// workflowService is a running cluster that serves workflows.
 type workflowService struct {
 	*counterService
 	runs atomic.Int64
@@ -84,9 +84,8 @@ func (r *restateComparison) compareWorkflows(ctx context.Context, o options, out
 		dir, stop := r.newCluster()
 		defer stop()
 		s := &workflowService{counterService: r.startRestate(ctx, dir, o.partitions, "RESTATE_DEFAULT_REPLICATION=2")}
-		s.path = "/order/run-%d/run"
 		r.connect(ctx, s.counterService)
-		return r.loadOrders(ctx, o.window, nil, func(n *int) error { return s.postJSON(s.path, s.newRun(), `{"n":1}`, n) })
+		return r.loadOrders(ctx, o.window, nil, func(n *int) error { return s.postJSON("/order/run-%d/run", s.newRun(), `{"n":1}`, n) })
 	}
 	rounds := make(updateRounds, o.rounds)
 	for i := range rounds {
