@@ -18,6 +18,8 @@ const (
 	// The first suspect after a crash runs alone for firstTurn. The nth gets laterTurn/n, so that 500 slow
 	// ones start within a second.
 	firstTurn, laterTurn = 250 * time.Millisecond, 100 * time.Millisecond
+	// replayWindow is the time within which the steps of one crash queue again, each after the replay of its run.
+	replayWindow = 1500 * time.Millisecond
 	// maxCrashes is the number of crashes after which the latest suspect to start is rejected, even if it never ran alone.
 	maxCrashes = 8
 	// A rejection lasts minQuarantine at first, and doubles with each further crash.
@@ -116,7 +118,7 @@ func (s *suspects) enqueue(key callKey) *attempt {
 		a.start <- err
 	} else if s.waiting = append(s.waiting, a); !s.dispatching {
 		s.dispatching = true
-		go s.dispatch()
+		go s.dispatch(key.step != "" && known.crashes > 1)
 	}
 	return a
 }
@@ -129,7 +131,10 @@ func (s *suspects) release(a *attempt) {
 	s.running = slices.DeleteFunc(s.running, func(other *attempt) bool { return other == a && !a.broken })
 }
 
-func (s *suspects) dispatch() {
+func (s *suspects) dispatch(awaitReplays bool) {
+	if awaitReplays { // or the first to queue would start, and not the likeliest
+		time.Sleep(replayWindow)
+	}
 	for {
 		done, wait := s.startNext(s.awaitApp())
 		if wait == 0 {
