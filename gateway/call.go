@@ -69,13 +69,32 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 	if streamed != "" {
 		return g.callStreamed(w, r, call, streamed)
 	}
-	err = g.node.Invoke(r.Context(), call)
+	err = g.invoke(r.Context(), call)
 	g.correctClock(w.Header(), call, params.callID)
 	if g.setRouteHeaders(w.Header(), call); err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	writeReply(w, out, replyOf(call))
 	return nil
+}
+
+// invoke makes a call. A wait for a run's result ends when the gateway shuts down, or it would use up the drain timeout.
+func (g *Gateway) invoke(ctx context.Context, call *rpc.Call) error {
+	var kind *entityrpc.Kind
+	if strings.HasSuffix(call.Spec.Name(), ".Result") {
+		kind = entityrpc.CatalogOf(g.node).KindOf(ctx, call.Spec.Name())
+	}
+	if kind == nil || !kind.Workflow {
+		return g.node.Invoke(ctx, call)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
+	err := g.node.Invoke(ctx, call)
+	if err != nil && g.ctx.Err() != nil {
+		return rpc.Errorf(rpc.DeadlineExceeded, "node %s is stopping; ask again", g.node.Name())
+	}
+	return err
 }
 
 // correctClock tells a client the store's time if its call id had to be replaced. Otherwise the retries of

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -144,7 +145,12 @@ func (c *workflowCluster) reloadApps(n *chatNode) {
 func (c *workflowCluster) deploy(*chatNode) {
 	c.app = slices.Compact(slices.Insert(c.app, 1, "PATCHED=1"))
 	for _, n := range slices.Clone(c.nodes) {
+		waiter := make(chan string, 1) // must not delay the leave
+		go func() { waiter <- responseText(postJSON("http://"+n.web+"/v1/call/order.Result?key=order-old", "")) }()
 		c.expectUninterrupted(n, "a graceful leave", func() { c.leave(n) })
+		if got := <-waiter; !strings.HasPrefix(got, "504 ") {
+			c.t.Errorf("a wait for a result has ended with %s, want 504", got)
+		}
 		c.run(n.name, n.addr, n.web, n.dir)
 		c.settle()
 	}
