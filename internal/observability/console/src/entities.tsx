@@ -57,7 +57,7 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
         {failure}
         <ul class="kinds">{kinds.map((k) => <KindLink key={k.name} kind={k} current={k.name === kind} />)}</ul>
       </section>
-      {shown?.workflow && (key === null ? <Runs key={kind + ' ' + status} kind={kind} status={status} /> : <Run key={kind + ' ' + key} kind={kind} id={key} back={linkTo({ kind, status })} />)}
+      {shown?.workflow && <div>{key === null ? <Runs key={kind + ' ' + status} kind={kind} status={status} /> : <Run key={kind + ' ' + key} kind={kind} id={key} back={linkTo({ kind, status })} />}</div>}
       {!shown?.workflow && <div>
         {key === null && shown?.methods?.some((m) => m.participants) && <Transactions rates={transactions} />}
         {key === null && shown?.indexes && <Find key={'find ' + kind} kind={kind} indexes={shown.indexes} words={words} />}
