@@ -15,7 +15,7 @@ import (
 )
 
 // ErrCanceled is the error of the operations that a cancellation interrupts: all that are pending, or else the next one.
-// It spares those with Shield, and calls to entities that were already sent. An interrupted step may have had its effect.
+// It waits for those with Shield, and for calls to entities that were already sent. An interrupted step may have had its effect.
 // Later operations work again, so the function can compensate before it returns the error.
 var ErrCanceled = errors.New("workflow: the run was canceled")
 
@@ -74,7 +74,7 @@ func Timeout(d time.Duration) OpOption {
 // Retries sets how many attempts of a step may fail, and the delay after the first. That doubles with each, up to a
 // minute or 64 times its value, and is jittered down by up to half. The defaults are 12 and 100 ms.
 func Retries(attempts int, backoff time.Duration) OpOption {
-	return func(c *engine.Command) { c.Attempts, c.Backoff = attempts, backoff.Milliseconds() }
+	return func(c *engine.Command) { c.Attempts, c.Backoff = max(attempts, 1), max(backoff.Milliseconds(), 1) }
 }
 
 // Shield keeps a cancellation from interrupting the operation. Use it where you must know the outcome, and to compensate.

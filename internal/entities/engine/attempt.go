@@ -24,6 +24,7 @@ const attemptQueued, attemptWithdrawn = 0, -1
 type attempt struct {
 	Attempt
 	instance Instance
+	shield   bool
 	cancel   context.CancelFunc
 	began    atomic.Int64 // the wall time, attemptQueued or attemptWithdrawn
 	// result is set once: by the step, or by its timeout.
@@ -99,7 +100,7 @@ func (x *execution) updateAttempts(now instant) {
 
 func (x *execution) start(o *operation) {
 	ctx, cancel := context.WithCancel(x.ctx)
-	a := &attempt{Attempt: Attempt{Op: o.Op, ID: x.m.stepID(o.Op), Attempt: o.failures + 1, Trace: x.trace}, instance: x.instance, cancel: cancel}
+	a := &attempt{Attempt: Attempt{Op: o.Op, ID: x.m.stepID(o.Op), Attempt: o.failures + 1, Trace: x.trace}, instance: x.instance, shield: o.Shield, cancel: cancel}
 	a.Emit = func(event []byte) error { return x.emit(ctx, event) }
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -126,6 +127,9 @@ func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Dur
 	x.w.queued.Add(-1)
 	if ctx.Err() != nil || !a.began.CompareAndSwap(attemptQueued, x.w.now().wall) {
 		return
+	}
+	if a.shield { // not even the end of its run aborts it
+		ctx = x.w.ctx
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

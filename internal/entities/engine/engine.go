@@ -86,7 +86,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
 	w.kind, err = h.AddKind(runtime.KindConfig{
-		Name: name, Durable: true, Workflow: true, Limits: backend.Limits{Idle: 2 * checkInterval},
+		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, Limits: backend.Limits{Idle: 2 * checkInterval},
 		IndexState: func(context.Context, string, backend.Snapshot) ([]store.IndexEntry, error) { // for an entity that is no run
 			return index.Add(nil, wf.StatusIndex, 1, nil)
 		},

@@ -14,8 +14,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // Limits of a run. Sizes are in bytes, and durations in milliseconds.
@@ -91,6 +93,8 @@ func checkValue(v wf.Value) error {
 		return fmt.Errorf("has %d bytes, and the limit is %d; keep it elsewhere, and pass a reference", len(v), maxValue)
 	} else if err := wire.Scan(v, rpcstate.MaxDepth-8); len(v) > 0 && err != nil {
 		return fmt.Errorf("cannot be stored: %w", err)
+	} else if _, err := jsonpack.ToJSON(v); len(v) > 0 && err != nil { // no app could replay it
+		return fmt.Errorf("has no JSON form: %w", err)
 	}
 	return nil
 }
@@ -106,36 +110,6 @@ func bounded(f *wf.Failure) *wf.Failure {
 		short.Data = nil
 	}
 	return &short
-}
-
-// replay returns a machine whose events are those of a journal, and the journal's patches.
-func replay(journal []wf.Entry) (m *machine, patches []string) {
-	m = &machine{seed: journal[0].ID, entries: len(journal), recorded: map[wf.Op]*operation{}}
-	var effective []wf.Entry
-	for _, e := range journal {
-		m.size += sizeOf(e.Value, e.Error)
-		switch e.Type {
-		case wf.EntryPatch:
-			patches = append(patches, e.ID)
-		case wf.EntryEnd:
-		case wf.EntryRetry: // if the function has reacted to a failure, it may have compensated, so that failure stays
-			if last := effective[len(effective)-1]; last.Type == wf.EntryResult && last.Error != nil && !last.Error.Canceled {
-				effective = slices.DeleteFunc(effective, func(e wf.Entry) bool { return e.Op == last.Op })
-			}
-		default:
-			effective = append(effective, e)
-		}
-	}
-	for i, e := range effective {
-		if e.Type == wf.EntryStart || e.Type == wf.EntryResult {
-			m.events = append(m.events, Event{Op: e.Op, Value: e.Value, Error: e.Error, Time: e.Time, Replay: i < len(effective)-1})
-		}
-		if e.Op != "" {
-			m.recorded[e.Op] = cmp.Or(m.recorded[e.Op], new(operation))
-			m.recorded[e.Op].apply(&e)
-		}
-	}
-	return m, patches
 }
 
 func (o *operation) apply(e *wf.Entry) {
@@ -201,8 +175,6 @@ func (m *machine) advanced(now instant, p *Progress) error {
 	return nil
 }
 
-const mismatch = "the code does not match the journal: %s; undo the change, or guard it with patched"
-
 func (m *machine) add(c Command) error {
 	o, kind, name := cmp.Or(m.recorded[c.Op], new(operation)), c.Op.Type(), c.Op.Name()
 	sameSignal := func(o *operation) bool { return o.Op.Type() == kind && o.Op.Name() == name }
@@ -213,6 +185,8 @@ func (m *machine) add(c Command) error {
 		return fmt.Errorf("the command %.64q is invalid", c.Op)
 	case name == "" || len(name) > maxName || len(c.Op) > 2*maxName:
 		return fmt.Errorf("a %s has the name %.64q; want 1 to %d bytes", kind, name, maxName)
+	case c.Target != nil && ((c.Target.Method == "") == (c.Target.Workflow == "") || len(c.Target.Method+c.Target.Workflow) > maxName || len(c.Target.Key) > store.MaxKey):
+		return fmt.Errorf("%s needs either a method or a workflow, and a key of at most %d bytes", c.Op, store.MaxKey)
 	case o.Target != nil && *o.Target != *c.Target:
 		return fmt.Errorf(mismatch, fmt.Sprintf("%s went to %v, and now goes to %v", c.Op, o.Target, c.Target))
 	case o.ended:
@@ -228,26 +202,6 @@ func (m *machine) add(c Command) error {
 	return nil
 }
 
-// checkReplay returns an error unless the function has begun every operation of the journal, in time for its result.
-func (m *machine) checkReplay(p *Progress) error {
-	var missing wf.Op
-	for op := range m.recorded {
-		missing = min(cmp.Or(missing, op), op)
-	}
-	if p.Consumed < len(m.events) {
-		missing = cmp.Or(m.events[p.Consumed].Op, wf.EntryStart)
-	}
-	switch {
-	case missing == "":
-		return nil
-	case p.End != nil && p.End.Error != nil:
-		return fmt.Errorf(mismatch, fmt.Sprintf("it has %s, but the function fails with %.256q", missing, p.End.Error.Detail))
-	case p.End != nil || len(p.Commands) == 0:
-		return fmt.Errorf(mismatch, fmt.Sprintf("it has %s, but the function returns", missing))
-	}
-	return fmt.Errorf(mismatch, fmt.Sprintf("it has %s, but the function waits for %s", missing, p.Commands[len(p.Commands)-1].Op))
-}
-
 func (m *machine) checkProgress(p *Progress) error {
 	switch {
 	case len(p.Patches) > maxPending || slices.ContainsFunc(p.Patches, func(name string) bool { return len(name) > maxName }):
@@ -256,6 +210,8 @@ func (m *machine) checkProgress(p *Progress) error {
 		return fmt.Errorf("the function waits for something that is not a step, a call, a sleep or a signal")
 	case p.End == nil && (m.entries > maxEntries || m.size > maxJournalSize):
 		return fmt.Errorf("the journal has reached %d entries or %d MiB; let the function continue as new", maxEntries, maxJournalSize>>20)
+	case p.End != nil && p.End.Continue && m.entries == 1:
+		return fmt.Errorf("the function continues as new before it has awaited any operation, so it would spin")
 	case p.End != nil && checkValue(p.End.Value) != nil:
 		return fmt.Errorf("the function's result %w", checkValue(p.End.Value))
 	}
@@ -319,12 +275,16 @@ func (m *machine) resolve(now instant, inbox []item) []item {
 
 // deliver reports whether it has used up an item of the inbox.
 func (m *machine) deliver(now instant, it item) (used bool) {
+	// Interrupting only the other operations could end the function too early, or hit only the loser of a race.
+	if it.isCancel() && slices.ContainsFunc(m.pending, (*operation).delaysCancel) {
+		return false
+	}
 	for _, o := range slices.Clone(m.pending) {
 		e := wf.Entry{Type: wf.EntryResult, Value: it.Value, Error: it.Error}
 		switch {
 		case it.ID != "" && it.ID == o.id:
 		case it.Name != "" && o.Op.Type() == wf.OpSignal && it.Name == o.Op.Name():
-		case it.isCancel() && !o.Shield && (o.id == "" || o.Target.Workflow != ""): // a message that was sent will be applied
+		case it.isCancel():
 			e.Error = canceled()
 			if o.id != "" {
 				e.Target = o.Target // the child to cancel
@@ -340,6 +300,9 @@ func (m *machine) deliver(now instant, it item) (used bool) {
 	}
 	return used || it.ID != ""
 }
+
+// delaysCancel includes a message that was sent, because it will be applied.
+func (o *operation) delaysCancel() bool { return o.Shield || o.id != "" && o.Target.Workflow == "" }
 
 func canceled() *wf.Failure {
 	return &wf.Failure{Status: httpstatus.ClientClosed, Detail: "the run was canceled", Canceled: true}
@@ -382,7 +345,9 @@ func (m *machine) describe() string {
 	var all []string
 	for _, o := range m.pending[:min(len(m.pending), 3)] {
 		all = append(all, string(o.Op))
-		if o.failures > 0 {
+		if o.Target != nil {
+			all[len(all)-1] += fmt.Sprintf(" to %v ('meshnode queue list' shows failed deliveries)", o.Target)
+		} else if o.failures > 0 {
 			all[len(all)-1] += fmt.Sprintf(" (attempt %d has failed: %.200s)", o.failures, o.lastError)
 		}
 	}

@@ -178,7 +178,7 @@ func (t *txn) signal(s *wf.Signal) error {
 	if len(s.Value) == 0 {
 		s.Value = t.encode(true)
 	}
-	t.Buffered += signalSize(s.Value)
+	t.Signals, t.Buffered = t.Signals+1, t.Buffered+signalSize(s.Value)
 	switch err := checkValue(s.Value); {
 	case s.Name == "" || len(s.Name) > maxName:
 		return rpc.Errorf(rpc.InvalidArgument, `a signal needs a "name" of 1 to %d bytes, and may have a "value"`, maxName)
@@ -272,10 +272,22 @@ func (t *txn) resolve(out *callOutcome) (*struct{}, error) {
 		return nil, nil
 	}
 	if out.Error == nil && (out.Truncated || checkValue(out.Reply) != nil) {
-		out.Reply, out.Error = nil, &wf.Failure{Status: 500, Detail: out.Method + " was applied, but its reply is too large for a journal"}
+		out.Reply, out.Error = nil, &wf.Failure{Status: 500, Applied: true, Detail: out.Method + " was applied, but its reply is too large or invalid for a journal"}
 	}
 	t.deliver(item{ID: out.ID, Value: out.Reply, Error: out.Error})
 	return nil, nil
+}
+
+// checkDelete protects the parents of a run from waiting forever, and the cron schedule from stopping.
+func (w *Workflow) checkDelete(r *runtime.Run) error {
+	switch t := (&txn{w: w}); {
+	case t.begin(r) != nil:
+	case len(t.Parents) > 0:
+		return rpc.Errorf(rpc.FailedPrecondition, "%s %.128q waits for this run; end it first with 'meshnode workflow cancel --force'", t.Parents[0].Workflow, t.Parents[0].Key)
+	case t.Cron != "":
+		return rpc.Errorf(rpc.FailedPrecondition, "%s holds the cron schedule of %s; remove that from the code instead", cronKey, w.name)
+	}
+	return nil
 }
 
 // schedule makes the timer of cronKey follow this node's Config.Cron.

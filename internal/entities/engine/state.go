@@ -176,9 +176,9 @@ func (t *txn) apply(c change) {
 			t.receive(item{ID: c.ID, Error: wf.FailureOf(err)})
 		}
 	case c.Target != nil:
-		_ = t.send(rpcstate.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, nil, nil) // fails only if sending the call has failed too
+		_ = t.send(rpcstate.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, t.w.cfg.Load().Caller, nil) // fails only if sending the call has failed too
 	case c.Op.Type() == wf.OpSignal && len(c.Value) > 0:
-		t.Buffered -= signalSize(c.Value)
+		t.Signals, t.Buffered = t.Signals-1, t.Buffered-signalSize(c.Value)
 	}
 }
 
@@ -192,8 +192,10 @@ func (t *txn) send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.R
 func (t *txn) call(e *wf.Entry) error {
 	m, sender := rpcstate.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}, t.w.cfg.Load().Caller
 	if sender != nil {
-		if denied := extension.Of(t.w.node).Policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+".Start"), m.Key); denied != nil {
-			return denied
+		for _, ofChild := range []string{".Start", ".Result"} {
+			if denied := extension.Of(t.w.node).Policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
+				return denied
+			}
 		}
 	}
 	if e.Target.Method == "" {
@@ -222,6 +224,9 @@ func (t *txn) answerParents(e *wf.Entry) {
 		out := callOutcome{ID: p.ID, Reply: e.Value}
 		if e.Error != nil {
 			out.Error = wf.FailureOf(errorOf(e.Error))
+			if e.Error.Canceled {
+				out.Error.Detail = fmt.Sprintf("the child %s %.128q was canceled", t.w.name, t.run.Key())
+			}
 		}
 		body := t.encode(&out)
 		if limit := extension.Of(t.w.node).MaxBody; len(body) > limit { // the child must end nevertheless

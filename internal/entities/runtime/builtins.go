@@ -30,6 +30,11 @@ func (k *Kind) serveBuiltins() error {
 // delete also serves the expiry timer. That may be outdated: the option may have been removed, or a node
 // without it may have written the entity since. Only a durable entity's version tells when that was.
 func (k *Kind) delete(r *Run, _ any) (any, error) {
+	if k.cfg.CheckDelete != nil {
+		if err := k.cfg.CheckDelete(r); err != nil {
+			return nil, err
+		}
+	}
 	expire := k.declared.Load().Expire
 	switch left := time.UnixMicro(int64(r.input.Version)).Add(expire).Sub(k.backend.Now()); {
 	case r.input.Tick == nil || expire > 0 && left <= 0:

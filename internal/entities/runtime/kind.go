@@ -48,6 +48,8 @@ type KindConfig struct {
 	NewState func() (backend.State, *rpc.Error)
 	// IndexState returns the index entries of a state that no handler has set.
 	IndexState func(ctx context.Context, key string, s backend.Snapshot) ([]store.IndexEntry, error)
+	// CheckDelete, if set, can reject a call of the built-in method that deletes an entity.
+	CheckDelete func(*Run) error
 	// AnyMethod is set if an app serves the kind. It returns the method for a name that a caller has chosen.
 	AnyMethod func(*rpc.Spec) *Method
 }

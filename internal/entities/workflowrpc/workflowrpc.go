@@ -96,8 +96,9 @@ type Status struct {
 	Status          string `json:"status"`
 	Detail          string `json:"detail,omitempty"` // what it waits for, or why it has paused or failed
 	Started         int64  `json:"started"`
-	Updated         int64  `json:"updated"` // when its journal last grew
-	Entries         int64  `json:"entries"` // in its journal
+	Updated         int64  `json:"updated"`           // when its journal last grew
+	Entries         int64  `json:"entries"`           // in its journal
+	Signals         int    `json:"signals,omitempty"` // that it keeps, because its function has not waited for them yet
 	CancelRequested bool   `json:"cancel_requested,omitempty"`
 	Node            string `json:"node,omitempty"`  // where its execution is
 	Steps           []Step `json:"steps,omitempty"` // only in the reply of Methods.Status
@@ -172,6 +173,7 @@ type Failure struct {
 	Detail   string `json:"detail"`
 	Data     Value  `json:"data,omitempty"`
 	Canceled bool   `json:"canceled,omitempty"` // the run was canceled
+	Applied  bool   `json:"applied,omitempty"`  // the call has taken effect nevertheless, so it must not be repeated
 }
 
 // FailureOf converts an error that is not nil.

@@ -46,7 +46,7 @@ class AsyncWorkflowHandle(Generic[T]):
 
     async def result(self, *, timeout: float = math.inf) -> T:
         """Wait for the result. Raise Canceled, or CallError if the run has failed, stays paused, or outlasts timeout seconds."""
-        deadline = time.monotonic() + timeout
+        deadline, failed = time.monotonic() + timeout, False
         while True:
             try:
                 reply = await self._client.call(f"{self._kind}.Result", self.id, timeout=min(deadline - time.monotonic(), 30))
@@ -54,8 +54,10 @@ class AsyncWorkflowHandle(Generic[T]):
             except CallError as error:
                 if error.status == 410:
                     raise Canceled(str(error)) from None
-                if error.status != 504 or time.monotonic() >= deadline:
+                lost = error.status in (0, 502, 503) and not failed  # a node can fail after the call's own retries are over
+                if (error.status != 504 and not lost) or time.monotonic() >= deadline:
                     raise
+                failed = lost
 
     def events(self, *, after: str | None = None) -> AsyncGenerator["Notice", None]:
         """Yield the run's events. See AsyncClient.subscribe."""

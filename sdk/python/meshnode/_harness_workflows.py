@@ -203,11 +203,12 @@ class _Run:
         self._events.append({**outcome, "op": op, "time": self._engine.now})
 
     def _read_inbox(self) -> bool:
+        shielded = any(operation.command.get("shield") for operation in self.pending.values())
         for item in self.inbox:
             for op, operation in list(self.pending.items()):
                 if item and op.rpartition(":")[0] == f"signal:{item['name']}":
                     self._resolve(op, {"value": item.get("value", True)})
-                elif not item and not operation.command.get("shield"):
+                elif not item and not shielded:
                     self._resolve(op, _CANCELED)
             if self._events:
                 self.inbox.remove(item)

@@ -145,7 +145,8 @@ class Instance:
         if isinstance(error, Canceled):
             return {"error": {"status": 499, "detail": detail, "canceled": True}}
         if not isinstance(error, EntityError):
-            log.error("%s %r: %s failed", self._workflow.kind, self._id, where, exc_info=error)
+            if not isinstance(error, GeneratorExit):  # of an instance that was dropped
+                log.error("%s %r: %s failed", self._workflow.kind, self._id, where, exc_info=error)
             return {"error": {"status": 500, "detail": f"{type(error).__name__}: {detail}"}}
         try:
             return {"error": {"status": error.status, "detail": detail, **({} if error.data is None else {"data": loads(export(error.data, "data"))})}}

@@ -66,6 +66,9 @@ class Attempt:
         self.id, self.attempt, self.cancelled, self.metadata = id, attempt, False, metadata or {}
         self._emit, self._loop = emit, asyncio.get_running_loop()
 
+    def __str__(self) -> str:
+        return self.id  # so that it stays stable if it is mistaken for the id
+
     def emit(self, event: Any) -> Any:
         """Send a transient event to the run's subscribers. In an async step, await it to keep pace with the node."""
         async def on_loop() -> None:

@@ -181,7 +181,8 @@ class TestRun {
   }
 
   #deliver({ name, value }: { name?: string; value?: unknown }): boolean {
-    const ended = this.pending.filter((o) => (name === undefined ? !o.shield : withoutCount(o.op) === `signal:${name}`));
+    if (name === undefined && this.pending.some((o) => o.shield)) return false;
+    const ended = this.pending.filter((o) => name === undefined || withoutCount(o.op) === `signal:${name}`);
     for (const o of ended) {
       o.stop?.();
       o.child?.cancel();

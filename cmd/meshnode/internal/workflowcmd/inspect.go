@@ -121,7 +121,7 @@ func outcome(e *wf.Entry) string {
 	switch waits := e.Type == wf.EntryWait; {
 	case e.Error != nil && e.Error.Canceled:
 		return "canceled"
-	case e.Error != nil && e.Type == wf.EntryAttempt:
+	case e.Error != nil && e.Type == wf.EntryAttempt && e.Due != 0:
 		return fmt.Sprintf("error %d: %s; retry in %s", e.Error.Status, e.Error.Detail, duration(e.Delay))
 	case e.Error != nil:
 		return fmt.Sprintf("error %d: %s", e.Error.Status, e.Error.Detail)

@@ -84,6 +84,12 @@ func (r *run) describe(s *wf.Status) string {
 	text := fmt.Sprintf("%s %s: %s", r.workflow, render.Printable(r.id), s.Status)
 	if s.CancelRequested && !s.Ended() {
 		text += ", asked to cancel"
+		if s.Status == wf.Paused {
+			text += ", which needs a fix or --force"
+		}
+	}
+	if s.Signals > 0 {
+		text += ", with " + render.Plural(s.Signals, "unread signal", "unread signals")
 	}
 	if s.Detail != "" {
 		text += " (" + render.OneLine(s.Detail) + ")"

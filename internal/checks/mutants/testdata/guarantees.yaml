@@ -641,6 +641,6 @@
   test: TestChangedCodePausesUntilItIsPatched
   reports: want paused
   edits:
-    - file: internal/entities/engine/machine.go
+    - file: internal/entities/engine/replay.go
       old: missing = min(cmp.Or(missing, op), op)
       new: _ = op
