@@ -64,7 +64,7 @@ func TestRareSlowKeyIsKeptUntilItExpires(t *testing.T) {
 	if len(s.current.keys) > capacity {
 		t.Errorf("it holds %d keys", len(s.current.keys))
 	}
-	if got := set.Report(8*time.Second, "a"); got[len(got)-1] != (Key{"cart", "slow", "a", 0.125, 0.25}) {
+	if got := set.Report(8*time.Second, "a"); got[len(got)-1] != (Key{"cart", "slow", 0, "a", 0.125, 0.25}) {
 		t.Errorf("got %v", got)
 	}
 	if got := set.Report(11*time.Second, "a"); len(got) > 0 {
@@ -73,8 +73,8 @@ func TestRareSlowKeyIsKeptUntilItExpires(t *testing.T) {
 }
 
 func TestMergeAddsUpNodesAndDropsInvalidNumbers(t *testing.T) {
-	got := Merge([]Key{{"s", "k", "a", 5, 1}, {"s", "k", "b", 2, 1}, {"s", "x", "b", math.NaN(), 0}, {"s", "y", "b", 1, math.Inf(1)}})
-	if !slices.Equal(got, []Key{{"s", "k", "a", 7, 2}}) {
+	got := Merge([]Key{{"s", "k", 0, "a", 5, 1}, {"s", "k", 0, "b", 2, 1}, {"s", "x", 0, "b", math.NaN(), 0}, {"s", "y", 0, "b", 1, math.Inf(1)}})
+	if !slices.Equal(got, []Key{{"s", "k", 0, "a", 7, 2}}) {
 		t.Errorf("got %v", got)
 	}
 }
