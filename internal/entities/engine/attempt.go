@@ -105,7 +105,8 @@ func (x *execution) start(o *operation) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.attempts[o.Op] = a
-	go x.runAttempt(ctx, a, o.attemptTimeout())
+	timeout := o.attemptTimeout()
+	x.w.workers.Submit(func() { x.runAttempt(ctx, a, timeout) })
 }
 
 func (o *operation) attemptTimeout() time.Duration {

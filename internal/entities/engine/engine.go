@@ -19,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
@@ -61,7 +62,8 @@ type Workflow struct {
 	kind     *runtime.Kind
 	methods  wf.Methods
 	internal internalMethods
-	log      zerolog.Logger // rate-limited
+	log      zerolog.Logger           // rate-limited
+	workers  *workerpool.Pool[func()] // saves growing a stack for each execution and step
 	cfg      atomic.Pointer[Config]
 	slots    atomic.Pointer[chan struct{}] // has an element for each running step
 	queued   atomic.Int64                  // steps that wait for a slot
@@ -74,6 +76,7 @@ type Workflow struct {
 
 	mu         sync.Mutex
 	executions map[string]*execution       // by id
+	active     map[string]bool             // a hint, by the run's id, that an execution on this node may end the run
 	waiters    map[string][]chan *wf.Entry // the calls of Result, by the run's id
 }
 
@@ -82,7 +85,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	n := h.Node()
 	w = &Workflow{
 		name: name, node: n, ctx: extension.Of(n).Lifetime, methods: wf.Of(name), log: ratelog.Limit(n.Logger(), 5),
-		executions: map[string]*execution{}, waiters: map[string][]chan *wf.Entry{},
+		executions: map[string]*execution{}, active: map[string]bool{}, workers: workerpool.New(func(f func()) { f() }), waiters: map[string][]chan *wf.Entry{},
 		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
 	w.kind, err = h.AddKind(runtime.KindConfig{
@@ -95,6 +98,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		return nil, err
 	}
 	w.Configure(cfg)
+	context.AfterFunc(w.ctx, w.workers.Close)
 	extension.Of(n).Metrics.Add(w.collect)
 	n.OnDrain(func(ctx context.Context) {
 		w.draining.Store(true)
@@ -151,7 +155,7 @@ func (w *Workflow) reserve(key string) *execution {
 	x.ctx, x.stop = context.WithCancel(w.ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.executions[x.id] = x
+	w.executions[x.id], w.active[key] = x, true
 	return x
 }
 
@@ -174,7 +178,7 @@ func (w *Workflow) afterCall(t *txn, committed bool) {
 		if !committed || t.Execution != t.next.id {
 			t.next.journal = nil
 		}
-		go t.next.run()
+		w.workers.Submit(t.next.run)
 	}
 	if committed {
 		w.announce(t)
@@ -201,6 +205,7 @@ func (w *Workflow) announce(t *txn) {
 			waiter <- t.ended
 		}
 		delete(w.waiters, key)
+		delete(w.active, key)
 	}
 }
 
@@ -246,7 +251,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 	ended, expired := make(chan *wf.Entry, 1), time.After(runtime.TimeLeft(ctx))
 	defer w.addWaiter(info.Key(), ended)()
 	defer func(began time.Time) { rpcstate.OfInfo(info).Waited = time.Since(began) }(time.Now()) // no load to balance
-	t := &txn{w: w}
+	t := &txn{w: w, ended: w.awaitLocalEnd(ctx, info.Key(), ended)}
 	for t.ended == nil {
 		if _, err := serve(t.readEnd); err != nil {
 			return nil, err
@@ -273,6 +278,21 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 		return nil, errorOf(t.ended.Error)
 	}
 	return new([]byte(t.ended.Value)), nil
+}
+
+// awaitLocalEnd waits briefly for a run that executes on this node, which saves a short one a read of the store.
+func (w *Workflow) awaitLocalEnd(ctx context.Context, key string, ended <-chan *wf.Entry) *wf.Entry {
+	w.mu.Lock()
+	active := w.active[key]
+	w.mu.Unlock()
+	if active {
+		select {
+		case e := <-ended:
+			return e
+		case <-time.After(min(runtime.TimeLeft(ctx)/2, 250*time.Millisecond)):
+		}
+	}
+	return nil
 }
 
 func (t *txn) readEnd(r *runtime.Run, _ any) (any, error) {

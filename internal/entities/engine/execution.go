@@ -132,6 +132,7 @@ func (x *execution) close() {
 	x.w.mu.Lock()
 	defer x.w.mu.Unlock()
 	delete(x.w.executions, x.id)
+	delete(x.w.active, x.key)
 }
 
 func (x *execution) dropInstance() {
