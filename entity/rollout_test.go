@@ -117,7 +117,8 @@ func TestFailoverStaysOnItsVersion(t *testing.T) {
 		}
 		c.join("abcd")
 		c.rollOut("a", "v2", 50)
-		for crashed, want := range map[string]string{"b": "a", "c": "d"} {
+		for _, crashed := range []string{"b", "c"} { // in this order, because a needs a witness to take over
+			want := map[string]string{"b": "a", "c": "d"}[crashed]
 			keys := c.keysOf(crashed)
 			c.Crash(crashed)
 			time.Sleep(time.Millisecond) // until its connections are reset

@@ -51,7 +51,8 @@ func TestOnlyMembersBorrow(t *testing.T) {
 				}
 			}
 			lenderB := map[string]any{"l": map[string]string{"l": "b"}}
-			if _, err := method.Call(t.Context(), l.nodes[0], &lenderB, rpc.Peer("b")); err != nil {
+			want := map[string]rpc.Code{"mesh.Relay": rpc.InvalidArgument}[name] // it is admitted, but names no method
+			if _, err := method.Call(t.Context(), l.nodes[0], &lenderB, rpc.Peer("b")); rpc.CodeOf(err) != want {
 				t.Errorf("%s from a member: %v", name, err)
 			}
 		}

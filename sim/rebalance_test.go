@@ -32,13 +32,10 @@ type balancing struct {
 
 func TestBalancingEvensOutSkewedLoad(t *testing.T) {
 	balancing{nodes: 8, keys: 10_000, skew: 0.99, settle: 5, steady: 2}.run(t, 1)
-}
-
-// BALANCING_SEED=1 go test ./sim -v -run BalancingAtScale/zipf-hour
-func TestBalancingAtScale(t *testing.T) {
+	// The other cases take minutes, and run only if BALANCING_SEED is set.
 	seed, err := strconv.ParseUint(os.Getenv("BALANCING_SEED"), 10, 64)
 	if err != nil {
-		t.Skip("takes minutes; set BALANCING_SEED")
+		return
 	}
 	const hour = int(time.Hour / rebalance.Interval)
 	for name, b := range map[string]balancing{

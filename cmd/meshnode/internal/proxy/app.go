@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -68,10 +67,10 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 // the response begins: the rest of a streamed response is mostly idle.
 func (p *Proxy) callAppForKey(ctx context.Context, x *exchange, partition uint32, connected func()) error {
 	p.setEpoch(x, partition)
-	if !p.hotKeys.Sampled(rand.Uint64()) {
+	began := time.Now()
+	if !p.hotKeys.Sampled(uint64(began.UnixNano())) {
 		return p.callApp(ctx, x, connected)
 	}
-	began := time.Now()
 	err := p.callApp(ctx, x, connected)
 	took := time.Since(began)
 	call := hotkeys.Call{Partition: partition, Took: took, Load: took}
