@@ -46,7 +46,10 @@ func (j *Joiner) joinOnce(ctx context.Context) error {
 	if err := cluster.Join(ctx); err != nil {
 		return fmt.Errorf("node %s cannot join: %w", j.cfg.Name, err)
 	}
-	enough := func(v *routing.View) bool { return len(v.Members.Members) >= j.router.MinMembers() }
+	found := cluster.Snapshot().Version // the view may still lack the members that the join has found
+	enough := func(v *routing.View) bool {
+		return v.Members.Version >= found && len(v.Members.Members) >= j.router.MinMembers()
+	}
 	if err := j.router.WaitView(ctx, enough); err != nil {
 		return fmt.Errorf("node %s: %s: %w", j.cfg.Name, j.router.WhyNotReady(j.router.View()), err)
 	}

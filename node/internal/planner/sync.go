@@ -146,10 +146,6 @@ func (p *Planner) Sync(ctx context.Context) {
 
 // Fetch returns when a joining node has the records of a joined member, or there are none to get.
 func (p *Planner) Fetch(ctx context.Context) error {
-	found := p.Router.Cluster().Snapshot().Version // the view may still lack the members that the join has found
-	if err := p.Router.WaitView(ctx, func(v *routing.View) bool { return v.Members.Version >= found }); err != nil {
-		return err
-	}
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		var err error
 		if _, peer := compare(p.Router.View(), attempt, attempt > 0); peer != "" { // the records outlive their announcers
