@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"encoding/json"
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -16,18 +17,32 @@ import (
 type Identity struct {
 	// Name is the name of the calling node. For a TLS client it comes from the certificate: the
 	// common name, else the first DNS name, URI or e-mail address. For an HTTP client with a token
-	// it is the token's name. Otherwise it is empty.
+	// it is the token's name, and for a user the claim "sub". Otherwise it is empty.
 	Name string
 	// Member reports whether the caller is a live member in the serving node's view, which may not
 	// yet include a member that has just joined. With TLS, the caller's certificate must also prove
 	// it. Without TLS, anybody can claim to be a member.
 	Member bool
-	// Verified reports whether Name comes from a certificate that the cluster trusts. It is false
-	// without TLS, where a name is only a claim.
+	// Verified reports whether Name comes from a certificate or a JWT that the cluster trusts. It is false
+	// without TLS, where any process can pose as a member.
 	Verified bool
 	// Role is the caller's access level. Members have RoleAdmin, as do all callers if no
 	// credentials are configured. A handler never sees zero; in OnBehalf, zero means RoleCall.
 	Role Role
+	// Claims is the JSON object of a user's verified token. It is empty unless Role is RoleUser.
+	Claims string `json:",omitempty" msgpack:",omitempty"`
+	// Connection identifies the socket of /v1/connect that carries the call, also after it has reconnected.
+	// It has no spaces, and is empty for other calls.
+	Connection string `json:",omitempty" msgpack:",omitempty"`
+}
+
+// Claim returns a user's claim, or "" unless that is a string. For other types, decode Claims.
+func (id Identity) Claim(name string) (value string) {
+	var all map[string]json.RawMessage
+	if json.Unmarshal([]byte(id.Claims), &all) == nil {
+		_ = json.Unmarshal(all[name], &value)
+	}
+	return value
 }
 
 // String returns a human-readable description, such as "member node-1" or "client admin".
@@ -37,6 +52,8 @@ func (id Identity) String() string {
 		what = "member"
 	}
 	switch {
+	case id.Role == RoleUser:
+		return "user " + id.Name
 	case id.Name == "":
 		return "a " + what + " without a name"
 	case !id.Verified:
@@ -52,18 +69,21 @@ func OnBehalf(of Identity) CallOption { return CallOption{kind: optOnBehalf, cal
 
 // Role is the access level that a caller has or a method requires. Each role includes the lower
 // ones. The zero value means RoleCall.
-type Role uint8
+type Role int8
 
 // The roles, in ascending order. The values are sent over the network and stored on disk.
 const (
-	RoleRead  Role = iota + 1 // inspect the cluster: members, owners, metrics
-	RoleCall                  // also call the application's methods
-	RoleAdmin                 // also change the cluster, such as by mesh.Leave; members have it
+	RoleUser  Role = -1 // an end user with a JWT: nothing, unless a rule of the access policy allows it
+	RoleRead  Role = 1  // inspect the cluster: members, owners, metrics
+	RoleCall  Role = 2  // also call the application's methods
+	RoleAdmin Role = 3  // also change the cluster, such as by mesh.Leave; members have it
 )
 
-// String returns "read", "call" or "admin". An undefined role grants only "read".
+// String returns "user", "read", "call" or "admin". An undefined role grants only "read".
 func (r Role) String() string {
 	switch r {
+	case RoleUser:
+		return "user"
 	case 0, RoleCall:
 		return "call"
 	case RoleAdmin:
@@ -74,7 +94,7 @@ func (r Role) String() string {
 
 // Requires sets the lowest role that may call the method. The default is RoleCall. The serving node
 // enforces the role declared for its handler, before any interceptor runs, and rejects other
-// callers with PermissionDenied. Requires panics on an undefined role.
+// callers with PermissionDenied. Requires panics on RoleUser, and on an undefined role.
 func Requires(role Role) MethodOption {
 	if role < RoleRead || role > RoleAdmin {
 		panic(fmt.Sprintf("rpc: undefined role %d", role))

@@ -78,6 +78,9 @@ const AppPrefix = "app@"
 // Principal returns the name under which a caller owns its idempotency keys and the ids of its messages.
 // All members and their apps share the empty name, and so do all callers if there are no credentials.
 func Principal(caller rpc.Identity) string {
+	if caller.Role == rpc.RoleUser { // first, because the provider or the user chooses that name
+		return "user " + caller.Name
+	}
 	if caller.Member || strings.HasPrefix(caller.Name, AppPrefix) || caller.Name == "" && caller.Role == rpc.RoleAdmin {
 		return ""
 	}
@@ -100,7 +103,7 @@ func EffectiveRole(r rpc.Role) rpc.Role {
 	switch {
 	case r == 0:
 		return rpc.RoleCall
-	case r > rpc.RoleAdmin:
+	case r > rpc.RoleAdmin, r < rpc.RoleUser:
 		return rpc.RoleRead
 	}
 	return r

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Enforcer applies a node's current policy to the callers with rpc.RoleCall, and writes the audit
-// log. Until Set is called, it allows everything. It is safe for concurrent use.
+// Enforcer applies a node's current policy to the callers with rpc.RoleCall or rpc.RoleUser, and writes the audit
+// log. Until Set is called, it denies only users. It is safe for concurrent use.
 type Enforcer struct {
 	policy  atomic.Pointer[Policy]
 	streams sync.Map // set of *func(), each of which checks one open stream again
@@ -39,12 +39,12 @@ func (e *Enforcer) Enabled() bool { return e.policy.Load() != nil }
 
 // Restricts reports whether a policy applies to the caller.
 func (e *Enforcer) Restricts(caller rpc.Identity) bool {
-	return caller.Role == rpc.RoleCall && e.Enabled()
+	return caller.Role == rpc.RoleUser || caller.Role == rpc.RoleCall && e.Enabled()
 }
 
 // Allows is Check without the audit log, for filtering a list.
 func (e *Enforcer) Allows(caller rpc.Identity, method, key string) bool {
-	return !e.Restricts(caller) || e.policy.Load().Match(caller.Name, method, key) >= 0
+	return !e.Restricts(caller) || e.policy.Load().Match(caller, method, key) >= 0
 }
 
 // maxLoggedKey is the length in bytes at which the audit log truncates keys.
@@ -64,7 +64,7 @@ func (e *Enforcer) Check(caller rpc.Identity, method, key string) *rpc.Error {
 // its caller.
 func (e *Enforcer) Audit(info *rpc.Info) {
 	p, key := e.policy.Load(), info.Key()
-	if i := p.Match(info.Caller.Name, info.Method, key); i >= 0 && p.Rules[i].Audit {
+	if i := p.Match(info.Caller, info.Method, key); i >= 0 && p.Rules[i].Audit {
 		e.log.Info().Str("caller", info.Caller.Name).Str("method", info.Method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
 			Msg("call allowed by the access policy")
 	}

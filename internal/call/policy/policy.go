@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // Policy is a list of rules. It denies every call that no rule allows. It is immutable once in use.
@@ -16,6 +18,8 @@ type Policy struct {
 // Rule allows each of its callers to call each of its methods. A caller or method that ends in "*"
 // matches every name with that prefix.
 type Rule struct {
+	// Users makes the rule apply to callers with rpc.RoleUser, instead of those with rpc.RoleCall.
+	Users   bool
 	Callers []string
 	Methods []string
 	// KeyPrefixes restricts the rule to keyed calls with one of these prefixes. Nil: all calls.
@@ -47,9 +51,12 @@ func (r *Rule) Validate() error {
 
 // Match returns the index of the first rule that allows a call, or -1. key is empty for a call
 // without a key, and is the prefix for a listing.
-func (p *Policy) Match(caller, method, key string) int {
+func (p *Policy) Match(caller rpc.Identity, method, key string) int {
+	if p == nil {
+		return -1
+	}
 	return slices.IndexFunc(p.Rules, func(r Rule) bool {
-		return matches(r.Callers, caller) && matches(r.Methods, method) &&
+		return r.Users == (caller.Role == rpc.RoleUser) && (r.Callers == nil || matches(r.Callers, caller.Name)) && matches(r.Methods, method) &&
 			(r.KeyPrefixes == nil || slices.ContainsFunc(r.KeyPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }))
 	})
 }

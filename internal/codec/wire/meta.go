@@ -32,6 +32,7 @@ const (
 	keyStoreTime   = 22 // on replies that refuse a call for its id: the store's time in Unix milliseconds, or NoStore
 	keyAborted     = 23 // on failed replies: 1 if the sender stopped while a handler that deduplicates ran
 	keyHTTPStatus  = 24 // on failed replies: the status for an HTTP caller, unless it follows from the code
+	keySession     = 25 // the connection of the original caller, a space, and its claims
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -57,10 +58,11 @@ type Caller uint8
 
 // The bits of Caller.
 const (
-	CallerForwarded Caller = 1 // the call is forwarded for another caller
-	CallerMember    Caller = 2 // that caller is a member of the cluster
-	CallerVerified  Caller = 4 // the certificate of that caller contains its name
-	CallerRole      Caller = 8 // multiplied by that caller's role, 0 to 3
+	CallerForwarded Caller = 1  // the call is forwarded for another caller
+	CallerMember    Caller = 2  // that caller is a member of the cluster
+	CallerVerified  Caller = 4  // the certificate of that caller contains its name
+	CallerRole      Caller = 8  // multiplied by that caller's role, 0 to 3
+	CallerUser      Caller = 32 // that caller has the role user, whatever the bits of CallerRole say
 )
 
 // NoRetry in Meta.Pushback tells the caller not to retry.
@@ -99,6 +101,7 @@ type Meta struct {
 	Load        uint32 // 0 if not set
 	Key         []byte // the key that belongs to Partition
 	CallerName  []byte // name of the caller that Caller describes
+	Session     []byte // its connection, a space, and its claims; empty if it has neither
 	Refused     bool   // the sender itself rejected the call, so no handler ran
 	Aborted     bool   // the sender stopped while a handler that deduplicates ran, so the outcome is unknown
 	Consumed    bool   // the handler has completed the stored message that the call delivers
@@ -158,6 +161,7 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	text(keyRoutingKey, m.Key)
 	number(keyCaller, uint64(m.Caller))
 	text(keyCallerName, m.CallerName)
+	text(keySession, m.Session)
 	if m.Refused {
 		number(keyRefused, 1)
 	}
@@ -246,6 +250,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.Caller = Caller(c.uint8())
 	case keyCallerName:
 		m.CallerName = c.str()
+	case keySession:
+		m.Session = c.str()
 	case keyRefused:
 		m.Refused = c.uint() != 0
 	case keyConsumed:

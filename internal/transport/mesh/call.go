@@ -267,11 +267,11 @@ func (c *Conn) fits(method int, m *wire.Meta, body int) bool {
 
 // headerBound returns an upper bound, in bytes, for a header with these parts. m may be nil.
 func headerBound(method int, m *wire.Meta) int {
-	const fixed, perString = 128, 5
+	const fixed, perString = 134, 5
 	if m == nil {
 		return fixed + method
 	}
-	n := fixed + method + len(m.Owner) + len(m.Message) + len(m.Key) + len(m.CallerName)
+	n := fixed + method + len(m.Owner) + len(m.Message) + len(m.Key) + len(m.CallerName) + len(m.Session)
 	for _, p := range m.User {
 		n += len(p.Key) + len(p.Value) + 2*perString
 	}

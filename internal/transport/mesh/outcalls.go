@@ -65,7 +65,7 @@ func (ep *Endpoint) putReply(r *Reply) {
 
 // clearHeader drops h's references to frame buffers, so that a pooled header does not retain them.
 func clearHeader(h *wire.Header) {
-	h.Method, h.Meta.Owner, h.Meta.Message, h.Meta.Key, h.Meta.CallerName = nil, nil, nil, nil, nil
+	h.Method, h.Meta.Owner, h.Meta.Message, h.Meta.Key, h.Meta.CallerName, h.Meta.Session = nil, nil, nil, nil, nil, nil
 	if cap(h.Meta.User) > maxPooledPairs {
 		h.Meta.User = nil
 	}

@@ -76,7 +76,14 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 
 // SetCaller records in m the original caller on whose behalf this node forwards a call.
 func SetCaller(m *wire.Meta, caller *rpc.Identity) {
-	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(dispatch.EffectiveRole(caller.Role)), []byte(caller.Name)
+	role := dispatch.EffectiveRole(caller.Role)
+	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(max(role, rpc.RoleRead)), []byte(caller.Name)
+	if role == rpc.RoleUser {
+		m.Caller |= wire.CallerUser
+	}
+	if m.Session = nil; caller.Connection != "" || caller.Claims != "" {
+		m.Session = []byte(caller.Connection + " " + caller.Claims)
+	}
 	if caller.Member {
 		m.Caller |= wire.CallerMember
 	}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -134,7 +135,9 @@ func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
 	if m.Caller == 0 {
 		return s.peerIdentity(in)
 	}
+	connection, claims, _ := strings.Cut(string(m.Session), " ")
 	return rpc.Identity{
+		Claims: claims, Connection: connection,
 		Name: string(m.CallerName), Member: m.Caller&wire.CallerMember != 0,
 		Verified: m.Caller&wire.CallerVerified != 0 && in.Peer().Verified, Role: forwardedRole(m.Caller),
 	}

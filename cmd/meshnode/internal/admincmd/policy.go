@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 func newPolicy(a *cli.App) *cobra.Command {
@@ -53,7 +54,7 @@ func testPolicy(a *cli.App, path, caller, method, key string) error {
 	if err != nil {
 		return cli.Usagef("%s: %w", path, err)
 	}
-	if rule := p.Match(caller, method, key) + 1; rule > 0 {
+	if rule := p.Match(rpc.Identity{Name: caller}, method, key) + 1; rule > 0 {
 		return a.Print(verdict{true, rule}, fmt.Sprint("allowed by rule ", rule))
 	}
 	return cmp.Or[error](a.Print(verdict{}, "denied: no rule matches"), &cli.Failure{Err: errors.New("denied"), Logged: true})
