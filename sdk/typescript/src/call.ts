@@ -11,7 +11,7 @@ const maxQueued = 100_000;
 const maxQueuedBytes = 16 << 20;
 
 interface Request {
-  type: "chunk" | "emit" | "committed" | "query" | "call" | "rows";
+  type: "chunk" | "emit" | "committed" | "presence" | "query" | "call" | "rows";
   hasReply: boolean; // otherwise it resolves once it is sent
   line: string;
   bytes: number;
@@ -60,8 +60,8 @@ export class Call implements Host {
     return parse(this.line).call.state;
   }
 
-  push(type: Request["type"], value: string) {
-    return this.ask(type, value, false);
+  push(type: Request["type"], value: string, audience?: string) {
+    return this.ask(type, audience ? `${value},"audience":${audience}` : value, false);
   }
 
   ask(type: Request["type"], value: string, hasReply = true): Promise<any> {

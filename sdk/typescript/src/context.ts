@@ -6,11 +6,30 @@ export type Duration = number | string;
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
 export type Schedule = { after: Duration } | { every: Duration } | { at: Date | string } | { cron: string; zone?: string };
 
-/** Who made a call. `verified` means that a certificate proves the name. */
+/** Who made a call. `verified` means that a certificate or a user's token proves the name. */
 export interface Caller {
+  /** For the role "user", the token's `sub`. */
   readonly name: string;
   readonly role: string;
   readonly verified: boolean;
+  /** The claims of a user's token. Other callers have none. */
+  readonly claims: Readonly<Record<string, any>>;
+  /** Identifies the client, if it has called through a socket. */
+  readonly connection?: string;
+}
+
+/** One connection in an entity's presence set. The node sets `user` to the subscriber's name, but does not check `value`. */
+export interface PresenceEntry<V = any> {
+  readonly connection: string;
+  readonly user: string;
+  readonly value: V;
+}
+
+/** The subscribers that get an event. `user` matches only callers with the role "user". */
+export interface Audience {
+  to?: { user: string; connection?: never } | { connection: string; user?: never };
+  /** An undefined connection, as that of a call over HTTP, excludes nobody. */
+  except?: { user: string; connection?: never } | { connection: string | undefined; user?: never };
 }
 
 /**
@@ -95,6 +114,8 @@ export interface QueryContext<S> {
    * entity. Await it before you act on the outside world.
    */
   committed(): Promise<number>;
+  /** Returns the connections that are subscribed to this entity with a presence value. */
+  presence<V = any>(): Promise<PresenceEntry<V>[]>;
   /** Returns one of the entity's maps. Its rows are read on demand. */
   map<V = any>(name: string): ReadonlyRowMap<V>;
   /** Returns one of the entity's lists. Its rows are read on demand. */
@@ -130,9 +151,9 @@ export interface Context<S, K extends string = any, Own extends string = any> ex
     ...args: Arguments<Target<N>, { after?: Duration; replyTo?: ReplyTo<K, To, Target<N>> }>
   ): void;
   /** Sends an event to the entity's subscribers after the commit. */
-  publish(event: unknown): void;
+  publish(event: unknown, audience?: Audience): void;
   /** Sends a transient event to the entity's subscribers at once. Await it to keep pace with the node. */
-  emit(event: unknown): Promise<void>;
+  emit(event: unknown, audience?: Audience): Promise<void>;
   /** Deletes the state, the collections and all timers. Afterwards, this call can write none of them. */
   delete(): void;
   /** Sends a provisional part of the reply at once. Await it to keep pace with the caller. */

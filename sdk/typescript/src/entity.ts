@@ -16,7 +16,7 @@ type Handlers<Ctx, Names extends string, R, P, K, Own> = {
     ctx: Ctx,
     request: N extends keyof R ? OutputOf<R[N]> : any,
     participants: N extends keyof P ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, Own> : undefined,
-  ) => unknown;
+  ) => N extends "Authorize" ? boolean | Promise<boolean> : unknown;
 };
 
 /**
@@ -26,9 +26,15 @@ type Handlers<Ctx, Names extends string, R, P, K, Own> = {
 export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN extends string = string, QN extends string = string, I = {}, P = {}> {
   /** The state of a new entity. Each entity gets a copy. */
   state: S;
-  /** Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. */
+  /**
+   * Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. The
+   * node calls one named `PresenceChanged` after the presence set has changed.
+   */
   methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R, P, K, OwnHandle<K, MN | QN, R>>;
-  /** Handlers that read an entity, concurrently and without waiting for its methods. */
+  /**
+   * Handlers that read an entity, concurrently and without waiting for its methods. If one is named `Authorize`, a user
+   * can subscribe only while it returns true. It does not guard calls.
+   */
   queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
   /**
    * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
@@ -123,6 +129,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
   for (const group of [methods, queries]) {
     for (const name of Object.keys(group)) {
       if (name === "IndexState") throw new TypeError(`${kind}: the name ${name} is reserved`);
+      checkHook(kind, name, group === queries);
       if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
       if (name in requests && !requests[name]?.["~standard"]) throw new TypeError(`${kind}: requests.${name}: want a Standard Schema`);
       const { attempts, backoff, ...misspelled } = retries[name] ?? {};
@@ -139,6 +146,14 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
     }
   }
   return handlers;
+}
+
+/** Throws for a hook that the node would never call. Without Authorize, subscriptions would be unguarded. */
+function checkHook(kind: string, name: string, query: boolean) {
+  for (const [hook, isQuery] of [["Authorize", true], ["PresenceChanged", false]] as const) {
+    if (name.replaceAll("_", "").toLowerCase() !== hook.toLowerCase() || (name === hook && query === isQuery)) continue;
+    throw new TypeError(`${kind}: ${name}: the node calls only a ${isQuery ? "query" : "method"} named ${hook}; declare that, or choose another name`);
+  }
 }
 
 function participantsOf(where: string, fields: Participants[string] = {}, storage?: string): Handler["participants"] {

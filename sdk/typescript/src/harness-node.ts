@@ -32,7 +32,7 @@ export class Draft {
 
   constructor(
     private readonly snapshots: Map<object, Snapshot>,
-    readonly caller?: Caller,
+    readonly caller?: Partial<Caller>,
   ) {}
 
   snapshot(entity: object): Snapshot {

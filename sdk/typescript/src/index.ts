@@ -1,6 +1,6 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
 export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
-export type { Caller, Context, Duration, ListRange, MapRange, Outcome, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
+export type { Audience, Caller, Context, Duration, ListRange, MapRange, Outcome, PresenceEntry, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
 export { entity, type Definition, type Entity, type IndexValue } from "./entity.js";
 export { CallError, Canceled, EffectError, EntityError, JsonError, type CallOutcome } from "./errors.js";
 export type { Filter, Page } from "./find.js";

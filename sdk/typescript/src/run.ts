@@ -1,6 +1,7 @@
 import { indexState, type App, type Route } from "./app.js";
+import { encodeAudience } from "./audience.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
-import type { Caller, Context, Duration } from "./context.js";
+import type { Audience, Caller, Context, Duration } from "./context.js";
 import { duration, rejectOptions, type Entity } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 import { encodeIndexes } from "./indexes.js";
@@ -29,8 +30,8 @@ export interface Host {
   /** Decodes the call's state again. */
   stored(): unknown;
   /** Resolves once there is room for the value. It throws if too many are waiting, and never rejects. */
-  push(type: "chunk" | "emit" | "rows", value: string): Promise<void>;
-  ask(type: "committed" | "query" | "call" | "rows", value: string): Promise<any>;
+  push(type: "chunk" | "emit" | "rows", value: string, audience?: string): Promise<void>;
+  ask(type: "committed" | "presence" | "query" | "call" | "rows", value: string): Promise<any>;
   late(error: Error): void;
 }
 
@@ -61,6 +62,7 @@ export class Run implements Context<unknown> {
   #timers?: Map<string, string | null>; // null cancels the timer
   #messages?: string[];
   #events?: string[];
+  #audiences?: string[]; // by the index of the event, with holes for everyone
   #wroteRows = false;
   #deleted = false;
   #returned = false;
@@ -105,7 +107,7 @@ export class Run implements Context<unknown> {
   }
 
   get caller(): Caller {
-    return { name: "", role: "", verified: false, ...this.#call.caller };
+    return { name: "", role: "", verified: false, claims: {}, ...this.#call.caller };
   }
 
   get metadata() {
@@ -125,6 +127,13 @@ export class Run implements Context<unknown> {
   committed() {
     this.#checkRunning("ctx.committed");
     return (this.#committed ??= this.#host.ask("committed", "true"));
+  }
+
+  presence() {
+    this.#checkRunning("ctx.presence");
+    const reply = this.#host.ask("presence", "true");
+    reply.catch(() => {}); // as in query
+    return reply;
   }
 
   query(method: string, key: string, ...[request]: unknown[]) {
@@ -173,15 +182,17 @@ export class Run implements Context<unknown> {
     (this.#messages ??= []).push(message);
   }
 
-  publish(event: unknown) {
+  publish(event: unknown, audience?: Audience) {
     this.#checkEffect("ctx.publish");
     const text = stringify(event, "event");
-    (this.#events ??= []).push(text);
+    const encoded = encodeAudience("ctx.publish", audience);
+    const index = (this.#events ??= []).push(text) - 1;
+    if (encoded) (this.#audiences ??= [])[index] = encoded;
   }
 
-  emit(event: unknown) {
+  emit(event: unknown, audience?: Audience) {
     this.#checkEffect("ctx.emit");
-    return this.#host.push("emit", stringify(event, "event"));
+    return this.#host.push("emit", stringify(event, "event"), encodeAudience("ctx.emit", audience));
   }
 
   chunk(value: unknown) {
@@ -314,6 +325,7 @@ export class Run implements Context<unknown> {
     }
     if (this.#messages) members.push(`"send":[${this.#messages.join()}]`);
     if (this.#events) members.push(`"publish":[${this.#events.join()}]`);
+    if (this.#audiences) members.push(`"audiences":[${this.#events!.map((_, i) => this.#audiences![i] ?? "null").join()}]`);
     if (this.#deleted) {
       members.push(`"delete":true`);
     } else if (this.#timers) {

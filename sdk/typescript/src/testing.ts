@@ -1,6 +1,6 @@
 import { App, type Route } from "./app.js";
 import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
-import type { Caller, Duration, RowList, RowMap } from "./context.js";
+import type { Audience, Caller, Duration, PresenceEntry, RowList, RowMap } from "./context.js";
 import { Draft, failureOf, participantsOf, type Snapshot } from "./harness-node.js";
 import { TestRuns } from "./harness-workflows.js";
 import { milliseconds, type Entity } from "./entity.js";
@@ -32,9 +32,12 @@ interface Cluster {
   readonly app: App;
   readonly runs: TestRuns;
   readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
-  readonly undelivered: { message: Message; sender: Harness<any, any, any>; caller: Caller }[];
+  readonly undelivered: { message: Message; sender: Harness<any, any, any>; caller: Partial<Caller> }[];
   turn: Promise<unknown>; // of the last method
 }
+
+/** What a run sends at once. `audiences` is parallel to `emit`. */
+type Output = Record<"chunk" | "emit" | "audiences", unknown[]>;
 
 /** A pending timer, as the node receives it. */
 export interface Timer {
@@ -54,7 +57,7 @@ export interface HarnessOptions {
   state?: unknown;
   /** The schema of `state`. Give an older one to test a migration. */
   schema?: number;
-  caller?: Caller;
+  caller?: Partial<Caller>;
   metadata?: Record<string, string>;
   /** The app's other kinds and workflows, for participants, messages and queries. */
   entities?: Entity[];
@@ -75,8 +78,16 @@ export class Harness<S, M, Q = {}, I = any> {
   readonly sent: Message[] = [];
   /** The events of all calls. */
   readonly events: unknown[] = [];
+  /** The audience of each of `events`, or null for everyone. */
+  readonly audiences: (Audience | null)[] = [];
   /** The transient events of all calls. */
   readonly emitted: unknown[] = [];
+  /** The audience of each of `emitted`, or null for everyone. */
+  readonly emittedAudiences: (Audience | null)[] = [];
+  /** The caller of the next `call`. */
+  caller?: Partial<Caller>;
+  /** What `ctx.presence()` returns. After you change it, call "PresenceChanged" yourself. */
+  presence: PresenceEntry[] = [];
   /** The next method's `ctx.cache`. Set it to undefined to test an eviction. */
   cache: unknown;
   /** The chunks of the last method. */
@@ -90,6 +101,7 @@ export class Harness<S, M, Q = {}, I = any> {
   /** Starts with a new entity, or with `state`. */
   constructor(entity: Entity<string, S, M, Q, I>, options: HarnessOptions = {}) {
     this.#options = options;
+    this.caller = options.caller;
     this.#entity = entity;
     this.#key = options.key ?? "test";
     const app = new App([...new Set([entity, ...(options.entities ?? [])])]);
@@ -171,7 +183,7 @@ export class Harness<S, M, Q = {}, I = any> {
 
   /** Runs a method or a query and returns its reply, or throws its error. */
   async call<Name extends keyof (M & Q) & string>(method: Name, request?: RequestOf<(M & Q)[Name]>): Promise<ReplyOf<(M & Q)[Name]>> {
-    return this.#call(this.#cluster.app.route(`${this.#entity.kind}.${method}`), request);
+    return this.#call(this.#cluster.app.route(`${this.#entity.kind}.${method}`), request, this.caller);
   }
 
   /**
@@ -206,7 +218,7 @@ export class Harness<S, M, Q = {}, I = any> {
   async fire(name: string): Promise<unknown> {
     const timer = this.timers.get(name);
     if (!timer) throw new Error(`no timer ${name} is pending`);
-    const reply = await this.call(timer.method as keyof M & string, timer.request as never);
+    const reply = await this.#call(this.#cluster.app.route(`${this.#entity.kind}.${timer.method}`), timer.request, nodeCaller);
     if (!timer.every && !timer.cron && this.timers.get(name) === timer) this.timers.delete(name);
     return reply;
   }
@@ -233,24 +245,24 @@ export class Harness<S, M, Q = {}, I = any> {
     return this.entity(route.entity, key).#call(route, request, appCaller).then((value) => ({ value }), (error) => ({ error: failureOf(method, error) }));
   }
 
-  #call(route: Route, request: unknown, caller = this.#options.caller): Promise<any> {
+  #call(route: Route, request: unknown, caller?: Partial<Caller>): Promise<any> {
     const [{ runs }, { kind }] = [this.#cluster, route.entity];
     if (isWorkflow(route.entity)) return runs.serve(runs.get(kind, this.#key), route.name.slice(kind.length + 1), copy(request, "request"));
     const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
     return route.handler.query ? transact() : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
   }
 
-  async #transact(route: Route, request: unknown, caller?: Caller): Promise<unknown> {
+  async #transact(route: Route, request: unknown, caller?: Partial<Caller>): Promise<unknown> {
     const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(([entity, key]) => this.entity(entity, key));
     const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])), caller);
     if (!route.handler.query) this.chunks = [];
-    const reply = await this.#run(draft, route, request, { chunk: this.chunks, emit: this.emitted });
+    const reply = await this.#run(draft, route, request, { chunk: this.chunks, emit: this.emitted, audiences: this.emittedAudiences });
     draft.commit();
     return reply;
   }
 
   /** Runs a handler, and adds its effects to the draft unless it fails. */
-  async #run(draft: Draft, route: Route, request: unknown, output: Record<"chunk" | "emit", unknown[]>): Promise<unknown> {
+  async #run(draft: Draft, route: Route, request: unknown, output: Output): Promise<unknown> {
     const { caller } = draft;
     const { metadata } = this.#options;
     const { query } = route.handler;
@@ -282,19 +294,22 @@ export class Harness<S, M, Q = {}, I = any> {
       if (this.#cluster.app.serves(message.method)) this.#cluster.undelivered.push({ message, sender: this, caller: appCaller });
     }
     this.events.push(...(done.publish ?? []));
+    this.audiences.push(...(done.audiences ?? done.publish?.map(() => null) ?? []));
   }
 
-  #host(draft: Draft, rows: Table, output: Record<"chunk" | "emit", unknown[]>): Host {
+  #host(draft: Draft, rows: Table, output: Output): Host {
     const stored = draft.snapshot(this).state?.text ?? "null";
     const version = this.#entity.storage === "memory" ? 0 : this.#committed.version;
     return {
       isStored: (state) => state === stored,
       stored: () => parse(stored),
-      push: async (type, value) => {
+      push: async (type, value, audience = "null") => {
         if (type === "rows") await rows.serve(value).catch(() => {}); // it becomes rows.failure
         else output[type].push(parse(value));
+        if (type === "emit") output.audiences.push(parse(audience));
       },
       ask: async (type, value) => {
+        if (type === "presence") return copy(this.presence, "presence");
         if (type === "call") return draft.inTurn(() => this.#callParticipant(draft, parse(value)));
         return type === "rows" ? rows.serve(value) : type === "query" ? this.#query(parse(value)) : version;
       },
@@ -306,10 +321,13 @@ export class Harness<S, M, Q = {}, I = any> {
     const route = this.#cluster.app.route(method);
     if (route.handler.participants) throw new EntityError(412, `${method} has participants of its own, and transactions do not nest`);
     const participant = this.entity(route.entity, key);
-    const output = { chunk: [], emit: [] };
+    const output = { chunk: [], emit: [], audiences: [] };
     try {
       const reply = await participant.#run(draft, route, request, output);
-      draft.onCommit(() => participant.emitted.push(...output.emit));
+      draft.onCommit(() => {
+        participant.emitted.push(...output.emit);
+        participant.emittedAudiences.push(...output.audiences);
+      });
       return reply;
     } catch (error) {
       const { status, detail, data } = failureOf(method, error);
@@ -325,7 +343,7 @@ export class Harness<S, M, Q = {}, I = any> {
     try {
       if (answer && target !== this) return copy(await answer(key, request), "reply");
       if (route && !route.handler.query) throw new EntityError(501, `${method} is not a query`);
-      if (target) return await target.#call(route, request);
+      if (target) return await target.#call(route, request, appCaller);
     } catch (error) {
       throw isError(error, "EntityError") ? new CallError(error.message, "answered", error) : error;
     }

@@ -105,7 +105,7 @@ test("the cache survives a successful run that used it or left the state unchang
 });
 
 test("the harness supplies the caller, the version and other entities", async () => {
-  const caller = { name: "web", role: "call", verified: true };
+  const caller = { name: "web", role: "call", verified: true, claims: {} };
   const queries = { "y.Get": (key: string) => (key === "tea" ? key : Promise.reject(new EntityError(404, "no key"))) };
   const handler = async (ctx: Ctx, key: string) => ctx.emit([ctx.caller, ctx.metadata, await ctx.committed(), await ctx.query("y.Get", key)]);
   const h = harness(handler, { state: { items: [] }, caller, metadata: { a: "b" }, queries });
