@@ -81,7 +81,7 @@ func (e Events[E]) Subscribe(ctx context.Context, c rpc.Caller, key, after strin
 			yield(Notice[E]{}, err)
 			return
 		}
-		for event, err := range entityrpc.Subscribe(ctx, c, e.kind.builtin.Watch, key, from) {
+		for event, err := range entityrpc.Subscribe(ctx, c, e.kind.builtin.Watch, key, from, nil) {
 			var notice Notice[E]
 			if err == nil {
 				notice, err = newNotice[E](event)

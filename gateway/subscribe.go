@@ -12,6 +12,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -25,10 +26,14 @@ type subscriptionMessage struct {
 	Missed    uint64          `json:"missed,omitempty"`
 	Data      json.RawMessage `json:"data,omitempty"`
 	Transient bool            `json:"transient,omitempty"`
+
+	Reset bool                       `json:"reset,omitempty"`
+	Set   []entityrpc.PrintableEntry `json:"set,omitempty"`
+	Left  []string                   `json:"left,omitempty"`
 }
 
 func newSubscriptionMessage(e *entityrpc.Event) subscriptionMessage {
-	return subscriptionMessage{e.Type, e.ID(), e.Position.Seq, e.Missed, dataOf(e.Data), e.Transient}
+	return subscriptionMessage{e.Type, e.ID(), e.Position.Seq, e.Missed, dataOf(e.Data), e.Transient, e.Reset, entityrpc.PrintablePresence(e.Set), e.Left}
 }
 
 // subscriptionWriter sends a subscription to a client, in one of the two protocols.
@@ -97,9 +102,17 @@ func (g *Gateway) openSubscription(ctx context.Context, r *http.Request, q url.V
 		return nil, nil, badRequest(rpc.AsError(err).Message)
 	}
 	key := r.PathValue("key")
+	var presence *entityrpc.Presence
+	if q.Has("presence") {
+		value, err := jsonpack.FromJSON([]byte(q.Get("presence")))
+		if err != nil {
+			return nil, nil, badRequest("presence: want a JSON value, or null to observe")
+		}
+		presence = entityrpc.NewPresence(value)
+	}
 	out, failure := make(chan *entityrpc.Event), new(error)
 	go dispatch.GuardTo(func() (any, error) {
-		for e, err := range entityrpc.Subscribe(ctx, g.node, methods.Watch, key, after, rpc.OnBehalf(identityOf(r))) {
+		for e, err := range entityrpc.Subscribe(ctx, g.node, methods.Watch, key, after, presence, rpc.OnBehalf(identityOf(r))) {
 			if err != nil {
 				return nil, err
 			}
@@ -122,7 +135,7 @@ func (e *eventWriter) message(m subscriptionMessage) error {
 	} else if m.Type == entityrpc.TypeEvent {
 		return e.write("id: %s\ndata: %s\n\n", m.ID, m.Data)
 	}
-	return e.write("event: %s\nid: %s\ndata: %s\n", m.Type, m.ID, marshal(subscriptionMessage{Seq: m.Seq, Missed: m.Missed, Transient: m.Transient}))
+	return e.write("event: %s\nid: %s\ndata: %s\n", m.Type, m.ID, marshal(subscriptionMessage{Seq: m.Seq, Missed: m.Missed, Transient: m.Transient, Reset: m.Reset, Set: m.Set, Left: m.Left}))
 }
 
 func (e *eventWriter) end(err error) {

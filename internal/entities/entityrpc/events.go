@@ -69,16 +69,20 @@ func ParseCursor(id string) (c *Cursor, err error) {
 	return c, err
 }
 
-// WatchRequest opens a subscription.
+// WatchRequest opens a subscription. With presence, later ones on its stream renew or replace Value.
 type WatchRequest struct {
 	After *Cursor `json:"after"` // nil: start with the next event
+	// Presence asks for the presence set. It is a secret that identifies the subscription if its caller has no connection.
+	Presence string `json:"presence,omitempty"`
+	Value    []byte `json:"value,omitempty"` // see NewPresence
 }
 
 // The values of Event.Type.
 const (
-	TypeOpen  = "open"  // the first message: all later events are delivered, or reported as a gap
-	TypeEvent = "event" // an event that the entity has published or emitted
-	TypeGap   = "gap"   // events before Position are missing, or the entity was deleted
+	TypeOpen     = "open"     // the first message: all later events are delivered, or reported as a gap; a later one only moves the cursor
+	TypeEvent    = "event"    // an event that the entity has published or emitted
+	TypeGap      = "gap"      // events before Position are missing, or the entity was deleted
+	TypePresence = "presence" // the presence set has changed
 )
 
 // Event is a message of a subscription.
@@ -88,20 +92,29 @@ type Event struct {
 	Transient bool   `json:"transient,omitempty"` // the event or the gap concerns emitted events
 	Data      []byte `json:"data,omitempty"`      // of TypeEvent; MessagePack
 	Missed    uint64 `json:"missed,omitempty"`    // of TypeGap; 0 if the number is unknown
+
+	// These belong to TypePresence. No connection is in both Set and Left.
+	Reset bool            `json:"reset,omitempty"` // Set is the whole set
+	Set   []PresenceEntry `json:"set,omitempty"`
+	Left  []string        `json:"left,omitempty"` // connections, of which the subscriber may not have seen all
 }
 
 // Subscribe iterates over the messages of a subscription, starting with one of TypeOpen. It follows
-// the key to its next owner until ctx is done or c stops. It stops after it has yielded an error.
-func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest, Event], key string, after *Cursor, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
+// the key to its next owner until ctx is done or c stops. It stops after it has yielded an error. presence may be nil.
+func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest, Event], key string, after *Cursor, presence *Presence, opts ...rpc.CallOption) iter.Seq2[*Event, error] {
 	return func(yield func(*Event, error) bool) {
-		s := &subscription{Caller: c}
+		s := &subscription{Caller: c, presence: presence}
 		s.ctx, s.cancel = context.WithCancel(ctx)
 		defer s.cancel()
 		for e, err := range watch.Follow(s.ctx, s, key, func(last *Event) *WatchRequest {
-			if last == nil {
-				return &WatchRequest{After: after}
+			req := &WatchRequest{After: after}
+			if last != nil {
+				req.After = &last.Cursor
 			}
-			return &WatchRequest{After: &last.Cursor}
+			if presence != nil {
+				req.Presence, req.Value = presence.token, *presence.value.Load()
+			}
+			return req
 		}, opts...) {
 			if err == nil && e.Type == TypeOpen && s.opened {
 				continue
@@ -118,15 +131,20 @@ func Subscribe(ctx context.Context, c rpc.Caller, watch rpc.Stream[WatchRequest,
 // deployment causes.
 type subscription struct {
 	rpc.Caller
-	ctx    context.Context
-	cancel context.CancelFunc
-	opened bool
+	ctx      context.Context
+	cancel   context.CancelFunc
+	opened   bool
+	presence *Presence
 }
 
 // Invoke implements rpc.Caller.
 func (s *subscription) Invoke(ctx context.Context, call *rpc.Call) error {
 	err := s.Caller.Invoke(ctx, call)
 	switch {
+	case err == nil && s.presence != nil:
+		stream := &presenceStream{RawStream: call.Stream, presence: s.presence}
+		stream.ctx, stream.cancel = context.WithCancel(ctx)
+		call.Stream = stream
 	case err == nil:
 		return nil
 	case !s.opened:
