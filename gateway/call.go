@@ -190,8 +190,8 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 // if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
 func (g *Gateway) send(w http.ResponseWriter, r *http.Request, params *callParams, out format, m rpcstate.Message) error {
 	caller := g.callerFor(r)
-	if err := requireRole(identityOf(r), rpc.RoleCall, "a message"); err != nil {
-		return err
+	if who := identityOf(r); who.Role == rpc.RoleRead { // for a user, the policy decides
+		return requireRole(who, rpc.RoleCall, "a message")
 	}
 	m.ID, m.Key, m.Metadata, m.Delay = params.id, params.dest.Key, params.metadata, params.delay
 	id, err := queuerpc.Send(r.Context(), caller, m)

@@ -73,8 +73,8 @@ func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
 		return rpc.Errorf(rpc.InvalidArgument, "a message has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
 	case len(msg.ID) > callid.MaxLength:
 		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(msg.ID), callid.MaxLength)
-	case strings.HasPrefix(msg.ID, timerPrefix):
-		return rpc.Errorf(rpc.InvalidArgument, "ids that start with %s are reserved for timers", timerPrefix)
+	case strings.HasPrefix(msg.ID, timerPrefix), strings.HasPrefix(msg.ID, userPrefix):
+		return rpc.Errorf(rpc.InvalidArgument, "ids that start with %s or %s are reserved for timers and users", timerPrefix, userPrefix)
 	case sender != nil && len(sender.Name) > maxCallerName:
 		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(sender.Name), maxCallerName)
 	}

@@ -34,12 +34,13 @@ const (
 
 const canceledText = "the message was canceled"
 
-// service serves the methods of package queue. All its state is in the store.
+// service serves the methods of package queue. All its state but the quotas is in the store.
 type service struct {
 	store     *storeclient.Client
 	retention time.Duration
 	policy    *policy.Enforcer
 	audit     zerolog.Logger
+	quotas    quotas
 }
 
 func (s *service) register(r rpc.Registrar) {
@@ -83,11 +84,10 @@ func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, er
 	if err := s.policy.CheckCaller(ctx, req.Method, req.Key); err != nil {
 		return nil, err
 	}
-	outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{m}})
-	if err = cmp.Or(err, outcome.Err); err != nil {
-		return nil, storeError(err)
-	}
-	if outcome.Skipped == 0 {
+	m.ID = storedID(ctx, m.ID)
+	if stored, err := s.commit(ctx, &m, sender); err != nil {
+		return nil, err
+	} else if stored {
 		return &struct{}{}, nil
 	}
 	old, err := s.load(ctx, m.Target, m.ID)
@@ -96,11 +96,11 @@ func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, er
 	}
 	switch {
 	case errors.Is(err, rpc.NotFound):
-		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", m.ID)
+		return nil, rpc.Errorf(rpc.Unavailable, "an earlier message with the id %q has just been deleted; try again", req.ID)
 	case err != nil:
 		return nil, err
 	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", m.ID)
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", req.ID)
 	}
 	return &struct{}{}, nil
 }
@@ -165,7 +165,7 @@ func (s *service) describe(m *store.Message) *queue.Message {
 }
 
 func (s *service) show(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
-	m, err := s.load(ctx, store.EntityID{}, req.ID)
+	m, err := s.load(ctx, store.EntityID{}, storedID(ctx, req.ID))
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 // runs it, except for calls that are allowed by a fast path in authorizeRemote and those that
 // authorizeNode decides. key is empty for a call without one.
 func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Identity) *rpc.Error {
-	if policyDecides := caller.Role == rpc.RoleUser && required == rpc.RoleCall; caller.Role < required && !policyDecides {
+	if policyDecides := caller.Role == rpc.RoleUser && (required == rpc.RoleCall || method == awaitMethod); caller.Role < required && !policyDecides {
 		s.stats.Add(stats.CallsDenied)
 		s.errorLog.Warn().Str("method", method).Str("caller", caller.Name).Stringer("role", caller.Role).Stringer("required", required).
 			Msg("call denied: the caller lacks the required role")
@@ -37,8 +37,8 @@ func (s *Server) authorize(method, key string, required rpc.Role, caller rpc.Ide
 const maxLoggedKey = 1024
 
 // sendMethod is exempt from the policy check in authorize: its handler checks the call that it
-// sends.
-const sendMethod = "mesh.queue.Add"
+// sends. Users may also call awaitMethod, whose handler finds only their own messages.
+const sendMethod, awaitMethod = "mesh.queue.Add", "mesh.queue.Show"
 
 func denialMessage(method string, required rpc.Role, caller rpc.Identity) string {
 	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, required, caller, caller.Role)
