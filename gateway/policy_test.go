@@ -35,7 +35,7 @@ var (
 	docPeek   = rpc.NewMethod[int, int]("doc.Peek", rpc.Inline())
 	docTail   = rpc.NewStream[int, int]("doc.Tail")
 	docPolicy = &policy.Policy{Rules: []policy.Rule{
-		{Callers: []string{"eu-*"}, Methods: []string{"doc.*"}, KeyPrefixes: []string{"eu-"}},
+		{Callers: []string{"eu-*"}, Methods: []string{"doc.*"}, Keys: []string{"eu-*"}},
 		{Callers: []string{"editor"}, Methods: []string{"doc.Edit"}, Audit: true},
 		{Callers: []string{"monitor"}, Methods: []string{"*"}}, // it cannot raise a role
 	}}

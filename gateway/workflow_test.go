@@ -22,7 +22,7 @@ func withJobs(t *testing.T, test func(t *testing.T, entry *node.Node, expect fun
 	testcluster.Run(t, func(t *testing.T) {
 		h, shared := newHarness(t, 0, Config{}), store.NewMemory()
 		h.Setup = func(n *node.Node) {
-			extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Callers: []string{"shop"}, Methods: []string{"job.*"}, KeyPrefixes: []string{"eu-"}}}})
+			extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Callers: []string{"shop"}, Methods: []string{"job.*"}, Keys: []string{"eu-*"}}}})
 			if host := entity.NewHost(n, entity.WithStore(shared)); n.Name() == "a" {
 				workflow.New[int, string]("job").Handle(host, func(run *workflow.Run, _ int) (string, error) {
 					value, _, err := workflow.Signal[string](run, "go")

@@ -3,9 +3,11 @@ package admincmd
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -15,26 +17,53 @@ import (
 )
 
 func newPolicy(a *cli.App) *cobra.Command {
-	const example = "  meshnode policy test --policy policy.yaml shop cart.Add eu/alice"
+	const example = "  meshnode policy test --policy policy.yaml shop cart.Add eu/alice\n" +
+		"  meshnode policy test --policy policy.yaml --user --claim org=acme alice board.Say acme/plans"
 	var path string
+	var user bool
+	var claims []string
 	test := &cobra.Command{
 		Use: "test CALLER METHOD [KEY]", Short: "Show whether a policy allows a call",
-		Long: `Evaluates a policy file for a caller with the role call, without a node. It exits with status 1 if
-the call is denied. A subscription is the method KIND.WatchEvents. A listing is KIND.ListStates,
+		Long: `Evaluates a policy file for a caller with the role call or user, without a node. It exits with status 1
+if the call is denied. A subscription is the method KIND.WatchEvents. A listing is KIND.ListStates,
 and a find is KIND.FindStates, each with the prefix of its keys as the key. No rule applies to
 methods that require the role read or admin.`,
 		Example: example,
 		Args:    cli.ArgCount(2, 3, "want a caller, a method and optionally a key"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
-			return testPolicy(a, path, args[0], args[1], cmp.Or(args[2:]...))
+			caller := rpc.Identity{Name: args[0]}
+			if user || len(claims) > 0 {
+				var err error
+				if caller, err = userWith(args[0], claims); err != nil {
+					return err
+				}
+			}
+			return testPolicy(a, path, caller, args[1], cmp.Or(args[2:]...))
 		}),
 	}
 	test.Flags().StringVar(&path, "policy", "", "the policy `file`")
+	test.Flags().BoolVar(&user, "user", false, "the caller is an end user, and CALLER is the claim sub")
+	test.Flags().StringArrayVar(&claims, "claim", nil, "a user's claim as `NAME=VALUE`, with text or JSON as the value; repeatable; implies --user")
 	a.OutputFlag(test)
 	return cli.Parent(&cobra.Command{
 		Use: "policy", Short: "Test an access policy", Example: example,
-		Long: "The file of 'meshnode run --policy' limits callers to methods and key prefixes.\nSee docs/how-to/restrict-access.md.",
+		Long: "The file of 'meshnode run --policy' limits callers to methods and keys.\nSee docs/how-to/restrict-access.md.",
 	}, test)
+}
+
+func userWith(sub string, claims []string) (rpc.Identity, error) {
+	all := map[string]any{"sub": sub}
+	for _, claim := range claims {
+		name, value, ok := strings.Cut(claim, "=")
+		if !ok || all[name] != nil {
+			return rpc.Identity{}, cli.Usagef("--claim %s: want NAME=VALUE, once for each name; sub is the CALLER", claim)
+		}
+		if all[name] = value; json.Valid([]byte(value)) {
+			all[name] = json.RawMessage(value)
+		}
+	}
+	text, err := json.Marshal(all)
+	return rpc.Identity{Name: sub, Role: rpc.RoleUser, Claims: string(text)}, err
 }
 
 type verdict struct {
@@ -42,7 +71,7 @@ type verdict struct {
 	Rule    int  `json:"rule,omitempty"` // counted from 1
 }
 
-func testPolicy(a *cli.App, path, caller, method, key string) error {
+func testPolicy(a *cli.App, path string, caller rpc.Identity, method, key string) error {
 	if path == "" {
 		return cli.Usagef("want --policy FILE")
 	}
@@ -54,7 +83,7 @@ func testPolicy(a *cli.App, path, caller, method, key string) error {
 	if err != nil {
 		return cli.Usagef("%s: %w", path, err)
 	}
-	if rule := p.Match(rpc.Identity{Name: caller}, method, key) + 1; rule > 0 {
+	if rule := p.Match(caller, method, key) + 1; rule > 0 {
 		return a.Print(verdict{true, rule}, fmt.Sprint("allowed by rule ", rule))
 	}
 	return cmp.Or[error](a.Print(verdict{}, "denied: no rule matches"), &cli.Failure{Err: errors.New("denied"), Logged: true})

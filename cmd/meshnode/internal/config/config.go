@@ -5,6 +5,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -119,6 +120,8 @@ func settingsOf(n ast.Node) (all []Setting, err error) {
 				s.Values = append(s.Values, item.GetToken().Value)
 			case *ast.LiteralNode:
 				s.Values = append(s.Values, item.Value.Value)
+			case *ast.MappingNode:
+				return nil, s.Errorf("want a value or a list of values (put values that start with { in quotes)")
 			default:
 				return nil, s.Errorf("want a value or a list of values")
 			}
@@ -156,29 +159,76 @@ func ParsePolicy(text string) (*policy.Policy, error) {
 }
 
 func ruleOf(n ast.Node) (rule policy.Rule, err error) {
+	if rule.Claims, err = cutClaims(n); err != nil {
+		return rule, err
+	}
 	settings, err := settingsOf(n)
 	if err != nil {
 		return rule, err
 	}
 	for _, s := range settings {
 		switch s.Name {
+		case "role":
+			if s.IsList || s.Values[0] != "call" && s.Values[0] != "user" {
+				return rule, s.Errorf("want call or user")
+			}
+			rule.Users = s.Values[0] == "user"
 		case "callers":
 			rule.Callers = s.Values
 		case "methods":
 			rule.Methods = s.Values
-		case "key-prefixes":
-			rule.KeyPrefixes = s.Values
+		case "keys", "key-prefixes":
+			if rule.Keys != nil {
+				return rule, s.Errorf("want keys or key-prefixes, not both")
+			} else if rule.Keys, err = keysOf(&s); err != nil {
+				return rule, err
+			}
 		case "audit":
 			if s.IsList || s.Values[0] != "true" && s.Values[0] != "false" {
 				return rule, s.Errorf("want true or false")
 			}
 			rule.Audit = s.Values[0] == "true"
 		default:
-			return rule, s.Errorf("unknown field; a rule has callers, methods, key-prefixes and audit")
+			return rule, s.Errorf("unknown field; a rule has role, callers, methods, keys, claims and audit")
 		}
 	}
 	if err := rule.Validate(); err != nil {
 		return rule, fmt.Errorf("line %d: %w", lineOf(n), err)
 	}
 	return rule, nil
+}
+
+// keysOf returns the patterns of keys, or of its older form key-prefixes.
+func keysOf(s *Setting) ([]string, error) {
+	if s.Name == "key-prefixes" {
+		for i, prefix := range s.Values {
+			if prefix == "" || strings.HasSuffix(prefix, "*") {
+				return nil, s.Errorf("want prefixes that are not empty, without *")
+			}
+			s.Values[i] += "*"
+		}
+	}
+	return s.Values, nil
+}
+
+// cutClaims removes a rule's claims, which unlike its other fields are a mapping, and returns them.
+func cutClaims(n ast.Node) (map[string]string, error) {
+	rule, ok := n.(*ast.MappingNode)
+	if !ok {
+		return nil, nil
+	}
+	i := slices.IndexFunc(rule.Values, func(e *ast.MappingValueNode) bool { return e.Key.GetToken().Value == "claims" })
+	if i < 0 {
+		return nil, nil
+	}
+	settings, err := settingsOf(rule.Values[i].Value)
+	rule.Values = slices.Delete(rule.Values, i, i+1)
+	claims := map[string]string{}
+	for _, s := range settings {
+		if s.IsList {
+			return nil, s.Errorf("want one value; write a rule for each alternative")
+		}
+		claims[s.Name] = s.Values[0]
+	}
+	return claims, err
 }

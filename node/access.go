@@ -1,0 +1,40 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/meshnode/meshnode/internal/call/policy"
+)
+
+// Rule is a rule of the access policy. It allows each of its callers to call each of its methods.
+// A caller, method or key that ends in "*" matches everything with that prefix.
+type Rule struct {
+	// Users makes the rule apply to callers with rpc.RoleUser, instead of those with rpc.RoleCall.
+	Users bool
+	// Callers are names, as in rpc.Identity. For users, nil means all.
+	Callers []string
+	// Methods must not have wildcards in a rule for users.
+	Methods []string
+	// Keys restricts the rule to these keys, unless it is nil. For users, a key can name claims, each
+	// followed by "/" or the end: "{sub}", "{org}/*". Only a key with a wildcard allows a listing or a find.
+	Keys []string
+	// Claims restricts the rule to users whose claims equal these values, or are arrays that contain them.
+	Claims map[string]string
+	// Audit logs the calls that the rule allows.
+	Audit bool
+}
+
+// SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
+// callers with rpc.RoleCall may only make the calls that a rule allows; for rpc.RoleUser that always holds.
+// Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
+func (n *Node) SetPolicy(rules ...Rule) error {
+	p := new(policy.Policy)
+	for i, rule := range rules {
+		p.Rules = append(p.Rules, policy.Rule(rule))
+		if err := p.Rules[i].Validate(); err != nil {
+			return fmt.Errorf("node: rule %d of the access policy: %w", i+1, err)
+		}
+	}
+	n.server.Policy.Set(p)
+	return nil
+}
