@@ -2,17 +2,22 @@ import type { Duration } from "./context.js";
 import { duration, rejectOptions, type Entity } from "./entity.js";
 import { CallError, Canceled, EffectError } from "./errors.js";
 import { parametersOf, type Filter, type Page } from "./find.js";
-import { parse, randomToken, stringify } from "./json.js";
+import { randomToken, stringify } from "./json.js";
 import { runningHandler, shared } from "./shared.js";
-import { backoff, errorOf, failure, isTransient, lines, Monitor, problemError, Watchdog } from "./transport.js";
+import { callLine, Socket, type SocketConstructor } from "./socket.js";
+import { maxSilence, serverSentNotices, Subscriber, type Subscription } from "./subscription.js";
+import { Token } from "./token.js";
+import { answersOf, backoff, callId, closedError, errorOf, escape, failure, isTransient, Monitor, problemError, Watchdog } from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
 import type { Workflow, WorkflowHandle } from "./workflow.js";
 
 export interface ClientOptions {
   /** The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
   addresses?: string | string[];
-  /** A bearer token. Without `addresses`, the default is $MESHNODE_APP_TOKEN. */
-  token?: string;
+  /** A bearer token, or a function that is asked again before its token expires. Without `addresses`, the default is $MESHNODE_APP_TOKEN. */
+  token?: string | (() => string | Promise<string>);
+  /** Whether calls and subscriptions share one WebSocket, or its class. The default is true in browsers. */
+  socket?: boolean | SocketConstructor;
   /** The default of each call's `timeout`. */
   timeout?: number;
   /** For how many milliseconds after its start a call is retried. The default is 15,000; 0 disables retries. */
@@ -63,10 +68,19 @@ const maxMethodTimeout = 3_600_000;
 const idExpiresEarly = 428; // the status of a call whose method may run for longer than its id is valid
 const resultTimeout = 30_000; // of a workflow's query Result
 const runCanceled = 410;
-const maxSilence = 45_000; // three of the node's heartbeats
+const maxSocketBody = 128 << 10; // a larger request takes HTTP, where its refusal cannot close the socket
+
+/** A request in the terms of HTTP. It has `call` if the socket can carry it. */
+interface Request {
+  method: "GET" | "POST";
+  path: string;
+  headers: Record<string, string>;
+  body?: string;
+  call?: { method: string; key: string; stream: boolean };
+}
 
 /**
- * Calls entities over HTTP. It retries a call only if that cannot apply it twice. To type the
+ * Calls entities over HTTP or one WebSocket. It retries a call only if that cannot apply it twice. To type the
  * calls, name the entities: `new Client<typeof counter | typeof chat>()`.
  */
 export class Client<E extends Entity = Entity> {
@@ -74,23 +88,40 @@ export class Client<E extends Entity = Entity> {
   #monitors: Monitor[]; // empty if there is no other address to move to
   #current = 0;
   #clockOffset = 0; // of the store, in milliseconds
-  #authorization: Record<string, string>;
+  #token: Token;
+  #socket: Socket | undefined;
+  #watchdogs = new Set<Watchdog>(); // of the running attempts
+  #closed = false;
   #timeout: number | undefined;
   #retryFor: number;
 
   constructor(options: ClientOptions = {}) {
     // The app's token is valid only at its own node, so other addresses do not get it.
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
-    const token = options.token ?? env.MESHNODE_APP_TOKEN;
+    this.#token = new Token(options.token ?? env.MESHNODE_APP_TOKEN);
     this.#addresses = [options.addresses ?? (env.MESHNODE_HTTP || "http://127.0.0.1:7180")].flat().map((address) => {
       if (!/^https?:\/\/./.test(address)) throw new TypeError(`address ${address}: want a URL such as http://127.0.0.1:7180`);
       return new URL(address).href.replace(/\/$/, "");
     });
     if (this.#addresses.length === 0) throw new TypeError("addresses is empty");
     this.#monitors = this.#addresses.length > 1 ? this.#addresses.map((address) => new Monitor(address)) : [];
-    this.#authorization = token ? { authorization: `Bearer ${token}` } : {};
+    const { socket = "WebSocket" in globalThis && ("document" in globalThis || "importScripts" in globalThis) } = options;
+    if (socket === true && !globalThis.WebSocket) throw new TypeError("socket: this runtime has no WebSocket; pass a class, such as that of the package ws");
+    if (socket) this.#socket = new Socket(socket === true ? WebSocket : socket, this.#addresses, this.#token);
     this.#timeout = options.timeout;
     this.#retryFor = options.retryFor ?? 15_000;
+  }
+
+  /** The socket's id in presence and in `ctx.caller`, once it has connected. Reconnects keep it. */
+  get connection(): string | undefined {
+    return this.#socket?.connection;
+  }
+
+  /** Ends the subscriptions, fails the calls, and closes the socket for good. */
+  close() {
+    this.#closed = true;
+    this.#watchdogs.forEach((watchdog) => watchdog.abort(closedError("unknown")));
+    this.#socket?.close();
   }
 
   /** Calls a method, such as "counter.Add", and returns its reply. It throws a CallError if the call fails. */
@@ -140,44 +171,65 @@ export class Client<E extends Entity = Entity> {
   ): Promise<Page<IndexesOf<E, K>[N]>> {
     let path = `/v1/entities/${escape(kind, "kind")}?index=${escape(index, "index")}`;
     for (const [name, value] of Object.entries(parametersOf(filter))) if (value !== undefined) path += `&${name}=${escape(`${value}`, name)}`;
-    const page = (await this.#request("GET", path, undefined, { timeout, signal }, { accept: "application/json" }).next()).value;
+    const page = (await this.#request({ method: "GET", path, headers: { accept: "application/json" } }, { timeout, signal }).next()).value;
     for (const match of page.entities) if (typeof match.value === "bigint") match.value = Number(match.value); // an index holds floats
     return page;
   }
 
+  /** Yields an entity's events and who is present. `presence` is your own value, of at most 1 KiB; null only observes. */
+  subscribe<T = any, P = any>(kind: E["kind"], key: string, options: SubscribeOptions & { presence: NoInfer<P> | null }): Subscription<T, P>;
   /** Yields an entity's events. It reconnects until you leave the loop, or a node refuses it for good. */
-  async *subscribe<T = any>(kind: E["kind"], key: string, options: SubscribeOptions = {}): AsyncGenerator<Notice<T>, void> {
+  subscribe<T = any>(kind: E["kind"], key: string, options?: SubscribeOptions): AsyncGenerator<Notice<T>, void>;
+  subscribe(kind: string, key: string, { after, presence, signal }: SubscribeOptions & { presence?: unknown } = {}): AsyncGenerator<unknown, void> {
+    const subscriber = new Subscriber(kind, key, after, presence);
+    const setPresence = (value: unknown) => {
+      if (stringify(value, "presence") === subscriber.presence) return;
+      if (!this.#socket || presence === undefined) throw new TypeError("setPresence needs the client's option socket, and the subscription's option presence");
+      subscriber.setPresence(value);
+    };
+    return Object.assign(this.#follow(subscriber, signal), { setPresence });
+  }
+
+  /** Makes the attempts of one subscription. */
+  async *#follow(subscriber: Subscriber, signal: AbortSignal | undefined): AsyncGenerator<unknown, void> {
+    const { kind, key } = subscriber;
     if (["", ".", ".."].includes(key)) throw new TypeError(`cannot subscribe to the key "${key}": a URL path cannot hold it`);
     const path = `/v1/entities/${escape(kind, "kind")}/${escape(key, "key")}/events`;
-    let { after } = options;
-    for (let failures = 0, retrying = false; ; failures++, retrying = true) {
-      const index = this.#current;
-      const watchdog = new Watchdog(options.signal, maxSilence).watch(this.#monitors[index]);
-      try {
-        const url = this.#addresses[index] + path + (after ? `?after=${escape(after, "after")}` : "");
-        const response = await fetch(url, { headers: { ...this.#authorization, accept: "text/event-stream" }, signal: watchdog.signal });
-        if (!response.ok) throw await errorOf(response);
-        for await (const notice of notices(response, watchdog)) {
-          after = notice.id;
-          failures = 0;
-          yield notice;
+    try {
+      for (let failures = 0, refusals = 0, retrying = false; !this.#closed; failures++, retrying = true) {
+        const index = this.#current;
+        const watchdog = new Watchdog(signal, this.#socket ? Infinity : maxSilence, this.#watchdogs);
+        try {
+          const url = path + subscriber.query();
+          const notices = this.#socket
+            ? subscriber.notices(this.#socket, watchdog.signal)
+            : serverSentNotices(await this.#fetch({ method: "GET", path: url }, new Headers({ accept: "text/event-stream" }), index, watchdog), watchdog);
+          for await (const notice of notices) {
+            failures = refusals = 0;
+            yield subscriber.apply(notice);
+          }
+        } catch (cause) {
+          signal?.throwIfAborted();
+          if (this.#closed) return;
+          // A restarted cluster answers 404 until an app has announced the kind.
+          const resumable = retrying ? [404, 504] : [504];
+          if (this.#needsToken(cause) && refusals++ < 2) resumable.push(401); // the expiry, and then the cached token
+          if (cause instanceof CallError && !isTransient(cause, retrying) && !resumable.includes(cause.status)) throw cause;
+        } finally {
+          watchdog.close();
         }
-      } catch (cause) {
-        options.signal?.throwIfAborted();
-        // A restarted cluster answers 404 until an app has announced the kind.
-        const resumable = retrying ? [404, 504] : [504];
-        if (cause instanceof CallError && !isTransient(cause, retrying) && !resumable.includes(cause.status)) throw cause;
-      } finally {
-        watchdog.close();
+        this.#current = (index + 1) % this.#addresses.length;
+        await backoff(failures, Infinity, signal);
       }
-      this.#current = (index + 1) % this.#addresses.length;
-      await backoff(failures, Infinity, options.signal);
+    } finally {
+      subscriber.close();
     }
   }
 
   /** Returns the handle of a workflow's run, which need not exist yet. */
   workflow<Input = any, Result = any>(workflow: Workflow<string, Input, Result> | string, id: string): WorkflowHandle<Input, Result> {
     const kind = typeof workflow === "string" ? workflow : workflow.kind;
+    this.#socket?.queries.add(`${kind}.Result`).add(`${kind}.Status`);
     const call = (method: string, request: unknown, options?: CallOptions) => (this as Client<any> as Client).call(`${kind}.${method}`, id, request, options);
     return {
       start: (...args) => call("Start", args[0], args[1]),
@@ -194,15 +246,36 @@ export class Client<E extends Entity = Entity> {
     rejectOptions(method, rest);
     const path = `/v1/call/${escape(method, "method")}?key=${escape(key, "key")}`;
     const body = request === undefined ? undefined : stringify(request, "request");
-    return this.#request("POST", path, body, options, { "content-type": "application/json", ...extra });
+    const post: Request = { method: "POST", path, body, headers: { "content-type": "application/json", ...extra } };
+    // A handler's call carries its trace context, and must not queue behind the call that runs the handler.
+    if (!this.#socket || extra["mesh-durable"] || runningHandler()) return this.#request(post, options);
+    if ((body?.length ?? 0) <= maxSocketBody) post.call = { method, key, stream: extra.accept === "application/x-ndjson" };
+    return this.#inTurn(this.#socket.turn(method, key), post, options);
+  }
+
+  /** Makes a request in its turn, which ends once it can no longer be retried. */
+  async *#inTurn(turn: ReturnType<Socket["turn"]>, request: Request, options: CallOptions): AsyncGenerator<any, any> {
+    let { timeout = this.#timeout } = options;
+    try {
+      if (turn?.ready) {
+        const start = performance.now();
+        const watchdog = new Watchdog(options.signal, timeout ?? Infinity);
+        await watchdog.before(turn.ready, "behind earlier calls to the entity").finally(() => (watchdog.close(), options.signal?.throwIfAborted()));
+        if (timeout !== undefined) timeout -= performance.now() - start;
+      }
+      return yield* this.#request(request, { ...options, timeout }, turn?.done);
+    } finally {
+      turn?.done();
+    }
   }
 
   /** Makes the attempts of one request. It yields the chunks, and returns the reply. */
-  async *#request(method: "GET" | "POST", path: string, body: string | undefined, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
+  async *#request(request: Request, options: CallOptions, onChunk?: () => void): AsyncGenerator<any, any> {
+    const { method, headers: extra } = request;
     const { timeout = this.#timeout, idempotencyKey, signal } = options;
     const run = runningHandler();
     await run?.committed(); // the call must not reveal uncommitted state
-    const headers = new Headers({ ...this.#authorization, ...extra });
+    const headers = new Headers(extra);
     const parent = shared.current?.getStore()?.metadata?.traceparent ?? "";
     if (/^[\da-f-]+$/.test(parent)) headers.set("traceparent", parent);
     if (run && method === "POST" && !options.independent) headers.set("mesh-from-handler", "true");
@@ -212,26 +285,21 @@ export class Client<E extends Entity = Entity> {
     const lifetime = timeout ?? retryFor + (extra.accept === "application/x-ndjson" ? maxMethodTimeout : 0);
     if (idempotencyKey !== undefined) headers.set("idempotency-key", idempotencyKey);
     else if (method === "POST" && !headers.has("mesh-durable")) headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
-    let extended = false;
+    let [extended, renewed] = [false, false];
     let unknown: CallError | undefined; // the last attempt that may have been executed
     for (let attempt = 0; ; attempt++) {
+      if (this.#closed) throw closedError(unknown ? "unknown" : "not-executed");
       const index = this.#current;
-      const watchdog = new Watchdog(signal, left(timeout) + maxDeadlineLag).watch(this.#monitors[index]);
+      const watchdog = new Watchdog(signal, left(timeout) + maxDeadlineLag, this.#watchdogs);
       let streamed = false;
       let error: CallError;
       try {
-        if (timeout !== undefined) headers.set("mesh-timeout", duration(Math.max(left(timeout), 1))!);
-        const response = await fetch(this.#addresses[index] + path, { method, headers, body, signal: watchdog.signal });
-        const storeTime = Number(response.headers.get("mesh-store-time"));
-        if (storeTime) this.#clockOffset = storeTime * 1000 - Date.now();
-        if (!response.ok) throw await errorOf(response);
-        if (!response.headers.get("content-type")?.startsWith("application/x-ndjson")) return await replyOf(response);
-        for await (const line of lines(response)) {
-          const message = line ? parse(line) : {};
+        for await (const message of this.#attempt(request, headers, () => left(timeout), index, watchdog)) {
           if ("reply" in message) return message.absent ? undefined : message.reply;
-          if ("error" in message) throw problemError(message.error, "unknown");
+          if ("error" in message) throw problemError(message.error, request.call && !streamed ? "not-executed" : "unknown", message.retry_after);
           if (!("chunk" in message)) continue;
           streamed = true;
+          onChunk?.();
           yield message.chunk;
         }
         throw new Error("the response is incomplete");
@@ -248,7 +316,9 @@ export class Client<E extends Entity = Entity> {
         continue;
       }
       if (unknown && headers.has("mesh-call-id")) headers.set("mesh-retry", "true");
-      const transient = isTransient(error, attempt > 0);
+      const renew: boolean = !renewed && this.#needsToken(error);
+      renewed ||= renew;
+      const transient = renew || isTransient(error, attempt > 0);
       if (transient || watchdog.signal.aborted) this.#current = (index + 1) % this.#addresses.length;
       const round = Math.floor(attempt / this.#addresses.length);
       if (!streamed && transient && (await backoff(round, left(retryFor), signal, error))) continue;
@@ -256,6 +326,43 @@ export class Client<E extends Entity = Entity> {
       if (unknown) error.outcome = "unknown";
       throw error;
     }
+  }
+
+  /** Yields the answers to one attempt, over either transport. */
+  async *#attempt(request: Request, headers: Headers, left: () => number, index: number, watchdog: Watchdog): AsyncGenerator<any> {
+    const timed = () => (left() < Infinity && headers.set("mesh-timeout", duration(Math.max(left(), 1))!), headers);
+    const { call, body } = request;
+    if (!call) return yield* answersOf(await this.#fetch(request, timed(), index, watchdog));
+    watchdog.signal.throwIfAborted();
+    const operation = this.#socket!.open("call", () => callLine(call, timed(), body));
+    try {
+      for await (const line of operation.lines(watchdog.signal)) {
+        this.#setClock(line.store_time);
+        if (line.query) this.#socket!.queries.add(call.method);
+        else if ("reply" in line) this.#socket!.queries.delete(call.method); // a deploy may have made it a method
+        yield line;
+      }
+    } finally {
+      operation.close();
+    }
+  }
+
+  async #fetch({ method, path, body }: Omit<Request, "headers">, headers: Headers, index: number, watchdog: Watchdog): Promise<Response> {
+    const token = await (this.#token.renewable ? watchdog.before(this.#token.get(), "waiting for the token") : this.#token.get());
+    if (token) headers.set("authorization", `Bearer ${token}`);
+    const response = await fetch(this.#addresses[index] + path, { method, headers, body, signal: watchdog.watch(this.#monitors[index]).signal });
+    this.#setClock(Number(response.headers.get("mesh-store-time")));
+    if (response.status === 401) this.#token.discard(token);
+    if (!response.ok) throw await errorOf(response);
+    return response;
+  }
+
+  #setClock(storeTime: number | undefined) {
+    if (storeTime) this.#clockOffset = storeTime * 1000 - Date.now();
+  }
+
+  #needsToken(error: unknown): boolean {
+    return this.#token.renewable && error instanceof CallError && error.status === 401 && error.outcome !== "answered";
   }
 }
 
@@ -272,43 +379,5 @@ async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: num
       if (performance.now() >= deadline || (error.status !== 504 && (failed || !isTransient(error, false)))) throw error;
       failed = error.status !== 504;
     }
-  }
-}
-
-async function replyOf(response: Response): Promise<unknown> {
-  const reply = parse(await response.text());
-  return response.headers.get("mesh-reply") === "absent" ? undefined : reply;
-}
-
-/** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */
-function callId(lifetime: number): string {
-  return `${Math.ceil((Date.now() + lifetime) / 1000) + 60}:${randomToken()}`;
-}
-
-/** Percent-encodes text. It refuses lone surrogates by name. */
-function escape(text: string, name: string): string {
-  if (typeof text !== "string") throw new TypeError(`${name}: want a string`);
-  stringify(text, name);
-  return encodeURIComponent(text);
-}
-
-/** Parses the server-sent events of a subscription. The watchdog runs only while it waits for the node. */
-async function* notices(response: Response, watchdog: Watchdog): AsyncGenerator<Notice> {
-  let fields = new Map<string, string>();
-  for await (const line of lines(response)) {
-    watchdog.reset(Infinity);
-    if (line) {
-      const [, name, value] = /^([^:]*):? ?(.*)$/s.exec(line)!;
-      fields.set(name!, value!);
-    } else if (fields.has("data")) {
-      const [type, id = "", data] = [fields.get("event"), fields.get("id"), parse(fields.get("data")!)];
-      fields = new Map();
-      if (type === "error") throw problemError(data, "unknown");
-      if (type === "open" || type === "gap") yield { type, id, ...data };
-      const seq = Number(id.slice(id.lastIndexOf("-") + 1));
-      if (type === undefined) yield { type: "event", id, seq, data };
-      if (type === "transient") yield { type: "event", id, seq, data, transient: true };
-    }
-    watchdog.reset(maxSilence);
   }
 }

@@ -6,6 +6,7 @@ export { CallError, Canceled, EffectError, EntityError, JsonError, type CallOutc
 export type { Filter, Page } from "./find.js";
 export { parse, stringify } from "./json.js";
 export type { Schema } from "./schema.js";
+export type { PresenceNotice, Subscription } from "./subscription.js";
 export type { IndexValues, Participant, Signatures } from "./types.js";
 export { workflow, type Attempt, type OperationOptions, type RunStatus, type StepOptions, type Workflow, type WorkflowHandle, type WorkflowOptions, type WorkflowRun } from "./workflow.js";
 

@@ -1,13 +1,25 @@
 import { CallError, type CallOutcome } from "./errors.js";
-import { parse } from "./json.js";
+import { parse, randomToken, stringify } from "./json.js";
 
 const maxLine = 64 << 20;
 const connectErrors = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 const retryAfter = new WeakMap<CallError, number>(); // milliseconds
 
 /** Converts a problem. `outcome` applies if the problem states none. */
-export function problemError(problem: any, outcome: CallOutcome): CallError {
-  return new CallError(problem.detail, problem.outcome ?? outcome, problem);
+export function problemError(problem: any, outcome: CallOutcome, retrySeconds = 0): CallError {
+  const error = new CallError(problem.detail, problem.outcome ?? outcome, problem);
+  retryAfter.set(error, retrySeconds * 1000);
+  return error;
+}
+
+export function closedError(outcome: CallOutcome): CallError {
+  return new CallError("the client is closed", outcome, { status: 499, code: "Canceled" });
+}
+
+/** Converts an exception that came before the request was sent. */
+export function unsent(cause: unknown, where: string): CallError {
+  const error = failure(cause, where);
+  return new CallError(error.message, "not-executed", error);
 }
 
 /** Converts an error response. */
@@ -26,8 +38,8 @@ export async function errorOf(response: Response): Promise<CallError> {
 export function failure(cause: any, address: string): CallError {
   if (cause instanceof CallError) return cause;
   if (cause?.name === "TimeoutError") return new CallError(`${address}: the call timed out`, "unknown", { status: 504, code: "DeadlineExceeded" });
-  const unsent = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
-  return new CallError(`${address}: ${cause?.cause?.message || cause?.message}`, unsent ? "not-executed" : "unknown", { cause });
+  const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
+  return new CallError(`${address}: ${cause?.cause?.message || cause?.message}`, refused ? "not-executed" : "unknown", { cause });
 }
 
 /**
@@ -100,7 +112,10 @@ export class Watchdog {
   constructor(
     private readonly parent: AbortSignal | undefined,
     timeout: number,
+    /** Holds the watchdog until it is closed. */
+    private readonly group?: Set<Watchdog>,
   ) {
+    group?.add(this);
     if (parent?.aborted) this.#abort();
     parent?.addEventListener("abort", this.#abort);
     this.reset(timeout);
@@ -112,6 +127,20 @@ export class Watchdog {
     return this;
   }
 
+  abort(reason: unknown) {
+    this.#controller.abort(reason);
+  }
+
+  /** Waits for something that a request needs before it is sent. */
+  before<T>(promise: Promise<T>, where: string): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const abort = () => reject(unsent(this.signal.reason, where));
+      if (this.signal.aborted) abort();
+      this.signal.addEventListener("abort", abort);
+      promise.then(resolve, reject);
+    });
+  }
+
   reset(timeout: number) {
     clearTimeout(this.#timer);
     if (timeout < 2 ** 31) this.#timer = setTimeout(() => this.#controller.abort(new DOMException("timed out", "TimeoutError")), timeout);
@@ -120,6 +149,7 @@ export class Watchdog {
   close() {
     clearTimeout(this.#timer);
     this.#unwatch?.();
+    this.group?.delete(this);
     this.parent?.removeEventListener("abort", this.#abort);
   }
 }
@@ -140,4 +170,23 @@ export async function* lines(response: Response): AsyncGenerator<string> {
   } finally {
     await reader.cancel().catch(() => {}); // rejects if the body has already failed
   }
+}
+
+/** Yields a successful response as the lines of a streamed call. */
+export async function* answersOf(response: Response): AsyncGenerator<unknown> {
+  if (response.headers.get("content-type")?.startsWith("application/x-ndjson")) {
+    for await (const line of lines(response)) if (line) yield parse(line);
+  } else yield { reply: parse(await response.text()), absent: response.headers.get("mesh-reply") === "absent" };
+}
+
+/** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */
+export function callId(lifetime: number): string {
+  return `${Math.ceil((Date.now() + lifetime) / 1000) + 60}:${randomToken()}`;
+}
+
+/** Percent-encodes text. It refuses lone surrogates by name. */
+export function escape(text: string, name: string): string {
+  if (typeof text !== "string") throw new TypeError(`${name}: want a string`);
+  stringify(text, name);
+  return encodeURIComponent(text);
 }
