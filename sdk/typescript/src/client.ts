@@ -306,6 +306,7 @@ export class Client<E extends Entity = Entity> {
       } catch (cause) {
         signal?.throwIfAborted();
         error = failure(cause, this.#addresses[index]!);
+        if (this.#closed) error = closedError(error.outcome);
       } finally {
         watchdog.close();
       }
