@@ -21,7 +21,7 @@ func (c *Context) AfterFunc(f func()) (stop func() bool) { return c.run.AfterFun
 // Key returns the key of the entity.
 func (c *Context) Key() string { return c.run.Key() }
 
-// Caller returns the original caller, or the sender of the message. rpc.InfoFrom has more details.
+// Caller returns the original caller, or the sender of the message, with a user's claims. rpc.InfoFrom has more details.
 func (c *Context) Caller() rpc.Identity { return c.run.Info().Caller }
 
 // CallID identifies the call: it differs between kinds, keys, calls and the ticks of a timer. Pass it to

@@ -26,22 +26,36 @@ func NewEvents[E, S any](k Kind[S]) Events[E] {
 //
 // The error is InvalidArgument if the event cannot be encoded, or the entity is of another kind. It is
 // ResourceExhausted if the event exceeds 256 KiB, or the call's events exceed 1,000 or 1 MiB.
-func (e Events[E]) Publish(ctx *Context, event *E) error { return e.send(ctx, ctx.run.Publish, event) }
+func (e Events[E]) Publish(ctx *Context, event *E, audience ...Audience) error {
+	return e.send(ctx, ctx.run.Publish, event, audience)
+}
 
 // Emit sends a transient event at once, such as a token, a cursor or a tick. It first waits for the commits
 // of earlier calls, but not for its own: the call can still fail, and a handler that runs again emits
 // again. A handler must return its errors, which are those of Publish for one event, and Unavailable.
-func (e Events[E]) Emit(ctx *Context, event *E) error { return e.send(ctx, ctx.run.Emit, event) }
+func (e Events[E]) Emit(ctx *Context, event *E, audience ...Audience) error {
+	return e.send(ctx, ctx.run.Emit, event, audience)
+}
 
-func (e Events[E]) send(ctx *Context, to func([]byte) error, event *E) error {
+func (e Events[E]) send(ctx *Context, to func([]byte) error, event *E, audience []Audience) error {
 	if own := ctx.run.Kind(); own != e.kind.cfg.Name {
 		return rpc.Errorf(rpc.InvalidArgument, "an entity of %s cannot send the events of %s", own, e.kind.cfg.Name)
 	}
-	return encodeTo(to, event)
+	conditions := make([]entityrpc.Condition, len(audience))
+	for i, a := range audience {
+		conditions[i] = a.condition
+	}
+	return encodeTo(func(data []byte) error {
+		data, err := entityrpc.Address(data, conditions...)
+		if err != nil {
+			return err
+		}
+		return to(data)
+	}, event)
 }
 
-// Notice is an element of a subscription: an event if Event is set, a gap if Gap is set, and otherwise
-// the notice that the subscription is open.
+// Notice is an element of a subscription: an event if Event is set, a gap if Gap is set, a change of presence if
+// Presence is not nil, and otherwise the notice that the subscription is open.
 type Notice[E any] struct {
 	ID    string // pass it to Subscribe to resume after this notice
 	Seq   uint64 // counts the entity's published events from 1, and restarts when it is deleted or lost
@@ -52,6 +66,8 @@ type Notice[E any] struct {
 	// conflict. Read the state again.
 	Gap    bool
 	Missed uint64 // the number of events in a Gap; 0 if it is unknown
+	// Presence is the whole presence set, sorted by connection. Such a notice is also Transient.
+	Presence []PresenceEntry
 }
 
 // Subscribe iterates over the events of an entity, which need not exist. after is the ID of the last
@@ -64,6 +80,12 @@ type Notice[E any] struct {
 // subscriber that falls further behind gets a gap. The iteration stops with an error when ctx is done, c
 // begins to stop, the subscription cannot be opened, or an event does not fit E.
 func (e Events[E]) Subscribe(ctx context.Context, c rpc.Caller, key, after string) iter.Seq2[Notice[E], error] {
+	return e.SubscribeWith(ctx, c, key, after, new(Presence))
+}
+
+// SubscribeWith is Subscribe with presence. Its value is in the entity's presence set until the iteration stops, or for
+// 10 s after c has become unreachable. It gets the set after the first notice, and after changes, up to 20 times a second.
+func (e Events[E]) SubscribeWith(ctx context.Context, c rpc.Caller, key, after string, p *Presence) iter.Seq2[Notice[E], error] {
 	return func(yield func(Notice[E], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -81,10 +103,11 @@ func (e Events[E]) Subscribe(ctx context.Context, c rpc.Caller, key, after strin
 			yield(Notice[E]{}, err)
 			return
 		}
-		for event, err := range entityrpc.Subscribe(ctx, c, e.kind.builtin.Watch, key, from, nil) {
+		set := presenceSet{}
+		for event, err := range entityrpc.Subscribe(ctx, c, e.kind.builtin.Watch, key, from, p.value) {
 			var notice Notice[E]
 			if err == nil {
-				notice, err = newNotice[E](event)
+				notice, err = newNotice[E](event, set)
 			}
 			if !yield(notice, err) || err != nil {
 				return
@@ -93,8 +116,11 @@ func (e Events[E]) Subscribe(ctx context.Context, c rpc.Caller, key, after strin
 	}
 }
 
-func newNotice[E any](e *entityrpc.Event) (Notice[E], error) {
+func newNotice[E any](e *entityrpc.Event, set presenceSet) (Notice[E], error) {
 	n := Notice[E]{ID: e.ID(), Seq: e.Position.Seq, Transient: e.Transient, Gap: e.Type == entityrpc.TypeGap, Missed: e.Missed}
+	if e.Type == entityrpc.TypePresence {
+		n.Presence, n.Transient = set.apply(e), true
+	}
 	if e.Type == entityrpc.TypeEvent {
 		n.Event = new(E)
 		if err := rpc.Decode(e.Data, n.Event); err != nil {

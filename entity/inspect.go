@@ -23,6 +23,7 @@ type Details struct {
 	State       []byte           `json:"state"`       // MessagePack for rpc.Decode, or JSON if an app serves the kind
 	Collections []CollectionInfo `json:"collections"` // sorted by name
 	Timers      []TimerInfo      `json:"timers"`      // at most 1,000
+	Presence    []PresenceEntry  `json:"presence,omitempty"`
 }
 
 // CollectionInfo describes a map or a list of an entity.
@@ -87,6 +88,9 @@ func (k Kind[S]) Inspect(ctx context.Context, c rpc.Caller, key string) (*Detail
 	}
 	for _, collection := range d.Collections {
 		details.Collections = append(details.Collections, CollectionInfo(collection))
+	}
+	for _, e := range d.Presence {
+		details.Presence = append(details.Presence, PresenceEntry(e))
 	}
 	return details, nil
 }

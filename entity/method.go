@@ -26,6 +26,7 @@ type Method[S, Req, Reply any] struct {
 // names DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates and WatchEvents are reserved.
 func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, opts)
+	k.kind.require(name != entityrpc.AuthorizeName, "Authorize guards subscriptions; declare it with NewQuery, or rename the method")
 	rpcstate.OfSpec(m.rpc.Spec()).EntityMethod = true
 	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).CachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
 	return m
@@ -33,6 +34,9 @@ func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOpti
 
 func declare[Req, Reply, S any](k Kind[S], name string, opts []rpc.MethodOption) Method[S, Req, Reply] {
 	k.kind.require(name != "" && !strings.Contains(name, ".") && !entityrpc.Reserved(name), "the name %q is empty, has a dot, or is reserved", name)
+	if name == entityrpc.AuthorizeName || name == entityrpc.PresenceChangedName {
+		k.kind.require(reflect.TypeFor[Req]() == reflect.TypeFor[struct{}](), "the node calls %s, so its request must be struct{}", name)
+	}
 	ofKind := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = k.kind.cfg.Durable }
 	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.Name()+"."+name, append([]rpc.MethodOption{ofKind}, opts...)...)}
 	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).Inline, "%s cannot be inline, because its calls may wait", name)
@@ -146,9 +150,13 @@ func (k *kind) save(r *runtime.Run, state any, before backend.State) error {
 type Query[S, Req, Reply any] struct{ method Method[S, Req, Reply] }
 
 // NewQuery declares a query of a kind, like NewMethod. It is always rpc.Idempotent.
+//
+// A query named Authorize, from struct{} to bool, guards the subscriptions of callers with rpc.RoleUser. It runs with the
+// subscriber as its caller, when the subscription opens and then every minute. Only the reply true admits.
 func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Query[S, Req, Reply] {
 	m := declare[Req, Reply](k, name, append(slices.Clip(opts), rpc.Idempotent()))
 	spec := rpcstate.OfSpec(m.rpc.Spec())
+	k.kind.require(name != entityrpc.AuthorizeName || reflect.TypeFor[Reply]() == reflect.TypeFor[bool](), "the reply of Authorize must be bool")
 	k.kind.require(spec.Attempts == 0 && spec.Backoff == 0, "rpc.MessageRetries does not apply to the query %s", name)
 	return Query[S, Req, Reply]{m}
 }

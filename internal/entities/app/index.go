@@ -42,3 +42,5 @@ func (indexRun) Call(context.Context, *appproto.Message, appproto.Process) ([]by
 
 func (indexRun) Rows(*appproto.RowsRequest) ([]byte, error) { return nil, errIndexRun }
 func (indexRun) DiscardStaged()                             {}
+
+func (indexRun) Presence(context.Context) ([]entityrpc.PresenceEntry, error) { return nil, errIndexRun }

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -157,6 +158,8 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		err = c.run.SendChunk(line.Chunk)
 	case line.Emit != nil:
 		err = c.run.Emit(line.Emit)
+	case line.Presence:
+		reply = presenceMember(c.run.Presence(ctx))
 	case line.Committed:
 		var version uint64
 		version, err = c.run.Version(ctx)
@@ -209,6 +212,14 @@ func replyMember(reply []byte, err error) string {
 		}
 	}
 	return errorMember(err)
+}
+
+func presenceMember(set []entityrpc.PresenceEntry, err error) string {
+	if err != nil {
+		return errorMember(err)
+	}
+	text, _ := json.Marshal(entityrpc.PrintablePresence(set))
+	return `,"reply":` + string(text)
 }
 
 // rows returns the member of the answer, or the error that ends the call. The app need not await a write, so it

@@ -141,6 +141,8 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 				m.fail("name", "%v", err)
 			} else if slices.ContainsFunc(k.Methods, func(other entityrpc.Method) bool { return other.Name == method.Name }) {
 				m.fail("name", "%q occurs twice", method.Name)
+			} else if method.Name == entityrpc.AuthorizeName && !method.Query {
+				m.fail("query", "Authorize guards subscriptions, so it must be a query; rename the method if it has another purpose")
 			} else if method.Timeout > maxTimeout {
 				m.fail("timeout", "want at most %v", maxTimeout)
 			}

@@ -12,10 +12,11 @@ import (
 type Line struct {
 	Done        *Response
 	Problem     *Problem
-	Chunk, Emit []byte // MessagePack
+	Chunk, Emit []byte // MessagePack; Emit has passed entityrpc.Address
 	Query, Call *Message
 	Rows        *RowsRequest
 	Committed   bool
+	Presence    bool
 
 	Seq   uint64 // of a request on a connection
 	Cache bool   // with Done: the app has kept a cache
@@ -67,11 +68,15 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	o := p.object("", text)
 	o.take("id")
 	seq, cache := o.take("seq"), o.flag("cache")
+	var audience []byte
+	if o.has("emit") {
+		audience = o.take("audience")
+	}
 	switch {
 	case len(o.members) != 1:
-		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "call", "rows" and "committed"`)
+		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "call", "rows", "presence" and "committed"`)
 	case o.has("emit"):
-		line.Emit = o.value("emit")
+		line.Emit = p.address(o.value("emit"), "audience", audience)
 	case o.has("query"):
 		query := p.object("query", o.take("query"))
 		line.Query = new(parseMessage(query))
@@ -84,6 +89,8 @@ func ParseCallLine(text []byte) (line Line, err error) {
 		line.Rows = parseRows(p.object("rows", o.take("rows")))
 	case o.has("committed"):
 		line.Committed = o.take("committed") != nil
+	case o.has("presence"):
+		line.Presence = o.take("presence") != nil
 	default:
 		line = parseResult(o)
 	}

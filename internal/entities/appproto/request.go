@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -39,6 +40,7 @@ type Run interface {
 	SendChunk(chunk []byte) error
 	Emit(event []byte) error
 	Query(ctx context.Context, query *Message) (reply []byte, err error)
+	Presence(ctx context.Context) ([]entityrpc.PresenceEntry, error)
 	// Call calls a participant.
 	Call(ctx context.Context, call *Message, in Process) (reply []byte, err error)
 	// Rows returns the JSON text of the reply, or nil. After Unavailable, the run cannot succeed.
@@ -90,6 +92,13 @@ func (r *Request) appendMembers(b []byte) []byte {
 	b = appendString(b, `,"caller":{"name":`, r.Caller.Name)
 	b = appendString(b, `,"role":`, r.Caller.Role.String())
 	b = strconv.AppendBool(append(b, `,"verified":`...), r.Caller.Verified)
+	// Claims may come with white space, and must not break the line.
+	if claims := r.Caller.Claims; claims != "" && json.Valid([]byte(claims)) {
+		b = append(append(b, `,"claims":`...), strings.ToValidUTF8(strings.ReplaceAll(strings.ReplaceAll(claims, "\n", ""), "\r", ""), "\uFFFD")...)
+	}
+	if r.Caller.Connection != "" {
+		b = appendString(b, `,"connection":`, r.Caller.Connection)
+	}
 	b = strconv.AppendUint(append(b, `},"schema":`...), uint64(r.Schema), 10)
 	if r.Request != nil {
 		b = append(append(b, `,"request":`...), r.Request...)

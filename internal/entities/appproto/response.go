@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/store"
 )
@@ -27,7 +28,7 @@ type Response struct {
 	Timers       []Timer
 	CancelTimers []string
 	Send         []Message
-	Publish      [][]byte
+	Publish      [][]byte // from entityrpc.Address
 	Delete       bool
 	Cache        any // identifies the cache that the handler has left; nil: none
 }
@@ -99,9 +100,57 @@ func parseEffects(o *object) *Response {
 	for path, raw := range o.elements("publish") {
 		r.Publish = append(r.Publish, o.pack(path, raw))
 	}
+	if o.has("audiences") {
+		parseAudiences(o, r.Publish)
+	}
 	r.Delete = o.flag("delete")
 	o.finish()
 	return r
+}
+
+// parseAudiences addresses events. It requires an element for each, so that no event becomes public by omission.
+func parseAudiences(o *object, events [][]byte) {
+	count, absent := 0, isNull(o.peek("audiences"))
+	for path, raw := range o.elements("audiences") {
+		if count < len(events) {
+			events[count] = o.address(events[count], path, raw)
+		}
+		count++
+	}
+	if !absent && count != len(events) {
+		o.fail("audiences", "%d elements; want one for each of the %d events", count, len(events))
+	}
+}
+
+// address is entityrpc.Address for an optional audience.
+func (p *parser) address(event []byte, path string, audience []byte) []byte {
+	if isNull(audience) {
+		return event
+	}
+	o := p.object(path, audience)
+	conditions := append(parseConditions(o, "to", entityrpc.ToUser, entityrpc.ToConnection), parseConditions(o, "except", entityrpc.ExceptUser, entityrpc.ExceptConnection)...)
+	o.finish()
+	event, err := entityrpc.Address(event, conditions...)
+	if err != nil {
+		p.failAt(path, "an empty user or connection; to reach everyone, omit the audience")
+	}
+	return event
+}
+
+func parseConditions(audience *object, name string, user, connection entityrpc.Selector) (conditions []entityrpc.Condition) {
+	raw := audience.take(name)
+	if raw == nil {
+		return nil
+	}
+	o := audience.object(audience.pathOf(name), raw)
+	if o.has("user") {
+		conditions = append(conditions, entityrpc.Condition{Selector: user, Name: o.text("user", false)})
+	}
+	if o.has("connection") || conditions == nil {
+		conditions = append(conditions, entityrpc.Condition{Selector: connection, Name: o.text("connection", false)})
+	}
+	o.finish()
+	return conditions
 }
 
 // parseIndexValue adds an element of the member "indexes" to entries.

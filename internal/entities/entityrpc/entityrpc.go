@@ -24,6 +24,12 @@ const (
 // IndexName is the method with which a node asks its app for the index values of a state.
 const IndexName = "IndexState"
 
+// The query and the method that the runtime calls if a kind has them.
+const (
+	AuthorizeName       = "Authorize"
+	PresenceChangedName = "PresenceChanged"
+)
+
 // Reserved reports whether name, such as "Add", belongs to a built-in method of every kind.
 func Reserved(name string) bool {
 	switch name {

@@ -74,7 +74,8 @@ type WatchRequest struct {
 	After *Cursor `json:"after"` // nil: start with the next event
 	// Presence asks for the presence set. It is a secret that identifies the subscription if its caller has no connection.
 	Presence string `json:"presence,omitempty"`
-	Value    []byte `json:"value,omitempty"` // see NewPresence
+	Value    []byte `json:"value,omitempty"`    // see NewPresence
+	OnlySet  bool   `json:"only_set,omitempty"` // send the presence set, and end the stream
 }
 
 // The values of Event.Type.

@@ -53,9 +53,10 @@ func (v Value) printable() any {
 // Details is an entity with its state, collections and timers.
 type Details struct {
 	Summary
-	State       Value        `json:"state"`
-	Collections []Collection `json:"collections"` // sorted by name
-	Timers      []Timer      `json:"timers"`      // at most PageSize
+	State       Value           `json:"state"`
+	Collections []Collection    `json:"collections"` // sorted by name
+	Timers      []Timer         `json:"timers"`      // at most PageSize
+	Presence    []PresenceEntry `json:"presence,omitempty"`
 }
 
 // Collection describes a map or a list.
@@ -69,14 +70,15 @@ type Collection struct {
 // Printable is Details in the form in which the gateway and the command line print it.
 type Printable struct {
 	Summary
-	State       any          `json:"state"`
-	Collections []Collection `json:"collections,omitempty"`
-	Timers      []Timer      `json:"timers"` // never nil
+	State       any              `json:"state"`
+	Collections []Collection     `json:"collections,omitempty"`
+	Timers      []Timer          `json:"timers"` // never nil
+	Presence    []PrintableEntry `json:"presence,omitempty"`
 }
 
 // Printable converts the state for encoding/json.
 func (d *Details) Printable() Printable {
-	return Printable{d.Summary, d.State.printable(), d.Collections, append([]Timer{}, d.Timers...)}
+	return Printable{d.Summary, d.State.printable(), d.Collections, append([]Timer{}, d.Timers...), PrintablePresence(d.Presence)}
 }
 
 // RowsRequest selects a page of a collection. Large rows end a page before Limit.

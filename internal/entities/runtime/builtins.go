@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
-	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
@@ -66,59 +65,4 @@ func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc
 		page.Next = entities[req.Limit-1].Key + "\x00"
 	}
 	return page, nil
-}
-
-const (
-	// A subscription compares its feed with the store at intervals that double from minFeedCheck to
-	// maxFeedCheck. That finds the events which other nodes have committed: the previous owner soon
-	// after a move, or a fallback owner.
-	minFeedCheck, maxFeedCheck = 500 * time.Millisecond, 30 * time.Second
-	// maxFeedRetries lets a new subscription wait for the store for about half a second.
-	maxFeedRetries = 7
-	// takeoverWatch is how long a fallback owner serves a subscription before it is routed again.
-	takeoverWatch = 2 * time.Second
-)
-
-// watch serves a subscription for as long as this node serves the key.
-func (k *Kind) watch(ctx context.Context, stream *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]) error {
-	c := new(backend.Call)
-	if err := k.admit(ctx, c); err != nil {
-		return err
-	}
-	req, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	sub, opened := k.feeds.Subscribe(c.Key), time.Now()
-	defer sub.Close()
-	for retries := 0; !k.backend.SyncFeed(c, sub) && !sub.HasReached(req.After); retries++ {
-		if retries == maxFeedRetries || !durable.BackOff(ctx, retries) {
-			return rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", k.cfg.Name, c.Key, backend.ErrStoreTimeout)
-		}
-	}
-	interval := minFeedCheck
-	check := time.NewTimer(interval)
-	defer check.Stop()
-	for next, more := sub.Start(req.After), (<-chan struct{})(nil); ; next, more = sub.Next() {
-		changed := k.node.Changed()
-		if !k.Owns(c.Info.Partition) && (!c.Info.Failover || time.Since(opened) > takeoverWatch) {
-			return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved; subscribe again", k.cfg.Name, c.Key)
-		}
-		if more == nil {
-			if err := stream.Send(&next); err != nil {
-				return err
-			}
-			continue
-		}
-		select {
-		case <-more:
-		case <-changed:
-		case <-check.C:
-			k.backend.SyncFeed(c, sub)
-			interval = min(2*interval, maxFeedCheck)
-			check.Reset(interval)
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }

@@ -145,7 +145,7 @@ func (r *Run) Send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	return id, err
 }
 
-// Publish adds an event, which the subscribers get after the commit.
+// Publish adds an event, which the subscribers get after the commit. Here and in Emit, it comes from entityrpc.Address.
 func (r *Run) Publish(event []byte) error {
 	if len(event) > maxEventSize {
 		return errTooLarge("an event", len(event), maxEventSize)

@@ -88,6 +88,8 @@ func (h *Host) durableBackend(kind string) (b *durable.Backend) {
 type stats struct {
 	backend.Stats
 	queries, emitted, rejected, shed, rollbacks, deduplicated, relayed, stateErrors, rowsWritten, rowErrors atomic.Uint64
+
+	subscriptionsDenied, presenceRejected atomic.Uint64
 }
 
 func (h *Host) collect(s *metrics.Sink) {
@@ -102,6 +104,10 @@ func (h *Host) collect(s *metrics.Sink) {
 	for _, k := range all {
 		subscribers, _ := k.feeds.Stats()
 		s.Gauge(float64(subscribers), k.cfg.Name)
+	}
+	s.Family("meshnode_entities_presence", "Entries in the presence sets of this node's entities.", "kind")
+	for _, k := range all {
+		s.Gauge(float64(k.rosters.Entries.Load()), k.cfg.Name)
 	}
 	collectIndexes(s, all)
 	for _, f := range []struct {
@@ -122,6 +128,8 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_row_loads_total", "Pages of rows that were not cached, and so were read from the store. Many per call mean that a handler should read one range instead.", func(k *Kind) uint64 { return k.stats.RowLoads.Load() }},
 		{"meshnode_entities_row_errors_total", "Operations on collections that exceeded a limit, had an invalid key, or met a row that cannot be decoded. An increase indicates a bug in a handler, or unchecked input.", func(k *Kind) uint64 { return k.stats.rowErrors.Load() }},
 		{"meshnode_entities_emitted_total", "Transient events emitted. If gaps rise with it, subscribers cannot keep up.", func(k *Kind) uint64 { return k.stats.emitted.Load() }},
+		{"meshnode_entities_presence_rejected_total", "Subscriptions ended by an invalid presence value or a full set. An increase indicates a faulty client or a crowded key.", func(k *Kind) uint64 { return k.stats.presenceRejected.Load() }},
+		{"meshnode_entities_subscriptions_denied_total", "Subscriptions that Authorize has denied or revoked. A surge indicates probing, or a bug in that query.", func(k *Kind) uint64 { return k.stats.subscriptionsDenied.Load() }},
 		{"meshnode_entities_gaps_total", "Gap notices sent to subscribers. They follow moves, crashes and deletions; a sustained rate indicates slow subscribers.", func(k *Kind) uint64 { _, gaps := k.feeds.Stats(); return gaps }},
 	} {
 		s.Family(f.name, f.help, "kind")

@@ -29,6 +29,7 @@ func (k *Kind) inspect(ctx context.Context, _ *struct{}) (*entityrpc.Details, er
 		return nil, err
 	}
 	d := &entityrpc.Details{Summary: entityrpc.Summary{Key: c.Key, Version: uint64(s.Version), Schema: s.Schema}, State: inspected(s.Data), Timers: timers}
+	d.Presence = k.rosters.Get(c.Key)
 	for _, x := range s.Collections.All() {
 		d.Collections = append(d.Collections, entityrpc.Collection{Name: x.Name, List: x.List, First: x.First, Length: x.Next - x.First})
 	}

@@ -90,6 +90,7 @@ type Kind struct {
 	backfill  *index.Backfill
 	filling   sync.Once // starts backfill
 	feeds     feed.Hub
+	rosters   feed.Rosters
 	batches   batchLinks
 	keyedTxns sync.Map // see awaitDuplicates
 	stats     stats
@@ -109,6 +110,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	}
 	cfg.MaxQueued, cfg.MaxEntities = cmp.Or(cfg.MaxQueued, defaultMaxQueued), cmp.Or(cfg.MaxEntities, defaultMaxEntities)
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: ext.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
+	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.backfill = k.newBackfill()
 	k.Declare(cfg.Declaration)
 	k.serials.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))

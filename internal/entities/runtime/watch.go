@@ -1,0 +1,200 @@
+package runtime
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/feed"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+const (
+	// A subscription compares its feed with the store at intervals that double from minFeedCheck to
+	// maxFeedCheck. That finds the events which other nodes have committed: the previous owner soon
+	// after a move, or a fallback owner.
+	minFeedCheck, maxFeedCheck = 500 * time.Millisecond, 30 * time.Second
+	// maxFeedRetries lets a new subscription wait for the store for about half a second.
+	maxFeedRetries = 7
+	// takeoverWatch is how long a fallback owner serves a subscription before it is routed again.
+	takeoverWatch = 2 * time.Second
+	// authorizeInterval is how long a verdict of Authorize is valid.
+	authorizeInterval = time.Minute
+)
+
+// watcher serves one subscription.
+//
+// Invariant: it starts to send to a user only within authorizeInterval of authorized.
+type watcher struct {
+	kind       *Kind
+	call       *backend.Call
+	stream     *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]
+	subscriber rpc.Identity // with a Connection if it asks for presence
+	authorized time.Time    // zero unless the subscriber is a user
+	events     *feed.Subscriber
+	cursor     entityrpc.Cursor // after the latest event
+
+	// These are nil without presence.
+	presence    *feed.Presence
+	presenceDue <-chan struct{}
+	rejected    chan error // receives the error of an update
+}
+
+// watch serves a subscription for as long as this node serves the key.
+func (k *Kind) watch(ctx context.Context, stream *rpc.ServerStream[entityrpc.WatchRequest, entityrpc.Event]) error {
+	c := new(backend.Call)
+	if err := k.admit(ctx, c); err != nil {
+		return err
+	}
+	req, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	w := &watcher{kind: k, call: c, stream: stream, subscriber: c.Info.Caller}
+	if err := w.authorize(req.After != nil); err != nil {
+		return err
+	} else if req.OnlySet {
+		return stream.Send(&entityrpc.Event{Type: entityrpc.TypePresence, Reset: true, Set: k.rosters.Get(c.Key)})
+	}
+	w.events = k.feeds.Subscribe(c.Key)
+	defer w.events.Close()
+	for retries := 0; !k.backend.SyncFeed(c, w.events) && !w.events.HasReached(req.After); retries++ {
+		if retries == maxFeedRetries || !durable.BackOff(ctx, retries) {
+			return rpc.Errorf(rpc.Unavailable, "%s %.128q: %v", k.cfg.Name, c.Key, backend.ErrStoreTimeout)
+		}
+	}
+	open := w.events.Start(req.After) // before it joins, so that it gets what PresenceChanged publishes
+	if req.Presence != "" {
+		return w.serveWithPresence(req, &open)
+	}
+	return w.serve(&open)
+}
+
+func (w *watcher) serveWithPresence(req *entityrpc.WatchRequest, open *entityrpc.Event) error {
+	k, c := w.kind, w.call
+	if w.subscriber.Connection == "" { // a digest, so that nobody can choose another's connection
+		w.subscriber.Connection = callid.Digest("presence", dispatch.Principal(w.subscriber), req.Presence)
+	}
+	w.presence, w.rejected = k.rosters.Join(c.Key, &w.subscriber, req.After != nil), make(chan error, 1)
+	err := w.setPresence(req.Value)
+	if err == nil {
+		go w.receivePresence()
+		err = w.serve(open)
+	}
+	var linger time.Duration
+	if c.Err() == nil && rpc.CodeOf(err) == rpc.Unavailable { // it may be back at once, as at a fallback owner
+		linger = feed.ResumeTime
+	}
+	w.presence.Close(linger)
+	return err
+}
+
+func (w *watcher) setPresence(value []byte) error {
+	err := w.presence.Set(value)
+	if err != nil {
+		w.kind.stats.presenceRejected.Add(1)
+	}
+	return err
+}
+
+// receivePresence applies the subscriber's updates until the stream ends. One that is late restores the entry.
+func (w *watcher) receivePresence() {
+	lease := time.AfterFunc(entityrpc.PresenceLease, func() { _ = w.presence.Set(nil) })
+	context.AfterFunc(w.call.Context, func() { lease.Stop() })
+	for update, err := w.stream.Recv(); err == nil; update, err = w.stream.Recv() {
+		lease.Reset(entityrpc.PresenceLease)
+		if err := w.setPresence(update.Value); err != nil {
+			w.rejected <- err
+			return
+		}
+	}
+}
+
+// serve sends next, and all later messages.
+func (w *watcher) serve(next *entityrpc.Event) error {
+	k, c, opened, interval := w.kind, w.call, time.Now(), minFeedCheck
+	check := time.NewTimer(interval)
+	defer check.Stop()
+	for more := (<-chan struct{})(nil); ; *next, more = w.events.Next() {
+		changed := k.node.Changed()
+		if !k.Owns(c.Info.Partition) && (!c.Info.Failover || time.Since(opened) > takeoverWatch) {
+			return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved; subscribe again", k.cfg.Name, c.Key)
+		}
+		if more == nil {
+			if err := w.sendEvent(next); err != nil {
+				return err
+			}
+		}
+		if err := w.sendPresence(); err != nil {
+			return err
+		} else if more == nil {
+			continue
+		}
+		select {
+		case <-more:
+		case <-w.presenceDue:
+		case <-changed:
+		case <-check.C:
+			if err := w.reauthorize(); err != nil {
+				return err
+			}
+			k.backend.SyncFeed(c, w.events)
+			interval = min(2*interval, maxFeedCheck)
+			check.Reset(min(interval, w.authorizedFor()))
+		case err := <-w.rejected:
+			return err
+		case <-c.Done():
+			return c.Err()
+		}
+	}
+}
+
+func (w *watcher) authorizedFor() time.Duration {
+	if w.authorized.IsZero() {
+		return authorizeInterval
+	}
+	return authorizeInterval - time.Since(w.authorized)
+}
+
+func (w *watcher) reauthorize() error {
+	if w.authorizedFor() > 0 {
+		return nil
+	}
+	return w.authorize(true)
+}
+
+func (w *watcher) send(e *entityrpc.Event) error {
+	if err := w.reauthorize(); err != nil {
+		return err
+	}
+	return w.stream.Send(e)
+}
+
+func (w *watcher) sendEvent(e *entityrpc.Event) error {
+	data, addressed := entityrpc.Deliver(e.Data, &w.subscriber)
+	if e.Data, w.cursor = data, e.Cursor; !addressed { // move its cursor, or the next owner would report a gap
+		*e = entityrpc.Event{Type: entityrpc.TypeOpen, Cursor: e.Cursor}
+	}
+	return w.send(e)
+}
+
+// sendPresence sends a presence notice if one is due.
+func (w *watcher) sendPresence() error {
+	select {
+	case <-w.presenceDue:
+	default:
+		if w.presence == nil || w.presenceDue != nil {
+			return nil
+		}
+	}
+	var notice *entityrpc.Event
+	if notice, w.presenceDue = w.presence.Next(); notice == nil {
+		return nil
+	}
+	notice.Cursor = w.cursor
+	return w.send(notice)
+}
