@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -32,8 +33,10 @@ type Access struct {
 	// is certs.Role of the certificate, or rpc.RoleCall if it has none.
 	Certificates bool
 	// Origins lists the origins, such as "https://app.example.com", that may make cross-origin
-	// browser requests. Other origins are rejected even with valid credentials.
+	// browser requests. Other origins are rejected even with valid credentials. With JWT, their pages always need a token.
 	Origins []string
+	// JWT also accepts the tokens of end users. It does not make credentials required; see Gateway.ServePublic.
+	JWT JWT
 }
 
 // access authenticates requests according to an Access.
@@ -43,6 +46,7 @@ type access struct {
 	Access
 	required bool // clients need a credential
 	tokens   tokenSet
+	users    *usertoken.Verifier // nil without JWT
 }
 
 func newAccess(cfg Access) *access {
@@ -57,8 +61,7 @@ func newAccess(cfg Access) *access {
 type principal struct {
 	rpc.Identity
 	token   *activeToken // nil if no token authenticated it
-	ticket  string       // empty if none did
-	expires time.Time    // of the certificate that did, or zero
+	expires time.Time    // of the certificate or JWT that did, or zero
 	owner   string       // see quota
 }
 
@@ -76,13 +79,24 @@ func (c *principal) whileValid(ctx context.Context) (_ context.Context, stop fun
 
 const bearerChallenge = `Bearer realm="meshnode"`
 
-// authenticate identifies the sender of a request. If it has both a token and a certificate, the
-// higher role applies, and on a tie the certificate. If tickets is true, a ticket in a GET
-// overrides both. If no credentials are configured, every sender is an admin.
-func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) {
+func unauthorized(text string) *httpError {
+	return &httpError{status: http.StatusUnauthorized, auth: bearerChallenge, text: text}
+}
+
+// authenticate identifies the sender of a request with the bearer token secret, which may be empty. A JWT
+// alone decides. Of another token and a certificate, the higher role applies, and on a tie the
+// certificate. If no credentials are configured, every other sender is an admin.
+func (a *access) authenticate(r *http.Request, secret string) (principal, error) {
 	var c principal
+	token := a.tokens.find(secret)
+	switch {
+	case token == nil && strings.Contains(secret, ".") && (a.users != nil || strings.HasPrefix(secret, "eyJ")):
+		return a.authenticateUser(r.Context(), secret)
+	case token == nil && a.isUsersPage(r):
+		return c, unauthorized("a page of another origin needs a user's token")
+	}
 	expires := certificateExpiry(r)
-	if time.Now().Before(expires) && (a.Certificates || !a.required) {
+	if time.Now().Before(expires) && (a.Certificates || !a.required) && !a.isUsersPage(r) {
 		leaf := r.TLS.PeerCertificates[0]
 		role, _ := dispatch.ParseRole(certs.Role(leaf)) // zero selects the default role
 		c.Identity = rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
@@ -92,12 +106,7 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 		return c, nil
 	}
 	c.expires = expires
-	if tickets && r.Method == http.MethodGet {
-		if ticket := r.URL.Query().Get(ticketParameter); ticket != "" {
-			return a.redeem(r, ticket)
-		}
-	}
-	if token := a.bearer(r); token != nil && token.identity().Role > c.Role {
+	if token != nil && token.identity().Role > c.Role {
 		c = principal{Identity: token.identity(), token: token}
 	}
 	if c.Role != 0 {
@@ -106,8 +115,8 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 	if len(a.tokens.all()) == 0 && a.Certificates {
 		return c, &httpError{status: http.StatusUnauthorized, text: "a client certificate is required"}
 	}
-	no := &httpError{status: http.StatusUnauthorized, auth: bearerChallenge, text: `a token is required in the header "Authorization: Bearer"`}
-	if r.Header.Get("Authorization") != "" {
+	no := unauthorized(`a token is required in the header "Authorization: Bearer"`)
+	if secret != "" {
 		no.text += "; the one sent is unknown or revoked"
 	} else if a.Certificates {
 		no.text += ", or mutual TLS"
@@ -115,13 +124,25 @@ func (a *access) authenticate(r *http.Request, tickets bool) (principal, error) 
 	return c, no
 }
 
-// bearer returns the token in a request's Authorization header, or nil if it has no valid one.
-func (a *access) bearer(r *http.Request) *activeToken {
+// bearer returns the token in a request's Authorization header, or "".
+func bearer(r *http.Request) string {
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
-		return nil
+		return ""
 	}
-	return a.tokens.find(strings.TrimSpace(secret))
+	return strings.TrimSpace(secret)
+}
+
+// isUsersPage reports whether r comes from an origin that is allowed for the sake of users. Such a page gains
+// nothing from an open port, or from a certificate in the browser.
+func (a *access) isUsersPage(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	trusted := a.JWT.issuesTokens() && slices.Contains(a.Origins, origin) // development without sign-in
+	return a.users != nil && origin != "" && !sameOrigin(origin, r.Host) && !trusted
+}
+
+func (a *access) allowsOrigin(origin string) bool {
+	return origin != "" && (slices.Contains(a.Origins, origin) || a.JWT.Dev && usertoken.IsLoopback(origin))
 }
 
 // requireRole fails with PermissionDenied, naming action, if who has a lower role than need. It is
@@ -159,7 +180,7 @@ func identityOf(r *http.Request) rpc.Identity { return principalOf(r).Identity }
 // but a browser can reach ports that a remote attacker cannot, such as those on loopback.
 func (a *access) checkOrigin(r *http.Request) error {
 	origin := r.Header.Get("Origin")
-	if origin != "" && slices.Contains(a.Origins, origin) {
+	if a.allowsOrigin(origin) {
 		return nil
 	}
 	site := r.Header.Get("Sec-Fetch-Site")
@@ -203,7 +224,7 @@ func (a *access) isSafeHost(host string) bool {
 // preflight request, which it has then answered.
 func (a *access) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
-	if origin == "" || !slices.Contains(a.Origins, origin) {
+	if !a.allowsOrigin(origin) {
 		return false
 	}
 	h := w.Header()
@@ -254,8 +275,8 @@ type tokenSet struct {
 	active atomic.Pointer[[]*activeToken]
 }
 
-// SetTokens replaces Access.Tokens. If a token is removed or changed, its tickets become invalid
-// and its open streams are closed. It has no effect on a gateway that was created without any
+// SetTokens replaces Access.Tokens. If a token is removed or changed, its open
+// streams are closed. It has no effect on a gateway that was created without any
 // credentials.
 func (g *Gateway) SetTokens(tokens []Token) { g.access.tokens.replace(tokens) }
 
@@ -288,6 +309,9 @@ func (s *tokenSet) replace(tokens []Token) {
 }
 
 func (s *tokenSet) find(secret string) *activeToken {
+	if secret == "" {
+		return nil
+	}
 	digest := sha256.Sum256([]byte(secret))
 	for _, t := range s.all() {
 		if subtle.ConstantTimeCompare(digest[:], t.digest[:]) == 1 {

@@ -29,7 +29,7 @@ func (g *Gateway) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 // readBody buffers the request body within the size, memory and time limits. The caller releases
 // it.
 func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
-	limit := g.cfg.Limits.MaxBody
+	limit := g.maxRequest(principalOf(r))
 	if r.ContentLength > int64(limit) {
 		return nil, errTooLong(limit)
 	}

@@ -163,6 +163,9 @@ func (params *callParams) newCall(r *http.Request, spec *rpc.Spec) *rpc.Call {
 // setRouteHeaders reports the serving node and, for a keyed call, the partition and the routing
 // table's fingerprint.
 func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
+	if call.For != nil && call.For.Role == rpc.RoleUser {
+		return
+	}
 	if call.Peer != "" {
 		h.Set("Mesh-Node", call.Peer)
 	}

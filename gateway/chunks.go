@@ -61,7 +61,7 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 	case out == nil:
 		return &callError{rpc.AsError(err)}
 	default:
-		_ = send("error", marshal(problemOf(http.Header{}, &callError{rpc.AsError(err)})))
+		_ = send("error", marshal(principalOf(r).problem(&callError{rpc.AsError(err)})))
 	}
 	return nil
 }

@@ -16,7 +16,8 @@
 // Config.Access configures authentication. Without it, any client that can reach the port is
 // allowed, except for cross-origin browser requests. Handlers see the name and role of the client's
 // token or certificate; an HTTP client is never treated as a cluster member. The node that serves a
-// call enforces the role.
+// call enforces the role. End users present a JWT, and can do only what the access policy allows them.
+// ServePublic serves them alone.
 //
 // # Limits
 //

@@ -29,8 +29,8 @@ func (g *Gateway) kindMethods(r *http.Request) (entityrpc.Methods, error) {
 	if n := len(r.PathValue("key")); n > wire.MaxKey {
 		return entityrpc.Methods{}, badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, wire.MaxKey))
 	}
-	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer.
-	if entityrpc.CatalogOf(g.node).KindOf(r.Context(), kind+".X") == nil {
+	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer. Users must not learn which kinds exist.
+	if !principalOf(r).isUser() && entityrpc.CatalogOf(g.node).KindOf(r.Context(), kind+".X") == nil {
 		if err := entityrpc.RequireKind(r.Context(), g.callerFor(r), kind); errors.Is(err, rpc.NotFound) {
 			return entityrpc.Methods{}, g.unservedError(rpc.AsError(err))
 		} else if err != nil {

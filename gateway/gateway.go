@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/transport/connlimit"
@@ -32,20 +33,33 @@ type Config struct {
 }
 
 // Limits caps the resources that clients can use. Zero fields take the defaults. One credential can take at
-// most three quarters of what is free of MaxBodies, MaxConns and MaxStreams. Its tickets count as another.
+// most three quarters of what is free of MaxBodies, MaxConns, MaxSockets and MaxStreams.
 type Limits struct {
 	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
 	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
 	MaxConns      int           // open connections in Serve, except WebSockets; default 4,096
-	MaxStreams    int           // open streams, including event subscriptions; default 10,000, or a quarter of the limit on open files if that is less
+	MaxStreams    int           // open streams, including event subscriptions; default 50,000. Outside /v1/connect, at most a quarter of the limit on open files
+	MaxSockets    int           // sockets of /v1/connect; default 20,000, or 9/16 of the limit on open files if that is less
 	ClientTimeout time.Duration // how long a client may stall a read or write; default 20 s
+
+	UserConns   int   // one user's sockets, and also their busy HTTP connections; default 32
+	UserStreams int   // one user's share of MaxStreams; default 256
+	UserRate    int   // one user's calls per second, with bursts of twice as many; default 100
+	UserBytes   int64 // one user's share of MaxBodies; default 8 MiB
+	UserBody    int   // MaxBody for users; default 1 MiB
 }
 
 func (l Limits) withDefaults() Limits {
 	orDefault(&l.MaxBody, 8<<20)
 	orDefault(&l.MaxBodies, 256<<20)
 	orDefault(&l.MaxConns, 4096)
-	orDefault(&l.MaxStreams, min(10_000, connlimit.MaxFiles()/4)) // streams are never evicted
+	orDefault(&l.MaxStreams, 50_000)
+	orDefault(&l.MaxSockets, min(20_000, connlimit.MaxFiles()/16*9)) // within the node's connlimit.Budget
+	orDefault(&l.UserConns, 32)
+	orDefault(&l.UserStreams, 256)
+	orDefault(&l.UserRate, 100)
+	orDefault(&l.UserBytes, 8<<20)
+	orDefault(&l.UserBody, 1<<20)
 	orDefault(&l.ClientTimeout, 20*time.Second)
 	return l
 }
@@ -64,7 +78,8 @@ type Gateway struct {
 	audit   zerolog.Logger // for admin requests
 	denials zerolog.Logger // for wrong credentials
 	mux     http.ServeMux
-	stats   stats
+	stats   *stats       // shared with public
+	public  *Gateway     // serves ServePublic; nil in that gateway itself
 	scrape  http.Handler // serves /metrics
 
 	page    func() (*console.Page, error) // loaded on first use
@@ -73,9 +88,11 @@ type Gateway struct {
 	bodies  quota // bytes of request bodies in memory
 	streams quota // open streams, including event subscriptions
 	conns   quota // connections with requests in flight, if credentials are required
+	sockets quota // of /v1/connect
+	files   quota // streams outside /v1/connect, whose connections are never evicted
+	rates   userRates
 
 	mu       sync.Mutex
-	tickets  map[string]int    // open streams
 	requests map[ownedConn]int // in flight
 
 	ctx    context.Context
@@ -86,17 +103,38 @@ type Gateway struct {
 // until then calls fail and /readyz reports the reason.
 func New(n *node.Node, cfg Config) *Gateway {
 	cfg.Limits = cfg.Limits.withDefaults()
-	g := &Gateway{node: n, cfg: cfg, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
-	g.scrape, g.audit, g.denials = g.scraper(), ratelog.Limit(cfg.Logger, 1000), ratelog.Limit(cfg.Logger, 10)
-	g.bodies = quota{what: "requests in memory", limit: cfg.Limits.MaxBodies}
-	g.streams = quota{what: "streams open", limit: int64(cfg.Limits.MaxStreams)}
-	g.conns = quota{what: "connections in use", limit: int64(cfg.Limits.MaxConns)}
-	g.tickets, g.requests = make(map[string]int), make(map[ownedConn]int)
+	g := newGateway(n, cfg, new(stats), connlimit.MaxFiles()/4)
+	g.scrape, g.access.users = g.scraper(), cfg.Access.JWT.verifier(cfg.Logger)
+	if cfg.Access.JWT.issuesTokens() {
+		g.handle(route{path: "/v1/dev/token", methods: []string{http.MethodPost}, public: true, serve: issueDevToken})
+	}
+	// The internet must leave file descriptors for the other listeners and the store.
+	cfg.Access, cfg.Limits.MaxConns = Access{Origins: cfg.Access.Origins}, min(cfg.Limits.MaxConns, connlimit.MaxFiles()/8)
+	g.public = newGateway(n, cfg, g.stats, connlimit.MaxFiles()/8)
+	g.public.access.required, g.public.access.users = true, g.access.users
+	return g
+}
+
+func newGateway(n *node.Node, cfg Config, s *stats, streamFiles int) *Gateway {
+	g := &Gateway{node: n, cfg: cfg, stats: s, access: newAccess(cfg.Access), page: sync.OnceValues(console.New)}
+	g.audit, g.denials = ratelog.Limit(cfg.Logger, 1000), ratelog.Limit(cfg.Logger, 10)
+	l := cfg.Limits
+	g.bodies = quota{what: "requests in memory", limit: l.MaxBodies, perUser: l.UserBytes, stats: s}
+	g.streams = quota{what: "streams open", limit: int64(l.MaxStreams), perUser: int64(l.UserStreams), stats: s}
+	g.files = quota{what: "streams open", limit: int64(streamFiles), perUser: int64(l.UserConns), stats: s}
+	g.conns = quota{what: "connections in use", limit: int64(l.MaxConns), perUser: int64(l.UserConns), stats: s}
+	g.sockets = quota{what: "sockets open", limit: int64(l.MaxSockets), perUser: int64(l.UserConns), stats: s}
+	g.requests = make(map[ownedConn]int)
+	extension.Of(n).Budget.Add(socketPool{&g.sockets})
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	for _, r := range g.routes() {
-		g.mux.HandleFunc(r.path, func(w http.ResponseWriter, req *http.Request) { g.serve(w, req, &r) })
+		g.handle(r)
 	}
 	return g
+}
+
+func (g *Gateway) handle(rt route) {
+	g.mux.HandleFunc(rt.path, func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, &rt) })
 }
 
 type route struct {
@@ -104,7 +142,7 @@ type route struct {
 	path     string   // pattern of http.ServeMux, without a method
 	methods  []string // allowed HTTP methods
 	public   bool     // needs no authentication
-	events   bool     // responds with a stream, and accepts tickets
+	events   bool     // responds with a stream
 	upgrades bool     // accepts a WebSocket
 	reply    object   // schema of the JSON response; nil if it has none
 	summary  string   // shown in the index and the OpenAPI document
@@ -124,7 +162,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // for handlers that you serve next to the gateway, such as pprof.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, err := g.authenticate(r, false)
+		c, err := g.authenticateToken(r, "")
 		if err = cmp.Or(g.access.checkOrigin(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
 			rw := &responseWriter{ResponseWriter: w, timeout: g.cfg.Limits.ClientTimeout}
 			writeProblem(rw, err)
@@ -139,17 +177,18 @@ func (g *Gateway) Protect(next http.Handler) http.Handler {
 func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, rt *route) {
 	if rt.path == "/" {
 		// The console's static files contain no cluster data, so they need no token.
-		if page, err := g.page(); err == nil && page.Matches(r) {
+		if page, err := g.page(); err == nil && !g.isPublic() && page.Matches(r) {
 			page.ServeHTTP(w, r)
 			return
 		}
 		rt = cmp.Or(g.matchSlashSegment(r), rt)
 	}
-	if err := g.dispatch(w, r, rt); err != nil {
+	var c principal
+	if err := g.dispatch(w, r, rt, &c); err != nil {
 		if failed, ok := err.(*callError); ok && failed.err.Code == rpc.Unimplemented && rpc.NotExecuted(failed.err) {
 			err = g.unservedError(failed.err)
 		}
-		writeProblem(w, err)
+		writeProblem(w, c.redact(err))
 	}
 }
 
@@ -162,7 +201,11 @@ func (g *Gateway) unservedError(err *rpc.Error) error {
 	return &callError{err}
 }
 
-func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) error {
+// dispatch checks and serves a request. It sets c once it knows the sender.
+func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route, c *principal) (err error) {
+	if g.isPublic() && !rt.servesUsers() {
+		return &httpError{status: http.StatusNotFound, text: "there is nothing at this path"}
+	}
 	if err := g.access.checkOrigin(r); err != nil {
 		return err
 	}
@@ -170,9 +213,10 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) er
 		return nil
 	}
 	if !rt.public {
-		c, err := g.authenticate(r, rt.events)
-		if err != nil {
+		if *c, err = g.authenticateToken(r, ""); err != nil {
 			return err
+		} else if c.isUser() && !rt.servesUsers() {
+			return &httpError{status: http.StatusForbidden, text: "the role user does not allow this path"}
 		} else if c.token != nil && c.token.MetricsOnly && rt.path != metricsPath {
 			return &httpError{status: http.StatusForbidden, text: "the role metrics allows only " + metricsPath}
 		}
@@ -181,7 +225,7 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) er
 			return err
 		}
 		defer release()
-		ctx := context.WithValue(r.Context(), principalKey{}, &c)
+		ctx := context.WithValue(r.Context(), principalKey{}, c)
 		if rt.events {
 			var stop func()
 			ctx, stop = c.whileValid(ctx)
@@ -193,23 +237,28 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route) er
 		return err
 	}
 	q, err := rt.parseQuery(r)
+	if err == nil && c.isUser() {
+		err = g.admitUser(c, r, rt, q)
+	}
 	if err != nil {
 		return err
 	}
 	return rt.serve(w, r, q)
 }
 
-// authenticate identifies the sender of a request, and logs a wrong credential.
-func (g *Gateway) authenticate(r *http.Request, tickets bool) (principal, error) {
-	c, err := g.access.authenticate(r, tickets)
-	if err != nil && (r.Header.Get("Authorization") != "" || r.URL.Query().Has(ticketParameter)) {
-		g.denials.Warn().Str("client", r.RemoteAddr).Str("path", r.URL.Path[:min(len(r.URL.Path), 256)]).Msg("rejected an HTTP request with an unknown token or ticket")
+// authenticateToken identifies the sender of a request, and logs a wrong credential. Unless token is empty,
+// it replaces the request's bearer token.
+func (g *Gateway) authenticateToken(r *http.Request, token string) (principal, error) {
+	token = cmp.Or(token, bearer(r))
+	c, err := g.access.authenticate(r, token)
+	if err != nil && token != "" {
+		g.stats.tokensRejected.Add(1)
+		g.denials.Warn().Err(err).Str("client", r.RemoteAddr).Str("path", r.URL.Path[:min(len(r.URL.Path), 256)]).Msg("rejected an HTTP request with an invalid or unknown token")
 	}
-	if g.access.required {
+	if c.isUser() {
+		c.owner = userOwner + c.Name
+	} else if g.access.required {
 		c.owner = "credential " + c.Name
-	}
-	if c.ticket != "" { // pages must not lock out the backend that has issued their tickets
-		c.owner = "tickets of " + c.Name
 	}
 	return c, err
 }

@@ -32,7 +32,7 @@ func deriveSchemas(t *testing.T) string {
 		"Accepted": acceptedCall{}, "Counters": map[string]uint64{},
 		"Explanation": explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
 		"Mesh": overview.Mesh{}, "Rollout": overview.Rollout{}, "Problem": problem{}, "Rates": overview.Rates{},
-		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{}, "Ticket": ticketReply{},
+		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{},
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
 		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
@@ -180,7 +180,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			{call, 403, "POST /v1/call/mesh.Leave?key=k&durable=dead"},
 			{call, 202, "POST /v1/call/cart.Add?key=k&durable=later&delay=1h"},
 			{call, 200, "POST /v1/call/cart.Add?key=k, GET /v1/stream/cart.Sums?any, POST /v1/stream/cart.Sums?any"},
-			{read, 200, "POST /v1/tickets?url=/v1/events, GET /v1/members, GET /v1/owner?key=a&key=b, GET /v1/ring, GET /v1/explain?key=k, GET /v1/stats"},
+			{read, 200, "GET /v1/members, GET /v1/owner?key=a&key=b, GET /v1/ring, GET /v1/explain?key=k, GET /v1/stats"},
 			{read, 200, "GET /v1/mesh, GET /v1/store"},
 			{read, 200, "GET /livez, GET /readyz, GET /metrics, GET /v1/openapi.json, GET /"},
 			{read, 200, "GET /v1/events, GET /v1/mesh/events"},
@@ -209,7 +209,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 				var a response
 				var err error
 				if strings.HasSuffix(request, "events") && method == "GET" { // its body is endless
-					if a.Response, err = l.client.Get(at + l.ticket(t, c.role, target)); err != nil {
+					if a.Response, err = l.getAs(c.role, at+target); err != nil {
 						t.Fatal(err)
 					}
 					_ = a.Body.Close()

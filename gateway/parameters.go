@@ -85,8 +85,15 @@ type callParams struct {
 
 func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 	p := &callParams{}
+	c, _ := r.Context().Value(principalKey{}).(*principal)
+	user := c != nil && c.isUser()
+	if user {
+		if err := checkUserParameters(r.Header, q); err != nil {
+			return nil, err
+		}
+	}
 	for name, values := range q {
-		if name == "message" || name == ticketParameter {
+		if name == "message" {
 			continue
 		}
 		if err := p.set(name, values[0]); err != nil {
@@ -101,7 +108,9 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 			return nil, badRequest(fmt.Sprintf("the header %.64s: %v", header, err))
 		}
 	}
-	p.propagateTrace(r.Header)
+	if !user {
+		p.propagateTrace(r.Header)
+	}
 	return p, p.check()
 }
 
@@ -217,7 +226,7 @@ func (p *callParams) set(name, value string) (err error) {
 	return err
 }
 
-// maxTimeout is the largest value of the timeout, hedge and ticket ttl parameters.
+// maxTimeout is the largest value of the timeout and hedge parameters.
 const maxTimeout = time.Hour
 
 func parseDuration(value string) (time.Duration, error) {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxTicketStreams limits the open streams of one ticket, which stands for one page.
-	maxTicketStreams = 16
+	// userOwner starts the owner of an end user.
+	userOwner = "user "
 	// One owner may hold up to shareOfFree times what is still free. So it gets at most three quarters of
 	// a quota, and the next owner three quarters of the rest.
 	shareOfFree = 3
@@ -21,9 +21,11 @@ const (
 // Invariant: used is at most limit. held has no zero values, and omits the owner "", which is the only one
 // if the gateway requires no credentials.
 type quota struct {
-	what  string // for errors
-	limit int64
-	used  atomic.Int64
+	what    string // for errors
+	limit   int64
+	perUser int64
+	stats   *stats
+	used    atomic.Int64
 
 	mu   sync.Mutex
 	held map[string]int64
@@ -34,13 +36,17 @@ func (q *quota) acquire(owner string, n int64) error {
 	used := q.used.Add(n)
 	if used > q.limit {
 		q.used.Add(-n)
-		return &httpError{status: http.StatusServiceUnavailable, retryAfter: time.Second, text: "this gateway has as many " + q.what + " as it may; try again"}
+		return retryLater(http.StatusServiceUnavailable, "this gateway has as many "+q.what+" as it may; try again")
 	} else if owner == "" {
 		return nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if held := q.held[owner]; held > 0 && held+n > shareOfFree*(q.limit-used) {
+	held, user := q.held[owner], strings.HasPrefix(owner, userOwner)
+	if user && held+n > q.perUser || held > 0 && held+n > shareOfFree*(q.limit-used) {
+		if user {
+			q.stats.usersLimited.Add(1)
+		}
 		q.used.Add(-n)
 		return q.errShare()
 	}
@@ -51,8 +57,12 @@ func (q *quota) acquire(owner string, n int64) error {
 	return nil
 }
 
+func retryLater(status int, text string) error {
+	return &httpError{status: status, retryAfter: time.Second, text: text}
+}
+
 func (q *quota) errShare() error {
-	return &httpError{status: http.StatusTooManyRequests, retryAfter: time.Second, text: "this credential has as many " + q.what + " as it may; try again"}
+	return retryLater(http.StatusTooManyRequests, "this credential has as many "+q.what+" as it may; try again")
 }
 
 func (q *quota) release(owner string, n int64) {
@@ -74,26 +84,43 @@ func addCount[K comparable](counts map[K]int, key K, delta int) int {
 	return n
 }
 
-// acquireStream takes a slot of Limits.MaxStreams for the sender of r.
-func (g *Gateway) acquireStream(r *http.Request) (release func(), err error) {
-	c := principalOf(r)
-	if err := g.streams.acquire(c.owner, 1); err != nil {
+// socketPool counts sockets in the node's connlimit.Budget, which then evicts idle connections for them.
+type socketPool struct{ *quota }
+
+func (p socketPool) Len() int      { return int(p.used.Load()) }
+func (socketPool) EvictIdle() bool { return false }
+
+// resource selects a quota.
+type resource int
+
+const (
+	resSockets resource = iota
+	resStreams
+	resBytes
+)
+
+// acquire takes n units of a resource for c. Call release once.
+func (g *Gateway) acquire(c *principal, what resource, n int64) (release func(), err error) {
+	q, owner := [...]*quota{resSockets: &g.sockets, resStreams: &g.streams, resBytes: &g.bodies}[what], c.owner
+	if n == 0 {
+		return func() {}, nil
+	} else if err := q.acquire(owner, n); err != nil {
 		return nil, err
 	}
-	countTicket := func(delta int) int {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		return addCount(g.tickets, c.ticket, delta)
-	}
-	release = func() {
-		g.streams.release(c.owner, 1)
-		countTicket(-1)
-	}
-	if countTicket(1) > maxTicketStreams && c.ticket != "" {
+	return func() { q.release(owner, n) }, nil
+}
+
+// acquireStream takes a slot of Limits.MaxStreams for the sender of r.
+func (g *Gateway) acquireStream(r *http.Request) (func(), error) {
+	c := principalOf(r)
+	release, err := g.acquire(c, resStreams, 1)
+	if err != nil {
+		return nil, err
+	} else if err := g.files.acquire(c.owner, 1); err != nil {
 		release()
-		return nil, g.streams.errShare()
+		return nil, err
 	}
-	return release, nil
+	return func() { g.files.release(c.owner, 1); release() }, nil
 }
 
 // ownedConn is a connection on which an owner has requests in flight.

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -38,11 +37,7 @@ func TestOneCredentialCannotLockOutOthers(t *testing.T) {
 	for _, limits := range []Limits{{MaxStreams: 100}, {MaxConns: 100}} {
 		testcluster.Run(t, func(t *testing.T) {
 			l := newHarness(t, 1, Config{Access: Access{Tokens: testTokens()}, Limits: limits})
-			first, second := l.ticket(t, rpc.RoleCall, "/v1/events"), l.ticket(t, rpc.RoleCall, "/v1/events")
-			if a, b := l.openAll(t, first), l.openAll(t, second); a != maxTicketStreams || b != maxTicketStreams {
-				t.Errorf("two tickets have opened %d and %d streams", a, b)
-			}
-			if weak, admin := l.openAll(t, "/v1/events", bearerOf(rpc.RoleRead)...), l.openAll(t, "/v1/events", bearerOf(rpc.RoleAdmin)...); weak != 51 || admin != 12 {
+			if weak, admin := l.openAll(t, "/v1/events", bearerOf(rpc.RoleRead)...), l.openAll(t, "/v1/events", bearerOf(rpc.RoleAdmin)...); weak != 75 || admin != 18 {
 				t.Errorf("%+v: two tokens have opened %d and %d streams", limits, weak, admin)
 			}
 		})
@@ -54,8 +49,7 @@ func TestMetricsRoleReadsOnlyMetrics(t *testing.T) {
 		var log testkit.Log
 		const secret = "metrics-0123456789"
 		l := newHarness(t, 1, Config{Access: Access{Tokens: []Token{{Name: "prom", Secret: secret, MetricsOnly: true}}}, Logger: zerolog.New(&log)})
-		ownTicket := "/v1/events?ticket=" + signTicket(secret, &url.URL{Path: "/v1/events"}, time.Now().Unix()+60, "n")
-		for path, want := range map[string]int{"/metrics": 200, "/v1/queue/calls": 403, "/v1/hotkeys": 403, ownTicket: 403} {
+		for path, want := range map[string]int{"/metrics": 200, "/v1/queue/calls": 403, "/v1/hotkeys": 403, "/v1/events": 403} {
 			if got := l.send("GET", l.urls[0]+path, "", "Authorization", "Bearer "+secret); got.StatusCode != want {
 				t.Errorf("%s: %d", path, got.StatusCode)
 			}

@@ -92,51 +92,11 @@ func TestCertificateRolesAndProtect(t *testing.T) {
 	})
 }
 
-// ticket returns the path and query with which a browser opens target.
-func (l *harness) ticket(t *testing.T, role rpc.Role, target string) string {
-	t.Helper()
-	return decoded[ticketReply](t, l.send("POST", l.urls[0]+"/v1/tickets?url="+url.QueryEscape(target), "", bearerOf(role)...)).URL
-}
-
-func TestTickets(t *testing.T) {
-	testcluster.Run(t, func(t *testing.T) {
-		l := newHarness(t, 2, Config{Access: Access{Tokens: append(testTokens(), Token{Secret: "short"})}})
-		const target = "/v1/stream/cart.Sums?key=alice"
-		good := l.ticket(t, rpc.RoleCall, target)
-		_, ticket, _ := strings.Cut(good, "ticket=")
-		u, _ := url.Parse(target)
-		for name, c := range map[string]struct {
-			request string
-			status  int
-			headers []string
-		}{
-			"valid":                {"GET " + good, 200, nil},
-			"reconnect":            {"GET " + good, 200, []string{lastEventID, "7"}},
-			"POST":                 {"POST " + good, 401, nil},
-			"another key":          {"GET " + strings.Replace(good, "alice", "bob", 1), 401, nil},
-			"another method":       {"GET " + strings.Replace(good, "Sums", "Other", 1), 401, nil},
-			"another parameter":    {"GET " + good + "&message=1", 401, nil},
-			"a header":             {"GET " + good, 400, []string{"Mesh-Meta-User", "bob"}},
-			"extended":             {"GET " + target + "&ticket=9" + ticket, 401, nil},
-			"expired":              {"GET " + target + "&ticket=" + signTicket(secretOf(rpc.RoleCall), u, time.Now().Unix(), "nonce"), 401, nil},
-			"the token in the URL": {"GET " + target + "&ticket=" + secretOf(rpc.RoleCall), 401, nil},
-			"as a bearer token":    {"GET " + target, 401, []string{"Authorization", "Bearer " + ticket}},
-			"for more tickets":     {"POST /v1/tickets?url=/v1/events&ticket=" + ticket, 401, nil},
-			"for no stream":        {"POST /v1/tickets?url=/v1/call/mesh.Leave", 400, bearerOf(rpc.RoleAdmin)},
-			"for too long":         {"POST /v1/tickets?url=/v1/events&ttl=2h", 400, bearerOf(rpc.RoleAdmin)},
-			"of a weak token":      {"POST /v1/tickets?url=/v1/events", 403, []string{"Authorization", "Bearer short"}},
-		} {
-			method, path, _ := strings.Cut(c.request, " ")
-			if a := l.send(method, l.urls[1]+path, "", c.headers...); a.StatusCode != c.status {
-				t.Errorf("%s: %d %s; want %d", name, a.StatusCode, a.body, c.status)
-			}
-		}
-		for role, target := range map[rpc.Role]string{rpc.RoleRead: target, rpc.RoleAdmin: "/v1/stream/mesh.HandoffPush?peer=a"} {
-			if a := l.send("GET", l.urls[1]+l.ticket(t, role, target), ""); !strings.Contains(a.body, "requires the role") {
-				t.Errorf("a ticket of the role %s opens %s: %s", role, target, a.body)
-			}
-		}
-	})
+// getAs makes a GET, and does not read the body.
+func (l *harness) getAs(role rpc.Role, url string) (*http.Response, error) {
+	r, _ := http.NewRequestWithContext(l.t.Context(), "GET", url, nil)
+	r.Header.Set("Authorization", "Bearer "+secretOf(role))
+	return l.client.Do(r)
 }
 
 func TestRevokedTokenClosesStreams(t *testing.T) {
@@ -146,7 +106,7 @@ func TestRevokedTokenClosesStreams(t *testing.T) {
 		g := New(l.nodes[0], cfg)
 		at := l.listen(g)
 		open := func(role rpc.Role) *websocket.Conn {
-			conn, _, err := websocket.Dial(t.Context(), at+l.ticket(t, role, "/v1/stream/cart.Sums?any"), &websocket.DialOptions{HTTPClient: l.client})
+			conn, _, err := websocket.Dial(t.Context(), at+"/v1/stream/cart.Sums?any", &websocket.DialOptions{HTTPHeader: http.Header{"Authorization": bearerOf(role)[1:]}, HTTPClient: l.client})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -154,8 +114,8 @@ func TestRevokedTokenClosesStreams(t *testing.T) {
 			return conn
 		}
 		revoked, kept := open(rpc.RoleCall), open(rpc.RoleAdmin)
-		eventsURL := at + l.ticket(t, rpc.RoleRead, "/v1/events")
-		events, err := l.client.Get(eventsURL)
+		eventsURL := at + "/v1/events"
+		events, err := l.getAs(rpc.RoleRead, eventsURL)
 		if err != nil || events.StatusCode != 200 {
 			t.Fatal(events, err)
 		}

@@ -18,15 +18,14 @@ func (g *Gateway) routes() []route {
 	idOrFilter := []string{"id", "state", "service", "key", "method"}
 	return []route{
 		{id: "call", path: "/v1/call/{method}", methods: post, query: callParameters(), serve: g.call, summary: "Call a method of the mesh."},
-		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, upgrades: true, query: append(callParameters(), "message", ticketParameter), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
-		{id: "createTicket", path: "/v1/tickets", methods: post, reply: schemaRef("Ticket"), query: []string{"url", "ttl"}, serve: g.issueTicket, summary: "Get a short-lived URL with which a browser opens one stream."},
+		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, upgrades: true, query: append(callParameters(), "message"), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
 
 		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods and indexes."},
 		{id: "listEntities", path: "/v1/entities/{kind}", methods: get, reply: object{"anyOf": []object{schemaRef("EntityPage"), schemaRef("Matches")}}, query: append(findParameters(), "prefix", "from", "limit"), serve: g.listEntities, summary: "A page of a kind's entities, sorted by key, or of those that match in an index."},
 		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state, collections and timers."},
 		{id: "listRows", path: "/v1/entities/{kind}/{key}/rows", methods: get, reply: schemaRef("RowPage"), query: []string{"collection", "after", "limit"}, serve: g.listRows, summary: "A page of the rows of an entity's map or list."},
 		{id: "deleteTimer", path: "/v1/entities/{kind}/{key}/timers/{name}", methods: []string{http.MethodDelete}, serve: g.deleteTimer, summary: "Delete a timer of an entity."},
-		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", "presence", ticketParameter}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
+		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", "presence"}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
 
 		{id: "listMembers", path: "/v1/members", methods: get, reply: arrayOf("MemberInfo"), serve: g.members, summary: "The members known to this node, including those that recently failed or left."},
 		{id: "drainMember", path: "/v1/members/{member}/drain", methods: post, serve: g.drainMember, summary: "Take a member's keys away, and wait for the handoff. It keeps running."},
@@ -49,8 +48,8 @@ func (g *Gateway) routes() []route {
 		{id: "dropQueuedCall", path: "/v1/queue/drop", methods: post, query: slices.Concat(idOrFilter, []string{"force"}), serve: g.updateCall((*queue.Queue).Drop, true), summary: "Delete a dead letter or a pending message, or all that match a filter."},
 		{id: "getStore", path: "/v1/store", methods: get, reply: schemaRef("StoreStatus"), serve: g.storeStatus, summary: "The health of the store, and the replicas of the built-in one."},
 		{id: "getMesh", path: "/v1/mesh", methods: get, reply: schemaRef("Mesh"), serve: g.mesh, summary: "A snapshot of the cluster: members, traffic and recent events."},
-		{id: "watchMesh", path: "/v1/mesh/events", methods: get, events: true, query: []string{ticketParameter}, serve: g.meshEvents, summary: "Periodic cluster snapshots, as server-sent events."},
-		{id: "watchEvents", path: "/v1/events", methods: get, events: true, query: []string{ticketParameter}, serve: g.events, summary: "Membership, ownership and readiness changes, as server-sent events."},
+		{id: "watchMesh", path: "/v1/mesh/events", methods: get, events: true, serve: g.meshEvents, summary: "Periodic cluster snapshots, as server-sent events."},
+		{id: "watchEvents", path: "/v1/events", methods: get, events: true, serve: g.events, summary: "Membership, ownership and readiness changes, as server-sent events."},
 
 		{id: "getLiveness", path: "/livez", methods: get, public: true, serve: g.live, summary: "Whether the process runs."},
 		{id: "getReadiness", path: "/readyz", methods: get, public: true, serve: g.ready, summary: "Whether the node routes and serves calls, and if not, why."},

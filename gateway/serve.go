@@ -40,7 +40,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 	if handler == nil {
 		handler = g
 	}
-	conns := &connLimiter{limit: g.cfg.Limits.MaxConns, stats: &g.stats, idle: make(map[net.Conn]*list.Element)}
+	conns := &connLimiter{limit: g.cfg.Limits.MaxConns, stats: g.stats, idle: make(map[net.Conn]*list.Element)}
 	budget := extension.Of(g.node).Budget
 	budget.Add(conns)
 	closer := new(connCloser)
@@ -49,7 +49,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{
-		Handler: g.limitKeepAlive(conns.idleDuringUpload(handler), closer), TLSConfig: tlsConfig, Protocols: protocols, MaxHeaderBytes: maxHeader,
+		Handler: g.limitKeepAlive(conns.idleDuringUpload(handler), closer), TLSConfig: tlsConfig.Clone(), Protocols: protocols, MaxHeaderBytes: maxHeader,
 		ReadHeaderTimeout: g.cfg.Limits.ClientTimeout, IdleTimeout: idleTimeout,
 		DisableGeneralOptionsHandler: true, // it would bypass limitKeepAlive
 		ErrorLog:                     log.New(debugLog{g.cfg.Logger}, "", 0),

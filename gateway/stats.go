@@ -17,6 +17,8 @@ type stats struct {
 	byStatus  metrics.ByStatus // 0: the connection was hijacked or broke
 	conns     metrics.Counter  // accepted
 	displaced metrics.Counter  // evicted at the connection limit
+
+	tokensRejected, usersLimited metrics.Counter
 }
 
 func (g *Gateway) collect(s *metrics.Sink) {
@@ -27,9 +29,19 @@ func (g *Gateway) collect(s *metrics.Sink) {
 	s.Family("meshnode_http_connections_displaced_total", "HTTP connections closed at the connection limit, longest idle first. Any increase means that the limit was reached.")
 	s.Counter(g.stats.displaced.Load())
 	s.Family("meshnode_http_streams", "Open HTTP streams, including event subscriptions. A steady rise means that clients leak streams.")
-	s.Gauge(float64(g.streams.used.Load()))
+	s.Gauge(float64(g.streams.used.Load() + g.public.streams.used.Load()))
 	s.Family("meshnode_http_body_bytes", "Memory held by request bodies in the HTTP gateway. At the limit, new requests are rejected with 503.")
-	s.Gauge(float64(g.bodies.used.Load()))
+	s.Gauge(float64(g.bodies.used.Load() + g.public.bodies.used.Load()))
+	s.Family("meshnode_http_tokens_rejected_total", "Bearer tokens that were unknown, invalid or expired. The log has the reasons.")
+	s.Counter(g.stats.tokensRejected.Load())
+	s.Family("meshnode_http_user_limited_total", "Calls, connections, subscriptions and buffers refused by a limit per user. A rise means an abusive or faulty page.")
+	s.Counter(g.stats.usersLimited.Load())
+	s.Family("meshnode_jwt_keys_failing", "1 while the latest load of the keys for users' tokens has failed. Alert on it: tokens with a new key get 503.")
+	failing := 0.0
+	if g.access.users.Failing() {
+		failing = 1
+	}
+	s.Gauge(failing)
 }
 
 // scraper returns the handler that serves the node's and the gateway's metrics, in the format that

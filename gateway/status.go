@@ -121,7 +121,9 @@ func (g *Gateway) live(w http.ResponseWriter, _ *http.Request, _ url.Values) err
 }
 
 func (g *Gateway) ready(w http.ResponseWriter, _ *http.Request, _ url.Values) error {
-	if ready, why := g.node.Healthy(); !ready {
+	if ready, why := g.node.Healthy(); !ready && g.isPublic() {
+		return writeText(w, http.StatusServiceUnavailable, "not ready\n")
+	} else if !ready {
 		return writeText(w, http.StatusServiceUnavailable, "not ready: "+why+"\n")
 	}
 	return writeText(w, http.StatusOK, "ready\n")

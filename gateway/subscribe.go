@@ -123,7 +123,7 @@ func (g *Gateway) openSubscription(ctx context.Context, r *http.Request, q url.V
 		}
 		return nil, nil
 	}, func(_ any, err error) {
-		*failure = err
+		*failure = principalOf(r).redact(err)
 		close(out)
 	})
 	return out, failure, nil

@@ -86,7 +86,7 @@ func applyEnv(cmd *cobra.Command) error {
 // rejectEmptySecurity fails if a security setting is set but empty, as after a secret failed to
 // expand. Treating it as unset would silently turn the protection off.
 func rejectEmptySecurity(flags *pflag.FlagSet) error {
-	for _, name := range []string{"gossip-key", "tls-cert", "tls-key", "tls-ca", "http-token", "http-cert", "http-key", "policy", "config"} {
+	for _, name := range []string{"gossip-key", "tls-cert", "tls-key", "tls-ca", "http-token", "http-cert", "http-key", "jwt-keys", "policy", "config"} {
 		f := flags.Lookup(name)
 		if f == nil || strings.TrimSpace(f.Value.String()) != "" {
 			continue

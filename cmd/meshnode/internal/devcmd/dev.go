@@ -50,6 +50,9 @@ a command that calls one, or why the app is unhealthy and its last lines of outp
 --once fails if an app exits or is not healthy within the 30 s. --watch restarts the
 apps when you save a file. The nodes keep running, so entities keep their state.
 
+Pages on localhost can connect as users, who may do what --policy allows. Without
+--jwt-issuer, POST claims such as {"sub":"alice"} to /v1/dev/token to get a token.
+
 If stdout is not a terminal, or with -o json, it prints one line per change.`
 
 const devExample = `  meshnode dev
@@ -72,6 +75,8 @@ type devFlags struct {
 	once, verbose   bool
 	tls             bool
 	origins         []string
+	policy          string
+	users           runcmd.UserFlags
 	logDir, dataDir string
 	profile         string
 	appCommand      string // shell command that starts each node's app
@@ -96,7 +101,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
-		"allow cross-origin requests from this `origin`, such as http://localhost:5173; repeatable or comma-separated")
+		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
 	flags.StringVar(&f.logDir, "log-dir", "", "keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
 	flags.StringVar(&f.dataDir, "data-dir", "", "keep the nodes' data, including the store, under this `directory`; by default it is temporary")
@@ -104,6 +109,8 @@ func Commands(a *cli.App) []*cobra.Command {
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
 	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which uses an SDK or serves HTTP on $PORT")
+	flags.StringVar(&f.policy, "policy", "", "let users call the methods and keys that this YAML `file` allows; it is reloaded on change")
+	f.users.Add(cmd)
 	f.app.AddRouting(cmd)
 	f.watch.Add(cmd)
 	a.OutputFlag(cmd)
@@ -141,7 +148,7 @@ func (f *devFlags) checkApp() (err error) {
 }
 
 func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
-	if err := f.checkApp(); err != nil {
+	if err := errors.Join(f.checkApp(), f.users.Check()); err != nil {
 		return err
 	}
 	if f.dataDir == "" {
@@ -207,6 +214,10 @@ func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) 
 	for i, p := range c.all {
 		p.proxy = proxies[i]
 		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
+		p.args = append(p.args, f.users.DevArgs()...)
+		if f.policy != "" {
+			p.args = append(p.args, "--policy", f.policy)
+		}
 		for _, origin := range f.origins {
 			p.args = append(p.args, "--http-origin", origin)
 		}

@@ -28,6 +28,8 @@ import (
 
 type httpFlags struct {
 	addr      string
+	public    string
+	users     UserFlags
 	token     string
 	cert, key string
 	origins   []string
@@ -49,6 +51,9 @@ func (f *httpFlags) add(cmd *cobra.Command) {
 		"allow cross-origin requests from this `origin`, such as https://app.example.com, and its host with --insecure-http; repeatable or comma-separated")
 	flags.BoolVar(&f.insecure, "insecure-http", false, "allow unauthenticated access to --http on non-loopback addresses")
 	flags.BoolVar(&f.profiles, "pprof", false, "serve /debug/pprof/ on --http to admins")
+	cli.Flag(cmd, &f.public, "http-public", "", "", "serve only end users on `ip:port`, which may face the internet; HTTPS with --http-cert; requires --jwt-issuer", parseBind)
+	f.users.Add(cmd)
+	flags.BoolVar(&f.users.jwt.Dev, "jwt-dev", false, "accept users from pages on localhost, and without --jwt-issuer give anybody a token, as 'meshnode dev' does")
 }
 
 // CheckOrigin validates a value of --http-origin.
@@ -118,7 +123,7 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		appTokens = []gateway.Token{{Name: dispatch.AppPrefix + n.Name(), Role: rpc.RoleCall, Secret: s.appToken}}
 	}
 	access.Tokens = slices.Concat(tokens, appTokens)
-	g := gateway.New(n, gateway.Config{Access: access, Logger: cfg.Logger})
+	g := gateway.New(n, gateway.Config{Access: access, Limits: gateway.Limits{UserRate: f.users.rate}, Logger: cfg.Logger})
 	handler := http.Handler(g)
 	if f.profiles {
 		handler = withProfiles(g)
@@ -133,6 +138,10 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 	}
 	if path, ok := strings.CutPrefix(f.token, "@"); ok {
 		f.tokenFile = newTokenFile(path, text, tokens, func(tokens []gateway.Token) { g.SetTokens(slices.Concat(tokens, appTokens)) })
+	}
+	if err := f.servePublic(ctx, s, g, tlsConfig, cfg.Logger); err != nil {
+		s.close()
+		return nil, err
 	}
 	return s, nil
 }
@@ -170,7 +179,7 @@ func (f *httpFlags) tokens(a *cli.App) ([]gateway.Token, string, error) {
 }
 
 func (f *httpFlags) rejectUnused() error {
-	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles {
+	if f.token != "" || f.cert != "" || f.key != "" || len(f.origins) > 0 || f.insecure || f.profiles || f.public != "" || f.users.jwt != (gateway.JWT{}) {
 		return cli.Usagef("the HTTP flags require --http, such as --http 127.0.0.1:7180")
 	}
 	return nil
@@ -179,7 +188,10 @@ func (f *httpFlags) rejectUnused() error {
 // access returns the access policy for a gateway listening on at, and its TLS configuration, if
 // any.
 func (f *httpFlags) access(tokens []gateway.Token, at net.Addr, mesh *transport.TLS) (gateway.Access, *tls.Config, error) {
-	access := gateway.Access{Tokens: tokens, Origins: f.origins}
+	access := gateway.Access{Tokens: tokens, Origins: f.origins, JWT: f.users.jwt}
+	if err := f.checkUsers(at); err != nil {
+		return access, nil, err
+	}
 	tlsConfig, err := f.tls(at, mesh)
 	if err != nil {
 		return access, nil, err
