@@ -52,7 +52,7 @@ def add(ctx, n):
     return ctx.state["value"]
 
 
-probe.method("Info")(lambda ctx: [ctx.key, ctx.call_id, asdict(ctx.caller), ctx.metadata])
+probe.method("Info")(lambda ctx: [ctx.key, ctx.call_id, {k: v for k, v in asdict(ctx.caller).items() if v is not None}, ctx.metadata])
 probe.method("Key")(lambda ctx: ctx.key)
 
 

@@ -9,6 +9,7 @@ from ._handle import AsyncWorkflowHandle
 from ._index import Match, Page
 from ._outcome import Failure, Outcome
 from ._participants import AsyncParticipant, Participant
+from ._presence import PresenceEntry
 from ._serve import serve, serving
 from ._sync import Client, Stream, WorkflowHandle
 from ._workflow import Attempt, Run, Workflow, workflow
@@ -16,5 +17,5 @@ from ._workflow import Attempt, Run, Workflow, workflow
 __all__ = [
     "AsyncClient", "AsyncParticipant", "AsyncStream", "AsyncWorkflowHandle", "Attempt", "CallError", "CallOutcome", "Caller", "Canceled", "Client",
     "Context", "Duration", "EffectError", "Entity", "EntityError", "Failure", "JsonError", "List", "Map", "Match", "Notice", "Outcome", "Page",
-    "Participant", "Run", "Stream", "Workflow", "WorkflowHandle", "serve", "serving", "workflow",
+    "Participant", "PresenceEntry", "Run", "Stream", "Workflow", "WorkflowHandle", "serve", "serving", "workflow",
 ]

@@ -1,4 +1,5 @@
 import asyncio
+import inspect
 import itertools
 import json
 import math
@@ -7,7 +8,7 @@ import random
 import secrets
 import ssl
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar, overload
@@ -22,6 +23,7 @@ from ._index import IndexValue, Match, Page, conditions
 from ._instance import current_attempt
 from ._json import ABSENT, dumps
 from ._loop import Loop
+from ._presence import PresenceEntry, entries_of
 from ._run import await_committed, current_run
 from ._transport import Endpoint, problem_error
 from ._workflow import Workflow
@@ -35,6 +37,7 @@ _MAX_SILENCE = 45.0  # three of the node's heartbeats
 _NDJSON = "application/x-ndjson"
 CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a step"
 
+Token = str | Callable[[], str | Awaitable[str]]
 Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …}, then one {"reply": …}
 
 
@@ -44,14 +47,19 @@ class Notice:
 
     "open" starts each connection. An "event" has data. A "gap" has missed, if the number is known.
     transient marks the events of ctx.emit, and their gaps.
+
+    "presence" has the whole current set in presence, its new or changed entries in set, and the connections that have gone in left.
     """
 
-    type: Literal["open", "event", "gap"]
+    type: Literal["open", "event", "gap", "presence"]
     id: str
     seq: int
     data: Any = None
     missed: int | None = None
     transient: bool = False
+    presence: Sequence[PresenceEntry] = ()
+    set: Sequence[PresenceEntry] = ()
+    left: Sequence[str] = ()
 
 
 class AsyncStream:
@@ -81,10 +89,13 @@ class AsyncClient:
     addresses are the URLs of nodes; the client moves to the next when one fails, or is silent for two
     seconds. Without them, it uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first node of
     `meshnode dev`. timeout is the default for calls. A call is retried for retry_for seconds after its start.
+
+    token may be a function, which should cache its result: it runs before each call and each connection of a
+    subscription. A plain function runs in a thread.
     """
 
     def __init__(
-        self, addresses: str | Sequence[str] | None = None, *, token: str | None = None, timeout: float | None = None,
+        self, addresses: str | Sequence[str] | None = None, *, token: Token | None = None, timeout: float | None = None,
         retry_for: float = 15, tls: ssl.SSLContext | None = None,
     ) -> None:
         if addresses is None:  # the app's token is valid only at its own node, so other addresses do not get it
@@ -93,7 +104,7 @@ class AsyncClient:
         self._endpoints = [Endpoint(url, tls, monitored=len(urls) > 1) for url in urls]
         if not self._endpoints:
             raise ValueError("addresses is empty")
-        self._authorization = {"authorization": f"Bearer {token}"} if token else {}
+        self._token = token
         self._timeout, self._retry_for, self._current = timeout, retry_for, 0
 
     async def __aenter__(self) -> "AsyncClient":
@@ -176,30 +187,46 @@ class AsyncClient:
         page = [message async for message in messages][-1]["reply"]
         return Page([Match(match["key"], match["value"]) for match in page["entities"] or ()], page["next"], page["incomplete"])
 
-    async def subscribe(self, kind: str, key: str, *, after: str | None = None) -> AsyncGenerator[Notice, None]:
+    async def subscribe(self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT) -> AsyncGenerator[Notice, None]:
         """Yield an entity's events. It reconnects until you leave the loop, or a node refuses it for good.
 
-        after is the id of the last notice that you processed.
+        after is the id of the last notice that you processed. presence is your value in the entity's presence set, or None to
+        only observe that set. Without it, you get no presence notices.
         """
         if key in ("", ".", ".."):
             raise ValueError(f'cannot subscribe to the key "{key}": a URL path cannot hold it')
         path = f"/v1/entities/{_escape(kind, 'kind')}/{_escape(key, 'key')}/events"
-        headers, failures = {**self._authorization, "accept": "text/event-stream"}, 0
+        fixed = [] if presence is ABSENT else ["presence=" + quote(export(presence, "presence"), safe="")]
+        entries: dict[str, PresenceEntry] = {}
+        failures = 0
         for attempt in itertools.count():
-            index, query = self._current, f"?after={_escape(after, 'after')}" if after else ""
+            headers = {**await self._authorization(), "accept": "text/event-stream"}
+            parameters = [*fixed, f"after={_escape(after, 'after')}"] if after else fixed
+            index, query, opened = self._current, "?" + "&".join(parameters) if parameters else "", False
             try:
                 async with aclosing(self._endpoints[index].request("GET", path + query, headers, b"", lambda: _MAX_SILENCE)) as lines:
-                    async for notice in _notices(lines):
-                        after, failures = notice.id, 0
+                    async for notice in _notices(lines, entries):
+                        after, failures, opened = notice.id or after, 0, True
                         yield notice
             except CallError as error:
                 # A restarted cluster answers 404 until an app has announced the kind.
                 resumable = [404, 504] if attempt > 0 else [504]
+                if opened and callable(self._token):
+                    resumable.append(401)  # the token has expired
                 if not _is_transient(error, attempt > 0) and error.status not in resumable:
                     raise
             self._current = (index + 1) % len(self._endpoints)
             await asyncio.sleep(_backoff(failures))
             failures += 1
+
+    async def _authorization(self) -> dict[str, str]:
+        token: object = self._token
+        if callable(token):
+            token = token() if inspect.iscoroutinefunction(token) else await asyncio.to_thread(token)
+            token = await token if inspect.isawaitable(token) else token
+            if not isinstance(token, str) or not token:  # a call without a token may have more rights than the user
+                raise TypeError("token: the function must return a string that is not empty")
+        return {"authorization": f"Bearer {token}"} if token else {}
 
     def _post(self, method: str, key: str, request: Any, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
         path = f"/v1/call/{_escape(method, 'method')}?key={_escape(key, 'key')}"
@@ -211,7 +238,7 @@ class AsyncClient:
         if isinstance(loop := asyncio.get_running_loop(), Loop):
             await loop.invalid(CLIENT_IN_WORKFLOW)
         await await_committed()
-        headers.update(self._authorization)
+        headers.update(await self._authorization())
         if (step := current_attempt.get()) and "traceparent" in step.metadata:
             headers["traceparent"] = quote(step.metadata["traceparent"])
         timeout = self._timeout if timeout is None else timeout
@@ -280,9 +307,10 @@ async def _attempt(endpoint: Endpoint, verb: str, path: str, headers: dict[str, 
     yield last
 
 
-async def _notices(lines: AsyncIterator[bytes]) -> AsyncIterator[Notice]:
-    """Parse the server-sent events of a subscription."""
+async def _notices(lines: AsyncIterator[bytes], entries: dict[str, PresenceEntry]) -> AsyncIterator[Notice]:
+    """Parse the server-sent events of a subscription, and keep its presence set in entries."""
     fields: dict[bytes, bytes] = {}
+    last = Notice("open", "", 0)
     async for line in lines:
         if line:
             name, _, value = line.partition(b":")
@@ -292,9 +320,21 @@ async def _notices(lines: AsyncIterator[bytes]) -> AsyncIterator[Notice]:
             if event == b"error":
                 raise problem_error(data, "unknown")
             if event in (b"open", b"gap"):
-                yield Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"), transient=data.get("transient", False))
+                yield (last := Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"), transient=data.get("transient", False)))
             elif event in (None, b"transient"):
-                yield Notice("event", id, int(id.rpartition("-")[2]), data, transient=event is not None)
+                yield (last := Notice("event", id, int(id.rpartition("-")[2]), data, transient=event is not None))
+            elif event == b"presence":
+                yield _presence_notice(data, entries, last)
+
+
+def _presence_notice(data: dict[str, Any], entries: dict[str, PresenceEntry], last: Notice) -> Notice:
+    """Apply a change to entries. The notice keeps the position of the last one, so that you can resume after it."""
+    changed = {entry.connection: entry for entry in entries_of(data.get("set"))}
+    left = [connection for connection in entries if connection not in changed] if data.get("reset") else data.get("left", [])
+    for connection in left:
+        entries.pop(connection, None)
+    entries.update(changed)
+    return Notice("presence", last.id, last.seq, presence=list(entries.values()), set=list(changed.values()), left=left)
 
 
 def _call_headers(accept: str, independent: bool) -> dict[str, str]:

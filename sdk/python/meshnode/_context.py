@@ -1,7 +1,7 @@
 import asyncio
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
@@ -12,6 +12,7 @@ from ._errors import EntityError, JsonError
 from ._hints import cached_codec_of, export
 from ._json import ABSENT, dumps
 from ._method import Method
+from ._presence import encode_audience, entries_of
 
 if TYPE_CHECKING:
     from ._run import Run
@@ -27,13 +28,17 @@ class Caller:
     name: str = ""
     role: str = ""
     verified: bool = False
+    claims: Mapping[str, Any] = field(default_factory=dict, hash=False)
+    """Those of a user's token, whose sub is the name. Other callers have none."""
+    connection: str | None = None
+    """Identifies the client, if it has called through a socket."""
 
 
 class Context(Generic[S]):
     """One call to an entity. Its effects are committed together when the handler returns, or not at all.
 
     Each effect is encoded when it is added, so later changes to its value do not apply. An effect that
-    would be discarded raises RuntimeError. In a coroutine, await chunk, query, committed and the
+    would be discarded raises RuntimeError. In a coroutine, await chunk, query, presence, committed and the
     operations of a collection. In a plain function, they block.
     """
 
@@ -73,7 +78,7 @@ class Context(Generic[S]):
     def caller(self) -> Caller:
         """Who made the call."""
         caller = self._run.call.get("caller") or {}
-        return Caller(caller.get("name", ""), caller.get("role", ""), caller.get("verified", False))
+        return Caller(caller.get("name", ""), caller.get("role", ""), caller.get("verified", False), caller.get("claims") or {}, caller.get("connection"))
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -145,15 +150,24 @@ class Context(Generic[S]):
             self._check_reply_to(f"{effect}: reply_to", reply_to, with_request(dumps({"method": method, "key": key}, "message"), text))
         self._run.messages.append(with_request(dumps(present(method=method, key=key, after=duration(after), reply_to=reply_to), "message"), text))
 
-    def publish(self, event: Any) -> None:
-        """Send an event to the entity's subscribers after the commit."""
-        self._run.check_effect("ctx.publish")
-        self._run.events.append(export(event, "event"))
+    def publish(
+        self, event: Any, *, to_user: str = ABSENT, to_connection: str = ABSENT, except_user: str = ABSENT, except_connection: str | None = None,
+    ) -> None:
+        """Send an event to the entity's subscribers after the commit, or to those that the options select.
 
-    def emit(self, event: Any) -> Any:
+        A user matches only callers with the role "user". Only except_connection may be None, which excludes nobody.
+        """
+        self._run.check_effect("ctx.publish")
+        audience = encode_audience("ctx.publish", to_user=to_user, to_connection=to_connection, except_user=except_user, except_connection=except_connection)
+        self._run.events.append((export(event, "event"), audience))
+
+    def emit(
+        self, event: Any, *, to_user: str = ABSENT, to_connection: str = ABSENT, except_user: str = ABSENT, except_connection: str | None = None,
+    ) -> Any:
         """Send a transient event at once, although the call may still fail or run again. Await it to keep pace with the node."""
         self._run.check_effect("ctx.emit")
-        return self._run.request("emit", export(event, "event"))
+        audience = encode_audience("ctx.emit", to_user=to_user, to_connection=to_connection, except_user=except_user, except_connection=except_connection)
+        return self._run.request("emit", export(event, "event") + (b',"audience":' + audience if audience else b""))
 
     def chunk(self, value: Any) -> Any:
         """Send a provisional part of the reply at once."""
@@ -174,6 +188,10 @@ class Context(Generic[S]):
         codec = target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
         text = with_request(dumps({"method": method, "key": _key(key)}, "query"), encode_request(target, request))
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
+
+    def presence(self) -> Any:
+        """Return a list with a PresenceEntry for each connection that is subscribed to this entity with a presence value."""
+        return self._run.ask("presence", b"true", entries_of)
 
     def committed(self) -> Any:
         """Wait until the state that this run started from is committed, as you must before you act on the outside world.

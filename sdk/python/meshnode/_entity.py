@@ -18,6 +18,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
 
 _MAX_INDEXES = 8
+_HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
 _MILLISECONDS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 Participants = Mapping[str, "str | Entity[Any]"]
@@ -91,6 +92,8 @@ class Entity(Generic[S]):
 
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
         0.1 s and doubles. Unavailable nodes and the status 503 do not count.
+
+        The node calls a method named "PresenceChanged" after the presence set has changed.
         """
         return self._register(name, participants, present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)))
 
@@ -98,6 +101,8 @@ class Entity(Generic[S]):
         """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
 
         It reads its participants, which are declared as for a method, as one snapshot.
+
+        If it is named "Authorize", a user can subscribe only while it returns True. That does not guard calls.
         """
         return self._register(name, participants, present(query=True, timeout=duration(timeout)))
 
@@ -132,6 +137,9 @@ class Entity(Generic[S]):
     def _register(self, name: str, participants: Participants | None, options: dict[str, Any]) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
+        hook = _HOOKS.get(name.replace("_", "").lower())
+        if hook and hook != ("query" if "query" in options else "method", name):  # without Authorize, subscriptions would be unguarded
+            raise ValueError(f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name")
         if participants:
             if isinstance(participants, Mapping):
                 participants = {field: kind.kind if isinstance(kind, Entity) else kind for field, kind in participants.items()}

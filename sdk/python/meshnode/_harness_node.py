@@ -18,6 +18,9 @@ from ._run import Run, Until
 if TYPE_CHECKING:
     from .testing import Harness
 
+APP = Caller("app@test", "call", True)  # the caller of messages and of ctx.query
+NODE = Caller("test", "admin", True)  # of timers and outcomes
+
 _MAX_PARTICIPANTS = 100
 _MAX_KEY, _MAX_COMMIT = 1024, 16 << 20  # bytes
 _CODES = {
@@ -53,7 +56,7 @@ class Call:
         self._failed_write: CallError | None = None
         self._done: dict[str, Any] = {}
         self._cache: Any = None
-        self._emitted: list[Any] = []  # by a participant, whose events wait for the commit
+        self._emitted: list[tuple[Any, Any]] = []  # with their audiences; by a participant, whose events wait for the commit
         # Of the whole transaction, in the root:
         self._views: dict[Harness[Any], Stored] = {}
         self._staged: list[Call] = []
@@ -130,12 +133,15 @@ class Call:
             harness.timers.update((timer["name"], timer) for timer in done.get("timers", ()))
             harness.sent += done.get("send", ())
             harness.events += done.get("publish", ())
-            harness.emitted += call._emitted
+            harness.audiences += done.get("audiences") or [None] * len(done.get("publish", ()))
+            for event, audience in call._emitted:
+                harness._emit(event, audience)
             served = {*harness._app.kinds, *harness._app.engine.workflows}
             harness._app.messages += [(harness, copy.deepcopy(message)) for message in done.get("send", ()) if message["method"].rpartition(".")[0] in served]
 
     def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
-        harness, value = self._harness, json.loads(text)
+        line = json.loads(b'{"value":%b}' % text)  # an audience may follow the value
+        harness, value = self._harness, line["value"]
         if member == "query":
             return asyncio.create_task(self._query(**value))
         if member == "call":
@@ -144,6 +150,8 @@ class Call:
         future = asyncio.get_running_loop().create_future()
         if member == "committed":
             future.set_result(harness._stored.version if harness._entity.storage == "durable" else 0)
+        elif member == "presence":
+            future.set_result(json.loads(export([vars(entry) for entry in harness.presence], "presence")))
         elif member == "rows":
             try:
                 future.set_result(copy.deepcopy(self._rows.serve(value)))
@@ -153,10 +161,12 @@ class Call:
                     raise
                 future.set_exception(error)
         else:
-            if self._root is self:
-                (harness.chunks if member == "chunk" else harness.emitted).append(value)
+            if member == "emit" and self._root is self:
+                harness._emit(value, line.get("audience"))
             elif member == "emit":
-                self._emitted.append(value)
+                self._emitted.append((value, line.get("audience")))
+            elif self._root is self:
+                harness.chunks.append(value)
             future.set_result(None)
         return future
 
@@ -179,7 +189,7 @@ class Call:
                 return json.loads(export(answer(key) if request is ABSENT else answer(key, request), "reply"))
             if entity is None:
                 raise EntityError(501, f"{method} is not in the harness's entities or queries")
-            call = Call(harness.entity(entity, key), name, self._caller)
+            call = Call(harness.entity(entity, key), name, APP)
             if not call._method.is_query:
                 raise EntityError(412, f"{method} is not a query; make its entity a participant, or send it a message")
             return None if (reply := await call.execute(request)) is ABSENT else reply

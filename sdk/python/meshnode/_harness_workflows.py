@@ -40,8 +40,8 @@ class _Operation:
 class Engine:
     """Stands in for the client of the handles. Invariant: its clock, in milliseconds, moves only while no step or call runs."""
 
-    def __init__(self, entities: Mapping[str, Entity[Any]], call_entity: Callable[[str, str, Any], Awaitable[Any]], emitted: list[Any], replay: bool) -> None:
-        self.entities, self.call_entity, self.emitted, self.replay = entities, call_entity, emitted, replay
+    def __init__(self, entities: Mapping[str, Entity[Any]], call_entity: Callable[[str, str, Any], Awaitable[Any]], emit: Callable[[Any], None], replay: bool) -> None:
+        self.entities, self.call_entity, self.emit, self.replay = entities, call_entity, emit, replay
         self.workflows: dict[str, Workflow[Any]] = {}
         self.now: float = int(time.time()) * 1000
         self._runs: dict[tuple[str, str], _Run] = {}
@@ -248,7 +248,7 @@ class _Run:
 
     async def _attempt(self, op: str, operation: _Operation) -> Json:
         def emit(event: bytes) -> Awaitable[None]:
-            self._engine.emitted.append(json.loads(event))
+            self._engine.emit(json.loads(event))
             return asyncio.ensure_future(asyncio.sleep(0))
 
         operation.attempts += 1

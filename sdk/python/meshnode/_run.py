@@ -70,7 +70,7 @@ class Run:
         self.cache: Any = None  # after execute, the value for the next run
         self.timers: dict[str, bytes | None] = {}  # None cancels the timer
         self.messages: list[bytes] = []
-        self.events: list[bytes] = []
+        self.events: list[tuple[bytes, bytes | None]] = []  # with their audiences
         self.state_at_delete = b""  # empty unless the handler has called delete
         self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = False
         self.first_late: EffectError | None = None
@@ -164,7 +164,9 @@ class Run:
             self.cache = None
         text = self.method.encode_reply(reply)
         members = [b'"reply":' + text] if text else []
-        lists = {b"send": self.messages, b"publish": self.events}
+        lists = {b"send": self.messages, b"publish": [event for event, _ in self.events]}
+        if self.events and any(audience for _, audience in self.events):
+            lists[b"audiences"] = [audience or b"null" for _, audience in self.events]
         if changed or self.call["schema"] < self.entity.schema and self._needs_state():
             members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
             if self.entity._indexes:

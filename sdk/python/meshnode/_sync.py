@@ -8,7 +8,7 @@ import threading
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
 from typing import Any, Generic, TypeVar, overload
 
-from ._client import CLIENT_IN_WORKFLOW, AsyncClient, AsyncStream, Notice
+from ._client import CLIENT_IN_WORKFLOW, AsyncClient, AsyncStream, Notice, Token
 from ._context import running_loop
 from ._entity import Duration
 from ._handle import AsyncWorkflowHandle
@@ -112,7 +112,7 @@ class Client:
     """The blocking form of AsyncClient, for scripts and plain handlers. Threads can share it."""
 
     def __init__(
-        self, addresses: str | Sequence[str] | None = None, *, token: str | None = None, timeout: float | None = None,
+        self, addresses: str | Sequence[str] | None = None, *, token: Token | None = None, timeout: float | None = None,
         retry_for: float = 15, tls: ssl.SSLContext | None = None,
     ) -> None:
         self._client = AsyncClient(addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls)
@@ -167,6 +167,6 @@ class Client:
             kind, index, equals=equals, prefix=prefix, from_=from_, to=to, key_prefix=key_prefix, reverse=reverse, limit=limit, cursor=cursor, timeout=timeout,
         ))
 
-    def subscribe(self, kind: str, key: str, *, after: str | None = None) -> Generator[Notice, None, None]:
+    def subscribe(self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT) -> Generator[Notice, None, None]:
         """Yield an entity's events. See AsyncClient.subscribe."""
-        return _iterate(self._client.subscribe(kind, key, after=after))
+        return _iterate(self._client.subscribe(kind, key, after=after, presence=presence))

@@ -15,13 +15,14 @@ from ._context import Caller
 from ._entity import Duration, Entity, milliseconds
 from ._errors import CallError, EntityError
 from ._handle import AsyncWorkflowHandle
-from ._harness_node import Call, Stored, failure_of
+from ._harness_node import APP, NODE, Call, Stored, failure_of
 from ._harness_rows import within
 from ._harness_workflows import Engine
 from ._hints import cached_codec_of
 from ._index import IndexValue, Match, Page, conditions
 from ._json import ABSENT, dumps
 from ._method import Method
+from ._presence import PresenceEntry
 from ._sync import WorkflowHandle
 from ._workflow import Workflow
 
@@ -30,7 +31,6 @@ __all__ = ["Harness"]
 S = TypeVar("S")
 T = TypeVar("T")
 
-_APP, _NODE = Caller("app@test", "call", True), Caller("test", "admin", True)  # the callers of messages, and of outcomes
 _MAX_DELIVERIES = 10_000
 
 
@@ -70,19 +70,29 @@ class Harness(Generic[S]):
         """The messages of all calls. Only deliver runs them."""
         self.events: list[Any] = []
         """The events of all calls."""
+        self.audiences: list[dict[str, Any] | None] = []
+        """The audience of each of events, such as {"to": {"user": "alice"}}, or None for everyone."""
+        self.presence: list[PresenceEntry] = []
+        """What ctx.presence returns. After you change it, call "PresenceChanged" yourself."""
         self.chunks: list[Any] = []
         """The chunks of the last call."""
         self.emitted: list[Any] = []
         """The transient events of all calls. The first harness also has those of all steps."""
+        self.emitted_audiences: list[dict[str, Any] | None] = []
+        """Like audiences, for emitted."""
         self.late: list[str] = []
         """The effects that were tried after their handler had returned."""
         self.cache: Any = None
         self._entity: Entity[Any] = entity if isinstance(entity, Entity) else Entity[Any](entity.kind, state=None)
         self._key, self._stored, served = key, Stored(), (*entities, entity)
         kinds = {kind.kind: kind for kind in served if isinstance(kind, Entity)}
-        self._app = _App(kinds, queries or {}, {(entity.kind, key): self}, Engine(kinds, self._route, self.emitted, replay))
+        self._app = _App(kinds, queries or {}, {(entity.kind, key): self}, Engine(kinds, self._route, self._emit, replay))
         self._app.engine.workflows.update((kind.kind, kind) for kind in served if isinstance(kind, Workflow))
         self._prepare(state, schema)
+
+    def _emit(self, event: Any, audience: dict[str, Any] | None = None) -> None:
+        self.emitted.append(event)
+        self.emitted_audiences.append(audience)
 
     def _prepare(self, state: Any, schema: int | None) -> None:
         if state is not None:
@@ -158,8 +168,11 @@ class Harness(Generic[S]):
 
     async def acall(self, method: str, request: Any = ABSENT) -> Any:
         """Like call, on the running event loop."""
+        return await self._call_as(self.caller, method, request)
+
+    async def _call_as(self, caller: Caller, method: str, request: Any) -> Any:
         target = self._method(method)
-        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)), self.caller)
+        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)), caller)
         return convert(target.reply.load, None if reply is ABSENT else reply, "reply")
 
     def _method(self, name: str) -> Method:
@@ -181,7 +194,7 @@ class Harness(Generic[S]):
         timer = self.timers.get(name)
         if timer is None:
             raise LookupError(f"no timer {name} is pending")
-        reply = await self.acall(timer["method"], timer.get("request", ABSENT))
+        reply = await self._call_as(NODE, timer["method"], timer.get("request", ABSENT))
         if "every" not in timer and "cron" not in timer and self.timers.get(name) is timer:
             del self.timers[name]
         return reply
@@ -205,7 +218,7 @@ class Harness(Generic[S]):
             await self.aadvance(0)
         raise RuntimeError(f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle")
 
-    async def _route(self, method: str, key: str, request: Any, caller: Caller = _APP) -> Any:
+    async def _route(self, method: str, key: str, request: Any, caller: Caller = APP) -> Any:
         kind, _, name = method.rpartition(".")
         if kind in self._app.engine.workflows:
             return self._app.engine.receive(method, key, request).status()
@@ -217,7 +230,7 @@ class Harness(Generic[S]):
         reply_to = message.pop("reply_to", None)
         outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}  # the handler may change its request
         try:
-            reply = await self._route(message["method"], message["key"], message.get("request", ABSENT), message.get("caller", _APP))
+            reply = await self._route(message["method"], message["key"], message.get("request", ABSENT), message.get("caller", APP))
             if reply is not ABSENT:
                 outcome["reply"] = reply
         except Exception as error:
@@ -225,4 +238,4 @@ class Harness(Generic[S]):
                 raise
             outcome["error"] = failure_of(error, message["method"], message["key"])
         if reply_to:
-            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome, "caller": _NODE}))
+            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome, "caller": NODE}))
