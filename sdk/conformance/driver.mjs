@@ -2,16 +2,20 @@
 import { createInterface } from "node:readline";
 import { CallError, Client, parse, stringify } from "meshnode";
 
-let client, subscription, held, cursor;
+let clients, held, cursor;
+const subscriptions = new Map(); // by user
 
 async function run(step, result) {
   const { op, method, key, request, take } = step;
   const given = { timeout: step.timeout_ms, idempotencyKey: step.idempotency_key, after: step.after, delay: step.delay, id: step.id };
   const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
+  const client = clients?.[step.as ?? ""];
   if (op === "connect") {
-    await subscription?.return();
+    for (const subscription of subscriptions.values()) await subscription.return();
     await held?.return();
-    client = new Client({ addresses: step.addresses, token: step.token, retryFor: step.retry_ms });
+    const connect = (token) => new Client({ addresses: step.addresses, token, retryFor: step.retry_ms });
+    clients = { "": connect(step.token) };
+    for (const [user, token] of Object.entries(step.users ?? {})) clients[user] = connect(async () => token);
   } else if (op === "call") {
     result.reply = await client.call(method, key, request, options);
   } else if (op === "send") {
@@ -31,11 +35,18 @@ async function run(step, result) {
   } else if (op === "hold") {
     held = client.stream(method, key, request, options)[Symbol.asyncIterator]();
     result.chunks = [(await held.next()).value];
+  } else if (op === "unsubscribe") {
+    await subscriptions.get(step.as).return();
+  } else if (op === "presence") {
+    let notice;
+    do notice = (await subscriptions.get(step.as).next()).value;
+    while (notice.type !== "presence" || notice.presence.length !== take);
+    result.presence = Object.fromEntries(notice.presence.map(({ user, value }) => [user, value]));
   } else {
-    if (op === "subscribe") subscription = client.subscribe(step.kind, key);
+    if (op === "subscribe") subscriptions.set(step.as, client.subscribe(step.kind, key, { presence: step.presence }));
     for (result.notices = []; result.notices.length < take; ) {
-      const { type, seq, data, missed, transient } = (await subscription.next()).value;
-      result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
+      const { type, seq, data, missed, transient } = (await subscriptions.get(step.as).next()).value;
+      if (type !== "presence") result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
     }
   }
 }

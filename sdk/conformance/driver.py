@@ -1,20 +1,25 @@
 """Drives the Python client: one operation per line of input, one result per line of output."""
 import json
 import sys
+from itertools import islice
 
 from meshnode import CallError, Canceled, Client
 
-client = subscription = held = cursor = None
+clients, subscriptions = {}, {}  # by user
+held = cursor = None
 
 
 def run(step, result):
-    global client, subscription, held, cursor
+    global clients, subscriptions, held, cursor
+    client = clients.get(user := step.get("as"))
     op, target = step["op"], [step[name] for name in ("method", "key", "request") if name in step]
     options = {name: step[name] for name in ("idempotency_key", "after", "delay", "id") if name in step}
     if "timeout_ms" in step:
         options["timeout"] = step["timeout_ms"] / 1000
     if op == "connect":
-        client, subscription, held = Client(step["addresses"], token=step.get("token"), retry_for=step["retry_ms"] / 1000), None, None
+        tokens = {None: step.get("token"), **{name: lambda token=token: token for name, token in step.get("users", {}).items()}}
+        clients = {name: Client(step["addresses"], token=token, retry_for=step["retry_ms"] / 1000) for name, token in tokens.items()}
+        subscriptions, held = {}, None
     elif op == "call":
         result["reply"] = client.call(*target, **options)
     elif op == "send":
@@ -37,10 +42,15 @@ def run(step, result):
     elif op == "hold":
         held = iter(client.stream(*target, **options))
         result["chunks"] = [next(held)]
+    elif op == "unsubscribe":
+        subscriptions[user].close()
+    elif op == "presence":
+        notice = next(n for n in subscriptions[user] if n.type == "presence" and len(n.presence) == step["take"])
+        result["presence"] = {entry.user: entry.value for entry in notice.presence}
     else:
         if op == "subscribe":
-            subscription = client.subscribe(step["kind"], step["key"])
-        notices = [next(subscription) for _ in range(step["take"])]
+            subscriptions[user] = client.subscribe(step["kind"], step["key"], **{name: step[name] for name in step.keys() & {"presence"}})
+        notices = islice((n for n in subscriptions[user] if n.type != "presence"), step["take"])
         result["notices"] = [["transient " * n.transient + n.type, n.seq, n.data if n.type == "event" else n.missed] for n in notices]
 
 

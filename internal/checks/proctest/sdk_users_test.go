@@ -1,0 +1,50 @@
+//go:build process
+
+package proctest
+
+import (
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+const sdkUserPolicy = `rules:
+  - role: user
+    methods: [room.Caller, room.Publish, room.Emit, room.Here, room.WatchEvents]
+`
+
+// sdkUsers returns tokens by user, and the flags with which a node accepts them.
+func sdkUsers(t *testing.T) (tokens object, flags []string) {
+	t.Helper()
+	const issuer, audience = "https://login.example", "rooms"
+	public, private, err := ed25519.GenerateKey(nil)
+	must(t, err)
+	der, err := x509.MarshalPKIXPublicKey(public)
+	must(t, err)
+	keys, policy := filepath.Join(t.TempDir(), "keys.pem"), filepath.Join(t.TempDir(), "policy.yaml")
+	must(t, os.WriteFile(keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
+	must(t, os.WriteFile(policy, []byte(sdkUserPolicy), 0o600))
+	tokens, encode := object{}, base64.RawURLEncoding.EncodeToString
+	for _, user := range []string{"alice", "bob", "carol"} {
+		claims := object{"iss": issuer, "aud": audience, "sub": user, "exp": time.Now().Add(time.Hour).Unix(), "orgs": []string{"a", "b"}}
+		signed := encode([]byte(`{"alg":"EdDSA"}`)) + "." + encode(encodeJSON(claims))
+		tokens[user] = signed + "." + encode(ed25519.Sign(private, []byte(signed)))
+	}
+	return tokens, []string{"--jwt-issuer", issuer, "--jwt-audience", audience, "--jwt-keys", keys, "--policy", policy}
+}
+
+func TestSDKUsers(t *testing.T) {
+	forEachSDK(t, func(t *testing.T, s sdk) {
+		tokens, flags := sdkUsers(t)
+		client, d := startSDKNode(t, "builtin", s.command(t, "conformance/room"), flags...).client(), startDriver(t, s)
+		client["users"] = tokens
+		for _, c := range loadCases[nodeCase](t, "users") {
+			t.Run(c.Name, func(t *testing.T) { d.run(t, client, c.Steps) })
+		}
+	})
+}
