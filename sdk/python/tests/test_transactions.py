@@ -42,8 +42,9 @@ bank.query("Peek")(lambda ctx, key: ctx.query("account.Balance", key))
 @account.method("Add")
 def add(ctx: Context[int], money: Money) -> Money:
     ctx.state += money.cents
-    for effect in (ctx.list("log").push, ctx.publish, ctx.emit):
-        effect(money.cents)
+    ctx.list("log").push(money.cents)
+    ctx.publish(money.cents)
+    ctx.emit(money.cents)
     ctx.send("audit.Note", ctx.caller.name)
     ctx.set_timer("idle", "Close", after=1)
     if ctx.state < 0:
