@@ -49,6 +49,7 @@ func comparisons() []comparison {
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"workflows", "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm", 3, 6 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
+		{"sockets", "users' sockets: idle memory, a room of 1,000, and calls versus HTTP/1.1; needs npm", 3, 2 * s, s / 4, runStore},
 		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
 		{"transfers", "transactions over two accounts on PostgreSQL, versus serializable ones in pgbench 15 or later", 3, 4 * s, s, runStore},
 		{"growth", "long lists, a large index, a neighbor of 10 MB and many messages to one key, on both stores", 3, 3 * s, s, runStore},
@@ -97,7 +98,7 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both)")
 	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
 	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")
-	f.StringVar(&o.binary, "binary", "", "apps, restate, workflows: use this `file` instead of building meshnode from this tree")
+	f.StringVar(&o.binary, "binary", "", "apps, restate, sockets, workflows: use this `file` instead of building meshnode from this tree")
 	f.IntVar(&o.partitions, "partitions", 3, "workflows: partitions of Restate")
 	f.IntVar(&o.stored, "stored", 0, "capacity: entities to store (default 10,000,000)")
 	f.IntVar(&o.pending, "pending", 0, "timers: pending timers (default 1,000,000)")

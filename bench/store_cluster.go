@@ -98,6 +98,8 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		c.runRestate(ctx, o, stdout)
 	case "workflows":
 		c.runWorkflows(ctx, o, stdout)
+	case "sockets":
+		c.runSockets(ctx, o, stdout)
 	case "apps":
 		c.runApps(ctx, o, stdout)
 	case "commits":

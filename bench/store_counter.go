@@ -52,6 +52,10 @@ func (c *counterConn) post(path, body string) (string, error) {
 	if _, err := fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, c.RemoteAddr(), len(body), body); err != nil {
 		return "", err
 	}
+	return c.response(path)
+}
+
+func (c *counterConn) response(path string) (string, error) {
 	resp, err := http.ReadResponse(c.in, nil)
 	if err != nil {
 		return "", err

@@ -1,0 +1,240 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/coder/websocket"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	socketIssuer  = "https://issuer.test"
+	callsInFlight = 48
+	roomSize      = 1000 // also the users that call in turn, each within their rate limit
+)
+
+// page is the socket of one user.
+type page struct {
+	name, token string
+	conn        *websocket.Conn
+	lines       chan []byte // closed with conn
+}
+
+// runSockets measures /v1/connect. Each round has a new node, because a process seldom returns memory.
+func (c *storeCluster) runSockets(ctx context.Context, o options, out io.Writer) {
+	c.makeDir()
+	b, users := c.buildTree(ctx, "current", "..", o.binary), 10_000
+	if o.quick {
+		users = roomSize
+	}
+	tokens := c.issueTokens(users)
+	var names []string
+	values := map[string][]float64{}
+	for range o.rounds {
+		c.socketRound(ctx, b, tokens, o.window, func(name string, value float64) {
+			if values[name] = append(values[name], value); len(values[name]) == 1 {
+				names = append(names, name)
+			}
+		})
+	}
+	fmt.Fprintf(out, "one node with an in-memory kind in Node.js, without TLS; %d users; %d calls in flight; %s\n\n", users, callsInFlight, roundsText(o.rounds))
+	lines := [][]string{{"", "median", "min", "max"}}
+	for _, name := range names {
+		v := values[name]
+		lines = append(lines, []string{name, short(median(v)), short(slices.Min(v)), short(slices.Max(v))})
+	}
+	var table bytes.Buffer
+	align(&table, lines)
+	_, err := table.WriteTo(out)
+	c.check(err)
+}
+
+// issueTokens also writes the node's key file and policy.
+func (c *storeCluster) issueTokens(users int) (tokens []string) {
+	public, private, err := ed25519.GenerateKey(nil)
+	c.check(err)
+	encode := base64.RawURLEncoding.EncodeToString
+	c.check(os.WriteFile(filepath.Join(c.dir, "keys.json"), fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k","x":%q}]}`, encode(public)), 0o600))
+	c.check(os.WriteFile(filepath.Join(c.dir, "policy.yaml"), []byte("rules: [{role: user, methods: [room.Add, room.Say, room.WatchEvents]}]"), 0o600))
+	for i := range users {
+		claims := fmt.Appendf(nil, `{"iss":%q,"aud":"bench","sub":"user-%d","exp":%d}`, socketIssuer, i, time.Now().Add(time.Hour).Unix())
+		signed := encode([]byte(`{"alg":"EdDSA","kid":"k"}`)) + "." + encode(claims)
+		tokens = append(tokens, signed+"."+encode(ed25519.Sign(private, []byte(signed))))
+	}
+	return tokens
+}
+
+func (c *storeCluster) socketRound(ctx context.Context, b build, tokens []string, window time.Duration, record func(string, float64)) {
+	_, stop := c.newCluster()
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute+10*window) // closes the sockets
+	defer cancel()
+	urls := c.freeURLs(3)
+	pid := c.startServer(nil, b.daemon, "run", "--bind", hostOf(urls[0]), "--http", hostOf(urls[1]), "--http-public", hostOf(urls[2]),
+		"--jwt-issuer", socketIssuer, "--jwt-audience", "bench", "--jwt-keys", filepath.Join(c.dir, "keys.json"),
+		"--policy", filepath.Join(c.dir, "policy.yaml"), "--log-level", "error", "--", "node", filepath.Join(b.apps, "room.mjs"))
+	c.awaitPost(ctx, urls[1], "/v1/call/room.Add?key=0", "")
+	pages, before := make([]page, len(tokens)), c.residentKiB(pid)
+	c.eachPage(pages, 32, func(i int, p *page) error {
+		p.name, p.token = strconv.Itoa(i), tokens[i]
+		return p.dial(ctx, urls[2])
+	})
+	record("RSS per idle socket, KiB", (c.residentKiB(pid)-before)/float64(len(pages)))
+	c.eachPage(pages, 32, func(i int, p *page) error {
+		return p.exchange(fmt.Appendf(nil, `{"id":100,"subscribe":{"kind":"room","key":"%d"}}`, i/roomSize), 1, `"open"`)
+	})
+	record("with a subscription, at its owner", (c.residentKiB(pid)-before)/float64(len(pages)))
+	h := c.measureRoom(ctx, urls[1], pages[:roomSize], 2*window)
+	record("1,000 subscribers, 20 events/s: p50, ms", micros(h.quantile(0.5))/1000)
+	record("1,000 subscribers, 20 events/s: p99, ms", micros(h.quantile(0.99))/1000)
+	c.eachPage(pages[roomSize:], 32, func(_ int, p *page) error { return p.conn.CloseNow() })
+	c.measurePages(ctx, urls[2], pages[:roomSize], 6, window/2) // Node.js compiles its hot code
+	for _, depth := range []int{1, 6} {
+		overHTTP, overSocket := c.measurePages(ctx, urls[2], pages[:roomSize], depth, window)
+		record(fmt.Sprint(depth, " at once per page: HTTP/1.1, calls/s"), overHTTP)
+		record(fmt.Sprint(depth, " at once per page: socket, calls/s"), overSocket)
+		record(fmt.Sprint(depth, " at once per page: ratio"), overSocket/overHTTP)
+	}
+}
+
+func (c *storeCluster) residentKiB(pid int) float64 {
+	text, err := exec.Command("ps", "-o", "rss=", "-p", strconv.Itoa(pid)).Output()
+	c.check(err)
+	n, err := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
+	c.check(err)
+	return n
+}
+
+func (c *storeCluster) eachPage(pages []page, limit int, f func(int, *page) error) {
+	var g errgroup.Group
+	g.SetLimit(limit)
+	for i := range pages {
+		g.Go(func() error { return f(i, &pages[i]) })
+	}
+	c.check(g.Wait())
+}
+
+func (p *page) dial(ctx context.Context, url string) (err error) {
+	if p.conn, _, err = websocket.Dial(ctx, url+"/v1/connect", nil); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = p.conn.CloseNow() })
+	p.lines = make(chan []byte, 8)
+	go func() { // an idle socket must answer pings
+		defer close(p.lines)
+		for {
+			_, message, err := p.conn.Read(context.Background())
+			if err != nil {
+				return
+			}
+			for line := range bytes.Lines(message) {
+				p.lines <- line
+			}
+		}
+	}()
+	return p.exchange(fmt.Appendf(nil, `{"hello":{"token":%q}}`, p.token), 1, `"hello"`)
+}
+
+// exchange sends a message, and awaits lines that contain want.
+func (p *page) exchange(message []byte, lines int, want string) error {
+	err := p.conn.Write(context.Background(), websocket.MessageText, message)
+	for ; lines > 0 && err == nil; lines-- {
+		if line := <-p.lines; !bytes.Contains(line, []byte(want)) {
+			err = fmt.Errorf("user %s: got %q, want %s", p.name, line, want)
+		}
+	}
+	return err
+}
+
+// measureRoom returns the times from when each event was due until each subscriber had it.
+func (c *storeCluster) measureRoom(ctx context.Context, url string, pages []page, window time.Duration) (total histogram) {
+	const interval = time.Second / 20
+	conn, err := dialCounter(ctx, url)
+	c.check(err)
+	defer conn.Close()
+	events, each, start := int(window/interval), make([]histogram, len(pages)), time.Now().Add(4*interval)
+	due := func(n int) time.Time { return start.Add(time.Duration(n) * interval) }
+	var g errgroup.Group
+	for i := range pages {
+		g.Go(func() error {
+			for n := 1; n <= events; n++ {
+				var got struct{ Notice struct{ Seq int } }
+				if line := <-pages[i].lines; json.Unmarshal(line, &got) != nil || got.Notice.Seq != n {
+					return fmt.Errorf("user %d: got %q, want the event %d", i, line, n)
+				}
+				each[i].add(time.Since(due(n)))
+			}
+			return nil
+		})
+	}
+	for n := 1; n <= events; n++ {
+		c.sleep(ctx, time.Until(due(n)))
+		_, err := conn.post("/v1/call/room.Say?key=0", `{"from":"alice","text":"a chat message of an ordinary length"}`)
+		c.check(err)
+	}
+	c.check(g.Wait())
+	for i := range each {
+		total.merge(&each[i])
+	}
+	return total
+}
+
+// measurePages returns calls per second. The pages take turns to make depth calls at once, to different keys.
+func (c *storeCluster) measurePages(ctx context.Context, url string, pages []page, depth int, window time.Duration) (overHTTP, overSocket float64) {
+	idle, groups, conns := make(chan *page, len(pages)), make(chan []*counterConn, callsInFlight), []*counterConn{}
+	for i := range pages {
+		idle <- &pages[i]
+	}
+	for range callsInFlight {
+		conn, err := dialCounter(ctx, url)
+		c.check(err)
+		defer conn.Close()
+		c.check(conn.SetDeadline(time.Now().Add(window + time.Minute)))
+		conns = append(conns, conn)
+	}
+	for group := range slices.Chunk(conns, depth) {
+		groups <- group
+	}
+	measure := func(turn func(*page) error) float64 {
+		return float64(depth) * c.measureLoop(ctx, callsInFlight/depth, window, func() error {
+			p := <-idle
+			defer func() { idle <- p }()
+			return turn(p)
+		}).rate
+	}
+	overHTTP = measure(func(p *page) error {
+		group := <-groups
+		defer func() { groups <- group }()
+		for i, conn := range group { // if a write fails, so does the read
+			fmt.Fprintf(conn, "POST /v1/call/room.Add?key=%s-%d HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\nContent-Length: 2\r\n\r\n{}", p.name, i, p.token)
+		}
+		for _, conn := range group {
+			if _, err := conn.response("room.Add"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return overHTTP, measure(func(p *page) error {
+		var message []byte
+		for i := range depth {
+			message = fmt.Appendf(message, `{"id":%d,"call":{"method":"room.Add","key":"%s-%d","request":{}}}`+"\n", i+1, p.name, i)
+		}
+		return p.exchange(message, depth, `"reply"`)
+	})
+}
