@@ -68,13 +68,18 @@ type principal struct {
 // whileValid returns a context that is canceled when the credential is revoked or expires.
 func (c *principal) whileValid(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	stopWatching := func() bool { return false }
-	if c.token != nil {
-		stopWatching = context.AfterFunc(c.token.ctx, cancel)
-	} else if !c.expires.IsZero() {
-		stopWatching = time.AfterFunc(time.Until(c.expires), cancel).Stop
-	}
+	stopWatching := c.afterInvalid(cancel)
 	return ctx, func() { stopWatching(); cancel() }
+}
+
+// afterInvalid runs f on its own goroutine when the credential is revoked or expires.
+func (c *principal) afterInvalid(f func()) (stop func() bool) {
+	if c.token != nil {
+		return context.AfterFunc(c.token.ctx, f)
+	} else if !c.expires.IsZero() {
+		return time.AfterFunc(time.Until(c.expires), f).Stop
+	}
+	return func() bool { return false }
 }
 
 const bearerChallenge = `Bearer realm="meshnode"`

@@ -58,24 +58,32 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 		}
 		return g.send(w, r, params, out, rpcstate.Message{Method: spec.Name(), Body: req})
 	}
-	call := params.newCall(r, spec)
-	call.Req, rpcstate.OfCall(call).ID = &req, key
-	if params.fromHandler {
-		call.SetMetadata(rpcstate.FromHandlerKey, "")
-	}
-	if err := g.applyKind(r.Context(), params, call); err != nil {
+	call, err := g.prepare(r.Context(), identityOf(r), params, spec, req, key)
+	if err != nil {
 		return err
 	}
 	if streamed != "" {
 		return g.callStreamed(w, r, call, streamed)
 	}
 	err = g.invoke(r.Context(), call)
-	g.correctClock(w.Header(), call, params.callID)
+	if now := g.storeTime(call, params.callID); now != "" {
+		w.Header().Set("Mesh-Store-Time", now)
+	}
 	if g.setRouteHeaders(w.Header(), call); err != nil {
 		return &callError{rpc.AsError(err)}
 	}
 	writeReply(w, out, replyOf(call))
 	return nil
+}
+
+// prepare builds the call of an HTTP request or of a socket. key is the idempotency key, or nil.
+func (g *Gateway) prepare(ctx context.Context, who rpc.Identity, params *callParams, spec *rpc.Spec, req []byte, key *callid.Assigned) (*rpc.Call, error) {
+	call := params.newCall(who, spec)
+	call.Req, rpcstate.OfCall(call).ID = &req, key
+	if params.fromHandler {
+		call.SetMetadata(rpcstate.FromHandlerKey, "")
+	}
+	return call, g.applyKind(ctx, params, call)
 }
 
 // invoke makes a call. A wait for a run's result ends when the gateway shuts down, or it would use up the drain timeout.
@@ -97,13 +105,14 @@ func (g *Gateway) invoke(ctx context.Context, call *rpc.Call) error {
 	return err
 }
 
-// correctClock tells a client the store's time if its call id had to be replaced. Otherwise the retries of
+// storeTime returns the store's time if a client's call id had to be replaced, or "". Without it, the retries of
 // its next calls could not be deduplicated.
-func (g *Gateway) correctClock(h http.Header, call *rpc.Call, sent callid.ID) {
+func (g *Gateway) storeTime(call *rpc.Call, sent callid.ID) string {
 	if id := rpcstate.OfCall(call).ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && id.ID.Token != sent.Token {
 		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, extension.Of(g.node).Timeout))
-		h.Set("Mesh-Store-Time", strconv.FormatInt(now.Unix(), 10))
+		return strconv.FormatInt(now.Unix(), 10)
 	}
+	return ""
 }
 
 func replyOf(call *rpc.Call) []byte {
@@ -153,8 +162,7 @@ func expiresDuring(id callid.ID, timeout time.Duration) bool {
 }
 
 // newCall builds the call that the parameters describe. The caller sets its request.
-func (params *callParams) newCall(r *http.Request, spec *rpc.Spec) *rpc.Call {
-	who := identityOf(r)
+func (params *callParams) newCall(who rpc.Identity, spec *rpc.Spec) *rpc.Call {
 	return &rpc.Call{
 		Spec: spec, Dest: params.dest, Metadata: params.metadata, Timeout: params.timeout, OwnerOnly: params.ownerOnly, For: &who,
 	}

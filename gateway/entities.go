@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -23,21 +24,32 @@ func (g *Gateway) callerFor(r *http.Request) *clientCaller {
 // methods.
 func (g *Gateway) kindMethods(r *http.Request) (entityrpc.Methods, error) {
 	kind := r.PathValue("kind")
+	if err := checkEntity(kind, r.PathValue("key")); err != nil {
+		return entityrpc.Methods{}, err
+	}
+	return entityrpc.Of(kind), g.requireKind(r.Context(), principalOf(r), kind)
+}
+
+func checkEntity(kind, key string) error {
 	if err := entityrpc.CheckKind(kind); err != nil {
-		return entityrpc.Methods{}, badRequest(rpc.AsError(err).Message)
+		return badRequest(rpc.AsError(err).Message)
 	}
-	if n := len(r.PathValue("key")); n > wire.MaxKey {
-		return entityrpc.Methods{}, badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, wire.MaxKey))
+	if n := len(key); n > wire.MaxKey {
+		return badRequest(fmt.Sprintf("a key of %d bytes; want at most %d", n, wire.MaxKey))
 	}
+	return nil
+}
+
+func (g *Gateway) requireKind(ctx context.Context, c *principal, kind string) error {
 	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer. Users must not learn which kinds exist.
-	if !principalOf(r).isUser() && entityrpc.CatalogOf(g.node).KindOf(r.Context(), kind+".X") == nil {
-		if err := entityrpc.RequireKind(r.Context(), g.callerFor(r), kind); errors.Is(err, rpc.NotFound) {
-			return entityrpc.Methods{}, g.unservedError(rpc.AsError(err))
+	if !c.isUser() && entityrpc.CatalogOf(g.node).KindOf(ctx, kind+".X") == nil {
+		if err := entityrpc.RequireKind(ctx, &clientCaller{g.node, c.Identity}, kind); errors.Is(err, rpc.NotFound) {
+			return g.unservedError(rpc.AsError(err))
 		} else if err != nil {
-			return entityrpc.Methods{}, &callError{rpc.AsError(err)}
+			return &callError{rpc.AsError(err)}
 		}
 	}
-	return entityrpc.Of(kind), nil
+	return nil
 }
 
 func (g *Gateway) listKinds(w http.ResponseWriter, r *http.Request, _ url.Values) error {

@@ -82,8 +82,9 @@ type Gateway struct {
 	public  *Gateway     // serves ServePublic; nil in that gateway itself
 	scrape  http.Handler // serves /metrics
 
-	page    func() (*console.Page, error) // loaded on first use
-	pollers pollers
+	page      func() (*console.Page, error) // loaded on first use
+	pollers   pollers
+	connected socketSet
 
 	bodies  quota // bytes of request bodies in memory
 	streams quota // open streams, including event subscriptions
@@ -185,11 +186,15 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, rt *route) {
 	}
 	var c principal
 	if err := g.dispatch(w, r, rt, &c); err != nil {
-		if failed, ok := err.(*callError); ok && failed.err.Code == rpc.Unimplemented && rpc.NotExecuted(failed.err) {
-			err = g.unservedError(failed.err)
-		}
-		writeProblem(w, c.redact(err))
+		writeProblem(w, c.redact(g.explainUnserved(err)))
 	}
+}
+
+func (g *Gateway) explainUnserved(err error) error {
+	if failed, ok := err.(*callError); ok && failed.err.Code == rpc.Unimplemented && rpc.NotExecuted(failed.err) {
+		return g.unservedError(failed.err)
+	}
+	return err
 }
 
 // unservedError returns the error for an unknown kind or method. It is retryable while the node is

@@ -135,6 +135,8 @@ func (rt *route) responses(method string) object {
 		return object{"204": object{"description": "Success, also if there was nothing to delete."}}
 	case rt.reply != nil:
 		return ok(content("application/json", rt.reply))
+	case rt.id == "connect":
+		return object{"101": object{"description": "The connection continues as a WebSocket, with lines of JSON; see docs/reference/connect.md."}}
 	case rt.id == "subscribe":
 		events := "The event open, then one unnamed event for each published one, and gap if some are missing. The event error has a Problem, and is the last."
 		return object{

@@ -84,11 +84,14 @@ type callParams struct {
 }
 
 func parseParams(r *http.Request, q url.Values) (*callParams, error) {
-	p := &callParams{}
 	c, _ := r.Context().Value(principalKey{}).(*principal)
-	user := c != nil && c.isUser()
+	return paramsOf(r.Header, q, c != nil && c.isUser())
+}
+
+func paramsOf(h http.Header, q url.Values, user bool) (*callParams, error) {
+	p := &callParams{}
 	if user {
-		if err := checkUserParameters(r.Header, q); err != nil {
+		if err := checkUserParameters(h, q); err != nil {
 			return nil, err
 		}
 	}
@@ -97,10 +100,10 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 			continue
 		}
 		if err := p.set(name, values[0]); err != nil {
-			return nil, badRequest(fmt.Sprintf("the query parameter %s: %v", name, err))
+			return nil, badRequest(fmt.Sprintf("the query parameter %.64s: %v", name, err))
 		}
 	}
-	for header, values := range r.Header {
+	for header, values := range h {
 		if !strings.HasPrefix(header, headerPrefix) {
 			continue
 		}
@@ -109,7 +112,7 @@ func parseParams(r *http.Request, q url.Values) (*callParams, error) {
 		}
 	}
 	if !user {
-		p.propagateTrace(r.Header)
+		p.propagateTrace(h)
 	}
 	return p, p.check()
 }

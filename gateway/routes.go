@@ -18,6 +18,7 @@ func (g *Gateway) routes() []route {
 	idOrFilter := []string{"id", "state", "service", "key", "method"}
 	return []route{
 		{id: "call", path: "/v1/call/{method}", methods: post, query: callParameters(), serve: g.call, summary: "Call a method of the mesh."},
+		{id: "connect", path: connectPath, methods: get, public: true, upgrades: true, serve: g.connect, summary: "Open a WebSocket for calls and subscriptions. Its first line has the token."},
 		{id: "stream", path: "/v1/stream/{method}", methods: both, events: true, upgrades: true, query: append(callParameters(), "message"), serve: g.stream, summary: "Open a stream: a WebSocket, or server-sent events."},
 
 		{id: "listKinds", path: "/v1/entities", methods: get, reply: arrayOf("Kind"), serve: g.listKinds, summary: "The kinds of entities, with their methods and indexes."},

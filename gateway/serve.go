@@ -32,7 +32,8 @@ const (
 // l.
 //
 // When ctx is done, Serve stops accepting, closes idle connections, WebSockets and GET event
-// streams, and waits for the other requests. It aborts them after 5 s or, if the node is stopping,
+// streams, asks the clients of /v1/connect to move, and waits for them and
+// the other requests. It aborts them after 5 s or, if the node is stopping,
 // 5 s after the node has stopped. Then it returns nil; the gateway cannot serve such streams again.
 // To drain the gateway with its node, cancel ctx in a node.Node.OnDrain callback, and wait there
 // for Serve to return.
@@ -53,7 +54,10 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, handler http.Handle
 		ReadHeaderTimeout: g.cfg.Limits.ClientTimeout, IdleTimeout: idleTimeout,
 		DisableGeneralOptionsHandler: true, // it would bypass limitKeepAlive
 		ErrorLog:                     log.New(debugLog{g.cfg.Logger}, "", 0),
-		ConnContext:                  func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
+		BaseContext: func(net.Listener) context.Context {
+			return context.WithValue(context.Background(), limiterKey{}, conns)
+		},
+		ConnContext: func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
 		ConnState: func(nc net.Conn, state http.ConnState) {
 			closer.onState(nc, state)
 			conns.evict(conns.update(nc, state))
@@ -109,7 +113,10 @@ func (g *Gateway) limitKeepAlive(next http.Handler, closer *connCloser) http.Han
 	})
 }
 
-type connKey struct{}
+type (
+	connKey    struct{}
+	limiterKey struct{}
+)
 
 // connCloser closes marked connections after their current response. "Connection: close" alone is
 // not enough, because a handler can replace or delete the header.
@@ -143,6 +150,9 @@ func (g *Gateway) shutdown(s *http.Server) {
 		}
 		pause.For(grace, shutdownTimeout)
 	}()
+	var moving sync.WaitGroup
+	defer moving.Wait()
+	moving.Go(func() { g.connected.move(grace) })
 	pause.For(grace, shutdownDelay) // Shutdown drops requests whose handler has not started
 	if s.Shutdown(grace) != nil {
 		_ = s.Close()
@@ -193,6 +203,25 @@ func (c *connLimiter) idleDuringUpload(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// keepEvictable counts the hijacked connection of r as idle until release is called. So sockets without a hello
+// are limited, and a new connection displaces the oldest.
+func keepEvictable(r *http.Request) (release func()) {
+	c, ok := r.Context().Value(limiterKey{}).(*connLimiter)
+	if !ok { // another server, with its own limits
+		return func() {}
+	}
+	nc := r.Context().Value(connKey{}).(net.Conn)
+	c.mu.Lock()
+	c.open++
+	c.idle[nc] = c.lru.PushBack(nc)
+	excess := c.open > c.limit // another connection has taken its place since the hijack
+	c.mu.Unlock()
+	if excess {
+		c.EvictIdle()
+	}
+	return func() { c.update(nc, http.StateClosed) }
 }
 
 // uploadBody marks its connection as active at the end of the body.

@@ -18,6 +18,8 @@ type stats struct {
 	conns     metrics.Counter  // accepted
 	displaced metrics.Counter  // evicted at the connection limit
 
+	socketAnswers, socketsClosed metrics.ByStatus
+
 	tokensRejected, usersLimited metrics.Counter
 }
 
@@ -30,6 +32,12 @@ func (g *Gateway) collect(s *metrics.Sink) {
 	s.Counter(g.stats.displaced.Load())
 	s.Family("meshnode_http_streams", "Open HTTP streams, including event subscriptions. A steady rise means that clients leak streams.")
 	s.Gauge(float64(g.streams.used.Load() + g.public.streams.used.Load()))
+	s.Family("meshnode_http_sockets", "Open sockets of /v1/connect. At the limit, new ones are closed with 4503.")
+	s.Gauge(float64(g.sockets.used.Load() + g.public.sockets.used.Load()))
+	s.Family("meshnode_http_socket_answers_total", "Replies and errors on sockets, by HTTP status. A rise in 5xx means failing calls.", "status")
+	s.Counters(&g.stats.socketAnswers)
+	s.Family("meshnode_http_sockets_closed_total", "Closed sockets by the status of their error; 0 means that either side left. A rise in 408 or 429 means slow or abusive clients.", "status")
+	s.Counters(&g.stats.socketsClosed)
 	s.Family("meshnode_http_body_bytes", "Memory held by request bodies in the HTTP gateway. At the limit, new requests are rejected with 503.")
 	s.Gauge(float64(g.bodies.used.Load() + g.public.bodies.used.Load()))
 	s.Family("meshnode_http_tokens_rejected_total", "Bearer tokens that were unknown, invalid or expired. The log has the reasons.")

@@ -53,7 +53,7 @@ func (g *Gateway) stream(w http.ResponseWriter, r *http.Request, q url.Values) e
 	if r.Method != http.MethodPost { // the client of a POST cannot reconnect, so its stream is drained
 		defer context.AfterFunc(g.ctx, cancel)()
 	}
-	call := params.newCall(r, spec)
+	call := params.newCall(identityOf(r), spec)
 	err = g.node.Invoke(ctx, call)
 	g.setRouteHeaders(w.Header(), call)
 	if err != nil {

@@ -13,7 +13,7 @@ const sections = [
   ['How to build', 'how-to', 'use-collections find-entities use-transactions set-timers send-messages run-workflows subscribe stream migrate-state write-go-service tune-calls state-handoff'],
   ['How to operate', 'how-to', 'three-machines deploy run-builtin-store use-postgres back-up secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes'],
   ['How to troubleshoot', 'how-to', 'monitor use-console trace respond-to-alerts fix-join debug-call'],
-  ['Reference', 'reference', 'configuration commands http sdks app-protocol app-connection proxy errors types scenarios metrics logs protocol msgpack-rpc glossary'],
+  ['Reference', 'reference', 'configuration commands http connect sdks app-protocol app-connection proxy errors types scenarios metrics logs protocol msgpack-rpc glossary'],
 ]
 
 const sidebar = sections.map(([text, dir, names]) => ({
