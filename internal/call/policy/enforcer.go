@@ -56,7 +56,8 @@ func (e *Enforcer) Check(caller rpc.Identity, method, key string) *rpc.Error {
 		return nil
 	}
 	e.onDenial()
-	e.denials.Warn().Str("caller", caller.Name).Str("method", method).Str("key", key[:min(len(key), maxLoggedKey)]).Msg("call denied by the access policy")
+	e.denials.Warn().Stringer("role", caller.Role).Str("caller", caller.Name).Str("method", method).Str("key", key[:min(len(key), maxLoggedKey)]).
+		Msg("call denied by the access policy")
 	return dispatch.MarkNotExecuted(rpc.Errorf(rpc.PermissionDenied, "the access policy does not allow %.160s to call %s with the key %.128q", caller, method, key), true)
 }
 

@@ -64,7 +64,8 @@ func (qs *quotas) of(user string) *quota {
 
 // commit stores m. If a user has sent it, it must be within their limits.
 func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Identity) (stored bool, err error) {
-	if sender != nil && sender.Role == rpc.RoleUser {
+	byUser := sender != nil && sender.Role == rpc.RoleUser
+	if byUser {
 		if len(m.Body) > maxUserBody || m.Delay > maxUserDelay {
 			return false, rpc.Errorf(rpc.InvalidArgument, "a user's message has at most %d bytes, and a delay of at most %v", maxUserBody, maxUserDelay)
 		}
@@ -80,7 +81,9 @@ func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Iden
 		}
 	}
 	outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{*m}})
-	if err = cmp.Or(err, outcome.Err); err != nil {
+	if err = cmp.Or(err, outcome.Err); err != nil && byUser { // the store's text is for operators
+		return false, rpc.Errorf(rpc.CodeOf(storeError(err)), "storing the message has failed; try again with the same id")
+	} else if err != nil {
 		return false, storeError(err)
 	}
 	return outcome.Skipped == 0, nil

@@ -269,6 +269,9 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 			return nil, ctx.Err()
 		case <-expired:
 			if t.Status.Status == wf.Paused {
+				if info.Caller.Role == rpc.RoleUser {
+					t.Detail = "it needs an operator"
+				}
 				return nil, rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is paused: %s", info.Key(), t.Detail)
 			}
 			return nil, rpc.Errorf(rpc.DeadlineExceeded, "the run %.128q is still %s; ask again", info.Key(), t.Status.Status)

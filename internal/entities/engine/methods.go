@@ -104,6 +104,9 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 			if err == nil && !method.Query {
 				err = t.save()
 			}
+			if s, ok := any(reply).(*wf.Status); ok && s != nil && r.Info().Caller.Role == rpc.RoleUser { // the rest names nodes and steps, and quotes exceptions
+				return &wf.Status{Status: s.Status, Started: s.Started, Updated: s.Updated, CancelRequested: s.CancelRequested}, cmp.Or(t.err, err)
+			}
 			return cmp.Or(reply, new(Reply)), cmp.Or(t.err, err)
 		})
 		if t.run != nil && !method.Query {

@@ -191,7 +191,10 @@ func setInfoHeaders(ctx context.Context, h http.Header) {
 	if info.Failover {
 		h.Set("Mesh-Failover", "true")
 	}
-	if info.Caller.Name != "" {
+	if info.Caller.Role == rpc.RoleUser { // not in Mesh-Caller, where a user could pose as a client with that name
+		h.Set("Mesh-User", Escaped(info.Caller.Name))
+		h.Set("Mesh-Claims", Escaped(info.Caller.Claims))
+	} else if info.Caller.Name != "" {
 		h.Set("Mesh-Caller", Escaped(info.Caller.Name))
 		h.Set("Mesh-Caller-Verified", strconv.FormatBool(info.Caller.Verified))
 	}

@@ -146,6 +146,22 @@ func TestMalformedRequestIsRejected(t *testing.T) {
 	}
 }
 
+func TestUserCannotPoseAsAClient(t *testing.T) {
+	t.Parallel()
+	got := make(chan http.Header, 1)
+	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
+	if err := n.SetPolicy(node.Rule{Users: true, Methods: []string{add.Name()}}); err != nil {
+		t.Fatal(err)
+	}
+	user := rpc.Identity{Name: "cli", Role: rpc.RoleUser, Claims: `{"sub":"cli"}`}
+	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.OnBehalf(user)); err != nil {
+		t.Fatal(err)
+	}
+	if h := <-got; h.Get("Mesh-Caller") != "" || h.Get("Mesh-User") != "cli" || h.Get("Mesh-Claims") != Escaped(user.Claims) {
+		t.Error(h)
+	}
+}
+
 // TestHeaders checks that the app receives rpc.Info as headers.
 func TestHeaders(t *testing.T) {
 	t.Parallel()
