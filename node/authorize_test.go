@@ -100,7 +100,7 @@ func (l *callerHarness) entryPoints(t *testing.T, role rpc.Role) map[string]func
 	behalf := rpc.OnBehalf(rpc.Identity{Name: "cli", Role: role})
 	add("gateway, local", l.a, rpc.Peer("a"), behalf)
 	add("gateway, remote", l.a, rpc.Peer("b"), behalf)
-	if l.pki == nil {
+	if l.pki == nil || role == rpc.RoleUser { // no certificate has that role
 		return all
 	}
 	pair, err := l.pki.ca.IssueClientWithRole("cli", role.String(), time.Hour)
@@ -137,14 +137,18 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 		for _, need := range roles {
 			methods[need] = l.serveGuarded(need)
 		}
-		for _, role := range roles {
+		for _, role := range append(roles, rpc.RoleUser) {
 			for entry, call := range l.entryPoints(t, role) {
 				for need, m := range methods {
 					id := fmt.Sprintf("%s: %s calls %s", entry, role, need)
 					err := call(m, id)
 					if role < need {
 						denials++
-						if rpc.CodeOf(err) != rpc.PermissionDenied || !rpc.NotExecuted(err) || !strings.Contains(err.Error(), "requires the role "+need.String()) || len(l.awaitRecords(t, id, 0)) > 0 {
+						why := "requires the role " + need.String()
+						if role == rpc.RoleUser && need == rpc.RoleCall {
+							why = "the access policy" // of which there is none
+						}
+						if rpc.CodeOf(err) != rpc.PermissionDenied || !rpc.NotExecuted(err) || !strings.Contains(err.Error(), why) || len(l.awaitRecords(t, id, 0)) > 0 {
 							t.Errorf("%s: %v (not executed: %v), want a denial", id, err, rpc.NotExecuted(err))
 						}
 					} else if err != nil {
@@ -172,6 +176,32 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 		})
 		if len(l.awaitRecords(t, "one-way", 0)) > 0 {
 			t.Error("a denied one-way call ran")
+		}
+	})
+}
+
+// A rule opens only methods that require the role call.
+func TestRuleForUsersAtEveryEntryPoint(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
+		for _, need := range []rpc.Role{rpc.RoleRead, rpc.RoleCall, rpc.RoleAdmin} {
+			m := l.serveGuarded(need)
+			rule := Rule{Users: true, Methods: []string{m.plain.Name(), m.inline.Name(), m.stream.Spec().Name()}}
+			if err := errors.Join(l.a.SetPolicy(rule), l.b.SetPolicy(rule)); err != nil {
+				t.Fatal(err)
+			}
+			if l.a.SetPolicy(Rule{Users: true, Methods: []string{"*"}}) == nil {
+				t.Error("a wildcard for users was accepted")
+			}
+			for entry, call := range l.entryPoints(t, rpc.RoleUser) {
+				id := fmt.Sprintf("%s: %s", entry, need)
+				if err := call(m, id); need != rpc.RoleCall {
+					if rpc.CodeOf(err) != rpc.PermissionDenied || len(l.awaitRecords(t, id, 0)) > 0 {
+						t.Errorf("%s: %v, want a denial", id, err)
+					}
+				} else if got := l.awaitRecords(t, id, 1)[0].Caller; err != nil || got.Role != rpc.RoleUser {
+					t.Errorf("%s: %v; the handler sees %#v", id, err, got)
+				}
+			}
 		}
 	})
 }

@@ -47,6 +47,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			{"a client for nobody", client, meta(wire.Meta{Caller: wire.CallerForwarded}), rpc.PermissionDenied, x},
 			{"a client, without the bit", client, meta(wire.Meta{Caller: wire.CallerMember, CallerName: []byte("b")}), rpc.InvalidArgument, x},
 			{"a client, all bits", client, meta(wire.Meta{Caller: 255, CallerName: []byte("b")}), rpc.PermissionDenied, x},
+			{"a client, claims alone", client, meta(wire.Meta{Session: []byte(`c {"sub":"b"}`)}), rpc.OK, cli},
 			{"a client, the name alone", client, meta(wire.Meta{CallerName: []byte("b")}), rpc.OK, cli},
 			{"a client, by metadata", client, meta(wire.Meta{User: user("caller", "caller-name", "mesh-caller", "\x11", "17", "Caller")}), rpc.OK, cli},
 			{"a client with a message", client, meta(wire.Meta{User: user("mesh-message")}), rpc.PermissionDenied, x},

@@ -96,6 +96,7 @@ func TestPolicyTest(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "policy.yaml")
 	const rule = "rules:\n- callers: shop\n  methods: ['*']\n"
+	const users = "rules:\n- role: user\n  methods: cart.Add\n"
 	for _, c := range []struct {
 		text, call string
 		status     int
@@ -110,7 +111,15 @@ func TestPolicyTest(t *testing.T) {
 		{rule + "  key-prefixes:", "shop cart.Add", 2, "line 4: key-prefixes: want a value"},
 		{rule + "  key-prefixes: []", "shop cart.Add", 2, "line 2: an empty key prefix"},
 		{rule + "  key-prefixes: [eu/*]", "shop cart.Add", 2, "without *"},
-		{rule + "  keys: [eu/]", "shop cart.Add", 2, "line 4: keys: unknown field"},
+		{rule + "  key: [eu/]", "shop cart.Add", 2, "line 4: key: unknown field"},
+		{rule + "  keys: [eu/]", "shop cart.Add eu/a", 1, "denied"},
+		{rule + "  keys: [a]\n  key-prefixes: [b]", "shop cart.Add", 2, "not both"},
+		{rule + "  role: admin", "shop cart.Add", 2, "want call or user"},
+		{rule, "--user shop cart.Add", 1, "denied"},
+		{users + "  keys: ['{org}/{sub}']\n  claims: {paid: true}", `--claim org=["a","b"] --claim paid=true al cart.Add b/al`, 0, "allowed"},
+		{users + "  claims:\n    plan: pro", "--claim plan=free al cart.Add k", 1, "denied"},
+		{users + "  claims:", "--user al cart.Add k", 2, "want NAME: VALUE"},
+		{users + "  keys: [{sub}]", "--user al cart.Add al", 2, "in quotes"},
 		{rule + "- callers: x", "shop cart.Add", 2, "line 4: want callers and methods"},
 	} {
 		r := meshnode.Run(t, "", append([]string{"policy", "test", "--policy", putFile(t, path, c.text)}, strings.Fields(c.call)...)...)

@@ -153,6 +153,9 @@ func describeMeta(m *Meta) string {
 	if len(m.Key) > 0 {
 		s += fmt.Sprintf(" key=%q", m.Key)
 	}
+	if len(m.Session) > 0 {
+		s += fmt.Sprintf(" session=%q", m.Session)
+	}
 	if len(m.CallerName) > 0 {
 		s += fmt.Sprintf(" caller-name=%q", m.CallerName)
 	}

@@ -40,7 +40,7 @@ func TestMetaRoundTrip(t *testing.T) {
 		{Partition: 0, User: []Pair{{[]byte(long), []byte(long)}}},
 		{Partition: 5, Key: []byte("alice")},
 		{Partition: NoPartition, Caller: CallerForwarded},
-		{Partition: NoPartition, Caller: 255, CallerName: []byte("admin")},
+		{Partition: NoPartition, Caller: 255, CallerName: []byte("admin"), Session: []byte("c {}")},
 		{Partition: 5, Key: bytes.Repeat([]byte{0xff}, MaxKey), User: []Pair{{[]byte("key"), []byte("another")}}},
 	} {
 		same(t, "meta", describeMeta(roundTrip(t, &m)), describeMeta(&m))

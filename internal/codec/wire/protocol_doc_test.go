@@ -212,7 +212,7 @@ func (e *example) set(name, value string) (err error) {
 	}
 	medium := map[string]*uint32{"pushback": &m.Pushback, "load": &m.Load}
 	texts := map[string]*string{"cluster": &e.hello.Cluster, "name": &e.hello.Name, "to": &e.hello.To}
-	blobs := map[string]*[]byte{"method": &h.Method, "owner": &m.Owner, "message": &m.Message, "caller-name": &m.CallerName, "body": &e.body}
+	blobs := map[string]*[]byte{"method": &h.Method, "owner": &m.Owner, "message": &m.Message, "caller-name": &m.CallerName, "session": &m.Session, "body": &e.body}
 	if e.kind != KindHello { // the hello has a key field of its own
 		delete(numbers, "key")
 		blobs["key"] = &m.Key

@@ -136,11 +136,11 @@
   tags: process
   reports: is in no journal
   edits:
-    - file: internal/entities/delivery/service.go
-      old: 'outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{m}})'
+    - file: internal/entities/delivery/users.go
+      old: 'outcome, err := s.store.Commit(ctx, store.Txn{Send: []store.Message{*m}})'
       new: |-
         var outcome store.Outcome
-        time.AfterFunc(50*time.Millisecond, func() { s.store.Commit(context.Background(), store.Txn{Send: []store.Message{m}}) })
+        time.AfterFunc(50*time.Millisecond, func() { s.store.Commit(context.Background(), store.Txn{Send: []store.Message{*m}}) })
 
 - name: bystanders-blamed
   why: Any call in flight during a crash may have caused it.
@@ -644,3 +644,23 @@
     - file: internal/entities/engine/replay.go
       old: missing = min(cmp.Or(missing, op), op)
       new: _ = op
+
+- name: empty-claim-matches
+  why: A claim that equals its part of the key seems to be enough.
+  package: internal/call/policy
+  test: TestClaimsInKeys
+  reports: 'allows "/x": true'
+  edits:
+    - file: internal/call/policy/users.go
+      old: '!ok || value == "" ||'
+      new: '!ok ||'
+
+- name: users-share-call-ids
+  why: Generated ids are random, so only idempotency keys seem to collide.
+  package: entity
+  test: TestEachUserHasTheirOwnIDs
+  reports: has no result of their own
+  edits:
+    - file: internal/entities/runtime/call.go
+      old: rpc.RoleUser && !c.servesAsReader()
+      new: rpc.RoleUser && c.ID.Explicit() && !c.servesAsReader()

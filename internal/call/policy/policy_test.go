@@ -1,0 +1,105 @@
+package policy
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func allows(t *testing.T, r Rule, sub, claims, method, key string) bool {
+	t.Helper()
+	r.Users, r.Methods = true, []string{method}
+	if err := r.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	return (&Policy{[]Rule{r}}).Match(rpc.Identity{Name: sub, Role: rpc.RoleUser, Claims: claims}, method, key) == 0
+}
+
+func TestClaimsInKeys(t *testing.T) {
+	keys := []string{"", "/", "/x", "al", "al2", "al/", "al/x", "al/x/y", "bo/x", "bo/al", "u-al", "*", "*/x", "1/x", "true/x", "null/x", "a\n/x", "{org}/x"}
+	for _, c := range []struct {
+		pattern, sub, claims string
+		want                 []string
+	}{
+		{"{sub}", "al", "", []string{"al"}},
+		{"u-{sub}", "al", "", []string{"u-al"}},
+		{"{sub}/*", "al", "", []string{"al/", "al/x", "al/x/y"}},
+		{"{org}/{sub}", "al", `{"org":"bo"}`, []string{"bo/al"}},
+		{"{https://example.com/org}/x", "al", `{"https://example.com/org":"bo"}`, []string{"bo/x"}},
+		{"{org}/x", "al", `{"org":[{},[],1,"","*","al","bo"]}`, []string{"al/x", "bo/x"}},
+		{"{sub}", "", "", nil},
+		{"{sub}", "*", "", nil},
+		{"{sub}", "al*", "", nil},
+		{"{sub}", "al/x", "", nil},
+		{"{sub}/*", "al/x", "", nil},
+		{"{org}/*", "al", `{}`, nil},
+		{"{org}/*", "al", `{"org":"bo"`, nil},
+		{"{org}/*", "al", `{"ORG":"bo"}`, nil},
+		{"{org}/*", "al", `{"org":""}`, nil},
+		{"{org}/*", "al", `{"org":null}`, nil},
+		{"{org}/*", "al", `{"org":1}`, nil},
+		{"{org}/*", "al", `{"org":true}`, nil},
+		{"{org}/*", "al", `{"org":{"bo":"bo"}}`, nil},
+		{"{org}/*", "al", `{"org":"a\n"}`, nil},
+		{"{org}/*", "al", `{"org":"{sub}"}`, nil},
+	} {
+		for _, key := range keys {
+			if got := allows(t, Rule{Keys: []string{c.pattern}}, c.sub, c.claims, "doc.Edit", key); got != slices.Contains(c.want, key) {
+				t.Errorf("%s for %q with %s allows %q: %v", c.pattern, c.sub, c.claims, key, got)
+			}
+		}
+	}
+}
+
+func TestListingsNeedAPrefixPattern(t *testing.T) {
+	rule := Rule{Keys: []string{"{sub}", "lobby", "{sub}/*"}}
+	for _, method := range []string{"doc.ListStates", "doc.FindStates"} {
+		for prefix, want := range map[string]bool{"": false, "al": false, "lobby": false, "al/": true, "al/x": true} {
+			if allows(t, rule, "al", "", method, prefix) != want {
+				t.Errorf("%s with %q: want allowed: %v", method, prefix, want)
+			}
+		}
+	}
+}
+
+func TestRequiredClaims(t *testing.T) {
+	rule := Rule{Claims: map[string]string{"ok": "true", "id": "9007199254740993"}}
+	for claims, want := range map[string]bool{
+		`{"ok":true,"id":9007199254740993}`:          true,
+		`{"ok":"true","id":[{},"9007199254740993"]}`: true,
+		`{"ok":true,"id":9007199254740992}`:          false,
+		`{"ok":false,"id":9007199254740993}`:         false,
+		`{"ok":true,"id":"*"}`:                       false,
+		`{"ok":true}`:                                false,
+	} {
+		if allows(t, rule, "al", claims, "doc.Edit", "k") != want {
+			t.Errorf("%s: want allowed: %v", claims, want)
+		}
+	}
+}
+
+func TestRuleAppliesToOneRole(t *testing.T) {
+	for users, other := range map[bool]rpc.Role{true: rpc.RoleCall, false: rpc.RoleUser} {
+		p := Policy{[]Rule{{Users: users, Callers: []string{"*"}, Methods: []string{"doc.Edit"}}}}
+		if p.Match(rpc.Identity{Name: "app@a", Role: other}, "doc.Edit", "k") >= 0 {
+			t.Errorf("%+v matches the role %s", p, other)
+		}
+	}
+}
+
+func TestUnsafeRulesAreInvalid(t *testing.T) {
+	edit := []string{"doc.Edit"}
+	rules := []Rule{{Methods: edit}, {Users: true, Callers: []string{}, Methods: edit}, {Callers: edit, Methods: edit, Claims: map[string]string{"a": "b"}}}
+	for _, method := range []string{"*", "doc.*", "mesh.queue.Add"} {
+		rules = append(rules, Rule{Users: true, Methods: []string{method}})
+	}
+	for _, key := range []string{"", "{sub}*", "{a}{b}", "{org}-*", "{org}-{sub}", "*/{sub}", "{}", "{sub", "sub}", "{{sub}}"} {
+		rules = append(rules, Rule{Users: true, Methods: edit, Keys: []string{key}})
+	}
+	for _, r := range rules {
+		if r.Validate() == nil {
+			t.Errorf("%+v is valid", r)
+		}
+	}
+}
