@@ -21,7 +21,7 @@ const (
 	freeBacklog  = 4 << 10         // bytes of output that count against no quota
 	frameSize    = 64 << 10        // also the backlog at which chunks and notices wait
 	maxBacklog   = 16 << 20
-	maxLineRate  = 1000 // per second and socket of a user, including control frames
+	maxLineRate  = 1000 // per second and socket of a user; a control frame and each 4 KiB count as one
 )
 
 // smallHijacker replaces the buffers of net/http, which would keep its whole connection state alive.
@@ -72,7 +72,7 @@ func (s *socket) nextMessage() error {
 
 // readLine returns the next line, which may be empty. Messages are never buffered, so only lines have a limit.
 func (s *socket) readLine(limit int) (line []byte, err error) {
-	if s.throttle(1); s.in == nil {
+	if s.in == nil {
 		if err := s.nextMessage(); err != nil {
 			return nil, err
 		}
@@ -80,6 +80,7 @@ func (s *socket) readLine(limit int) (line []byte, err error) {
 	var held charges
 	defer held.release()
 	for start := time.Now(); ; s.progress.Store(true) {
+		s.throttle(1)
 		_ = s.raw.SetReadDeadline(start.Add(transferTimeout(s.g.cfg.Limits.ClientTimeout, len(line))))
 		part, err := s.in.ReadSlice('\n')
 		switch line = append(line, part...); {
@@ -172,6 +173,7 @@ func (s *socket) flush() {
 		}
 		if err := s.write(out[:len(out)-1]); err != nil {
 			s.abort(err)
+			_ = s.conn.CloseNow() // an unfinished message would block the next write for ever
 		}
 		held.release()
 	}
