@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coder/websocket"
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
@@ -112,6 +113,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	requests.Drain(t.Context()) // the response is counted by then
 
 	g := gateway.New(a, gateway.Config{})
+	useSocket(t, g)
 	for range 2 { // the second response counts the first
 		w := httptest.NewRecorder()
 		g.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://127.0.0.1/metrics", nil))
@@ -178,5 +180,20 @@ func TestMetricsDocumented(t *testing.T) {
 	}
 	if string(doc) != want {
 		t.Errorf("%s is out of date; run go test ./cmd/meshnode/internal/runcmd -run '^%s$' -update", file, t.Name())
+	}
+}
+
+// useSocket makes the gateway count an answer and a closed socket.
+func useSocket(t *testing.T, g *gateway.Gateway) {
+	t.Helper()
+	server := httptest.NewServer(g)
+	defer server.Close()
+	conn, _, err := websocket.Dial(t.Context(), server.URL+"/v1/connect", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = conn.Write(t.Context(), websocket.MessageText, []byte(`{"hello":{}}`+"\n"+`{"id":1,"call":{}}`+"\nmalformed"))
+	for err == nil {
+		_, _, err = conn.Read(t.Context())
 	}
 }
