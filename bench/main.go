@@ -49,7 +49,7 @@ func comparisons() []comparison {
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"workflows", "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm", 3, 6 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
-		{"sockets", "users' sockets: idle memory, a room of 1,000, and calls versus HTTP/1.1; needs npm", 3, 2 * s, s / 4, runStore},
+		{"sockets", "users' sockets: idle memory, a room of 1,000, and calls versus HTTP/1.1; needs npm", 3, 3 * s / 2, s / 4, runStore},
 		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
 		{"transfers", "transactions over two accounts on PostgreSQL, versus serializable ones in pgbench 15 or later", 3, 4 * s, s, runStore},
 		{"growth", "long lists, a large index, a neighbor of 10 MB and many messages to one key, on both stores", 3, 3 * s, s, runStore},

@@ -103,12 +103,16 @@ func (c *storeCluster) socketRound(ctx context.Context, b build, tokens []string
 	record("1,000 subscribers, 20 events/s: p50, ms", micros(h.quantile(0.5))/1000)
 	record("1,000 subscribers, 20 events/s: p99, ms", micros(h.quantile(0.99))/1000)
 	c.eachPage(pages[roomSize:], 32, func(_ int, p *page) error { return p.conn.CloseNow() })
-	c.measurePages(ctx, urls[2], pages[:roomSize], 6, window/2) // Node.js compiles its hot code
+	c.socketRate(ctx, pages[:roomSize], 6, window) // Node.js compiles its hot code
+	anonymous := slices.Clone(pages[:roomSize])
+	for i := range anonymous {
+		anonymous[i].token = ""
+	}
 	for _, depth := range []int{1, 6} {
-		overHTTP, overSocket := c.measurePages(ctx, urls[2], pages[:roomSize], depth, window)
-		record(fmt.Sprint(depth, " at once per page: HTTP/1.1, calls/s"), overHTTP)
-		record(fmt.Sprint(depth, " at once per page: socket, calls/s"), overSocket)
-		record(fmt.Sprint(depth, " at once per page: ratio"), overSocket/overHTTP)
+		title, rate := fmt.Sprint(depth, " at once per page: "), c.socketRate(ctx, pages[:roomSize], depth, window)
+		record(title+"calls/s", rate)
+		record(title+"ratio to HTTP/1.1", rate/c.httpRate(ctx, urls[2], pages[:roomSize], depth, window))
+		record(title+"ratio to HTTP/1.1 without tokens", rate/c.httpRate(ctx, urls[1], anonymous, depth, window))
 	}
 }
 
@@ -194,12 +198,21 @@ func (c *storeCluster) measureRoom(ctx context.Context, url string, pages []page
 	return total
 }
 
-// measurePages returns calls per second. The pages take turns to make depth calls at once, to different keys.
-func (c *storeCluster) measurePages(ctx context.Context, url string, pages []page, depth int, window time.Duration) (overHTTP, overSocket float64) {
-	idle, groups, conns := make(chan *page, len(pages)), make(chan []*counterConn, callsInFlight), []*counterConn{}
+// callRate returns calls per second. The pages take turns to make depth calls at once, to different keys.
+func (c *storeCluster) callRate(ctx context.Context, pages []page, depth int, window time.Duration, turn func(*page) error) float64 {
+	idle := make(chan *page, len(pages))
 	for i := range pages {
 		idle <- &pages[i]
 	}
+	return float64(depth) * c.measureLoop(ctx, callsInFlight/depth, window, func() error {
+		p := <-idle
+		defer func() { idle <- p }()
+		return turn(p)
+	}).rate
+}
+
+func (c *storeCluster) httpRate(ctx context.Context, url string, pages []page, depth int, window time.Duration) float64 {
+	groups, conns := make(chan []*counterConn, callsInFlight), []*counterConn{}
 	for range callsInFlight {
 		conn, err := dialCounter(ctx, url)
 		c.check(err)
@@ -210,14 +223,7 @@ func (c *storeCluster) measurePages(ctx context.Context, url string, pages []pag
 	for group := range slices.Chunk(conns, depth) {
 		groups <- group
 	}
-	measure := func(turn func(*page) error) float64 {
-		return float64(depth) * c.measureLoop(ctx, callsInFlight/depth, window, func() error {
-			p := <-idle
-			defer func() { idle <- p }()
-			return turn(p)
-		}).rate
-	}
-	overHTTP = measure(func(p *page) error {
+	return c.callRate(ctx, pages, depth, window, func(p *page) error {
 		group := <-groups
 		defer func() { groups <- group }()
 		for i, conn := range group { // if a write fails, so does the read
@@ -230,7 +236,10 @@ func (c *storeCluster) measurePages(ctx context.Context, url string, pages []pag
 		}
 		return nil
 	})
-	return overHTTP, measure(func(p *page) error {
+}
+
+func (c *storeCluster) socketRate(ctx context.Context, pages []page, depth int, window time.Duration) float64 {
+	return c.callRate(ctx, pages, depth, window, func(p *page) error {
 		var message []byte
 		for i := range depth {
 			message = fmt.Appendf(message, `{"id":%d,"call":{"method":"room.Add","key":"%s-%d","request":{}}}`+"\n", i+1, p.name, i)
