@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -102,10 +103,11 @@ func (s *socket) start(line *clientLine, size int) error {
 // run ends op with the result of f, even if an interceptor panics.
 func (s *socket) run(op *operation, f func() ([]byte, error)) {
 	var reply []byte
-	dispatch.GuardTo(func() (_ any, err error) {
+	var err error // GuardTo would turn the gateway's own errors into Internal
+	dispatch.GuardTo(func() (any, error) {
 		reply, err = f()
-		return nil, err
-	}, func(_ any, err error) { s.end(op, reply, err) })
+		return nil, nil
+	}, func(_ any, panicked error) { s.end(op, reply, cmp.Or(panicked, err)) })
 }
 
 // end sends the last line of an operation, and frees its resources.
