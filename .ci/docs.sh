@@ -16,6 +16,18 @@ run_examples() {
   PROCTEST_SHOP=$dir/examples/shop PROCTEST_YJS=$dir/examples/yjs proctest examples 10m '^TestExample'
 }
 
+# BOARD_OUTPUT=DIRECTORY keeps the screenshots and logs.
+run_board() {
+  local dir=$work/board
+  has google-chrome || require chromium has chromium
+  npm_install internal/checks/board "$dir"
+  tar --exclude node_modules --exclude dist -cf - sdk/typescript examples/board | tar -C "$dir" -xf -
+  npm --prefix "$dir/examples/board" run build
+  go build -o "$dir/meshnode" ./cmd/meshnode
+  BOARD_MESHNODE=$dir/meshnode BOARD_EXAMPLE=$dir/examples/board BOARD_CHROMIUM=$(command -v chromium || command -v google-chrome) \
+    timeout 15m node --test-reporter spec "$dir/board.test.js"
+}
+
 # expect_output TEXT COMMAND...: runs the command, which must succeed and print TEXT.
 expect_output() {
   timeout 5m "${@:2}" | tee "$work/example.out"

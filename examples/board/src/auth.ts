@@ -1,0 +1,55 @@
+import { UserManager, type UserManagerSettings } from "oidc-client-ts";
+
+/** The file config.json. */
+export type Config = { addresses: string[]; oidc?: Omit<UserManagerSettings, "redirect_uri"> };
+export type Session = { user: string; name: string; token: () => Promise<string> };
+/** A session lasts as long as its tab. Signing in loads the page again. */
+export type Auth = { session?: Session; error?: string; signIn: (name: string) => Promise<void> };
+
+export function signOut() {
+  sessionStorage.clear();
+  location.reload();
+}
+
+/** Signs in as anyone, with the tokens of `meshnode dev`. */
+export function devAuth(addresses: string[]): Auth {
+  const name = sessionStorage.getItem("name");
+  async function ask(address: string): Promise<string> {
+    const response = await fetch(`${address}/v1/dev/token`, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ sub: name }) });
+    if (!response.ok) throw new Error(`${address} issues no tokens; start it with meshnode dev`);
+    return (await response.json()).token;
+  }
+  return {
+    session: name ? { user: name, name, token: () => Promise.any(addresses.map(ask)) } : undefined,
+    async signIn(name) {
+      sessionStorage.setItem("name", name);
+      location.reload();
+    },
+  };
+}
+
+/** Signs in by the authorization code flow with PKCE, and renews the access token with the refresh token. */
+export async function oidcAuth(settings: NonNullable<Config["oidc"]>): Promise<Auth> {
+  const users = new UserManager({ redirect_uri: location.origin + location.pathname, automaticSilentRenew: false, ...settings });
+  const signIn = () => users.signinRedirect();
+  const url = new URL(location.href);
+  if (url.searchParams.has("state")) {
+    history.replaceState(null, "", url.pathname);
+    try {
+      await users.signinRedirectCallback(url.href);
+    } catch (error) {
+      return { signIn, error: (error as Error).message };
+    }
+  }
+  let user = await users.getUser();
+  if (!user || user.expired) return { signIn };
+
+  let renewal: Promise<unknown> | undefined; // shared, because a refresh token may work only once
+  async function token() {
+    if ((user!.expires_in ?? 0) < 120) {
+      await (renewal ??= users.signinSilent().then((renewed) => (user = renewed ?? user)).finally(() => (renewal = undefined)));
+    }
+    return user!.access_token;
+  }
+  return { signIn, session: { user: user.profile.sub, name: user.profile.name ?? user.profile.sub, token } };
+}
