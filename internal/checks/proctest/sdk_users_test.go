@@ -16,6 +16,8 @@ import (
 const sdkUserPolicy = `rules:
   - role: user
     methods: [room.Caller, room.Publish, room.Emit, room.Here, room.WatchEvents]
+  - callers: ["app@*"]
+    methods: [room.Publish]
 `
 
 // sdkUsers returns tokens by user, and the flags with which a node accepts them.

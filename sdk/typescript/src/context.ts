@@ -6,7 +6,7 @@ export type Duration = number | string;
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
 export type Schedule = { after: Duration } | { every: Duration } | { at: Date | string } | { cron: string; zone?: string };
 
-/** Who made a call. `verified` means that a certificate or a user's token proves the name. */
+/** Who made a call. `verified` means that a certificate or a user's token proves the name, and needs TLS between nodes. */
 export interface Caller {
   /** For the role "user", the token's `sub`. */
   readonly name: string;
