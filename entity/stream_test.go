@@ -199,7 +199,7 @@ func TestStreamedCallPassesASilentMember(t *testing.T) {
 		for _, owner := range []string{"c", "b"} {
 			start := time.Now()
 			_ = h.stream(h.Node("a"), keyAt(h.Node(owner)), func() error { return errors.New("one chunk will do") })
-			if took := time.Since(start); took > 900*time.Millisecond {
+			if took := time.Since(start); took > 2600*time.Millisecond {
 				t.Errorf("the first chunk for a key of %s came after %v", owner, took)
 			}
 		}

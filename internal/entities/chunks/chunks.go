@@ -7,6 +7,7 @@
 package chunks
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -68,7 +70,7 @@ func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	})
 	// A failover would abort the reply whenever the owner stalls briefly.
 	_, owner := n.TableOf(rpcstate.OfSpec(call.Spec).Service).Lookup(call.Dest.Key)
-	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner)
+	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner, probeTimeoutOf(ctx, call))
 	ctx, cancel := context.WithCancel(ctx)
 	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
 	if c.resumed {
@@ -97,6 +99,15 @@ func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 			return result
 		}
 	}
+}
+
+// probeTimeoutOf leaves a call with a short timeout half of it for a failover.
+func probeTimeoutOf(ctx context.Context, call *rpc.Call) time.Duration {
+	left := cmp.Or(call.Timeout, rpcstate.OfSpec(call.Spec).Policy.Timeout, 2*probeTimeout)
+	if deadline, ok := ctx.Deadline(); ok {
+		left = min(left, time.Until(deadline))
+	}
+	return min(probeTimeout, left/2)
 }
 
 func errAborted(why string) error {

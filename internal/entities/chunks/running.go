@@ -6,9 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -33,16 +35,24 @@ type serviceKey struct {
 }
 
 const (
-	tableWait    = time.Second
-	probeTimeout = 300 * time.Millisecond
+	// tableWait outlasts slow gossip. Until a previous owner has the new table, it still starts calls.
+	tableWait = 5 * time.Second
+	// probeTimeout tells a frozen member from a slow one. It is long, because passing a slow member
+	// aborts replies, while waiting for a frozen one only delays them.
+	probeTimeout = 2 * time.Second
+	retryPause   = 200 * time.Millisecond
 )
 
 // isSilent reports whether another member fails to answer a probe, which awaits a key that has no calls.
-func isSilent(ctx context.Context, n *node.Node, member string) bool {
+func isSilent(ctx context.Context, n *node.Node, member string, timeout time.Duration) bool {
 	if member == "" || member == n.Name() {
 		return false
 	}
-	_, err := awaitKey.Call(ctx, dispatch.IsolatedCaller{Caller: n}, &serviceKey{}, rpc.Peer(member), rpc.Timeout(probeTimeout))
+	_, err := awaitKey.Call(ctx, dispatch.IsolatedCaller{Caller: n}, &serviceKey{}, rpc.Peer(member), rpc.Timeout(timeout))
+	return isUnanswered(err)
+}
+
+func isUnanswered(err error) bool {
 	return errors.Is(err, rpc.DeadlineExceeded) || errors.Is(err, rpc.Unavailable)
 }
 
@@ -72,8 +82,8 @@ type runningKey struct {
 // survey holds the members' replies to listMoved for one table.
 type survey struct {
 	table *router.Table
-	done  chan struct{}
-	nodes sync.Map // key → the node that still runs a call for it; complete once done is closed
+	done  chan struct{} // closed when all members have replied or are overdue, or the table is outdated
+	nodes sync.Map      // key → the node that still runs a call for it
 }
 
 // NewRunning returns a tracker for n's streamed calls, and registers its RPC handlers on n.
@@ -97,15 +107,27 @@ func (r *Running) Begin(ctx context.Context, service, key string) (finish func()
 		case <-ctx.Done():
 		}
 		if previous, ok := s.nodes.Load(key); ok {
-			_, _ = awaitKey.Call(ctx, dispatch.IsolatedCaller{Caller: r.node}, &k, rpc.Peer(previous.(string))) // it fails if that node has exited
+			r.awaitPrevious(ctx, previous.(string), k)
+			if ctx.Err() == nil {
+				s.nodes.Delete(key)
+			}
 		}
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		s.nodes.Delete(key)
 		finish = r.add(k, s.table)
 	}
 	return finish, nil
+}
+
+// awaitPrevious waits until a member has completed its calls for a key, has exited, or is silent.
+func (r *Running) awaitPrevious(ctx context.Context, member string, k serviceKey) {
+	for {
+		_, err := awaitKey.Call(ctx, dispatch.IsolatedCaller{Caller: r.node}, &k, rpc.Peer(member), rpc.Timeout(probeTimeout))
+		if !isUnanswered(err) || isSilent(ctx, r.node, member, probeTimeout) {
+			return
+		}
+	}
 }
 
 // add records a running call. It returns nil if table is no longer current.
@@ -138,12 +160,22 @@ func (r *Running) surveyOf(service string) *survey {
 	if table := r.node.TableOf(service); s == nil || s.table != table {
 		s = &survey{table: table, done: make(chan struct{})}
 		r.surveys[service] = s
-		go r.askMembers(service, s)
+		ctx, cancel := context.WithCancel(extension.Of(r.node).Lifetime)
+		go r.askMembers(ctx, service, s)
+		go func() {
+			defer cancel()
+			r.awaitTable(ctx, service, func(t *router.Table) bool { return t != table })
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.surveys[service] == s { // the same table may return
+				delete(r.surveys, service)
+			}
+		}()
 	}
 	return s
 }
 
-func (r *Running) askMembers(service string, s *survey) {
+func (r *Running) askMembers(ctx context.Context, service string, s *survey) {
 	defer close(s.done)
 	var wg sync.WaitGroup
 	for _, m := range r.members().Members {
@@ -151,29 +183,48 @@ func (r *Running) askMembers(service string, s *survey) {
 			continue
 		}
 		wg.Go(func() {
-			if isSilent(context.Background(), r.node, m.Name) {
-				return
-			}
-			keys, err := listMoved.Call(context.Background(), r.node, &listRequest{service, s.table.Fingerprint()}, rpc.Peer(m.Name), rpc.Timeout(2*tableWait))
-			if err == nil {
-				for _, key := range *keys {
-					s.nodes.Store(key, m.Name)
-				}
+			waiting, stopWaiting := context.WithTimeout(ctx, tableWait+probeTimeout)
+			go func() {
+				defer stopWaiting()
+				r.ask(ctx, m.Name, service, s)
+			}()
+			if !isSilent(waiting, r.node, m.Name, probeTimeout) {
+				<-waiting.Done()
 			}
 		})
 	}
 	wg.Wait()
 }
 
-func (r *Running) listMoved(ctx context.Context, req *listRequest) (*[]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, tableWait)
-	defer cancel()
-	for changed := r.node.Changed(); ctx.Err() == nil && r.node.TableOf(req.Service).Fingerprint() != req.Table; changed = r.node.Changed() {
+// ask retries until a member replies or departs. A late reply still protects the calls that follow it.
+func (r *Running) ask(ctx context.Context, member, service string, s *survey) {
+	for {
+		keys, err := listMoved.Call(ctx, r.node, &listRequest{service, s.table.Fingerprint()}, rpc.Peer(member), rpc.Timeout(tableWait+probeTimeout))
+		if err == nil {
+			for _, key := range *keys {
+				s.nodes.Store(key, member)
+			}
+		}
+		if !isUnanswered(err) || !pause.For(ctx, retryPause) {
+			return
+		}
+	}
+}
+
+// awaitTable waits until the service's table satisfies ok, or ctx is done.
+func (r *Running) awaitTable(ctx context.Context, service string, ok func(*router.Table) bool) {
+	for changed := r.node.Changed(); ctx.Err() == nil && !ok(r.node.TableOf(service)); changed = r.node.Changed() {
 		select {
 		case <-changed:
 		case <-ctx.Done():
 		}
 	}
+}
+
+func (r *Running) listMoved(ctx context.Context, req *listRequest) (*[]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, tableWait)
+	defer cancel()
+	r.awaitTable(ctx, req.Service, func(t *router.Table) bool { return t.Fingerprint() == req.Table })
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var keys []string
