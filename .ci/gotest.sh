@@ -1,22 +1,31 @@
 # shellcheck shell=bash
 # Runs Go tests and summarizes their output. The full output of a run is in $work/test-TITLE.log.
 
-# failures LOG: prints the last 80 lines of each failed test in the output of go test -v, preceded
-# by the first 10 and the last 30 earlier t.Log lines. Tests left unfinished by a panic or a timeout count as failed.
+# failures LOG PART: prints a part of each failed test's output from go test -v. PART "logs" is the last
+# 80 lines of its nodes' logs. "messages" is the first 10 and the last 20 other lines, and the first 30 of a
+# panic or a data race. Tests left unfinished by a panic or a timeout count as failed.
 failures() {
-  awk '
-    function show(name,   lines, n, i, own, m) {
-      n = split(text[name], lines, "\n")
-      for (i = 1; i < n - 80; i++) if (lines[i] ~ /_test\.go:[0-9]+: / && lines[i] !~ /: log of /) own[++m] = lines[i]
-      for (i = 1; i <= m; i++) if (i <= 10 || i > m - 30) print own[i]
-      for (i = n > 81 ? n - 80 : 1; i < n; i++) print lines[i]
+  awk -v part="$2" '
+    function show(name, heading,   lines, n, i, first, last) {
+      n = split(text[name], lines, "\n") - 1
+      first = part == "logs" ? 0 : 10
+      last = part == "logs" ? 80 : 20
+      if (n > 0 || part == "messages" && heading ~ /FAIL/) print heading
+      for (i = 1; i <= n; i++) if (i <= first || i > n - last) print lines[i]
       delete text[name]
     }
-    /^=== (RUN|PAUSE|CONT|NAME)/ { current = $3; next }
-    /^ *--- (PASS|SKIP): / { delete text[$3]; current = $3; next }
-    /^ *--- FAIL: / { print; show($3); current = $3; next }
-    /^(ok|FAIL|\?)[ \t]+[^ \t]+\// { if ($1 == "FAIL") { for (name in text) show(name); print }; split("", text); current = ""; next }
-    { text[current] = text[current] $0 "\n" }
+    function flush(   name) { for (name in text) show(name, "--- output " name) }
+    !/^        / { in_log = /\.go:[0-9]+: (end of the )?log of / }
+    /^=== (RUN|PAUSE|CONT|NAME)/ { current = $3; crash = 0; next }
+    /^ *--- (PASS|SKIP): / { delete text[$3]; current = ""; next }
+    /^ *--- FAIL: / { show($3, $0); current = ""; next }
+    /^(ok|FAIL|\?)[ \t]+[^ \t]+\// { if ($1 == "FAIL") { flush(); print }; split("", text); current = ""; crash = 0; next }
+    /^(PASS|FAIL)$/ { next }
+    /^==================$/ { crash = 0; next }
+    /^(panic: |fatal error: |WARNING: DATA RACE)/ { crash = 1 }
+    crash { if ((crash++ <= 30) == (part == "messages") && crash < 200) print; next }
+    (in_log && !/^ *(panic|fatal error): /) == (part == "logs") { text[current] = text[current] $0 "\n" }
+    END { flush() }
   ' "$1"
 }
 
@@ -26,8 +35,10 @@ summarize() {
   local title=$1 status=$2 log=$work/test-$1.log name
   grep -E '^(ok|FAIL|\?|panic:)[[:space:]]' "$log" || true
   if ((status != 0)); then
+    printf '\n%s: logs of the failed tests\n' "$title"
+    failures "$log" logs
     printf '\n%s: failures\n' "$title"
-    failures "$log"
+    failures "$log" messages | tee -a "$work/${step_name:-}.messages"
   fi
   printf '%s: %d passed, %d failed, %d skipped (tests and subtests)\n' "$title" \
     "$(grep -cE '^[[:space:]]*--- PASS' "$log")" \
@@ -49,7 +60,7 @@ go_test() {
 
 # test_logs TITLE: prints the last measurements that the tests logged.
 test_logs() {
-  sed -nE 's/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 60
+  sed -nE '/: log of /d; s/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 60
 }
 
 # proctest TITLE TIMEOUT PATTERN [FLAGS...]: runs the matching tests of internal/checks/proctest.

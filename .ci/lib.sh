@@ -106,7 +106,8 @@ seconds_since() {
 }
 
 # step FUNCTION TITLE: runs a step in a subshell with errexit. A failure does not stop later steps;
-# the summary repeats its last lines. Exit status 75 means that a prerequisite is missing.
+# the summary repeats the messages of its failed tests, or else its last lines.
+# Exit status 75 means that a prerequisite is missing.
 step() {
   local fn=$1 step_name=${1#run_} title=$2 log=$work/$1.log start status=0 took word
   printf '\n=== %s\n' "$title"
@@ -125,7 +126,8 @@ step() {
     75) word=missing ;;
     *)
       word=FAILED
-      { printf '\n=== Failure in %s\n' "$title" && tail -n 40 "$log" | cut -c 1-400; } >>"$work/failures"
+      [[ -s $work/$step_name.messages ]] || tail -n 40 "$log" >"$work/$step_name.messages"
+      { printf '\n=== Failure in %s\n' "$title" && head -n 300 "$work/$step_name.messages" | cut -c 1-400; } >>"$work/failures"
       ;;
   esac
   printf -- '--- %s: %s (%s s)\n' "$title" "$word" "$took"
