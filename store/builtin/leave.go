@@ -15,6 +15,9 @@ import (
 var errNotReplaced = errors.New("no spare has taken over this node's copy of the store, so keep its data directory; " +
 	"before you discard a machine, run 'meshnode drain'")
 
+// leaveElections is the number of election timeouts for which a leaving voter waits for a leader.
+const leaveElections = 8
+
 // leave delays the exit of a voter's node until the leadership is handed off. If the other voters could
 // not lose another, it also waits until a spare has replaced it. It fails if there is a spare, but time
 // runs out or the store has no leader. Without a spare it only warns, because waiting cannot help.
@@ -41,16 +44,19 @@ func (s *Store) leave(ctx context.Context) error {
 		for name, report := range v.reports {
 			candidates[name] = report.Next != 0 && !report.Leaving && !v.isVoter(report)
 		}
+		mayBeSlow := func(m membership.Member) bool { return v.reports[m.Name] == nil && m.State != membership.StateDraining }
+		hopeless := v.outage() != nil && !slices.ContainsFunc(s.node.Members().Members, mayBeSlow)
+		expired := !pause.For(ctx, 2*minRound)
 		if v.leader() != nil {
 			leaderSeen = time.Now()
-		} else if v.outage() != nil || time.Since(leaderSeen) > 3*s.cfg.ElectionTimeout { // nothing can change
+		} else if hopeless || expired || time.Since(leaderSeen) > leaveElections*s.cfg.ElectionTimeout {
 			stays := func(m membership.Member) bool { return candidates[m.Name] && m.State != membership.StateDraining }
 			if self, _ := v.config.Member(id); self.Votes() && slices.ContainsFunc(s.node.Members().Members, stays) {
 				return errNotReplaced
 			}
 			return nil
 		}
-		if !pause.For(ctx, 2*minRound) {
+		if expired {
 			return errNotReplaced
 		}
 	}

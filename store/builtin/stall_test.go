@@ -1,8 +1,11 @@
 package builtin_test
 
 import (
+	"context"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
@@ -38,6 +41,26 @@ func TestLargeWriteOnSlowLinksKeepsTheLeader(t *testing.T) {
 		}
 		if now := c.status(voters[0]).Term; now != term {
 			t.Errorf("the term has changed from %d to %d", term, now)
+		}
+	})
+}
+
+func TestLeaveOutlastsAStallOfTheOtherVoters(t *testing.T) {
+	scenario(t, func(t *testing.T, c *cluster) {
+		voters := c.create("a", "b", "c", "d")
+		leaving := voters[2]
+		c.Node(leaving).OnDrain(func(context.Context) {
+			for _, name := range voters[:2] {
+				c.Freeze(name)
+				time.AfterFunc(500*time.Millisecond, func() { c.Resume(name) })
+			}
+		})
+		c.Shape("", "", func(l *testcluster.Link) { l.Bandwidth = 1 << 20 }) // so that the stall precedes the replacement
+		if err := c.Stop(leaving); err != nil {
+			t.Fatal(err)
+		}
+		if slices.Contains(votersOf(c.status(voters[0])), leaving) {
+			t.Errorf("%s has left before the spare replaced it", leaving)
 		}
 	})
 }
