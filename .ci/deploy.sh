@@ -185,6 +185,8 @@ check_postgres_pod() {
   create_pod postgres postgres Deployment/shop '.containers[0].args |= ["config", "check"] + .[1:-2] + ["/usr/bin/meshnode"]'
   container 9 postgres issue-cert >/dev/null
   container 9 postgres node
+  jq -e '[.items[] | select(.metadata.name == "shop-public").spec.ports[].port] == [7181]' "$dir/postgres.json" >/dev/null
+  grep -qe --http-public=0.0.0.0:7181 "$dir/postgres/spec.json"
   jq -e '[.items[] | select(.kind == "Job").metadata.annotations["helm.sh/hook"]] == ["post-install"]' "$dir/postgres.json" >/dev/null
 }
 

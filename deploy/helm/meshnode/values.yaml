@@ -40,7 +40,17 @@ tls:
     issuer: ""
     issuerKind: Issuer
 
-# The access policy. The nodes reload it without a restart.
+# An issuer adds the Service RELEASE-public, which serves only end users, on port 7181. Point your ingress
+# at it. It speaks HTTPS with a certificate of the cluster's CA, or plain HTTP with tls.csi.
+jwt:
+  issuer: ""
+  audience: ""
+  # The issuer's public keys, as a JWKS or in PEM. Without them the nodes fetch them, and need its CA in /etc/ssl/certs.
+  keys: ""
+  # The origins of your pages, such as https://app.example.com.
+  origins: []
+
+# The access policy, which users need. The nodes reload it without a restart.
 policy: {}
 # More flags of "meshnode run". A change restarts the pods.
 config:

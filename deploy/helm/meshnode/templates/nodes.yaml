@@ -4,6 +4,8 @@
   {{- fail "store.type must be builtin or postgres" }}
 {{- else if and $builtin (lt (int .Values.replicas) (int $store.builtin.replicas)) }}
   {{- fail "replicas must be at least store.builtin.replicas" }}
+{{- else if and (.Values.jwt).issuer (not .Values.policy) }}
+  {{- fail "jwt.issuer needs a policy; without one, users can do nothing" }}
 {{- end }}
 apiVersion: apps/v1
 kind: {{ ternary "StatefulSet" "Deployment" $builtin }}
@@ -131,6 +133,17 @@ spec:
             - --http-cert=/tls/{{ $host }}.crt
             - --http-key=/tls/{{ $host }}.key
             {{- end }}
+            {{- if (.Values.jwt).issuer }}
+            - --http-public=0.0.0.0:7181
+            - {{ print "--jwt-issuer=" .Values.jwt.issuer | quote }}
+            - {{ print "--jwt-audience=" (required "set jwt.audience" .Values.jwt.audience) | quote }}
+            {{- if .Values.jwt.keys }}
+            - --jwt-keys=/config/jwt-keys
+            {{- end }}
+            {{- range .Values.jwt.origins }}
+            - {{ print "--http-origin=" . | quote }}
+            {{- end }}
+            {{- end }}
             {{- if .Values.policy }}
             - --policy=/config/policy.yaml
             {{- end }}
@@ -153,6 +166,9 @@ spec:
             - {name: mesh, containerPort: 7101, protocol: TCP}
             - {name: gossip, containerPort: 7101, protocol: UDP}
             - {name: https, containerPort: 7180}
+            {{- if (.Values.jwt).issuer }}
+            - {name: public, containerPort: 7181}
+            {{- end }}
           {{- if $quorumWait }}
           lifecycle:
             preStop:

@@ -19,3 +19,14 @@ spec:
   selector: {{ include "meshnode.selector" . }}
   ports:
     - {name: https, port: 7180}
+{{- if (.Values.jwt).issuer }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-public
+spec:
+  selector: {{ include "meshnode.selector" . }}
+  ports:
+    - {name: public, port: 7181, appProtocol: {{ if .Values.tls.csi.issuer }}http{{ else }}https{{ end }}}
+{{- end }}
