@@ -664,3 +664,13 @@
     - file: internal/entities/runtime/call.go
       old: rpc.RoleUser && !c.servesAsReader()
       new: rpc.RoleUser && c.ID.Explicit() && !c.servesAsReader()
+
+- name: any-audience
+  why: The provider's signature seems to be proof enough.
+  package: gateway/internal/usertoken
+  test: TestForgedAndMisdirectedTokensAreRejected
+  reports: wrong audience
+  edits:
+    - file: gateway/internal/usertoken/verifier.go
+      old: "!c.Audience.Contains(v.audience)"
+      new: len(c.Audience) == 0
