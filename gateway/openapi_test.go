@@ -238,7 +238,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			delete(untested, "note.Write")
 		}
 		if _, ok := doc.Paths[connectPath]["get"].Responses["101"]; ok {
-			_ = l.greet("").CloseNow()
+			_ = l.greet(secretOf(read)).CloseNow()
 			delete(untested, "connect")
 		}
 		if len(untested) > 0 {
