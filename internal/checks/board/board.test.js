@@ -154,10 +154,9 @@ step("the chat continues through a rolling restart", async () => {
 step("the chat continues through kill -9 of the owner, which has one of the sockets", async () => {
   await ownedBy(d);
   assert.deepEqual(tabs.map((tab) => tab.socket.node.name), ["d", "b"]);
-  // Freezing it first ensures that it dies with unanswered calls of both pages.
-  d.signal("SIGSTOP");
-  const said = await bob.said();
-  await until("the pages have sent more", async () => (await bob.said()) > said + 1);
+  // The worst moment: Alice has to resend a call that has committed, and its event is lost.
+  const unanswered = await alice.loseReplies();
+  await until("the call has committed", async () => (await bob.messages()).includes(unanswered));
   await d.stop("SIGKILL");
   await chatFlows();
   await until("the users see each other", async () => (await alice.sees("Bob")) && bob.sees("Alice"));

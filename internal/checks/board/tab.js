@@ -55,7 +55,7 @@ export class Tab {
   }
 
   messages() {
-    return this.page.locator(".chat li p").allTextContents();
+    return this.page.evaluate(() => [...document.querySelectorAll(".chat li p")].map((p) => p.textContent));
   }
 
   async say(text) {
@@ -63,16 +63,32 @@ export class Tab {
     await this.page.press(".chat input", "Enter");
   }
 
-  /** Sends "NAME 1", "NAME 2" and so on without awaiting them, so that faults meet calls in flight. */
+  /** Sends "NAME 1", "NAME 2" and so on. Several may be outstanding, so that faults meet calls in flight. */
   startChatting() {
     return this.page.evaluate((name) => {
       window.said = 0;
       window.chatter = setInterval(() => {
+        if (window.said - document.querySelectorAll(`.chat [title="${name}"]`).length >= 5) return;
         const input = document.querySelector(".chat input");
         input.value = `${name} ${++window.said}`;
         input.form.requestSubmit();
       }, 200);
     }, this.name);
+  }
+
+  /** Makes the socket lose all that it receives after the next message is sent, and returns that message. */
+  loseReplies() {
+    return this.page.evaluate(() => new Promise((resolve) => {
+      const { send } = WebSocket.prototype;
+      WebSocket.prototype.send = function (text) {
+        send.call(this, text);
+        const line = text.split("\n").find((line) => line.includes("board.Say"));
+        if (!line) return;
+        WebSocket.prototype.send = send;
+        this.onmessage = null;
+        resolve(JSON.parse(line).call.request);
+      };
+    }));
   }
 
   said() {
