@@ -108,7 +108,7 @@ func (g *Gateway) invoke(ctx context.Context, call *rpc.Call) error {
 // storeTime returns the store's time if a client's call id had to be replaced, or "". Without it, the retries of
 // its next calls could not be deduplicated.
 func (g *Gateway) storeTime(call *rpc.Call, sent callid.ID) string {
-	if id := rpcstate.OfCall(call).ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && id.ID.Token != sent.Token {
+	if id := rpcstate.OfCall(call).ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && !id.ID.Expires.Equal(sent.Expires) {
 		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, extension.Of(g.node).Timeout))
 		return strconv.FormatInt(now.Unix(), 10)
 	}
