@@ -13,7 +13,7 @@ async function run(step, result) {
   if (op === "connect") {
     for (const subscription of subscriptions.values()) await subscription.return();
     await held?.return();
-    const connect = (token) => new Client({ addresses: step.addresses, token, retryFor: step.retry_ms });
+    const connect = (token) => new Client({ addresses: step.addresses, token, retryFor: step.retry_ms, socket: step.socket });
     clients = { "": connect(step.token) };
     for (const [user, token] of Object.entries(step.users ?? {})) clients[user] = connect(async () => token);
   } else if (op === "call") {
