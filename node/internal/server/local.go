@@ -63,7 +63,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	case rpcstate.OfSpec(h.Spec).Stream != rpcstate.OfSpec(call.Spec).Stream:
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
-	if call.For != nil { // the node's own calls always have the admin role
+	if call.For != nil && rpcstate.OfCall(call).RelayedPeer == nil { // the node's own calls have the admin role, and the owner has authorized a relayed one
 		key := ""
 		if req.Key.Keyed {
 			key = call.Dest.Key
