@@ -57,7 +57,7 @@ type subscription struct {
 	last entity.Notice[any]
 }
 
-func (h *harness) subscribe(n *node.Node, key, after string) *subscription {
+func (h *harness) subscribe(n rpc.Caller, key, after string) *subscription {
 	s := &subscription{t: h.t}
 	ctx, cancel := context.WithCancel(h.t.Context())
 	var wg sync.WaitGroup

@@ -60,6 +60,7 @@ func (h *deploy) serveVersion(n *node.Node) {
 	}
 	v.host = v.serve(n)
 	v.serveTransactions(n)
+	serveAuthorize(v.harness)
 	v.say.Handle(v.host, func(_ *entity.Context, a *Account, _ *struct{}, send func(*string) error) (*string, error) {
 		a.Balance++
 		return new("done"), errors.Join(send(new("x")), send(new("y")))

@@ -138,6 +138,7 @@ func TestSubscriptionOverEventsAndWebSocket(t *testing.T) {
 		for _, c := range [][2]string{
 			{got, `event: open|id: 0-0|data: {"seq":0}|id: E-1|data: {"count":1}|id: E-2|data: {"count":2}`},
 			{<-messages + <-messages, `{"type":"open","id":"0-0","seq":0}{"type":"event","id":"E-1","seq":1,"data":{"count":1}}`},
+			{regexp.MustCompile(`\w{32}`).ReplaceAllString(open(path+"?presence=[1]")(6), "C"), `event: open|id: E-2|data: {"seq":2}|event: presence|id: E-2|data: {"seq":2,"reset":true,"set":[{"connection":"C","user":"","value":[1]}]}`},
 			{open(path + "?after=0-0")(8), `event: open|id: 0-0|data: {"seq":0}|event: gap|id: E-1|data: {"seq":1,"missed":1}|id: E-2|data: {"count":2}`},
 		} {
 			if got := eventEpoch.ReplaceAllString(c[0], "E-"); got != c[1] {

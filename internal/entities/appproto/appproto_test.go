@@ -137,3 +137,14 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestInvalidAudienceNeverMeansEveryone(t *testing.T) {
+	for _, audiences := range []string{``, `null, null`, `{"to": {}}`, `{"to": null}`, `{"to": {"user": null}}`, `{"to": {"connection": ""}}`, `{"except": {"user": ""}}`, `{"user": "a"}`} {
+		if _, err := ParseResponse([]byte(`{"publish": [1], "audiences": [` + audiences + `]}`)); err == nil || !strings.HasPrefix(err.Error(), "audiences") {
+			t.Errorf("%s: %v", audiences, err)
+		}
+	}
+	if _, err := ParseManifest([]byte(`{"kinds": [{"name": "a", "methods": [{"name": "Authorize"}]}]}`)); err == nil {
+		t.Error("Authorize was accepted as a method")
+	}
+}

@@ -12,8 +12,8 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-const showLong = `Prints an entity's version, state and timers, and the names of its maps and lists, without
-running a handler. With --collection, prints a page of that collection's rows instead.`
+const showLong = `Prints an entity's version, state, timers and presence, and the names of its maps and lists,
+without running a handler. With --collection, prints a page of that collection's rows instead.`
 
 func newShow(a *cli.App) *cobra.Command {
 	var req entityrpc.RowsRequest

@@ -106,6 +106,7 @@ type sdkProcess struct {
 type sdkCall struct {
 	Method, Request string
 	State, Cache    int
+	Caller          struct{ Claims map[string]json.RawMessage }
 }
 
 func (n *sdkNode) startProcess(c *Child) (processTree, error) {
@@ -197,6 +198,10 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 		send(`"done": {"state": %d, "reply": %[1]d}`, call.State+1)
 	case "Get":
 		send(`"done": {"reply": %d}`, call.State)
+	case "Authorize":
+		send(`"done": {"reply": %s}`, call.Caller.Claims["verdict"])
+	case "PresenceChanged":
+		send(`"done": {"publish": [1, 2, 3], "audiences": [{"to": {"user": "bob"}}, {"to": {"user": "alice"}}, null]}`)
 	case "Pid":
 		send(`"done": {"reply": %d}`, p.id)
 	case "Cache":

@@ -674,3 +674,23 @@
     - file: gateway/internal/usertoken/verifier.go
       old: "!c.Audience.Contains(v.audience)"
       new: len(c.Audience) == 0
+
+- name: audience-matches-any-role
+  why: A client whose token has a user's name looks like that user.
+  package: entity
+  test: TestEventsReachOnlyTheirAudience
+  reports: the subscriber has
+  edits:
+    - file: internal/entities/entityrpc/audience.go
+      old: to.Role == rpc.RoleUser && to.Name
+      new: to.Name
+
+- name: authorize-only-at-the-start
+  why: The subscriber was admitted when the subscription opened.
+  package: entity
+  test: TestAuthorizeGuardsAndRevokesSubscriptions
+  reports: PermissionDenied
+  edits:
+    - file: internal/entities/runtime/presence.go
+      old: w.authorized = time.Now()
+      new: w.authorized = time.Time{}

@@ -24,6 +24,7 @@ interface Details extends EntitySummary {
   state: string // JSON
   collections?: Collection[]
   timers: EntityTimer[]
+  presence?: unknown[]
 }
 
 const parseDetails = (text: string): Details => ({ ...JSON.parse(text), state: member(text, 'state') })
@@ -100,6 +101,7 @@ function Contents({ details, ask }: { details: Details; ask: (timer: string) => 
       <h3>State</h3>
       <Value json={details.state} label="State" />
       {details.state.length > maxLiveState && <p class="hint">This state is too large to follow its changes. Refresh to see them.</p>}
+      {details.presence && <><h3>Presence: {plural(details.presence.length, 'connection')}</h3><Value json={JSON.stringify(details.presence)} label="Presence" /></>}
       <h3>Timers</h3>
       {details.timers.length === 0 && <small>It has no timers.</small>}
       <ul class="calls">
