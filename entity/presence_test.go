@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -157,6 +158,7 @@ func TestPresenceDoesNotFlickerWhenTheOwnerChanges(t *testing.T) {
 				alice, bob := r.visit(asUser(r.a, "alice", "tab"), r.key, 1), r.visit(asUser(r.c, "bob", ""), r.key, 1)
 				_ = bob.Set(2)
 				time.Sleep(time.Second)
+				r.Shape("c", "", func(link *simnet.Link) { link.Latency = simnet.Constant(80 * time.Millisecond) }) // bob resumes later
 				fault(r)
 				time.Sleep(30 * time.Second)
 				_ = bob.Set(3)
