@@ -50,7 +50,8 @@ func (c *Context) Presence() ([]PresenceEntry, error) {
 	return entries, err
 }
 
-// Presence is the value of one subscription at a time; see Events.SubscribeWith. It is safe for concurrent use.
+// Presence is the value of one subscription at a time; see Events.SubscribeWith. Create it with NewPresence.
+// It is safe for concurrent use.
 type Presence struct{ value *entityrpc.Presence }
 
 // NewPresence returns a Presence without a value, which observes the set.

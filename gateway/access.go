@@ -88,6 +88,10 @@ func unauthorized(text string) *httpError {
 	return &httpError{status: http.StatusUnauthorized, auth: bearerChallenge, text: text}
 }
 
+func errMetricsOnly() error {
+	return &httpError{status: http.StatusForbidden, text: "the role metrics allows only " + metricsPath}
+}
+
 // authenticate identifies the sender of a request with the bearer token secret, which may be empty. A JWT
 // alone decides. Of another token and a certificate, the higher role applies, and on a tie the
 // certificate. If no credentials are configured, every other sender is an admin.
@@ -95,6 +99,7 @@ func (a *access) authenticate(r *http.Request, secret string) (principal, error)
 	var c principal
 	token := a.tokens.find(secret)
 	switch {
+	// A JWT starts with "eyJ". Even without an issuer it is rejected, or an open port would treat a user as an admin.
 	case token == nil && strings.Contains(secret, ".") && (a.users != nil || strings.HasPrefix(secret, "eyJ")):
 		return a.authenticateUser(r.Context(), secret)
 	case token == nil && a.isUsersPage(r):

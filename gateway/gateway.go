@@ -90,7 +90,7 @@ type Gateway struct {
 	streams quota // open streams, including event subscriptions
 	conns   quota // connections with requests in flight, if credentials are required
 	sockets quota // of /v1/connect
-	files   quota // streams outside /v1/connect, whose connections are never evicted
+	files   quota // file descriptors of the streams outside /v1/connect, whose connections are never evicted
 	rates   userRates
 
 	mu       sync.Mutex
@@ -109,7 +109,7 @@ func New(n *node.Node, cfg Config) *Gateway {
 	if cfg.Access.JWT.issuesTokens() {
 		g.handle(route{path: "/v1/dev/token", methods: []string{http.MethodPost}, public: true, serve: issueDevToken})
 	}
-	// The internet must leave file descriptors for the other listeners and the store.
+	// The public listener must leave file descriptors for the other listeners and the store.
 	cfg.Access, cfg.Limits.MaxConns = Access{Origins: cfg.Access.Origins}, min(cfg.Limits.MaxConns, connlimit.MaxFiles()/8)
 	g.public = newGateway(n, cfg, g.stats, connlimit.MaxFiles()/8)
 	g.public.access.required, g.public.access.users = true, g.access.users
@@ -142,7 +142,7 @@ type route struct {
 	id       string   // operationId in the OpenAPI document
 	path     string   // pattern of http.ServeMux, without a method
 	methods  []string // allowed HTTP methods
-	public   bool     // needs no authentication
+	public   bool     // needs no authentication; unrelated to ServePublic, for which see servesUsers
 	events   bool     // responds with a stream
 	upgrades bool     // accepts a WebSocket
 	reply    object   // schema of the JSON response; nil if it has none
@@ -163,7 +163,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // for handlers that you serve next to the gateway, such as pprof.
 func (g *Gateway) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, err := g.authenticateToken(r, "")
+		c, err := g.authenticate(r, "")
 		if err = cmp.Or(g.access.checkOrigin(r), err, requireRole(c.Identity, rpc.RoleAdmin, "this path")); err != nil {
 			rw := &responseWriter{ResponseWriter: w, timeout: g.cfg.Limits.ClientTimeout}
 			writeProblem(rw, err)
@@ -218,12 +218,12 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route, c 
 		return nil
 	}
 	if !rt.public {
-		if *c, err = g.authenticateToken(r, ""); err != nil {
+		if *c, err = g.authenticate(r, ""); err != nil {
 			return err
 		} else if c.isUser() && !rt.servesUsers() {
 			return &httpError{status: http.StatusForbidden, text: "the role user does not allow this path"}
 		} else if c.token != nil && c.token.MetricsOnly && rt.path != metricsPath {
-			return &httpError{status: http.StatusForbidden, text: "the role metrics allows only " + metricsPath}
+			return errMetricsOnly()
 		}
 		release, err := g.acquireConn(r, rt, c.owner)
 		if err != nil {
@@ -251,9 +251,9 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request, rt *route, c 
 	return rt.serve(w, r, q)
 }
 
-// authenticateToken identifies the sender of a request, and logs a wrong credential. Unless token is empty,
+// authenticate identifies the sender of a request, and logs a wrong credential. Unless token is empty,
 // it replaces the request's bearer token.
-func (g *Gateway) authenticateToken(r *http.Request, token string) (principal, error) {
+func (g *Gateway) authenticate(r *http.Request, token string) (principal, error) {
 	token = cmp.Or(token, bearer(r))
 	c, err := g.access.authenticate(r, token)
 	if err != nil && token != "" {
@@ -261,7 +261,7 @@ func (g *Gateway) authenticateToken(r *http.Request, token string) (principal, e
 		g.denials.Warn().Err(err).Str("client", r.RemoteAddr).Str("path", r.URL.Path[:min(len(r.URL.Path), 256)]).Msg("rejected an HTTP request with an invalid or unknown token")
 	}
 	if c.isUser() {
-		c.owner = userOwner + c.Name
+		c.owner = userOwnerPrefix + c.Name
 	} else if g.access.required {
 		c.owner = "credential " + c.Name
 	}

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// userOwner starts the owner of an end user.
-	userOwner = "user "
+	// userOwnerPrefix marks the owners that are end users, to whom quota.perUser applies.
+	userOwnerPrefix = "user "
 	// One owner may hold up to shareOfFree times what is still free. So it gets at most three quarters of
 	// a quota, and the next owner three quarters of the rest.
 	shareOfFree = 3
@@ -42,13 +42,13 @@ func (q *quota) acquire(owner string, n int64) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	held, user := q.held[owner], strings.HasPrefix(owner, userOwner)
+	held, user := q.held[owner], strings.HasPrefix(owner, userOwnerPrefix)
 	if user && held+n > q.perUser || held > 0 && held+n > shareOfFree*(q.limit-used) {
 		if user {
 			q.stats.usersLimited.Add(1)
 		}
 		q.used.Add(-n)
-		return q.errShare()
+		return retryLater(http.StatusTooManyRequests, "this credential has as many "+q.what+" as it may; try again")
 	}
 	if q.held == nil {
 		q.held = make(map[string]int64)
@@ -59,10 +59,6 @@ func (q *quota) acquire(owner string, n int64) error {
 
 func retryLater(status int, text string) error {
 	return &httpError{status: status, retryAfter: time.Second, text: text}
-}
-
-func (q *quota) errShare() error {
-	return retryLater(http.StatusTooManyRequests, "this credential has as many "+q.what+" as it may; try again")
 }
 
 func (q *quota) release(owner string, n int64) {
@@ -90,18 +86,9 @@ type socketPool struct{ *quota }
 func (p socketPool) Len() int      { return int(p.used.Load()) }
 func (socketPool) EvictIdle() bool { return false }
 
-// resource selects a quota.
-type resource int
-
-const (
-	resSockets resource = iota
-	resStreams
-	resBytes
-)
-
-// acquire takes n units of a resource for c. Call release once.
-func (g *Gateway) acquire(c *principal, what resource, n int64) (release func(), err error) {
-	q, owner := [...]*quota{resSockets: &g.sockets, resStreams: &g.streams, resBytes: &g.bodies}[what], c.owner
+// reserve is acquire for c, with a function that undoes it. Call release once.
+func (q *quota) reserve(c *principal, n int64) (release func(), err error) {
+	owner := c.owner
 	if n == 0 {
 		return func() {}, nil
 	} else if err := q.acquire(owner, n); err != nil {
@@ -113,7 +100,7 @@ func (g *Gateway) acquire(c *principal, what resource, n int64) (release func(),
 // acquireStream takes a slot of Limits.MaxStreams for the sender of r.
 func (g *Gateway) acquireStream(r *http.Request) (func(), error) {
 	c := principalOf(r)
-	release, err := g.acquire(c, resStreams, 1)
+	release, err := g.streams.reserve(c, 1)
 	if err != nil {
 		return nil, err
 	} else if err := g.files.acquire(c.owner, 1); err != nil {

@@ -61,7 +61,7 @@ type socket struct {
 	status       websocket.StatusCode
 	timer        *time.Timer // for the hello, then the next ping, then the close
 	release      func()      // frees the socket's slot
-	stopWatching func() bool // the credential
+	stopWatching func() bool // stops watching the credential for expiry and revocation
 	ops          map[uint64]*operation
 	lanes        map[lane][]*operation // calls in the order of their lines; the first may run
 	running      int                   // operations, including canceled ones that have not returned
@@ -136,7 +136,7 @@ func (s *socket) hello() error {
 	if s.status != 0 || s.g.ctx.Err() != nil {
 		return errLeaving()
 	}
-	release, err := s.g.acquire(c, resSockets, 1)
+	release, err := s.g.sockets.reserve(c, 1)
 	if err != nil {
 		return err
 	}
@@ -148,9 +148,9 @@ func (s *socket) hello() error {
 }
 
 func (s *socket) authenticate(token string) (*principal, error) {
-	c, err := s.g.authenticateToken(s.request, token)
+	c, err := s.g.authenticate(s.request, token)
 	if err == nil && c.token != nil && c.token.MetricsOnly {
-		err = &httpError{status: http.StatusForbidden, text: "the role metrics allows only " + metricsPath}
+		err = errMetricsOnly()
 	}
 	return &c, err
 }
@@ -179,7 +179,7 @@ func (s *socket) renew(token string) error {
 		return unauthorized("the new token has another subject or role; open a new socket for it")
 	}
 	c.Connection = old.Connection
-	changed := !bytes.Equal(lastingClaims(c.Claims), lastingClaims(old.Claims))
+	changed := !bytes.Equal(stableClaims(c.Claims), stableClaims(old.Claims))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.status == 0 {
@@ -193,8 +193,8 @@ func (s *socket) renew(token string) error {
 	return nil
 }
 
-// lastingClaims returns the claims in a canonical order, without those that differ in every token.
-func lastingClaims(claims string) []byte {
+// stableClaims returns the claims in a canonical order, without those that differ in every token.
+func stableClaims(claims string) []byte {
 	var all map[string]json.RawMessage
 	_ = json.Unmarshal([]byte(claims), &all) // only users have any
 	for _, name := range []string{"exp", "iat", "nbf", "jti", "nonce", "at_hash"} {

@@ -93,7 +93,7 @@ func (s *socket) readLine(limit int) (line []byte, err error) {
 		case !errors.Is(err, bufio.ErrBufferFull):
 			return line, err
 		case len(line) > maxHello:
-			if err := held.add(s.g.acquire(s.who.Load(), resBytes, int64(len(part)))); err != nil {
+			if err := held.add(s.g.bodies.reserve(s.who.Load(), int64(len(part)))); err != nil {
 				return nil, err
 			}
 		}
@@ -127,7 +127,7 @@ func (s *socket) sendLocked(line []byte) {
 	case len(s.out) > maxBacklog:
 		err = &httpError{status: http.StatusTooManyRequests, text: "too much output is waiting for this client; read it sooner"}
 	case len(s.out)+len(line) > freeBacklog:
-		err = s.outCharges.add(s.g.acquire(s.who.Load(), resBytes, int64(len(line))))
+		err = s.outCharges.add(s.g.bodies.reserve(s.who.Load(), int64(len(line))))
 	}
 	if err != nil {
 		s.closeLocked(err)

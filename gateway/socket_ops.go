@@ -58,7 +58,7 @@ type operation struct {
 	extra  string        // further members of its last line
 
 	presence *entityrpc.Presence
-	reopen   func() // guarded by socket.mu
+	reopen   func() // resubscribes with the current claims; guarded by socket.mu
 }
 
 // line returns {"id":ID,"name":value} with further members.
@@ -151,10 +151,13 @@ func (s *socket) errorLine(op *operation, err error, extra string) []byte {
 
 // retireLocked cancels op and frees its id. last may be nil.
 func (s *socket) retireLocked(op *operation, last []byte) {
-	if op.cancel(); s.ops[op.id] == op {
-		if delete(s.ops, op.id); last != nil {
-			s.sendLocked(last)
-		}
+	op.cancel()
+	if s.ops[op.id] != op { // it is already retired, and its id may be in use again
+		return
+	}
+	delete(s.ops, op.id)
+	if last != nil {
+		s.sendLocked(last)
 	}
 }
 
@@ -171,6 +174,7 @@ func (s *socket) update(line *clientLine) {
 	case !op.isCall:
 		if err := op.setPresence(line.Presence); err != nil {
 			s.retireLocked(op, s.errorLine(op, err, ""))
+			s.drained.Broadcast()
 		}
 	}
 }
@@ -203,7 +207,7 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	} else if err := s.g.admit(c, line.Method, params.dest.Key); err != nil {
 		return err
 	}
-	if err := op.held.add(s.g.acquire(c, resBytes, int64(size+callOverhead))); err != nil {
+	if err := op.held.add(s.g.bodies.reserve(c, int64(size+callOverhead))); err != nil {
 		return err
 	}
 	if params.dest.Kind == rpc.ToKey {
@@ -251,7 +255,7 @@ func (s *socket) call(op *operation, line *callLine, params *callParams, spec *r
 	}
 	if !line.Stream {
 		err = s.g.invoke(op.ctx, call)
-	} else if err = op.held.add(s.g.acquire(c, resStreams, 1)); err == nil {
+	} else if err = op.held.add(s.g.streams.reserve(c, 1)); err == nil {
 		err = chunks.Caller{Caller: s.g.node, Each: func(chunk []byte) error {
 			text, _ := formatJSON.decode(chunk)
 			return s.sendPaced(op, op.line("chunk", text, ""))
@@ -266,7 +270,8 @@ func (s *socket) call(op *operation, line *callLine, params *callParams, spec *r
 func (s *socket) joinLane(op *operation, l lane) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if op.lane, s.lanes[l] = l, append(s.lanes[l], op); len(s.lanes[l]) > 1 {
+	op.lane, s.lanes[l] = l, append(s.lanes[l], op)
+	if len(s.lanes[l]) > 1 {
 		op.turn = make(chan struct{})
 	}
 }
@@ -278,7 +283,9 @@ func (s *socket) leaveLaneLocked(op *operation) {
 	case len(queue) == 1:
 		delete(s.lanes, op.lane)
 	default:
-		if s.lanes[op.lane] = slices.Delete(queue, i, i+1); i == 0 {
+		queue = slices.Delete(queue, i, i+1)
+		s.lanes[op.lane] = queue
+		if i == 0 {
 			close(queue[0].turn)
 		}
 	}
@@ -322,7 +329,7 @@ func (s *socket) startSubscription(op *operation, line *subscribeLine) error {
 			return err
 		}
 	}
-	if err := op.held.add(s.g.acquire(c, resStreams, 1)); err != nil {
+	if err := op.held.add(s.g.streams.reserve(c, 1)); err != nil {
 		return err
 	}
 	go s.run(op, func() ([]byte, error) { return nil, s.follow(op, kind, key, after) })

@@ -26,13 +26,14 @@ func (g *Gateway) ServePublic(ctx context.Context, l net.Listener, tlsConfig *tl
 	return g.public.Serve(ctx, l, nil, tlsConfig)
 }
 
+// isPublic reports whether g is the gateway behind ServePublic, which has no public gateway of its own.
 func (g *Gateway) isPublic() bool { return g.public == nil }
 
 func (c *principal) isUser() bool { return c.Role == rpc.RoleUser }
 
-// servesUsers is a list of exceptions, so that a new route is closed to users.
+// servesUsers is an allowlist, so that a new route is closed to users.
 func (rt *route) servesUsers() bool {
-	return slices.Contains([]string{"/v1/connect", "/v1/call/{method}", "/v1/entities/{kind}", "/v1/entities/{kind}/{key}/events", "/livez", "/readyz"}, rt.path)
+	return slices.Contains([]string{connectPath, "/v1/call/{method}", "/v1/entities/{kind}", "/v1/entities/{kind}/{key}/events", "/livez", "/readyz"}, rt.path)
 }
 
 // checkUserParameters rejects the call parameters that steer routing, priorities or metadata.

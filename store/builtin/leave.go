@@ -45,11 +45,11 @@ func (s *Store) leave(ctx context.Context) error {
 			candidates[name] = report.Next != 0 && !report.Leaving && !v.isVoter(report)
 		}
 		mayBeSlow := func(m membership.Member) bool { return v.reports[m.Name] == nil && m.State != membership.StateDraining }
-		hopeless := v.outage() != nil && !slices.ContainsFunc(s.node.Members().Members, mayBeSlow)
+		outageConfirmed := v.outage() != nil && !slices.ContainsFunc(s.node.Members().Members, mayBeSlow)
 		expired := !pause.For(ctx, 2*minRound)
 		if v.leader() != nil {
 			leaderSeen = time.Now()
-		} else if hopeless || expired || time.Since(leaderSeen) > leaveElections*s.cfg.ElectionTimeout {
+		} else if outageConfirmed || expired || time.Since(leaderSeen) > leaveElections*s.cfg.ElectionTimeout {
 			stays := func(m membership.Member) bool { return candidates[m.Name] && m.State != membership.StateDraining }
 			if self, _ := v.config.Member(id); self.Votes() && slices.ContainsFunc(s.node.Members().Members, stays) {
 				return errNotReplaced

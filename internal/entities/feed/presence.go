@@ -19,7 +19,7 @@ const (
 	ResumeTime = 2 * time.Second
 	// The least times between two presence notices to a subscriber, and between two calls of Rosters.Changed for a key.
 	noticeInterval, hookInterval = 50 * time.Millisecond, 100 * time.Millisecond
-	spareChanges                 = 256 // see roster
+	spareChanges                 = 256 // changes that a roster keeps beyond its number of entries
 )
 
 // Rosters holds the presence sets of one kind. It is safe for concurrent use.

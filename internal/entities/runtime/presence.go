@@ -62,8 +62,8 @@ func (k *Kind) presenceChanged(key string) bool {
 // authorize runs the kind's Authorize query for a user. An app that has not announced its methods may have one, so it is
 // asked too. Without a verdict, the error is Unavailable, so that the subscription is opened and authorized again.
 func (w *watcher) authorize(resumed bool) error {
-	k, of := w.kind, w.call.Info
-	if of.Caller.Role != rpc.RoleUser {
+	k, info := w.kind, w.call.Info
+	if info.Caller.Role != rpc.RoleUser {
 		return nil
 	}
 	w.authorized = time.Now()
@@ -75,7 +75,7 @@ func (w *watcher) authorize(resumed bool) error {
 	query.Query = true
 	ctx, cancel := context.WithTimeout(w.call, timeout)
 	defer cancel()
-	ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: m.Spec.Name(), Caller: of.Caller, Peer: of.Peer, Keyed: true, Partition: of.Partition, Failover: of.Failover}, w.call.Key)
+	ctx, _ = rpc.WithInfo(ctx, rpc.Info{Method: m.Spec.Name(), Caller: info.Caller, Peer: info.Peer, Keyed: true, Partition: info.Partition, Failover: info.Failover}, w.call.Key)
 	reply, err := dispatch.Guard(func() (any, error) { return k.serve(ctx, &query, req) })
 	if code := rpc.CodeOf(err); dispatch.IsTransient(code) || code == rpc.Internal {
 		if w.call.Err() == nil {

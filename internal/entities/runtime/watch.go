@@ -153,6 +153,7 @@ func (w *watcher) serve(next *entityrpc.Event) error {
 	}
 }
 
+// authorizedFor returns the time until Authorize must run again. It never runs out unless the subscriber is a user.
 func (w *watcher) authorizedFor() time.Duration {
 	if w.authorized.IsZero() {
 		return authorizeInterval

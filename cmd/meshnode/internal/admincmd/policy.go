@@ -34,7 +34,7 @@ methods that require the role read or admin.`,
 			caller := rpc.Identity{Name: args[0]}
 			if user || len(claims) > 0 {
 				var err error
-				if caller, err = userWith(args[0], claims); err != nil {
+				if caller, err = parseUser(args[0], claims); err != nil {
 					return err
 				}
 			}
@@ -51,7 +51,7 @@ methods that require the role read or admin.`,
 	}, test)
 }
 
-func userWith(sub string, claims []string) (rpc.Identity, error) {
+func parseUser(sub string, claims []string) (rpc.Identity, error) {
 	all := map[string]any{"sub": sub}
 	for _, claim := range claims {
 		name, value, ok := strings.Cut(claim, "=")
