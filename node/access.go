@@ -26,6 +26,7 @@ type Rule struct {
 
 // SetPolicy replaces the node's access policy, and closes the streams that it no longer allows. From then on,
 // callers with rpc.RoleCall may only make the calls that a rule allows; for rpc.RoleUser that always holds.
+// Rules that are all for users do not limit the members' apps.
 // Give all nodes the same rules, and do not modify them afterwards. An invalid rule leaves the policy unchanged.
 func (n *Node) SetPolicy(rules ...Rule) error {
 	p := new(policy.Policy)

@@ -44,7 +44,11 @@ func (e *Enforcer) Restricts(caller rpc.Identity) bool {
 
 // Allows is Check without the audit log, for filtering a list.
 func (e *Enforcer) Allows(caller rpc.Identity, method, key string) bool {
-	return !e.Restricts(caller) || e.policy.Load().Match(caller, method, key) >= 0
+	if !e.Restricts(caller) {
+		return true
+	}
+	p := e.policy.Load()
+	return p.Exempts(caller) || p.Match(caller, method, key) >= 0
 }
 
 // maxLoggedKey is the length in bytes at which the audit log truncates keys.

@@ -7,10 +7,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Policy is a list of rules. It denies every call that no rule allows. It is immutable once in use.
+// Policy is a list of rules. It denies every call that no rule allows, unless it exempts the caller.
+// It is immutable once in use.
 type Policy struct {
 	Rules []Rule
 }
@@ -44,6 +46,13 @@ func (r *Rule) Validate() error {
 		return r.validateForUsers()
 	}
 	return nil
+}
+
+// Exempts reports whether the caller is a member's app and all rules are for users. Admitting users takes
+// a policy, which must not break the app's own messages and transactions. An empty policy exempts nobody.
+func (p *Policy) Exempts(caller rpc.Identity) bool {
+	return p != nil && caller.Role == rpc.RoleCall && strings.HasPrefix(caller.Name, dispatch.AppPrefix) &&
+		len(p.Rules) > 0 && !slices.ContainsFunc(p.Rules, func(r Rule) bool { return !r.Users })
 }
 
 // Match returns the index of the first rule that allows a call, or -1. key is empty for a call

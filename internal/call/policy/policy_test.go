@@ -88,6 +88,28 @@ func TestRuleAppliesToOneRole(t *testing.T) {
 	}
 }
 
+func TestRulesForUsersAloneDoNotLimitApps(t *testing.T) {
+	users, shop := Rule{Users: true, Methods: []string{"doc.Edit"}}, Rule{Callers: []string{"shop"}, Methods: []string{"doc.Edit"}}
+	app := rpc.Identity{Name: "app@a", Role: rpc.RoleCall}
+	for _, c := range []struct {
+		rules  []Rule
+		caller rpc.Identity
+		want   bool
+	}{
+		{[]Rule{users}, app, true},
+		{[]Rule{users}, rpc.Identity{Name: "app@a", Role: rpc.RoleUser}, false},
+		{[]Rule{users}, rpc.Identity{Name: "shop", Role: rpc.RoleCall}, false},
+		{[]Rule{users, shop}, app, false},
+		{nil, app, false},
+	} {
+		var e Enforcer
+		e.Set(&Policy{c.rules})
+		if e.Allows(c.caller, "doc.Purge", "k") != c.want {
+			t.Errorf("%s under %+v: want allowed: %v", c.caller, c.rules, c.want)
+		}
+	}
+}
+
 func TestUnsafeRulesAreInvalid(t *testing.T) {
 	edit := []string{"doc.Edit"}
 	rules := []Rule{{Methods: edit}, {Users: true, Callers: []string{}, Methods: edit}, {Callers: edit, Methods: edit, Claims: map[string]string{"a": "b"}}}

@@ -31,7 +31,7 @@ methods that require the role read or admin.`,
 		Example: example,
 		Args:    cli.ArgCount(2, 3, "want a caller, a method and optionally a key"),
 		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
-			caller := rpc.Identity{Name: args[0]}
+			caller := rpc.Identity{Name: args[0], Role: rpc.RoleCall}
 			if user || len(claims) > 0 {
 				var err error
 				if caller, err = parseUser(args[0], claims); err != nil {
@@ -82,6 +82,9 @@ func testPolicy(a *cli.App, path string, caller rpc.Identity, method, key string
 	p, err := config.ParsePolicy(string(text))
 	if err != nil {
 		return cli.Usagef("%s: %w", path, err)
+	}
+	if p.Exempts(caller) {
+		return a.Print(verdict{Allowed: true}, "allowed: a policy with only rules for users does not limit apps")
 	}
 	if rule := p.Match(caller, method, key) + 1; rule > 0 {
 		return a.Print(verdict{true, rule}, fmt.Sprint("allowed by rule ", rule))
