@@ -246,7 +246,11 @@ export class StepAttempt implements Attempt, Scope {
     push: (event: string) => Promise<void>,
     readonly metadata: Attempt["metadata"] = {},
   ) {
-    this.emit = (event) => (this.ended ? Promise.resolve() : push(stringify(event, "event")));
+    this.emit = (event, audience?: unknown) => {
+      // Ignoring an audience would disclose the event. The index that `map` passes is harmless.
+      if (audience && typeof audience === "object") throw new TypeError("a step's emit takes no audience; use run.call with a method that publishes the event");
+      return this.ended ? Promise.resolve() : push(stringify(event, "event"));
+    };
   }
 
   get signal() {

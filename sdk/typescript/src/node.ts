@@ -33,6 +33,7 @@ export interface Server {
  */
 export async function serve(entities: Entity | Entity[], options: ServeOptions = {}): Promise<Server> {
   const { socket = process.env.MESHNODE_APP_SOCKET, secret = process.env.MESHNODE_APP_SECRET, ...unknown } = options;
+  if ("kind" in options) throw new TypeError("serve: pass several kinds and workflows as an array: serve([a, b])");
   rejectOptions("serve", unknown);
   if (!socket || !secret) {
     const name = socket ? "MESHNODE_APP_SECRET" : "MESHNODE_APP_SOCKET";

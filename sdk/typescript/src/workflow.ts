@@ -38,7 +38,7 @@ export interface Attempt {
   readonly metadata: Readonly<Record<string, string>>;
   /** Aborts at the timeout, or once the result is no longer needed. */
   readonly signal: AbortSignal;
-  /** Sends a transient event to the run's subscribers. It does nothing after the attempt's end. */
+  /** Sends a transient event to all of the run's subscribers. It does nothing after the attempt's end. */
   readonly emit: (event: unknown) => Promise<void>;
 }
 

@@ -118,6 +118,14 @@ test("the harness times out and cancels running steps", async () => {
   assert.deepEqual(handle.emitted, [504]);
 });
 
+test("a step's emit rejects an audience", async () => {
+  // @ts-expect-error: only JavaScript can pass one
+  const handle = handleOf((run) => run.step("tell", ({ emit }) => emit("secret", { to: { user: "alice" } }), { attempts: 1 }));
+  await handle.start();
+  await assert.rejects(handle.result(), /takes no audience/);
+  assert.deepEqual(handle.emitted, []);
+});
+
 test("a mistake in an operation pauses the run", async () => {
   await assert.rejects(handleOf((run) => run.sleep("s", "soon")).start(), /paused: sleep:s:1: duration soon/);
   await assert.rejects(handleOf((run) => run.step("s", () => 1, { retries: 1 } as {})).start(), /no option retries/);
