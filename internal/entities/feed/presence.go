@@ -20,6 +20,8 @@ const (
 	// The least times between two presence notices to a subscriber, and between two calls of Rosters.Changed for a key.
 	noticeInterval, hookInterval = 50 * time.Millisecond, 100 * time.Millisecond
 	spareChanges                 = 256 // changes that a roster keeps beyond its number of entries
+	// maxUserSize is one end user's share of a set, in bytes. The gateways' limits would add up over the nodes.
+	maxUserSize = 64 << 10
 )
 
 // Rosters holds the presence sets of one kind. It is safe for concurrent use.
@@ -47,6 +49,7 @@ type roster struct {
 	subscribers map[string][]*Presence // by connection, oldest first
 	entries     map[string]*entityrpc.PresenceEntry
 	size        int
+	userSizes   map[string]int             // the end users' parts of size; no zeros
 	changes     []*entityrpc.PresenceEntry // without a Value if the connection has left
 	first       uint64
 	resumed     bool          // the set may be incomplete until settled
@@ -60,6 +63,7 @@ type roster struct {
 type Presence struct {
 	roster           *roster
 	connection, user string
+	isUser           bool
 
 	// roster.mu guards these.
 	value   []byte // nil: no entry
@@ -75,6 +79,7 @@ func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed bool) *Pr
 	r := all.byKey[key]
 	if r == nil {
 		r = &roster{all: all, key: key, settled: time.Now().Add(ResumeTime), subscribers: map[string][]*Presence{}, entries: map[string]*entityrpc.PresenceEntry{}}
+		r.userSizes = map[string]int{}
 		if all.byKey == nil {
 			all.byKey = map[string]*roster{}
 		}
@@ -82,7 +87,7 @@ func (all *Rosters) Join(key string, subscriber *rpc.Identity, resumed bool) *Pr
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := &Presence{roster: r, connection: subscriber.Connection, user: subscriber.Name}
+	p := &Presence{roster: r, connection: subscriber.Connection, user: subscriber.Name, isUser: subscriber.Role == rpc.RoleUser}
 	open := slices.DeleteFunc(r.subscribers[p.connection], func(old *Presence) bool { return old.closing })
 	r.subscribers[p.connection], r.resumed = append(open, p), r.resumed || resumed
 	return p
@@ -132,13 +137,25 @@ func (p *Presence) Set(value []byte) error {
 	if p.closing {
 		return nil
 	}
-	size := r.size + p.sizeOf(value) - p.sizeOf(p.value)
-	if size > r.all.MaxSize {
+	growth := p.sizeOf(value) - p.sizeOf(p.value)
+	if p.isUser && r.userSizes[p.user]+growth > maxUserSize {
+		return rpc.Errorf(rpc.ResourceExhausted, "this user's presence in %.128q would exceed %d bytes; close some subscriptions", r.key, maxUserSize)
+	} else if r.size+growth > r.all.MaxSize {
 		return rpc.Errorf(rpc.ResourceExhausted, "the presence set of %.128q would exceed %d bytes; use smaller values or more keys", r.key, r.all.MaxSize)
 	}
-	r.size, p.value = size, value
+	p.value = value
+	p.chargeLocked(growth)
 	r.refreshLocked(p.connection)
 	return nil
+}
+
+func (p *Presence) chargeLocked(size int) {
+	r := p.roster
+	if r.size += size; p.isUser {
+		if r.userSizes[p.user] += size; r.userSizes[p.user] == 0 {
+			delete(r.userSizes, p.user)
+		}
+	}
 }
 
 // Close ends the subscription. Its entry stays for linger, unless its connection joins again. Call it only once.
@@ -155,7 +172,7 @@ func (p *Presence) Close(linger time.Duration) {
 		if r.subscribers[p.connection] = rest; len(rest) == 0 {
 			delete(r.subscribers, p.connection)
 		}
-		r.size -= p.sizeOf(p.value)
+		p.chargeLocked(-p.sizeOf(p.value))
 		r.refreshLocked(p.connection)
 	})
 }

@@ -53,3 +53,25 @@ func TestJoinsSendEachEntryOncePerSubscriber(t *testing.T) {
 		}
 	})
 }
+
+func TestOneUserCannotFillASet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := &Rosters{MaxSize: 2 * maxUserSize, Changed: func(string) bool { return true }}
+		join := func(user string) (*Presence, error) {
+			p := all.Join("k", &rpc.Identity{Name: user, Role: rpc.RoleUser, Connection: user}, false)
+			return p, p.Set([]byte{1})
+		}
+		first, err := join("eve")
+		for err == nil {
+			_, err = join("eve")
+		}
+		if _, err := join("bob"); err != nil {
+			t.Errorf("another user: %v", err)
+		}
+		first.Close(0)
+		time.Sleep(time.Second)
+		if _, err := join("eve"); err != nil {
+			t.Errorf("after a close: %v", err)
+		}
+	})
+}
