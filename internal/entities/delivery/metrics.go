@@ -31,6 +31,11 @@ type stats struct {
 	lateness metrics.Histogram
 }
 
+func (s *service) collect(sink *metrics.Sink) {
+	sink.Family("meshnode_queue_user_limited_total", "Users' messages refused for their number, size or delay. A rise means an abusive page, or dead letters that fill a user's quota.")
+	sink.Counter(s.usersLimited.Load())
+}
+
 func (s *stats) collect(sink *metrics.Sink) {
 	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a slow target, an earlier message of their batch, or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good. Reported ones failed for good, and their senders get the error as a reply.", "outcome")
 	for i, name := range outcomes {

@@ -68,7 +68,7 @@ func (f *failure) update() store.Update {
 	left := max(since.Add(timeout).Sub(f.now), f.upSince.Add(min(timeout, rolloutTimeout)).Sub(f.now))
 	switch {
 	case isPermanent(f.err):
-	case h.Failures >= cmp.Or(f.policy.Attempts, defaultAttempts):
+	case h.Failures >= f.attempts():
 		u.Error = fmt.Sprintf("attempt %d has failed: %s", h.Failures, u.Error)
 	case left <= 0:
 		u.Error = fmt.Sprintf("still failing after %v: %s", timeout, u.Error)
@@ -82,6 +82,14 @@ func (f *failure) update() store.Update {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}
 	return u
+}
+
+// attempts returns how often the handler may fail.
+func (f *failure) attempts() int {
+	if sender := f.header.Caller; f.message.Ordered && sender != nil && sender.Role == rpc.RoleUser {
+		return cmp.Or(f.policy.Attempts, userAttempts)
+	}
+	return cmp.Or(f.policy.Attempts, defaultAttempts)
 }
 
 // statusSuffix and three digits end the stored error of a dead letter that has an exact HTTP status.

@@ -54,11 +54,12 @@ func TestUpdateAfterFailure(t *testing.T) {
 		{name: "handler's 12th timeout", err: code(rpc.DeadlineExceeded), ran: true, failures: 11, want: dead},
 		{name: "unavailable store", err: code(rpc.Unavailable), ran: true, failures: 11, want: minBackoff},
 		{name: "full mailbox", err: code(rpc.ResourceExhausted), failures: 11, want: minBackoff},
+		{name: "user's third error", err: code(rpc.Internal), ran: true, failures: 2, header: Header{Caller: &rpc.Identity{Role: rpc.RoleUser}}, want: dead},
 		{name: "own attempts", err: code(rpc.Internal), ran: true, policy: entityrpc.Method{Attempts: 1}, want: dead},
 		{name: "own backoff", err: code(rpc.Internal), ran: true, failures: 1, policy: entityrpc.Method{Backoff: time.Hour}, want: 2 * time.Hour},
 	} {
 		now := time.Unix(1e9, 0)
-		m := &store.Message{ID: "id", Seq: 7, Timer: c.timer, Due: now.Add(-9 * day), Attempts: c.attempts}
+		m := &store.Message{ID: "id", Seq: 7, Timer: c.timer, Ordered: c.timer == "", Due: now.Add(-9 * day), Attempts: c.attempts}
 		m.Progress = store.Progress{Claimed: true, Crashes: 2, Code: uint64(c.previous)}
 		m.Reply, _ = rpc.Encode(nil, &history{Since: now.Add(-c.age), Failures: c.failures})
 		f := failure{message: m, header: &c.header, policy: c.policy, ran: c.ran, err: c.err, now: now}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -41,6 +42,8 @@ type service struct {
 	policy    *policy.Enforcer
 	audit     zerolog.Logger
 	quotas    quotas
+
+	usersLimited atomic.Uint64
 }
 
 func (s *service) register(r rpc.Registrar) {

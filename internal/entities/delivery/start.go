@@ -17,6 +17,7 @@ func Start(n *node.Node, c *storeclient.Client, retention time.Duration) {
 	serveTurns(n)
 	d := newDispatcher(n, c)
 	n.OnDrain(d.drain)
+	extension.Of(n).Metrics.Add(s.collect)
 	extension.Of(n).Metrics.Add(d.stats.collect)
 	extension.Of(n).Metrics.Add((&backlogGauges{ctx: d.ctx, store: c}).collect)
 	go d.run()

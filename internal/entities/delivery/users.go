@@ -18,6 +18,8 @@ const (
 	maxUserMessages = 100 // pending or dead, per user and accepting node
 	maxUserBody     = 64 << 10
 	maxUserDelay    = 30 * 24 * time.Hour
+	// userAttempts replaces defaultAttempts, or each request that makes a handler throw would block a shared key for minutes.
+	userAttempts = 3
 	// recountInterval keeps a user at the limit from causing maxUserMessages reads with each attempt.
 	recountInterval = time.Second
 	// quotaGeneration is the number of sends after which a node forgets the users who have made none of them.
@@ -67,6 +69,7 @@ func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Iden
 	byUser := sender != nil && sender.Role == rpc.RoleUser
 	if byUser {
 		if len(m.Body) > maxUserBody || m.Delay > maxUserDelay {
+			s.usersLimited.Add(1)
 			return false, rpc.Errorf(rpc.InvalidArgument, "a user's message has at most %d bytes, and a delay of at most %v", maxUserBody, maxUserDelay)
 		}
 		q := s.quotas.of(sender.Name)
@@ -113,5 +116,6 @@ func (s *service) reserve(ctx context.Context, q *quota, id string) error {
 	if _, err := s.load(ctx, store.EntityID{}, id); !errors.Is(err, rpc.NotFound) {
 		return err // a duplicate needs no room
 	}
+	s.usersLimited.Add(1)
 	return rpc.Errorf(rpc.ResourceExhausted, "a user may have %d messages that are pending or dead letters; wait for their delivery", maxUserMessages)
 }
