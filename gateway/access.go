@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -104,6 +105,8 @@ func (a *access) authenticate(r *http.Request, secret string) (principal, error)
 		return a.authenticateUser(r.Context(), secret)
 	case token == nil && a.isUsersPage(r):
 		return c, unauthorized("a page of another origin needs a user's token")
+	case token == nil && !a.required && a.JWT.Issuer != "" && forwardedFor(r) != "": // a user would become an admin by omitting the token
+		return c, unauthorized("a request through a proxy needs a token; point the proxy at the listener for users, --http-public")
 	}
 	expires := certificateExpiry(r)
 	if time.Now().Before(expires) && (a.Certificates || !a.required) && !a.isUsersPage(r) {
@@ -132,6 +135,11 @@ func (a *access) authenticate(r *http.Request, secret string) (principal, error)
 		no.text += ", or mutual TLS"
 	}
 	return c, no
+}
+
+// forwardedFor returns the mark of a reverse proxy, or "". Not all proxies leave one.
+func forwardedFor(r *http.Request) string {
+	return cmp.Or(r.Header.Get("Forwarded"), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Real-Ip"))
 }
 
 // bearer returns the token in a request's Authorization header, or "".

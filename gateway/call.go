@@ -136,6 +136,8 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 	kind := entityrpc.CatalogOf(g.node).KindOf(ctx, call.Spec.Name())
 	if m, _ := kind.Find(call.Spec.Name()); call.Timeout == 0 {
 		call.Timeout = m.Timeout
+	} else if kind != nil && call.For.Role == rpc.RoleUser { // a slow reader of chunks holds the entity's turn until then
+		call.Timeout = min(call.Timeout, cmp.Or(m.Timeout, n.Timeout))
 	}
 	id, timeout := params.callID, cmp.Or(call.Timeout, n.Timeout)
 	switch {

@@ -163,7 +163,8 @@ func TestErrorsRevealNoInternalsToUsers(t *testing.T) {
 		}
 		failures := map[string]error{
 			"deliberate": fromApp(422), "exception": fromApp(500), "plain": errors.New("secret"), "panic": nil, "refused": nil,
-			"store": rpc.Errorf(rpc.Unavailable, "secret"), "overload": rpc.Errorf(rpc.ResourceExhausted, "node secret is overloaded"),
+			"stream": rpc.Errorf(rpc.Aborted, "secret").After(rpc.NeverRetry),
+			"store":  rpc.Errorf(rpc.Unavailable, "secret"), "overload": rpc.Errorf(rpc.ResourceExhausted, "node secret is overloaded"),
 		}
 		l := newHarness(t, 0, Config{})
 		l.Setup = func(n *node.Node) {
@@ -250,6 +251,27 @@ func TestUsersSubscriptionEndsWithItsTokenOrRule(t *testing.T) {
 		}
 		if a := c.wantStatus(200, "GET", events, signedIn("alice")...); !strings.Contains(a.body, "PermissionDenied") {
 			t.Error(a.body)
+		}
+	})
+}
+
+func TestProxyToAnOpenPortMakesNoAdmins(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 1, Config{Access: Access{JWT: JWT{Issuer: "i", Audience: "a", KeyFile: "missing"}}})
+		l.wantStatus(200, "GET", l.urls[0]+"/v1/members")
+		l.wantStatus(401, "GET", l.urls[0]+"/v1/members", "X-Forwarded-For", "192.0.2.1")
+	})
+}
+
+func TestRefusedMessagesOfUsersAreCounted(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := newPolicyCluster(t)
+		_, public := c.listenForUsers(Config{}, "doc.Edit")
+		a := c.send("POST", public+"/v1/call/doc.Edit?key=alice&durable&delay=800h", "1", signedIn("alice")...)
+		if !slices.ContainsFunc(c.nodes, func(n *node.Node) bool {
+			return strings.Contains(c.send("GET", c.listen(New(n, Config{}))+"/metrics", "").body, "\nmeshnode_queue_user_limited_total 1")
+		}) {
+			t.Errorf("no metric counts %s", a.body)
 		}
 	})
 }

@@ -51,6 +51,7 @@ type socket struct {
 	who        atomic.Pointer[principal] // nil before the hello
 	progress   atomic.Bool               // a long transfer has advanced since the last ping
 	lines      atomic.Int64              // read since linesSince
+	framing    atomic.Int64              // bytes read that no line accounts for
 	linesSince atomic.Pointer[time.Time]
 
 	mu           sync.Mutex
@@ -90,7 +91,7 @@ func (g *Gateway) connect(w http.ResponseWriter, r *http.Request, _ url.Values) 
 		return badRequest("this path is a WebSocket; upgrade the connection")
 	}
 	s := &socket{g: g, stopWatching: func() bool { return false }, ops: map[uint64]*operation{}, lanes: map[lane][]*operation{}}
-	hijacker := &smallHijacker{ResponseWriter: w}
+	hijacker := &smallHijacker{ResponseWriter: w, socket: s}
 	conn, err := websocket.Accept(hijacker, r, &websocket.AcceptOptions{
 		InsecureSkipVerify: true, // checkOrigin has already run
 		OnPingReceived:     func(context.Context, []byte) bool { s.throttle(1); return true },
@@ -104,7 +105,7 @@ func (g *Gateway) connect(w http.ResponseWriter, r *http.Request, _ url.Values) 
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.request = (&http.Request{
 		URL: &url.URL{Path: connectPath}, Host: r.Host, RemoteAddr: r.RemoteAddr, TLS: r.TLS,
-		Header: http.Header{"Origin": slices.Clone(r.Header["Origin"]), "Authorization": slices.Clone(r.Header["Authorization"])},
+		Header: http.Header{"Origin": slices.Clone(r.Header["Origin"]), "Authorization": slices.Clone(r.Header["Authorization"]), "Forwarded": {forwardedFor(r)}},
 	}).WithContext(context.WithoutCancel(r.Context()))
 	s.mu.Lock()
 	s.workers = g.connected.add(s)

@@ -79,6 +79,31 @@ func TestSocketLimitsUsers(t *testing.T) {
 	})
 }
 
+func TestUsersCannotExtendTimeouts(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := newSocketHarness(t, Limits{}).greet(jwtOf("alice"))
+		const call = `{"id":1,"call":{"method":"room.Left","key":"k","request":0,"params":`
+		c.send(call + `{"timeout":"1h"}}}`).want(`"reply":0\.`)
+	})
+}
+
+func TestSocketThrottlesEmptyFrames(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c, start := newSocketHarness(t, Limits{}).greet(jwtOf("alice")), time.Now()
+		if c.send(strings.Repeat(" ", 1<<19) + `{"ping":1}`).want("pong"); time.Since(start) >= time.Second {
+			t.Errorf("a long line was read in %v", time.Since(start))
+		}
+		w, _ := c.Writer(t.Context(), websocket.MessageText)
+		for range maxFraming { // of six bytes each
+			_, _ = w.Write(nil)
+		}
+		_ = w.Close()
+		if c.send(`{"ping":1}`).want("pong"); time.Since(start) < 3*time.Second {
+			t.Errorf("a flood was read in %v", time.Since(start))
+		}
+	})
+}
+
 func TestSocketLimitsOperations(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		var lines []string

@@ -21,20 +21,38 @@ const (
 	freeBacklog  = 4 << 10         // bytes of output that count against no quota
 	frameSize    = 64 << 10        // also the backlog at which chunks and notices wait
 	maxBacklog   = 16 << 20
-	maxLineRate  = 1000 // per second and socket of a user; a control frame and each 4 KiB count as one
+	maxLineRate  = 1000     // per second and socket of a user; a control frame and each 4 KiB count as one
+	maxFraming   = 16 << 10 // bytes per second outside of lines; more than the read buffers hold
+	frameHeader  = 14       // bytes, at most
 )
 
 // smallHijacker replaces the buffers of net/http, which would keep its whole connection state alive.
 type smallHijacker struct {
 	http.ResponseWriter
-	conn net.Conn
+	socket *socket
+	conn   net.Conn
 }
 
 func (h *smallHijacker) Hijack() (_ net.Conn, rw *bufio.ReadWriter, err error) {
 	if h.conn, rw, err = http.NewResponseController(h.ResponseWriter).Hijack(); err == nil && rw.Reader.Buffered() == 0 {
 		rw = bufio.NewReadWriter(bufio.NewReaderSize(h.conn, 512), bufio.NewWriterSize(h.conn, 1024))
 	}
-	return h.conn, rw, err
+	return meteredConn{h.conn, h.socket}, rw, err
+}
+
+// meteredConn throttles a flood of empty or tiny frames, which the WebSocket library consumes without returning.
+type meteredConn struct {
+	net.Conn
+	socket *socket
+}
+
+func (c meteredConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if s := c.socket; s.framing.Add(int64(n)) > maxFraming {
+		s.framing.Store(0)
+		s.throttle(maxLineRate)
+	}
+	return n, err
 }
 
 // charges are the reservations of quota for one buffer.
@@ -83,6 +101,7 @@ func (s *socket) readLine(limit int) (line []byte, err error) {
 		s.throttle(1)
 		_ = s.raw.SetReadDeadline(start.Add(transferTimeout(s.g.cfg.Limits.ClientTimeout, len(line))))
 		part, err := s.in.ReadSlice('\n')
+		s.framing.Store(max(0, s.framing.Load()-int64(len(part)+frameHeader)))
 		switch line = append(line, part...); {
 		case len(line) > limit:
 			return nil, errTooLong(limit)

@@ -35,6 +35,10 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 		*count++
 		return count, events.Publish(ctx, count)
 	})
+	entity.NewQuery[int, float64](room, "Left").Handle(host, func(ctx *entity.Context, _, _ *int) (*float64, error) {
+		deadline, _ := ctx.Deadline()
+		return new(time.Until(deadline).Minutes()), nil
+	})
 	entity.NewQuery[int, string](room, "Text").Handle(host, func(_ *entity.Context, _, size *int) (*string, error) {
 		return new(strings.Repeat("x", min(max(*size, 0), 1<<20))), nil
 	})
@@ -42,7 +46,7 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 		return new(ctx.Caller().Claim("plan") != "banned"), nil
 	})
 	extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{
-		{Users: true, Methods: []string{"room.Say", "room.Text", "room.WatchEvents", "cart.Fail"}},
+		{Users: true, Methods: []string{"room.Say", "room.Left", "room.Text", "room.WatchEvents", "cart.Fail"}},
 		{Callers: []string{"*"}, Methods: []string{"room.*", "cart.*"}},
 	}})
 	g := New(n, Config{Limits: limits, Access: Access{JWT: JWT{Dev: true}, Tokens: []Token{{Name: "backend", Secret: "secret"}, {Secret: "metrics", MetricsOnly: true}}}})

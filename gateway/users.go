@@ -149,6 +149,8 @@ func redacted(e rpc.Error) *rpc.Error {
 		e.Message, e.Detail = "this user may not use this method with this key", nil
 	case !rejected:
 		e.Message, e.Detail = "", nil
+	case e.Code == rpc.Aborted && e.RetryAfter == rpc.NeverRetry: // a broken streamed reply quotes the transport's error
+		e.Message = ""
 	case e.Code == rpc.ResourceExhausted && strings.Contains(e.Message, "node "): // a handler has passed on a node's overload
 		e.Message = ""
 	}
