@@ -1,0 +1,165 @@
+package mongodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/internal/clock"
+)
+
+// maxReadingAge is how long a node derives store time from one reading. It outlasts an election on the clock's shard.
+const maxReadingAge = 20 * time.Second
+
+var (
+	errReplaced   = errors.New("it was dropped, or another store has replaced it; restart the node to use that one")
+	errStaleClock = errors.New("its clock has not been readable lately")
+)
+
+// now returns store time in Unix microseconds, without I/O. It never decreases.
+func (s *Store) now() (int64, error) {
+	r := s.reading.Load()
+	// The monotonic clock may stop while the machine is suspended, so the wall clock counts too.
+	if r == nil || max(time.Since(r.Sent), time.Since(r.Sent.Round(0))) > maxReadingAge {
+		return 0, errStaleClock
+	}
+	if r.ID != s.identity.Load().id {
+		return 0, errReplaced
+	}
+	for {
+		last := s.lastNow.Load()
+		if now := max(last, r.Now()+time.Since(r.Received).Microseconds()); s.lastNow.CompareAndSwap(last, now) {
+			return now, nil
+		}
+	}
+}
+
+func timeOf(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
+
+// serverTime reads the clock of the primary that has the collection store. $$NOW would be that of any router.
+func (s *Store) serverTime(ctx context.Context) (int64, error) {
+	cursor, err := s.meta.Aggregate(ctx, bson.A{bson.M{"$collStats": bson.M{}}})
+	if err != nil {
+		return 0, err
+	}
+	var stats []struct {
+		Time time.Time `bson:"localTime"`
+	}
+	if err := cursor.All(ctx, &stats); err != nil || len(stats) == 0 {
+		return 0, cmp.Or(err, errReplaced)
+	}
+	return stats[0].Time.UnixMicro(), nil
+}
+
+// readClock returns a new reading. The first one fixes the store's identity.
+func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
+	var sharded bool
+	if s.identity.Load() == nil {
+		if sharded, err = s.checkServers(ctx); err != nil {
+			return r, err
+		}
+	}
+	r.Sent = time.Now()
+	found, meta, err := s.identify(ctx)
+	if errors.Is(err, store.ErrNotInitialized) || errors.Is(err, ErrUnsupported) {
+		s.reading.Store(nil) // stops the calls
+	}
+	if err != nil {
+		return r, err
+	}
+	found.sharded = sharded
+	s.identity.CompareAndSwap(nil, &found)
+	r.Server, err = s.serverTime(ctx)
+	r.ID, r.Correction, r.Confirmed, r.Resumed, r.Received = found.id, meta.Correction, meta.Confirmed, meta.Resumed, time.Now()
+	return r, err
+}
+
+// syncClock confirms or corrects store time, and moves it forward to the given time, unless that is zero.
+// It returns a reading that is no older than the call, even if that is of another store.
+func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Reading, error) {
+	began := time.Now()
+	select {
+	case s.syncing <- struct{}{}:
+		defer func() { <-s.syncing }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if r := s.reading.Load(); r != nil && r.Sent.After(began) && advanceTo.IsZero() {
+		return r, nil
+	}
+	for range maxAttempts {
+		r, err := s.readClock(ctx)
+		done := true
+		if err == nil && r.ID == s.identity.Load().id {
+			done, err = s.writeClock(ctx, &r, advanceTo)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if done {
+			s.reading.Store(&r)
+			return &r, nil
+		}
+	}
+	return nil, errors.New("the nodes keep conflicting over its clock")
+}
+
+// writeClock reconciles the clock, in the database and in r. It returns false if r must be read again.
+func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time.Time) (done bool, err error) {
+	next := clock.Reconcile(s.reading.Load(), *r)
+	jump := time.Duration(r.Correction-next.Correction) * time.Microsecond
+	if !advanceTo.IsZero() {
+		now := max(next.Now(), advanceTo.UnixMicro())
+		next.Correction, next.Confirmed, next.Resumed = now-r.Server, now, false
+	}
+	if next == r.Row {
+		return true, nil
+	}
+	result, err := s.meta.UpdateOne(ctx, bson.M{"_id": metaID, "correction": r.Correction, "confirmed": r.Confirmed},
+		bson.M{"$set": bson.M{"correction": next.Correction, "confirmed": next.Confirmed, "resumed": next.Resumed}})
+	if advanceTo.IsZero() && hasCode(err, codeUnauthorized, codeWritesBlocked) { // it can still read, as for a backup
+		r.Correction = next.Correction
+		s.readOnly.Store(true)
+		return true, nil
+	}
+	if err != nil || result.MatchedCount == 0 {
+		return false, err
+	}
+	if jump != 0 && !next.Resumed && advanceTo.IsZero() {
+		s.log.Warn().Dur("jump_ms", jump).Msg("the clock of MongoDB has jumped; store time does not follow it")
+	}
+	r.Row = next
+	s.readOnly.Store(false)
+	return true, nil
+}
+
+// Info implements store.Store. The store is degraded for a node that was not allowed to write the clock.
+func (s *Store) Info(ctx context.Context) (info store.Info, err error) {
+	err = s.run(ctx, func(ctx context.Context) error {
+		r, err := s.syncClock(ctx, time.Time{})
+		if err != nil {
+			return err
+		}
+		now, _ := s.now() // 0 for another store, which the id reveals
+		info = store.Info{ID: r.ID, Now: timeOf(max(now, r.Now())), Resumed: r.Resumed, Wall: timeOf(r.Server)}
+		if s.readOnly.Load() {
+			info.Degraded = "its MongoDB user may not write"
+		}
+		return nil
+	})
+	return info, err
+}
+
+// Advance implements store.Store. Other nodes follow with their next reading of the clock.
+func (s *Store) Advance(ctx context.Context, t time.Time) error {
+	return s.run(ctx, func(ctx context.Context) (err error) {
+		if _, err = s.syncClock(ctx, t); err == nil {
+			_, err = s.now()
+		}
+		return err
+	})
+}

@@ -1,0 +1,158 @@
+package mongodb
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+// maxBytes is the payload at which a MongoDB transaction takes no more, since it must fit into the server's cache.
+const maxBytes = 4 << 20
+
+// request is a valid transaction, and the place for its outcome.
+type request struct {
+	*store.Txn
+	outcome *store.Outcome
+}
+
+// Commit implements store.Store. A batch that replaces states and records results takes four round trips.
+func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
+	outcomes := make([]store.Outcome, len(txns))
+	err := s.call(ctx, func(ctx context.Context) error {
+		now, err := s.now()
+		var pending []request
+		for i := range txns {
+			if outcomes[i] = (store.Outcome{Err: txns[i].Validate(), Now: timeOf(now)}); outcomes[i].Err == nil {
+				pending = append(pending, request{&txns[i], &outcomes[i]})
+			}
+		}
+		for attempt := 0; err == nil && len(pending) > 0; attempt++ {
+			if attempt > 0 && !backOff(ctx, attempt) {
+				return errors.Join(errLocked, ctx.Err())
+			}
+			// Most locks are gone after one pause, which costs less than finding them.
+			pending, err = s.commitUnlocked(ctx, pending, attempt > 0)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return outcomes, nil
+}
+
+// commitUnlocked returns the requests to try again. Unless split is set, they include the neighbors of locked ones.
+func (s *Store) commitUnlocked(ctx context.Context, requests []request, split bool) (again []request, err error) {
+	for len(requests) > 0 {
+		n := 0
+		for size := 0; n < len(requests) && size < maxBytes; n++ {
+			size += requests[n].Size()
+		}
+		locked, err := isolate(requests[:n], func(part []request) error {
+			err := s.transact(ctx, func(ctx context.Context) error { return s.commitBatch(ctx, part) })
+			if !split && errors.Is(err, errLocked) {
+				again, err = append(again, part...), nil
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range locked {
+			if *r.outcome = (store.Outcome{Err: store.ErrBusy, Now: r.outcome.Now}); !r.NoWait {
+				again = append(again, r)
+			}
+		}
+		requests = requests[n:]
+	}
+	return again, nil
+}
+
+func (s *Store) commitBatch(ctx context.Context, requests []request) (err error) {
+	b := batch{workset: newWorkset(), timers: map[string][]docID{}, stalled: map[string]bool{}}
+	if err := b.read(ctx, s, namedIDs(requests)); err != nil {
+		return err
+	}
+	if err := b.readRowsAndTimers(ctx, s, requests); err != nil {
+		return err
+	}
+	// After the reads, so that whatever was pruned before them has expired by now.
+	if b.now, err = s.now(); err != nil {
+		return err
+	}
+	for _, r := range requests {
+		*r.outcome = b.apply(r.Txn)
+	}
+	b.expireHeads()
+	if err := b.flush(ctx, s); err != nil {
+		return err
+	}
+	for entity := range b.stalled {
+		err := s.records.FindOneAndUpdate(ctx, bson.M{"_id.e": entity, "m.class": classOf(store.Pending, roleBlocked)},
+			bson.M{"$set": bson.M{"m.class": classOf(store.Pending, roleOrdered)}},
+			options.FindOneAndUpdate().SetHint(byTarget).SetSort(ascending("m.seq")).SetProjection(ascending("t"))).Err()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// namedIDs returns the heads, results and messages that the requests name.
+func namedIDs(requests []request) (ids []docID) {
+	message := func(target store.EntityID, id string) {
+		ids = append(ids, headID(target), idOf(target, typeMessage, id))
+	}
+	for _, r := range requests {
+		for _, c := range r.Changes {
+			ids = append(ids, headID(c.Entity))
+			for _, result := range c.Results {
+				ids = append(ids, idOf(c.Entity, typeResult, result.Call))
+			}
+		}
+		for _, u := range r.Updates {
+			message(u.Target, u.ID)
+		}
+		for _, m := range r.Remove {
+			message(m.Target, m.ID)
+		}
+		for _, m := range r.Send {
+			message(m.Target, m.ID)
+		}
+	}
+	return ids
+}
+
+// readRowsAndTimers reads the rows that the requests write, and the timers of the entities that they delete.
+func (b *batch) readRowsAndTimers(ctx context.Context, s *Store, requests []request) error {
+	var rows []docID
+	var deleted []string
+	for _, r := range requests {
+		for _, c := range r.Changes {
+			id := headID(c.Entity)
+			if c.Op == store.Delete {
+				deleted = append(deleted, id.Entity)
+			} else if head := b.docs[id]; head != nil && head.Incarnation != 0 {
+				for _, row := range c.Rows {
+					rows = append(rows, head.rowID(row.Key))
+				}
+			}
+		}
+	}
+	for entities := range slices.Chunk(deleted, maxIDs) {
+		timers, err := s.list(ctx, query{index: byTarget, filter: bson.M{"_id.e": bson.M{"$in": entities}, "m.class": classes(0, true)}})
+		if err != nil {
+			return err
+		}
+		for _, d := range timers {
+			b.add(d)
+			b.timers[d.ID.Entity] = append(b.timers[d.ID.Entity], d.ID)
+		}
+	}
+	return b.read(ctx, s, rows)
+}

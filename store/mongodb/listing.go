@@ -1,0 +1,149 @@
+package mongodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+func limitError(limit int) error { return fmt.Errorf("mongodb: a limit of %d; want at least 1", limit) }
+
+// Scan implements store.Store.
+func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
+	if q.Limit <= 0 {
+		return nil, limitError(q.Limit)
+	}
+	return view(ctx, s, true, func(ctx context.Context, _ int64) (page []store.Record, err error) {
+		keys := between(entityKey(q.Kind, max(q.Prefix, q.From)), entityKey(q.Kind, q.Prefix)+sep)
+		heads := query{index: byKey, filter: bson.M{"_id.e": keys, "c": exists()}, sort: "_id.e", limit: q.Limit, brief: true}
+		if q.Without != "" {
+			coverages, err := s.lacking(ctx, q.Kind, q.Without)
+			if err != nil || len(coverages) == 0 {
+				return nil, err
+			}
+			heads.index, heads.filter["c"] = byCoverage, bson.M{"$in": coverages}
+		}
+		docs, err := s.list(ctx, heads)
+		for _, d := range docs {
+			page = append(page, store.Record{Entity: d.ID.entity(), Version: store.Version(d.Version), Schema: d.Schema})
+		}
+		return page, err
+	})
+}
+
+// lacking returns the values of document.Coverage in a kind that lack the index. It takes a query for each distinct
+// value, of which there is one for each version of the app whose entities are not reindexed yet.
+func (s *Store) lacking(ctx context.Context, kind, index string) (coverages []string, err error) {
+	prefix := entityKey(kind, "")
+	for from := prefix; ; {
+		d, err := s.first(ctx, query{index: byCoverage, filter: bson.M{"c": between(from, prefix+sep)}, sort: "c", brief: true})
+		if err != nil || d == nil {
+			return coverages, err
+		}
+		if from = d.Coverage + "\x00"; !strings.Contains(d.Coverage, sep+encode(index)+sep) {
+			coverages = append(coverages, d.Coverage)
+		}
+	}
+}
+
+// Find implements store.Store.
+func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, error) {
+	if q.Limit <= 0 {
+		return store.Matches{}, limitError(q.Limit)
+	}
+	from, to := entryKey(q.Kind, q.Index, store.Match{Value: q.From}), entryKey(q.Kind, q.Index, store.Match{Value: q.To})
+	if q.After != nil && q.Reverse {
+		to = min(to, entryKey(q.Kind, q.Index, *q.After))
+	} else if q.After != nil {
+		from = max(from, entryKey(q.Kind, q.Index, *q.After)+"\x00")
+	}
+	return view(ctx, s, true, func(ctx context.Context, _ int64) (found store.Matches, err error) {
+		coverages, err := s.lacking(ctx, q.Kind, q.Index)
+		if found.Incomplete = len(coverages) > 0; err != nil || from >= to {
+			return found, err
+		}
+		docs, err := s.list(ctx, query{index: byEntry, filter: bson.M{"f": between(from, to)}, sort: "f", reverse: q.Reverse, limit: q.Limit})
+		for _, d := range docs {
+			found.Page = append(found.Page, store.Match{Value: string(d.Data.Bytes), Key: d.ID.entity().Key})
+		}
+		return found, err
+	})
+}
+
+// Export implements store.Store. It fails if it outlasts the history that the servers keep.
+func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error {
+	var yieldErr error
+	err := s.call(ctx, func(ctx context.Context) error {
+		return s.snapshot(ctx, nil, func(ctx context.Context) error {
+			return s.export(ctx, func(item store.Item) error {
+				yieldErr = yield(item)
+				return yieldErr
+			})
+		})
+	})
+	if hasCode(err, codeSnapshotTooOld, codeSnapshotUnavailable, codeStaleChunkHistory) {
+		cause, _ := errors.AsType[mongo.ServerError](err)
+		err = fmt.Errorf("mongodb: the export has outlasted its snapshot; raise minSnapshotHistoryWindowInSeconds "+
+			"on all servers, including config servers, above the time that it takes: %w", cause)
+	}
+	return cmp.Or(yieldErr, err)
+}
+
+func (s *Store) export(ctx context.Context, yield func(store.Item) error) error {
+	now, err := s.now()
+	queries := []query{
+		{index: byKey, filter: bson.M{"c": exists()}},
+		{index: byID, filter: bson.M{"t": bson.M{"$in": bson.A{typeGarbage, typeRow}}}, sort: "_id"},
+		{index: byExpiry, filter: bson.M{"t": typeResult, "x": bson.M{"$gt": now}}},
+	}
+	for status := store.Pending; status <= store.Dead; status++ {
+		queries = append(queries, messageQuery(store.MessageQuery{Status: status}, now))
+	}
+	var entity string
+	var garbage []store.Range // of entity
+	visit := func(d *document) error {
+		if d.ID.Entity != entity {
+			entity, garbage = d.ID.Entity, nil
+		}
+		if d.Type == typeGarbage {
+			garbage = append(garbage, *d.Garbage)
+			return nil
+		}
+		if slices.ContainsFunc(garbage, func(keys store.Range) bool { return keys.Contains(d.ID.Key) }) {
+			return nil
+		}
+		if err := s.loadParts(ctx, d); err != nil {
+			return err
+		}
+		return yield(d.item())
+	}
+	for i := 0; i < len(queries) && err == nil; i++ {
+		err = s.each(ctx, queries[i], visit)
+	}
+	return err
+}
+
+func (d *document) item() store.Item {
+	item := store.Item{Entity: d.ID.entity()}
+	switch d.Type {
+	case typeHead:
+		item.Record = new(d.record())
+	case typeRow:
+		item.Row = new(d.row())
+	case typeResult:
+		item.Result = d.result()
+	case typeMessage:
+		if item.Message = new(d.message()); d.Expires != 0 {
+			item.Expires = timeOf(d.Expires)
+		}
+	}
+	return item
+}

@@ -1,0 +1,159 @@
+package mongodb
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	format         = 1  // of the documents and indexes
+	minWireVersion = 25 // MongoDB 8.0
+	metaID         = "store"
+)
+
+// The indexes of the collection records. Every query names one. Replacing a state changes none of them.
+const (
+	byID       = "_id_"
+	byKey      = "key"
+	byCoverage = "coverage"
+	byEntry    = "entry"
+	byExpiry   = "expiry"
+	byAttempt  = "attempt"
+	bySeq      = "seq"
+	byTarget   = "target"
+	byMessage  = "message"
+)
+
+// metadata is the only document of the collection store. The last three fields are those of clock.Row.
+type metadata struct {
+	ID, Format            int64
+	Correction, Confirmed int64
+	Resumed               bool
+}
+
+// identity describes the store that a node has found. It is immutable.
+type identity struct {
+	id      uint64      // depends on uuid, so that a restored dump is another store
+	uuid    bson.Binary // of the collection records
+	sharded bool
+}
+
+func exists() bson.M { return bson.M{"$exists": true} }
+
+func ascending(fields ...string) (keys bson.D) {
+	for _, field := range fields {
+		keys = append(keys, bson.E{Key: field, Value: 1})
+	}
+	return keys
+}
+
+func indexes() []mongo.IndexModel {
+	partial := func(name, field string, condition bson.M, keys ...string) mongo.IndexModel {
+		return mongo.IndexModel{Keys: ascending(keys...), Options: options.Index().SetName(name).SetPartialFilterExpression(bson.M{field: condition})}
+	}
+	return []mongo.IndexModel{
+		partial(byKey, "c", exists(), "_id.e"),
+		partial(byCoverage, "c", exists(), "c", "_id.e"),
+		partial(byEntry, "f", exists(), "f"),
+		partial(byExpiry, "x", exists(), "x"),
+		partial(byAttempt, "m.class", unblocked(), "m.next"),
+		partial(bySeq, "m.class", exists(), "m.class", "m.seq"),
+		partial(byTarget, "m.class", exists(), "_id.e", "m.class", "m.seq"),
+		partial(byMessage, "m.class", exists(), "_id.k"),
+	}
+}
+
+// Init creates the store unless it exists, and shards it if the URL leads to routers. Call it once in the life of a
+// cluster, and not at every start: a mistyped database would then be an empty store instead of an error.
+func (s *Store) Init(ctx context.Context) error { return s.run(ctx, s.create) }
+
+func (s *Store) create(ctx context.Context) error {
+	sharded, err := s.checkServers(ctx)
+	if err != nil {
+		return err
+	}
+	if _, _, err := s.identify(ctx); err != nil && !errors.Is(err, store.ErrNotInitialized) {
+		return err
+	}
+	models, key := indexes(), bson.M{"_id.e": "hashed"}
+	if sharded {
+		models = append(models, mongo.IndexModel{Keys: key})
+	}
+	if _, err := s.records.Indexes().CreateMany(ctx, models); err != nil {
+		return err
+	}
+	if sharded {
+		command := bson.D{{Key: "shardCollection", Value: s.db.Name() + "." + s.records.Name()}, {Key: "key", Value: key}}
+		if err := s.admin.RunCommand(ctx, command).Err(); err != nil {
+			return err
+		}
+	}
+	if err := s.db.CreateCollection(ctx, s.meta.Name()); err != nil {
+		return err
+	}
+	now, err := s.serverTime(ctx)
+	if err != nil {
+		return err
+	}
+	// This comes last, so that an interrupted Init leaves no store.
+	insert := bson.M{"$setOnInsert": metadata{ID: random(1 << 62), Format: format, Confirmed: now}}
+	_, err = s.meta.UpdateByID(ctx, metaID, insert, options.UpdateOne().SetUpsert(true))
+	return err
+}
+
+// checkServers rejects the unsafe settings that a client can see. A router does not show those of its shards.
+func (s *Store) checkServers(ctx context.Context) (sharded bool, err error) {
+	var hello struct {
+		Msg      string
+		Arbiters []string
+		Set      string `bson:"setName"`
+		Wire     int    `bson:"maxWireVersion"`
+	}
+	switch err := s.admin.RunCommand(ctx, bson.M{"hello": 1}).Decode(&hello); {
+	case err != nil:
+		return false, err
+	case hello.Wire < minWireVersion:
+		return false, fmt.Errorf("%w: the server is too old; use MongoDB 8.0 or later", ErrUnsupported)
+	case hello.Msg == "isdbgrid":
+		return true, nil
+	case hello.Set == "":
+		return false, fmt.Errorf("%w: a standalone server has no transactions; make it a replica set with --replSet and rs.initiate()", ErrUnsupported)
+	case len(hello.Arbiters) > 0:
+		return false, fmt.Errorf("%w: an arbiter cannot acknowledge majority writes; replace it by a member with data", ErrUnsupported)
+	}
+	reply, err := s.admin.RunCommand(ctx, bson.M{"replSetGetConfig": 1}).Raw()
+	if _, denied := errors.AsType[mongo.CommandError](err); denied && !mongo.IsNetworkError(err) {
+		return false, nil // it needs a privilege that nodes may lack
+	}
+	if journaled, ok := reply.Lookup("config", "writeConcernMajorityJournalDefault").BooleanOK(); ok && !journaled {
+		return false, fmt.Errorf("%w: a crash could lose commits; set writeConcernMajorityJournalDefault to true", ErrUnsupported)
+	}
+	return false, err
+}
+
+// identify reads which store the database holds now. It does not set identity.sharded.
+func (s *Store) identify(ctx context.Context) (found identity, meta metadata, err error) {
+	specs, err := s.db.ListCollectionSpecifications(ctx, bson.M{"name": s.records.Name()})
+	if err != nil {
+		return found, meta, err
+	}
+	switch err = s.meta.FindOne(ctx, bson.M{"_id": metaID}).Decode(&meta); {
+	case errors.Is(err, mongo.ErrNoDocuments), len(specs) == 0, specs[0].UUID == nil, len(specs[0].UUID.Data) < 8:
+		return found, meta, fmt.Errorf("%w in the database %q; in a new cluster, run 'meshnode store init', and otherwise check the database's name",
+			store.ErrNotInitialized, s.db.Name())
+	case err != nil:
+		return found, meta, err
+	case meta.Format != format:
+		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode", ErrUnsupported, meta.Format, format)
+	}
+	uuid := *specs[0].UUID
+	return identity{id: (uint64(meta.ID) ^ binary.BigEndian.Uint64(uuid.Data)) | 1<<63, uuid: uuid}, meta, nil
+}
