@@ -216,6 +216,18 @@ linters:
           deny:
             - {pkg: github.com/jackc, desc: only store/postgres may use the driver}
             - {pkg: github.com/meshnode/meshnode/store/postgres, desc: libraries take a store.Store}
+        mongodb:
+          files:
+            - $all
+            - "!${base-path}/store/mongodb/**"
+            - "!${base-path}/cmd/**"
+            - "!${base-path}/examples/**"
+            - "!${base-path}/bench/**"
+            - "!${base-path}/internal/checks/**"
+            - "!$test"
+          deny:
+            - {pkg: go.mongodb.org, desc: only store/mongodb may use the driver}
+            - {pkg: github.com/meshnode/meshnode/store/mongodb, desc: libraries take a store.Store}
         raft:
           files:
             - $all

@@ -123,6 +123,27 @@ func TestNodeServesWhileDatabaseIsDown(t *testing.T) {
 	}
 }
 
+func TestNodeSelectsItsMongoDatabase(t *testing.T) {
+	t.Parallel()
+	for rest, want := range map[string]string{
+		"": "meshnode", "/?appName=a/b --cluster shop": "meshnode_shop", "/app?w=majority --cluster shop": "app", "/app --store-schema other": "other",
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			flags := strings.Fields("--store mongodb://mesh:secret@127.0.0.1:1,127.0.0.1:2" + rest)
+			meshnode.MustRun(t, append([]string{"config", "check"}, flags...)...)
+			shown := meshnode.MustRun(t, append([]string{"config", "show"}, flags...)...)
+			node, expect := startWithStore(t, flags...)
+			expect("call mesh.Ping --any", 0, "")
+			node.MustStop(t)
+			log := node.Stderr.String()
+			if clitest.LogField(log, "using the store in MongoDB", "database") != want || strings.Contains(log+shown, ":secret") || !strings.Contains(shown, "mongodb://REDACTED@127") {
+				t.Errorf("the configuration and the log:\n%s%s", shown, log)
+			}
+		})
+	}
+}
+
 func TestProxyDoesNotShareItsAppWithMethods(t *testing.T) {
 	for _, flag := range []string{"--serve=cart.*", "--entity=cart"} {
 		r := meshnode.Run(t, "", "run", "--bind=127.0.0.1:0", "--app=http://127.0.0.1:1", "--proxy=127.0.0.1:0", "--route=host", flag)
@@ -136,6 +157,7 @@ func TestInvalidStoreFlags(t *testing.T) {
 	t.Parallel()
 	for _, flags := range []string{
 		"--store mysql://mesh:secret@host/db", "--store postgres://mesh:secret@host:port/db", "--store postgres://mesh:secret@host/db --store-schema A.B",
+		"--store mongodb://mesh:secret@host:port/db", "--store mongodb://mesh:secret/%@host", "--store mongodb://mesh:secret@host/?w=1", "--store mongodb://host --store-schema a.b",
 		"--store memory", "--store builtin --store-replicas 2", "--store-replicas 5", "--store builtin --store-replace-after 1ms",
 		"--store builtin --store-schema shop", "--store builtin --store-retention 1s", "--store-schema shop", "--store postgres://host/db --store-password-file " + os.DevNull,
 	} {

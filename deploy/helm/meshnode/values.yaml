@@ -18,7 +18,7 @@ app:
   resources: {}
 
 store:
-  # builtin (a StatefulSet with volumes) or postgres (a Deployment).
+  # builtin (a StatefulSet with volumes), or postgres or mongodb (a Deployment).
   type: builtin
   builtin:
     replicas: 3
@@ -29,6 +29,9 @@ store:
   postgres:
     url: ""
     # A Secret with the key "password".
+    passwordSecret: ""
+  mongodb:
+    url: ""
     passwordSecret: ""
 
 tls:

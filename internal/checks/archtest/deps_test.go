@@ -2,6 +2,8 @@ package archtest
 
 import (
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -19,6 +21,20 @@ func TestCoreHasNoHeavyDependencies(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestOnlyItsStoreLinksTheMongoDriver(t *testing.T) {
+	links := map[string]bool{}
+	var public []string
+	for _, p := range goList(t, "-deps", "./...") { // lists each package after its imports
+		links[p.ImportPath] = strings.HasPrefix(p.ImportPath, "go.mongodb.org/") || slices.ContainsFunc(p.Imports, func(path string) bool { return links[path] })
+		if name, ok := strings.CutPrefix(p.ImportPath, module); ok && links[p.ImportPath] && p.Name != "main" && !strings.Contains(name, "internal/") {
+			public = append(public, name)
+		}
+	}
+	if !slices.Equal(public, []string{"store/mongodb"}) {
+		t.Errorf("%q link the driver; want only store/mongodb", public)
 	}
 }
 

@@ -28,7 +28,7 @@ func newConfig(a *cli.App) *cobra.Command {
 	}, configCommand(a, checkConfig, &cobra.Command{
 		Use: "check", Short: "Validate the configuration without starting a node",
 		Long: `Validates the settings, and the keys, certificates, tokens and policy that they name. It does not
-bind the node's ports, open its data directory or connect to its store.`,
+bind the node's ports, open its data directory or read its store.`,
 		Example: "  meshnode config check --config /etc/meshnode/config.yaml",
 	}), configCommand(a, showConfig, &cobra.Command{
 		Use: "show", Short: "Print the effective configuration",
@@ -73,8 +73,8 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 	if err := cmp.Or(f.store.check(), f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
 		return err
 	}
-	if strings.Contains(f.store.url, "://") {
-		_, closeStore, err := f.store.openPostgres(ctx, n, cfg.Cluster) // it connects only on demand
+	if isDatabaseURL(f.store.url) {
+		_, closeStore, err := f.store.openDatabase(ctx, n, cfg.Cluster) // it does not wait for a connection
 		if err != nil {
 			return err
 		}
@@ -114,7 +114,7 @@ func redact(name, value string) string {
 	const redacted = "REDACTED"
 	scheme, rest, isURL := strings.Cut(value, "://")
 	switch {
-	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && scheme != "postgres" && scheme != "postgresql" && value != builtinStore:
+	case (name == "gossip-key" || name == "http-token" || name == "app-secret") && !strings.HasPrefix(value, "@"), name == "store" && !isDatabaseURL(value) && value != builtinStore:
 		return redacted
 	case !isURL:
 		return value

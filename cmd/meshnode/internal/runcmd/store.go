@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,6 +26,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/store/mongodb"
 	"github.com/meshnode/meshnode/store/postgres"
 )
 
@@ -43,7 +45,7 @@ const (
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "store", "", "keep durable entities and calls in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres:// URL")
+	flags.StringVar(&f.url, "store", "", "keep durable entities and calls in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres://, mongodb:// or mongodb+srv:// URL")
 	cli.Flag(cmd, &f.builtin.Replicas, "store-replicas", "", "3",
 		"keep `n` copies of the built-in store: 1, 3, 5 or 7; it survives the loss of fewer than half", func(text string) (int, error) {
 			if choices := []string{"1", "3", "5", "7"}; !slices.Contains(choices, text) {
@@ -53,8 +55,8 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 		})
 	cli.Flag(cmd, &f.builtin.ReplaceAfter, "store-replace-after", "", "1m",
 		"move a silent node's copy of the built-in store to a spare node after this `duration`; allow time for a restart", cli.ParseTimeout)
-	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`; otherwise it comes from the URL or PGPASSWORD")
-	flags.StringVar(&f.schema, "store-schema", "", "PostgreSQL `schema` of the tables; defaults to meshnode, or meshnode_NAME with --cluster NAME")
+	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`; otherwise it comes from the URL, or for PostgreSQL from PGPASSWORD")
+	flags.StringVar(&f.schema, "store-schema", "", "PostgreSQL `schema` or MongoDB database; defaults to the one in a MongoDB URL, then to meshnode, or meshnode_NAME with --cluster NAME")
 	cli.Flag(cmd, &f.retention, "store-retention", "", "24h", "keep the id and the reply of a delivered call for this `duration`", func(text string) (time.Duration, error) {
 		d, err := duration.Parse(text)
 		if err != nil || d < time.Minute {
@@ -68,11 +70,11 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 func (f *storeFlags) check() error {
 	switch isDatabase := f.url != "" && f.url != builtinStore; {
 	case !isDatabase && (f.passwordFile != "" || f.schema != ""):
-		return cli.Usagef("--store-password-file and --store-schema require --store postgres://...")
+		return cli.Usagef("--store-password-file and --store-schema require --store with a database URL")
 	case f.url != builtinStore && (f.builtin.Replicas != builtin.DefaultReplicas || f.builtin.ReplaceAfter != builtin.DefaultReplaceAfter):
 		return cli.Usagef("--store-replicas and --store-replace-after require --store builtin")
-	case isDatabase && !strings.Contains(f.url, "://"):
-		return cli.Usagef("--store: want builtin or a postgres:// URL")
+	case isDatabase && !isDatabaseURL(f.url):
+		return cli.Usagef("--store: want builtin or a URL, which must start with postgres://, mongodb:// or mongodb+srv://")
 	}
 	_, err := f.password()
 	return err
@@ -98,7 +100,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	case builtinStore:
 		s, closeStore, err = f.openBuiltin(ctx, n, cfg, dataDir)
 	default:
-		s, closeStore, err = f.openPostgres(ctx, n, cfg.Cluster)
+		s, closeStore, err = f.openDatabase(ctx, n, cfg.Cluster)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -149,10 +151,38 @@ func initWhenReady(ctx context.Context, n *node.Node, s *builtin.Store) {
 	}
 }
 
-func (f *storeFlags) openPostgres(ctx context.Context, n *node.Node, cluster string) (store.Store, func(), error) {
+func isDatabaseURL(s string) bool {
+	return strings.HasPrefix(s, "postgres://") || strings.HasPrefix(s, "postgresql://") || isMongoURL(s)
+}
+
+func isMongoURL(s string) bool {
+	return strings.HasPrefix(s, "mongodb://") || strings.HasPrefix(s, "mongodb+srv://")
+}
+
+// mongoPath finds the database of a URL. Package url rejects some lists of hosts.
+var mongoPath = regexp.MustCompile(`^[^/]*//[^/?]*/([^?@]+)(\?|$)`)
+
+func (f *storeFlags) mongoDatabase(cluster string) string {
+	if path := mongoPath.FindStringSubmatch(f.url); path != nil && f.schema == "" {
+		name, _ := url.PathUnescape(path[1]) // the driver rejects a malformed URL
+		return name
+	}
+	return cmp.Or(f.schema, defaultSchema(cluster))
+}
+
+func (f *storeFlags) openDatabase(ctx context.Context, n *node.Node, cluster string) (store.Store, func(), error) {
 	password, err := f.password()
 	if err != nil {
 		return nil, nil, err
+	}
+	if isMongoURL(f.url) {
+		cfg := mongodb.Config{URL: f.url, Password: password, Database: f.mongoDatabase(cluster), Logger: n.Logger()}
+		db, err := mongodb.Open(ctx, cfg)
+		if err != nil {
+			return nil, nil, cli.Usagef("--store: %w", err)
+		}
+		cfg.Logger.Info().Str("database", cfg.Database).Msg("using the store in MongoDB")
+		return db, db.Close, nil
 	}
 	cfg := postgres.Config{URL: f.url, Password: password, Schema: cmp.Or(f.schema, defaultSchema(cluster)), Logger: n.Logger()}
 	db, err := postgres.Open(ctx, cfg)
@@ -180,7 +210,7 @@ func (f *storeFlags) password() (string, error) {
 
 var schemaSuffix = regexp.MustCompile(`^[a-z0-9_-]{1,54}$`)
 
-// defaultSchema returns a valid schema name that differs for each cluster name. It must not change,
+// defaultSchema returns a valid schema or database name that differs for each cluster name. It must not change,
 // because it locates the data.
 func defaultSchema(cluster string) string {
 	switch {

@@ -22,7 +22,7 @@ import (
 const canStopLong = `Exits with status 0 if the built-in store keeps a healthy majority of its voters when
 all the named members stop at once, and otherwise with status 1. Members without a
 healthy vote can always stop, unless you set --tolerate. So can all members if the
-store is PostgreSQL or does not exist yet.
+store is an external database or does not exist yet.
 
 The answer reserves nothing: two scripts that ask at the same time may both get a yes.`
 

@@ -28,7 +28,7 @@ const storeLong = `Operates the store that holds durable entities, messages and 
 name a node that runs with --store.
 
 compact and recover are for the built-in store. backup and restore work with any store, so
-they also migrate between the built-in store and PostgreSQL.
+they also migrate between the built-in store, PostgreSQL and MongoDB.
 
 Documentation: docs/how-to/run-builtin-store.md`
 

@@ -1,5 +1,5 @@
 # The nodes become ready without a store, so "helm --wait" reaches this hook. For the built-in store,
-# it also runs after an upgrade, which completes an interrupted installation. For PostgreSQL, that
+# it also runs after an upgrade, which completes an interrupted installation. For a database, that
 # would turn a mistyped URL or schema into an empty store.
 apiVersion: batch/v1
 kind: Job

@@ -1,7 +1,7 @@
 {{- $store := .Values.store }}
 {{- $builtin := eq $store.type "builtin" }}
-{{- if not (has $store.type (list "builtin" "postgres")) }}
-  {{- fail "store.type must be builtin or postgres" }}
+{{- if not (has $store.type (list "builtin" "postgres" "mongodb")) }}
+  {{- fail "store.type must be builtin, postgres or mongodb" }}
 {{- else if and $builtin (lt (int .Values.replicas) (int $store.builtin.replicas)) }}
   {{- fail "replicas must be at least store.builtin.replicas" }}
 {{- else if and (.Values.jwt).issuer (not .Values.policy) }}
@@ -47,6 +47,7 @@ spec:
 {{- $builtin := eq $store.type "builtin" }}
 {{- $host := include "meshnode.host" . }}
 {{- /* A single copy has no majority to wait for. */}}
+{{- $database := ternary $store.mongodb $store.postgres (eq $store.type "mongodb") }}
 {{- $quorumWait := ternary (int $store.builtin.quorumWaitSeconds) 0 (and $builtin (gt (int $store.builtin.replicas) 1)) }}
   template:
     metadata:
@@ -152,9 +153,9 @@ spec:
             - --store-replicas={{ $store.builtin.replicas }}
             - --data-dir=/var/lib/meshnode/data
             {{- else }}
-            - {{ print "--store=" (required "set store.postgres.url" $store.postgres.url) | quote }}
-            {{- if $store.postgres.passwordSecret }}
-            - --store-password-file=/postgres/password
+            - {{ print "--store=" (required (printf "set store.%s.url" $store.type) $database.url) | quote }}
+            {{- if $database.passwordSecret }}
+            - --store-password-file=/database/password
             {{- end }}
             {{- end }}
             {{- if and $app.image $app.port }}
@@ -193,8 +194,8 @@ spec:
             - {name: tmp, mountPath: /tmp}
             {{- if $builtin }}
             - {name: data, mountPath: /var/lib/meshnode}
-            {{- else if $store.postgres.passwordSecret }}
-            - {name: postgres, mountPath: /postgres, readOnly: true}
+            {{- else if $database.passwordSecret }}
+            - {name: database, mountPath: /database, readOnly: true}
             {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
@@ -204,8 +205,8 @@ spec:
         {{- include "meshnode.credentials" (list . $cert) | nindent 8 }}
         - {name: config, configMap: {name: {{ .Release.Name }}}}
         - {name: tmp, emptyDir: {}}
-        {{- with $store.postgres.passwordSecret }}
-        - {name: postgres, secret: {secretName: {{ quote . }}, items: [{key: password, path: password}]}}
+        {{- with $database.passwordSecret }}
+        - {name: database, secret: {secretName: {{ quote . }}, items: [{key: password, path: password}]}}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
