@@ -46,6 +46,7 @@ func comparisons() []comparison {
 		{"entities", "in-memory entities, versus the virtual actors of Proto.Actor", 5, s, s / 5, runEntities},
 		{"builtin", "durable entities on the built-in store, versus puts to etcd", 3, 10 * s, s, runStore},
 		{"postgres", "durable entities on PostgreSQL, versus bare updates", 3, 10 * s, s, runStore},
+		{"mongodb", "durable entities on 1, 2 and 4 shards, versus bare updates and the other stores; needs mongod and mongos", 3, 3 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"workflows", "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm", 3, 6 * s, s, runStore},
 		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
@@ -95,7 +96,7 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
 	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor;\n"+
 		"commits: baseline, current or peer; transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows; workflows: restate, position or sleeping (default all)")
-	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both)")
+	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both);\nmongodb: also 1, 2 or 4, the number of shards (default all)")
 	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
 	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")
 	f.StringVar(&o.binary, "binary", "", "apps, restate, sockets, workflows: use this `file` instead of building meshnode from this tree")

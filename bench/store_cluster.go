@@ -17,13 +17,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/mongotest"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // storeCluster is a set of worker processes, and an observer in this process that calls them. They
-// use a PostgreSQL server with default settings if db is set, and otherwise the built-in store.
+// use a PostgreSQL server with default settings if db is set, MongoDB if mongo is, or the built-in store.
 //
 // It is also the testing.TB that package pgtest needs. Its methods report an error by Fatal, which
 // panics, so only the goroutine of runStore may call them.
@@ -31,6 +32,7 @@ type storeCluster struct {
 	testing.TB // nil; pgtest uses only the methods that are defined here
 
 	db        *pgtest.Server
+	mongo     *mongotest.Cluster
 	dir       string // holds the data directories of the built-in store and of etcd
 	stderr    io.Writer
 	n         *node.Node
@@ -94,6 +96,8 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 	switch o.comparison.name {
 	case "builtin":
 		c.runBuiltin(ctx, o, stdout)
+	case "mongodb":
+		c.runMongo(ctx, o, stdout)
 	case "restate":
 		c.runRestate(ctx, o, stdout)
 	case "workflows":
@@ -143,7 +147,7 @@ func (c *storeCluster) startNodes(ctx context.Context) {
 	for n.TableOf(accounts.Name()).Len() < len(c.workers) {
 		c.sleep(joining, 10*time.Millisecond)
 	}
-	if c.db == nil {
+	if c.db == nil && c.mongo == nil {
 		_, err := admin.StoreInit.Call(joining, n, nil, rpc.Peer(c.workers[0]))
 		c.check(err)
 		c.awaitVoters(joining)
@@ -166,6 +170,8 @@ func (c *storeCluster) startWorker(name string) {
 	location := filepath.Join(c.dir, name)
 	if c.db != nil {
 		location = c.db.URL()
+	} else if c.mongo != nil {
+		location = c.mongo.URL()
 	}
 	addr, seed := c.processes[name].addr, ""
 	if len(c.workers) > 0 {

@@ -14,6 +14,7 @@ import (
 	"runtime/metrics"
 	"runtime/pprof"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/store/mongodb"
 	"github.com/meshnode/meshnode/store/postgres"
 )
 
@@ -103,11 +105,18 @@ func runWorker(ctx context.Context, args []string, stdout, stderr io.Writer) err
 	return err
 }
 
-// openStore opens the built-in store if location is a directory, and otherwise PostgreSQL. The store
+// openStore opens the built-in store if location is a directory, and otherwise a database. The store
 // stays open until the process exits.
 func openStore(ctx context.Context, n *node.Node, location string) (store.Store, error) {
 	if filepath.IsAbs(location) {
 		return builtin.Open(n, builtin.Config{Dir: location})
+	}
+	if strings.HasPrefix(location, "mongodb://") {
+		db, err := mongodb.Open(ctx, mongodb.Config{URL: location, Logger: n.Logger()})
+		if err != nil {
+			return nil, err
+		}
+		return db, db.Init(ctx)
 	}
 	db, err := postgres.Open(ctx, postgres.Config{URL: location, Password: pgtest.Password, Logger: n.Logger()})
 	if err != nil {
