@@ -93,6 +93,12 @@ run_mistakes() {
   proctest mistakes 15m '^TestMistake'
 }
 
+run_failover() {
+  require_postgres
+  require procps has pgrep
+  FAULT_SECONDS=${FAULT_SECONDS:-20} proctest failover 15m '^TestFailover'
+}
+
 run_partition() {
   require_netns
   proctest partition 15m '^TestPartition'

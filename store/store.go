@@ -79,6 +79,8 @@ type Info struct {
 	Wall    time.Time // on the wall clock of the database server; zero if there is none
 	// Degraded says why other nodes should serve the entities if they can, although this one can read.
 	Degraded string
+	// Lost, if not empty, is evidence that the store has lost commits that it had acknowledged to this process.
+	Lost string
 }
 
 // Errors in Outcome.Err. A transaction that fails with one of them has changed nothing.

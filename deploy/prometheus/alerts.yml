@@ -141,6 +141,14 @@ groups:
           summary: 'The store operations of {{ $labels.instance }} fail: {{ $labels.cause }}.'
           description: 'Calls to durable entities fail, and timers and messages wait.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorefailing
+      - alert: MeshnodeStoreLostCommits
+        expr: meshnode_store_commits_lost == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The store has lost commits that {{ $labels.instance }} had seen.'
+          description: 'Acknowledged calls are undone, and timers and messages may run again.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorelostcommits
       - alert: MeshnodeStoreNoLeader
         expr: sum by (job) (meshnode_raft_leader) == 0
         for: 1m

@@ -68,6 +68,10 @@ tests:
         values: 0+0x70
       - series: 'meshnode_handoff_failures_total{job="meshnode", instance="b"}'
         values: 0+0x55 1+0x20
+      - series: 'meshnode_store_commits_lost{job="meshnode", instance="a"}'
+        values: 0+0x70
+      - series: 'meshnode_store_commits_lost{job="meshnode", instance="b"}'
+        values: 0+0x55 1+0x20
       - series: 'meshnode_store_failures_total{job="meshnode", instance="a", operation="claim", cause="unavailable"}'
         values: 0+0x57 1+0x12
       - series: 'meshnode_store_failures_total{job="meshnode", instance="b", operation="claim", cause="read_only"}'
@@ -241,6 +245,14 @@ tests:
               summary: 'The store operations of b fail: read_only.'
               description: 'Calls to durable entities fail, and timers and messages wait.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorefailing
+      - eval_time: 1h
+        alertname: MeshnodeStoreLostCommits
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: critical}
+            exp_annotations:
+              summary: 'The store has lost commits that b had seen.'
+              description: 'Acknowledged calls are undone, and timers and messages may run again.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodestorelostcommits
       - eval_time: 1h
         alertname: MeshnodeStoreNoLeader
         exp_alerts:

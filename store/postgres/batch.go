@@ -36,9 +36,9 @@ type batch struct {
 	names, changes, results, rows, discards, refs, updates, sends array
 }
 
-func (b *batch) args() *args {
+func (b *batch) args(locate bool) *args {
 	return newArgs().int(int64(b.txns)).bool(b.wait).add(b.payload).
-		arrays(b.names, b.changes, b.results, b.rows, b.discards, b.refs, b.updates, b.sends).out(4)
+		arrays(b.names, b.changes, b.results, b.rows, b.discards, b.refs, b.updates, b.sends).bool(locate).out(5)
 }
 
 // record appends a record of the current transaction to a.

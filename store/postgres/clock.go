@@ -140,7 +140,9 @@ func (s *Store) writeClock(ctx context.Context, r *reading, next clockRow, optio
 func (s *Store) confirmLoop() {
 	for pause.For(s.closed, confirmInterval) {
 		ctx, cancel := context.WithTimeout(s.closed, syncTimeout)
-		_, _ = s.syncClock(ctx, time.Time{})
+		if _, err := s.syncClock(ctx, time.Time{}); err != nil && ctx.Err() != nil {
+			s.leaveServer()
+		}
 		cancel()
 	}
 }
@@ -152,6 +154,9 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 		return store.Info{}, err
 	}
 	info := store.Info{ID: r.id, Now: time.UnixMicro(r.now()).UTC(), Resumed: r.resumed, Wall: time.UnixMicro(r.server).UTC()}
+	if info.Lost, err = s.findLoss(ctx); err != nil {
+		return info, err
+	}
 	err = s.run(ctx, "SELECT", "why_degraded", newArgs(), scanRow(&info.Degraded))
 	return info, err
 }

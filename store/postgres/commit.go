@@ -118,10 +118,12 @@ func (s *Store) commitRound(ctx context.Context, txns []store.Txn, round []int, 
 		now               micros
 		version           uint64
 		verdicts, skipped []int32
+		wal               []byte
 	)
-	if err := s.call(ctx, "CALL", "commit_batch", b.args(), scanRow(&now, &version, &verdicts, &skipped)); err != nil {
+	if err := s.call(ctx, "CALL", "commit_batch", b.args(s.failover.hasPositions()), scanRow(&wal, &now, &version, &verdicts, &skipped)); err != nil {
 		return time.Time{}, err
 	}
+	s.failover.acknowledge(wal)
 	if len(verdicts) != len(round) {
 		return time.Time{}, fmt.Errorf("postgres: %d outcomes for %d transactions", len(verdicts), len(round))
 	}

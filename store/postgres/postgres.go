@@ -17,7 +17,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/rs/zerolog"
 
@@ -56,6 +55,7 @@ type Store struct {
 	closed    context.Context // done once Close is called
 	workers   sync.WaitGroup
 	clock     clockSync
+	failover  failover
 	upgrading chan struct{} // held during upgrade
 	skipPuts  atomic.Int64  // if positive, the number of rounds that skip commit_puts
 }
@@ -102,8 +102,8 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	cc.ConnectTimeout = cmp.Or(cc.ConnectTimeout, connectTimeout)
 	cc.RuntimeParams["application_name"] = cmp.Or(cc.RuntimeParams["application_name"], "meshnode")
 	cc.OnNotice = onNotice
-	cc.ValidateConnect = requirePrimary
 	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger, upgrading: make(chan struct{}, 1), clock: clockSync{lock: make(chan struct{}, 1)}}
+	s.failover.acked, pc.BeforeConnect, cc.ValidateConnect = map[uint32]uint64{}, s.beforeConnect, s.requirePrimary
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if s.pool, err = pgxpool.NewWithConfig(s.closed, pc); err != nil {
 		s.stop()
@@ -131,14 +131,6 @@ func parseURL(url string) (*pgxpool.Config, error) {
 		return nil, errors.New("postgres: invalid URL or PG* environment variable; the details may contain a password and are omitted")
 	}
 	return pc, nil
-}
-
-// requirePrimary makes pgx try the next host if conn leads to a standby.
-func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
-	if conn.ParameterStatus("in_hot_standby") == "on" {
-		return fmt.Errorf("%w: the server is a standby", store.ErrReadOnly)
-	}
-	return nil
 }
 
 // Ping connects, and migrates the tables if necessary. Like all methods, it fails with

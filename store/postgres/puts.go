@@ -55,11 +55,13 @@ func (s *Store) commitPuts(ctx context.Context, txns []store.Txn, round []int, o
 		}
 	}
 	var now time.Time
-	a := newArgs().int(earliest).int(latest).arrays(puts, results).out(1)
-	if err := s.call(ctx, "CALL", "commit_puts", a, scanRow((*micros)(&now))); err != nil || now.IsZero() {
+	var wal []byte
+	a := newArgs().int(earliest).int(latest).arrays(puts, results).bool(s.failover.hasPositions()).out(2)
+	if err := s.call(ctx, "CALL", "commit_puts", a, scanRow(&wal, (*micros)(&now))); err != nil || now.IsZero() {
 		s.skipPuts.Store(putsPause)
 		return time.Time{}, err
 	}
+	s.failover.acknowledge(wal)
 	for _, i := range round {
 		outcomes[i] = store.Outcome{Version: store.Version(now.UnixMicro()), Now: now}
 	}

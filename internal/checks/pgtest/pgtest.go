@@ -9,9 +9,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -78,6 +80,29 @@ func (s *Server) Stop() { s.proc.stop(syscall.SIGINT) }
 // Kill crashes the server: its processes exit at once, and the next start recovers from the WAL.
 // It uses SIGQUIT because SIGKILL would orphan the backends and leak their shared memory.
 func (s *Server) Kill() { s.proc.stop(syscall.SIGQUIT) }
+
+// Freeze suspends all processes of the server, until thaw is called or the test ends. It needs pgrep.
+func (s *Server) Freeze() (thaw func()) {
+	s.t.Helper()
+	pids := []int{s.proc.cmd.Process.Pid}
+	signal := func(signal syscall.Signal) {
+		for _, pid := range pids {
+			_ = syscall.Kill(pid, signal) // a backend may have exited
+		}
+	}
+	thaw = sync.OnceFunc(func() { signal(syscall.SIGCONT) })
+	s.t.Cleanup(thaw)
+	signal(syscall.SIGSTOP)
+	children, err := exec.Command("pgrep", "-P", strconv.Itoa(pids[0])).Output() // each has its own process group
+	check(s.t, err)
+	for child := range strings.FieldsSeq(string(children)) {
+		pid, err := strconv.Atoi(child)
+		check(s.t, err)
+		pids = append(pids, pid)
+	}
+	signal(syscall.SIGSTOP)
+	return thaw
+}
 
 // Restart is Stop followed by Start.
 func (s *Server) Restart() {

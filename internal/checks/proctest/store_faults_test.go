@@ -243,7 +243,11 @@ func TestStoreFaultsOnPostgres(t *testing.T) {
 
 // checkLinearizable starts the members, runs faults under load, and checks the history.
 func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
-	c.start(c.ip + ":7101")
+	c.checkLinearizableAt(c.ip+":7101", faults)
+}
+
+func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.Duration)) {
+	c.start(observer)
 	c.began = time.Now()
 	t, load := c.t, &logLoad{began: c.began}
 	ctx, cancel := context.WithCancel(t.Context())

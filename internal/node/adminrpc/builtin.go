@@ -115,3 +115,6 @@ const (
 	ReachUDP  = "udp only"
 	ReachNone = "none"
 )
+
+// LossWarning starts the warnings of admin.StoreStatus about lost commits. They come last, and do not keep a node from stopping.
+const LossWarning = "the store has lost commits"

@@ -226,6 +226,12 @@ func (m *monitor) collect(s *metrics.Sink) {
 	} else {
 		s.Gauge(0)
 	}
+	s.Family("meshnode_store_commits_lost", "1 if the store has lost commits that this node had seen, until the node restarts.")
+	if m.client.Lost() != "" {
+		s.Gauge(1)
+	} else {
+		s.Gauge(0)
+	}
 	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
 	if o := m.latest.Load(); o != nil {
 		s.Gauge(extension.Of(m.node).Hooks.Wall().Sub(m.client.Wall()).Seconds(), "node")

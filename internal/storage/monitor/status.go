@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
@@ -44,6 +45,19 @@ func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.St
 			status.Skew, status.SkewOf = skew, names[i]
 		}
 	}
+}
+
+var readLoss = rpc.NewMethod[struct{}, string]("mesh.StoreLoss", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
+
+// losses returns a warning for each member that has evidence of lost commits.
+func losses(ctx context.Context, n *node.Node) (warnings []string) {
+	results, _ := readLoss.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
+	for _, r := range results {
+		if r.Err == nil && *r.Reply != "" {
+			warnings = append(warnings, fmt.Sprintf("%s: %s; check your data, and restart %s to clear this warning", adminrpc.LossWarning, *r.Reply, r.Peer))
+		}
+	}
+	return warnings
 }
 
 func isRestoring(ctx context.Context, s store.Store) bool {
@@ -97,8 +111,10 @@ func serveAdmin(n *node.Node, c *storeclient.Client, backend store.Store) {
 			reply.ID = fmt.Sprintf("%016x", info.ID)
 		}
 		Describe(ctx, n, backend, reply, info.Wall)
+		reply.Warnings = append(reply.Warnings, losses(ctx, n)...)
 		return reply, nil
 	}
+	readLoss.Handle(n, func(context.Context, *struct{}) (*string, error) { return new(c.Lost()), nil })
 	admin.StoreStatus.Handle(unlessServed{n}, status)
 	admin.StoreInit.Handle(unlessServed{n}, func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
 		s, ok := backend.(initializer)

@@ -44,9 +44,10 @@ type Client struct {
 	largeReads            largeReads
 
 	start     time.Time
-	clock     atomic.Int64          // the store's time at start, in Unix nanoseconds
-	wallClock atomic.Pointer[Clock] // the one with the highest version
-	lastError atomic.Pointer[error] // of the latest operation; nil if it succeeded
+	clock     atomic.Int64           // the store's time at start, in Unix nanoseconds
+	wallClock atomic.Pointer[Clock]  // the one with the highest version
+	lastError atomic.Pointer[error]  // of the latest operation; nil if it succeeded
+	lost      atomic.Pointer[string] // see Lost
 
 	restore atomic.Pointer[restoreCheck] // the latest; nil before the first
 
@@ -215,6 +216,7 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 		}
 		for i := range l.values {
 			c.largeReads.observe(&l.reads[i], &l.values[i])
+			c.checkVersion(&l.reads[i], l.values[i].Record.Version)
 		}
 		close(l.done)
 	}

@@ -82,6 +82,7 @@ func (c *Client) Inspect(ctx context.Context) (info store.Info, clock Clock, err
 		}
 		return checkLength(values, err, 1)
 	})
+	c.reportLoss(info.Lost)
 	if err == nil {
 		clock = ParseClock(&values[0].Record)
 		c.observeClock(values[0].Now)

@@ -97,3 +97,9 @@ CREATE OR REPLACE FUNCTION meshnode.why_degraded(client bigint) RETURNS text LAN
       'meshnode.rows', 'meshnode.garbage', 'meshnode.index_entries', 'meshnode.result_log']::regclass[])
       AND NOT has_table_privilege(c.oid, privilege) LIMIT 1), '') END
 $$;
+
+-- Returns the timeline, and a WAL position that the commit record of this transaction will follow; null if it needs none.
+CREATE OR REPLACE FUNCTION meshnode.wal_position() RETURNS bytea LANGUAGE sql AS $$
+  SELECT CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL
+    THEN decode(left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), 'hex') || pg_lsn_send(pg_current_wal_insert_lsn()) END
+$$;

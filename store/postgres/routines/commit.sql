@@ -46,6 +46,7 @@ CREATE OR REPLACE PROCEDURE meshnode.commit_batch(
   payload bytea, -- the large values, which each unnest would otherwise copy to a temporary file
   names meshnode.name_lock[], changes meshnode.change[], results meshnode.result[], row_writes meshnode.row_write[],
   discards meshnode.row_range[], refs meshnode.message_ref[], updates meshnode.message_update[], sends meshnode.new_message[],
+  locate boolean, OUT wal bytea, -- the wal_position, if locate is set
   OUT at bigint,
   OUT new_version bigint, -- a write gets this version, or its min_version if that is greater
   OUT verdicts integer[], -- by transaction: 0 applied, 1 conflict, 2 busy
@@ -247,5 +248,6 @@ BEGIN
     UPDATE meshnode.version_floor SET version = deleted
     WHERE version >= floor_version AND version < deleted AND deleted >= (SELECT confirmed FROM meshnode.store ORDER BY confirmed DESC LIMIT 1);
   END IF;
+  IF locate AND 0 = ANY (verdicts) THEN wal := meshnode.wal_position(); END IF;
   COMMIT;
 END $$;

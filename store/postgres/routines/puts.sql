@@ -2,7 +2,8 @@
 -- If any of them needs more, conflicts or is busy, it applies none and sets at to null. Otherwise at is also the new
 -- version. earliest and latest bound the expiries of the results.
 CREATE OR REPLACE PROCEDURE meshnode.commit_puts(
-  client bigint, earliest bigint, latest bigint, puts meshnode.put[], logged meshnode.logged_result[], OUT at bigint)
+  client bigint, earliest bigint, latest bigint, puts meshnode.put[], logged meshnode.logged_result[],
+  locate boolean, OUT wal bytea, OUT at bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
   updated bigint;
@@ -27,6 +28,7 @@ BEGIN
   WHERE updated = cardinality(puts) AND earliest > (SELECT greatest(at, expires) FROM meshnode.prune_horizon ORDER BY expires DESC LIMIT 1)
     AND NOT EXISTS (SELECT FROM unnest(logged) r WHERE (SELECT true FROM meshnode.results WHERE call = r.call AND kind = r.kind AND key = r.key));
   IF FOUND THEN
+    IF locate THEN wal := meshnode.wal_position(); END IF;
     COMMIT;
   ELSE
     ROLLBACK;

@@ -111,7 +111,7 @@ func checkQuorum(s *admin.StoreStatusReply, names []string, tolerate int) error 
 	}
 	cost := len(losses) + tolerate
 	hasVoters := s.ID != "" && s.Replicas > 0
-	if !hasVoters && len(s.Warnings) > 0 { // the node that has answered may have the wrong store
+	if !hasVoters && len(s.Warnings) > 0 && !strings.HasPrefix(s.Warnings[0], adminrpc.LossWarning) { // the node that has answered may have the wrong store
 		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(s.Warnings[0]))
 	}
 	if !hasVoters || cost == 0 || s.Leader != "" && cost <= s.Tolerates {

@@ -293,6 +293,16 @@
       old: kind == raftpb.MsgApp ||
       new: kind == raftpb.MsgApp || kind == raftpb.MsgAppResp ||
 
+- name: older-version-is-no-loss
+  why: A version that differs from the cached one looks like the write of another node.
+  package: entity
+  test: TestLostCommitsAreReportedAndLeaveTheCaches
+  reports: the loss is in the log
+  edits:
+    - file: internal/storage/storeclient/loss.go
+      old: found < read.Known
+      new: found < read.Known && false
+
 - name: wrong-store-takes-over
   why: A conflict seems to be over when the other side is gone.
   package: entity
