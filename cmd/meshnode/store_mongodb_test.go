@@ -17,9 +17,12 @@ import (
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"golang.org/x/sys/unix"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/mongotest"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
@@ -225,6 +228,19 @@ func TestMongoWithTLSAndTheDocumentedPrivileges(t *testing.T) {
 	expect("store restore --force "+file, 0, "10 entities, 10 rows")
 	wantFilled(expect)
 	expect("store status", 0, strings.TrimSpace(string(must(os.ReadFile(filepath.Join(data, "store-id"))))))
+
+	// What looks like a frozen node locks all records. The server alone would release them after a minute.
+	frozen := must(mongo.Connect(options.Client().ApplyURI(strings.Replace(url, "wrong-secret", "replace-me", 1)).SetAppName("meshnode/meshnode")))
+	defer frozen.Disconnect(t.Context())
+	clitest.WaitFor(t, func() bool {
+		session := must(frozen.StartSession())
+		must(0, session.StartTransaction())
+		_, err := frozen.Database("meshnode").Collection("records").DeleteMany(mongo.NewSessionContext(t.Context(), session), bson.M{})
+		return err == nil
+	})
+	clitest.WaitFor(t, func() bool {
+		return meshnode.Run(t, "", "call", "mesh.Echo", "--key=k", "--send", "--after=1h", "--addr", node.Addr(t)).Status == cli.ExitOK
+	})
 	node.MustStop(t)
 	if log := node.Stderr.String(); strings.Contains(log, "authorized") {
 		t.Errorf("a privilege is missing:\n%s", log)
