@@ -1,5 +1,5 @@
 // Package store defines the storage contract of durable entities and messages, and implements
-// it in memory. Package store/postgres implements it on PostgreSQL, and store/storetest is the
+// it in memory. Packages store/postgres and store/mongodb implement it on databases, and store/storetest is the
 // conformance suite for any implementation.
 //
 // A store holds these records:

@@ -131,8 +131,8 @@ func parseURL(uri string) (opts *options.ClientOptions, database string, err err
 	}
 	opts = options.Client().SetConnectTimeout(connectTimeout).SetServerSelectionTimeout(connectTimeout).SetMaxConnIdleTime(time.Minute)
 	err = opts.ApplyURI(uri).Validate()
-	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, "", fmt.Errorf("mongodb: %w", pathErr)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil, "", errors.New("mongodb: cannot read a file that the URL names; check tlsCAFile and tlsCertificateKeyFile")
 	}
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok {
 		return nil, "", fmt.Errorf("mongodb: cannot resolve the host of the URL: %s", dnsErr.Err)
