@@ -42,7 +42,7 @@ func (s *Store) call(ctx context.Context, verb, routine string, a *args, read fu
 				return err
 			}
 		}
-		if s.clock.latest.Load().id != s.clock.firstID.Load() {
+		if s.clock.latest.Load().ID != s.clock.firstID.Load() {
 			return fmt.Errorf("%w: another store has replaced it; restart the node to use that one", store.ErrUnavailable)
 		}
 		err = s.run(ctx, verb, routine, a, read)

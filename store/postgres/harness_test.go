@@ -250,6 +250,6 @@ func openWithoutPruner(t testing.TB, url, schema string) *Store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.clock.latest.Load().received = time.Now().Add(time.Hour)
+	s.clock.latest.Load().Received = time.Now().Add(time.Hour)
 	return s
 }

@@ -1,4 +1,4 @@
-package postgres
+package clock
 
 import (
 	"testing"
@@ -29,13 +29,13 @@ func TestReconcile(t *testing.T) {
 	} {
 		origin := time.Now()
 		at := func(ms int64) time.Time { return origin.Add(time.Duration(ms) * time.Millisecond) }
-		previous := &reading{clockRow: clockRow{server: start * 1000}, sent: origin, received: origin}
+		previous := &Reading{Row: Row{Server: start * 1000}, Sent: origin, Received: origin}
 		if c.elapsed < 0 {
 			previous = nil
 		}
-		row := clockRow{server: c.shown * 1000, confirmed: c.confirmed * 1000, resumed: c.resumed}
-		got := reconcile(previous, reading{clockRow: row, sent: at(c.elapsed), received: at(c.elapsed + c.roundTrip)})
-		if got.now() != c.want*1000 || got.resumed != c.wantResumed || got.now()-got.confirmed >= confirmInterval.Microseconds() {
+		row := Row{Server: c.shown * 1000, Confirmed: c.confirmed * 1000, Resumed: c.resumed}
+		got := Reconcile(previous, Reading{Row: row, Sent: at(c.elapsed), Received: at(c.elapsed + c.roundTrip)})
+		if got.Now() != c.want*1000 || got.Resumed != c.wantResumed || got.Now()-got.Confirmed >= ConfirmInterval.Microseconds() {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
