@@ -98,6 +98,17 @@ require() {
   "${@:2}" >/dev/null 2>&1 || apt_install $1 || unavailable "the Debian packages $1"
 }
 
+# require_conda PREFIX PACKAGES COMMAND...: installs conda-forge's packages in PREFIX unless the command succeeds.
+require_conda() {
+  for _ in 1 2 3; do
+    "${@:3}" >/dev/null 2>&1 && return 0
+    rm -rf "$1" # an interrupted installation
+    # shellcheck disable=SC2086 # $2 is a list
+    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge $2 && return 0
+  done
+  unavailable "micromamba and the conda-forge packages $2"
+}
+
 # now prints the time in nanoseconds. seconds_since START prints the elapsed seconds.
 now() { date +%s%N; }
 seconds_since() {

@@ -8,13 +8,14 @@
 #   CHAOS_KILLS=20    kills per chaos test
 #   ENTITY_MOVES=6    joins and leaves in the step entities
 #   ENTITY_KILLS=6    kills in the step entities
-#   FAULT_SECONDS=60  duration of the faults in the step faults; 20 in the step runs
+#   FAULT_SECONDS=60  duration of the faults in the steps faults and mongodb; 20 in the step runs
 #   FAULT_SEED=N      replays their order
 #   LEADER_KILLS=30   kills of the built-in store's leader in the step leader
 #   LEADER_RATE=2000  calls per second in the step leader
 #   CRASH_KILLS=10    kills in the step durable
 #   CRASH_RATE=100    transfers per second and node in the step durable
 #   CRASH_SEED=N      replays the random choices of a failed run
+#   MONGODB_BIN=DIR   mongod and mongos to use instead of those of conda-forge
 #   OPERATE_RATE=2000 calls per second in the step operate
 #   SIM_FUZZ=60       random scenarios in the step sim
 #   SIM_NODES=100     size of the large simulated cluster
@@ -30,7 +31,7 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
 }
 
 run_dev() { proctest dev 5m '^TestDev'; }
@@ -122,6 +123,22 @@ run_postgres() {
   go_test postgres-migration -timeout 5m -tags process -run '^TestMigrate' ./cmd/meshnode
 }
 
+# Debian has no MongoDB.
+require_mongodb() {
+  [[ -z ${MONGODB_BIN:-} ]] || return 0
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci/mongodb
+  export MONGODB_BIN=$prefix/bin
+  require_conda "$prefix" mongodb=8.3 "$MONGODB_BIN/mongos" --version
+}
+
+run_mongodb() {
+  require_netns
+  require_mongodb
+  go_test mongodb -timeout 20m -tags "$(size process process,long)" -coverprofile "$work/mongodb.out" ./store/mongodb
+  COVER_PROFILE=$work/mongodb.out proctest mongodb-coverage 1m '^TestCoverage'
+  proctest mongodb-cluster 30m '^TestMongo'
+}
+
 run_words() {
   require wamerican test -r "${WORDS:-/usr/share/dict/american-english}"
   proctest words 10m '^TestWordList'
@@ -150,13 +167,7 @@ run_sidecar() {
 
 # require_pydantic PREFIX: installs the oldest supported Python with pydantic 2, which Debian 12 lacks.
 require_pydantic() {
-  local packages=(python=3.10 'pydantic>=2.8,<3' orjson)
-  for _ in 1 2 3; do
-    "$1/bin/python" -c 'import orjson; from pydantic import TypeAdapter' 2>/dev/null && return 0
-    rm -rf "$1" # an interrupted installation
-    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${packages[@]}" && return 0
-  done
-  unavailable "micromamba and the conda-forge packages ${packages[*]}"
+  require_conda "$1" 'python=3.10 pydantic>=2.8,<3 orjson' "$1/bin/python" -c 'import orjson; from pydantic import TypeAdapter'
 }
 
 # The apps run from the packed tarball and the wheel, as they would for a user.
