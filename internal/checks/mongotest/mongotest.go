@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -119,6 +120,16 @@ func Sharded(t TB, membersPerShard ...int) *Cluster {
 
 // URL names both routers. It ends with a slash, so that a database or options can follow.
 func (c *Cluster) URL() string { return "mongodb://" + hosts(c.Routers) + "/" }
+
+// Expose restarts the routers so that they also listen on ip, and returns their URL there.
+func (c *Cluster) Expose(ip string) string {
+	for _, r := range c.Routers {
+		r.Kill()
+		r.command[slices.Index(r.command, "--bind_ip=127.0.0.1")] += "," + ip
+		r.Start()
+	}
+	return strings.ReplaceAll(c.URL(), "127.0.0.1", ip)
+}
 
 func (c *Cluster) launchShard(members int) *Set {
 	// A chunk cannot return to a shard until that has deleted its old copy.

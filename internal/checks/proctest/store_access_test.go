@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,12 +18,13 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/store/mongodb"
 	"github.com/meshnode/meshnode/store/postgres"
 )
 
 // storeLocation says where the workers of a test keep their state. Exactly one field is set.
 type storeLocation struct {
-	url  string // of PostgreSQL
+	url  string // of PostgreSQL or MongoDB
 	root string // holds each worker's directory of the built-in store
 }
 
@@ -67,13 +69,20 @@ func startObserver(t *testing.T, cfg node.Config, where storeLocation, service s
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	o := &storeObserver{t: t, n: n}
-	if where.url != "" {
+	switch {
+	case strings.HasPrefix(where.url, "mongodb"):
+		db, err := mongodb.Open(ctx, mongodb.Config{URL: where.url})
+		must(t, err)
+		t.Cleanup(db.Close)
+		must(t, db.Init(ctx))
+		o.store = db
+	case where.url != "":
 		db, err := postgres.Open(ctx, postgres.Config{URL: where.url, Password: pgtest.Password})
 		must(t, err)
 		t.Cleanup(db.Close)
 		must(t, db.Init(ctx))
 		o.store = db
-	} else {
+	default:
 		s, err := builtin.Open(n, builtin.Config{})
 		must(t, err)
 		t.Cleanup(s.Close)

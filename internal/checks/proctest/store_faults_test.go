@@ -32,6 +32,7 @@ type faultCluster struct {
 	ip     string // of the test's namespace
 	rng    *rand.Rand
 	began  time.Time      // of the load
+	period time.Duration  // of the load; see logLoad
 	counts map[string]int // of the injected faults, by name
 }
 
@@ -249,7 +250,7 @@ func (c *faultCluster) checkLinearizable(faults func(d time.Duration)) {
 func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.Duration)) {
 	c.start(observer)
 	c.began = time.Now()
-	t, load := c.t, &logLoad{began: c.began}
+	t, load := c.t, &logLoad{began: c.began, period: c.period}
 	ctx, cancel := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
 	defer callers.Wait()

@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -28,6 +29,7 @@ const (
 // logLoad calls logs, collections and transactions, and records the history.
 type logLoad struct {
 	began   time.Time
+	period  time.Duration // between the calls of a route; 0: logCallPeriod
 	ids     atomic.Uint64
 	history linearize.History
 
@@ -60,7 +62,7 @@ func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
 	defer calls.Wait()
 	slots := make(chan struct{}, logCallLimit)
 	caller := func(*rand.Rand) rpc.Caller { return c }
-	for tick := time.Tick(logCallPeriod); ctx.Err() == nil; <-tick {
+	for tick := time.Tick(cmp.Or(l.period, logCallPeriod)); ctx.Err() == nil; <-tick {
 		if rand.IntN(5) == 0 {
 			calls.Go(func() { l.collections.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), caller) })
 		}
