@@ -20,6 +20,7 @@ import (
 // Error codes of the server.
 const (
 	codeUnauthorized        = 13
+	codeLockTimeout         = 24
 	codeWriteConflict       = 112
 	codeSnapshotTooOld      = 239
 	codeSnapshotUnavailable = 246
@@ -134,6 +135,9 @@ func (s *Store) attempt(ctx context.Context, f func(context.Context) error) (ret
 		s.contended.Store(true)
 		return false, errLocked
 	} else if err != nil {
+		if hasCode(err, codeLockTimeout) { // a chunk migration may be waiting for an abandoned transaction
+			s.contended.Store(true)
+		}
 		return isTransient(err) && !mongo.IsTimeout(err), err
 	}
 	err = session.CommitTransaction(ctx)
