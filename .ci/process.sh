@@ -132,10 +132,12 @@ require_mongodb() {
 }
 
 run_mongodb() {
+  require_postgres
   require_netns
   require_mongodb
   go_test mongodb -timeout 20m -tags "$(size process process,long)" -coverprofile "$work/mongodb.out" ./store/mongodb
   COVER_PROFILE=$work/mongodb.out proctest mongodb-coverage 1m '^TestCoverage'
+  go_test mongodb-commands -timeout 10m -tags process -run '^TestMongo' ./cmd/meshnode
   proctest mongodb-cluster 30m '^TestMongo'
 }
 
