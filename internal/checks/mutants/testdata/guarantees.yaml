@@ -411,8 +411,8 @@
   reports: '13 attempts'
   edits:
     - file: internal/entities/delivery/retry.go
-      old: h.Failures >= cmp
-      new: h.Failures > cmp
+      old: h.Failures >= f.attempts()
+      new: h.Failures > f.attempts()
 
 - name: refusal-not-marked
   why: A rejection is sent like any other error.
