@@ -32,13 +32,14 @@ func (b *batch) lock(e store.EntityID) *document {
 	return head
 }
 
-// next returns a number that the entity has not had as a version or Seq. Time covers those of a pruned head.
+// next returns a number that the entity has not had as a version or Seq. Those of a pruned head are below now.
 func (b *batch) next(head *document) int64 {
 	b.last = max(b.last, head.Last+1, b.now)
 	head.Last = b.last
 	return b.last
 }
 
+// expireHeads lets the pruner delete the heads that only served as locks, once store time has passed their Last.
 func (b *batch) expireHeads() {
 	for _, d := range b.docs {
 		if d.Type != typeHead {
@@ -149,6 +150,7 @@ func (b *batch) writeRows(head *document, c *store.Change) {
 	}
 }
 
+// discard leaves a range of rows to the pruner, so that the cost of a commit does not depend on their number.
 func (b *batch) discard(head *document, from, to string) {
 	if head.Incarnation != 0 && from < to {
 		d := b.put(docID{head.ID.Entity, typeGarbage + strconv.FormatInt(b.next(head), 16)})

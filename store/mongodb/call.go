@@ -84,7 +84,7 @@ func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 	return fmt.Errorf("%w: %w", store.ErrUnavailable, err)
 }
 
-// call is run for an f that needs the store's identity and time.
+// call is like run, but first makes sure that the store's identity and time are known.
 func (s *Store) call(ctx context.Context, f func(context.Context) error) error {
 	return s.run(ctx, func(ctx context.Context) error {
 		_, err := s.now()
@@ -153,7 +153,7 @@ func (s *Store) snapshot(ctx context.Context, ids []docID, f func(context.Contex
 		if barrier = mongo.SessionFromContext(ctx); len(ids) > 0 {
 			_, err = s.fetch(ctx, ids)
 		} else {
-			_, err = s.list(ctx, query{index: byExpiry, filter: bson.M{"x": -1}})
+			_, err = s.list(ctx, query{index: byExpiry, filter: bson.M{"x": -1}}) // reaches every shard, and matches nothing
 		}
 		return err
 	})
@@ -193,8 +193,8 @@ func view[T any](ctx context.Context, s *Store, acrossShards bool, f func(ctx co
 	return result, nil
 }
 
-// isolate calls try with parts of items, until each item was in a call that did not return errLocked, or was locked on its
-// own. It returns the latter. The server aborts a whole transaction at its first conflict.
+// isolate calls try with items, and bisects them while it returns errLocked, because the server aborts a whole
+// transaction at its first conflict. It returns the items that are locked on their own.
 func isolate[T any](items []T, try func([]T) error) (locked []T, err error) {
 	if err := try(items); !errors.Is(err, errLocked) {
 		return nil, err

@@ -40,7 +40,7 @@ func (s *Store) now() (int64, error) {
 
 func timeOf(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
 
-// serverTime reads the clock of the primary that has the collection store. $$NOW would be that of any router.
+// serverTime reads the clock of the primary that has the collection "store". $$NOW would be that of any router.
 func (s *Store) serverTime(ctx context.Context) (int64, error) {
 	cursor, err := s.meta.Aggregate(ctx, bson.A{bson.M{"$collStats": bson.M{}}})
 	if err != nil {
@@ -113,8 +113,7 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time
 	next := clock.Reconcile(s.reading.Load(), *r)
 	jump := time.Duration(r.Correction-next.Correction) * time.Microsecond
 	if !advanceTo.IsZero() {
-		now := max(next.Now(), advanceTo.UnixMicro())
-		next.Correction, next.Confirmed, next.Resumed = now-r.Server, now, false
+		next.Advance(advanceTo)
 	}
 	if next == r.Row {
 		return true, nil

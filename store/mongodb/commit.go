@@ -46,7 +46,7 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	return outcomes, nil
 }
 
-// commitUnlocked returns the requests to try again. Unless split is set, they include the neighbors of locked ones.
+// commitUnlocked returns the requests to try again. Unless split is set, one lock returns its whole batch.
 func (s *Store) commitUnlocked(ctx context.Context, requests []request, split bool) (again []request, err error) {
 	for len(requests) > 0 {
 		n := 0

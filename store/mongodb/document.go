@@ -62,7 +62,7 @@ func (id docID) entity() store.EntityID {
 
 func (id docID) name() string { return decode(id.Key[min(1, len(id.Key)):]) }
 
-// document is an element of the collection records. Times are Unix microseconds, and strings are encoded.
+// document is an element of the collection "records". Times are Unix microseconds, and strings are encoded.
 //
 // Invariant: a head has a Coverage exactly if its Version is not 0, and expires exactly if Version and Queued are 0.
 type document struct {
@@ -137,12 +137,12 @@ const (
 	roleTimer
 	roleOrdered
 	roleBlocked
-	roles
+	roleCount
 )
 
-func classOf(status store.Status, role class) class { return class(status)*roles + role }
-func (c class) status() store.Status                { return store.Status(c / roles) }
-func (c class) role() class                         { return c % roles }
+func classOf(status store.Status, role class) class { return class(status)*roleCount + role }
+func (c class) status() store.Status                { return store.Status(c / roleCount) }
+func (c class) role() class                         { return c % roleCount }
 
 // unblocked matches the classes of pending messages that are not blocked.
 func unblocked() bson.M { return bson.M{"$lt": classOf(store.Pending, roleBlocked)} }

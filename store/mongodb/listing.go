@@ -25,7 +25,7 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 		keys := between(entityKey(q.Kind, max(q.Prefix, q.From)), entityKey(q.Kind, q.Prefix)+sep)
 		heads := query{index: byKey, filter: bson.M{"_id.e": keys, "c": exists()}, sort: "_id.e", limit: q.Limit, brief: true}
 		if q.Without != "" {
-			coverages, err := s.lacking(ctx, q.Kind, q.Without)
+			coverages, err := s.coveragesWithout(ctx, q.Kind, q.Without)
 			if err != nil || len(coverages) == 0 {
 				return nil, err
 			}
@@ -39,9 +39,9 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	})
 }
 
-// lacking returns the values of document.Coverage in a kind that lack the index. It takes a query for each distinct
+// coveragesWithout returns the values of document.Coverage in a kind that lack the index. It takes a query for each distinct
 // value, of which there is one for each version of the app whose entities are not reindexed yet.
-func (s *Store) lacking(ctx context.Context, kind, index string) (coverages []string, err error) {
+func (s *Store) coveragesWithout(ctx context.Context, kind, index string) (coverages []string, err error) {
 	prefix := entityKey(kind, "")
 	for from := prefix; ; {
 		d, err := s.first(ctx, query{index: byCoverage, filter: bson.M{"c": between(from, prefix+sep)}, sort: "c", brief: true})
@@ -66,7 +66,7 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 		from = max(from, entryKey(q.Kind, q.Index, *q.After)+"\x00")
 	}
 	return view(ctx, s, true, func(ctx context.Context, _ int64) (found store.Matches, err error) {
-		coverages, err := s.lacking(ctx, q.Kind, q.Index)
+		coverages, err := s.coveragesWithout(ctx, q.Kind, q.Index)
 		if found.Incomplete = len(coverages) > 0; err != nil || from >= to {
 			return found, err
 		}

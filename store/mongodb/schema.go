@@ -19,7 +19,7 @@ const (
 	metaID         = "store"
 )
 
-// The indexes of the collection records. Every query names one. Replacing a state changes none of them.
+// The indexes of the collection "records". Every query names one. Replacing a state changes none of them.
 const (
 	byID       = "_id_"
 	byKey      = "key"
@@ -32,7 +32,7 @@ const (
 	byMessage  = "message"
 )
 
-// metadata is the only document of the collection store. The last three fields are those of clock.Row.
+// metadata is the only document of the collection "store". The last three fields are those of clock.Row.
 type metadata struct {
 	ID, Format            int64
 	Correction, Confirmed int64
@@ -42,7 +42,7 @@ type metadata struct {
 // identity describes the store that a node has found. It is immutable.
 type identity struct {
 	id      uint64      // depends on uuid, so that a restored dump is another store
-	uuid    bson.Binary // of the collection records
+	uuid    bson.Binary // of the collection "records"
 	sharded bool
 }
 
@@ -122,7 +122,7 @@ func (s *Store) checkServers(ctx context.Context) (sharded bool, err error) {
 		return false, err
 	case hello.Wire < minWireVersion:
 		return false, fmt.Errorf("%w: the server is too old; use MongoDB 8.0 or later", ErrUnsupported)
-	case hello.Msg == "isdbgrid":
+	case hello.Msg == "isdbgrid": // a router
 		return true, nil
 	case hello.Set == "":
 		return false, fmt.Errorf("%w: a standalone server has no transactions; make it a replica set with --replSet and rs.initiate()", ErrUnsupported)

@@ -54,8 +54,7 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 		}
 		next := clock.Reconcile(s.clock.latest.Load(), r)
 		if !advanceTo.IsZero() {
-			now := max(next.Now(), advanceTo.UnixMicro())
-			next.Correction, next.Confirmed, next.Resumed = now-r.Server, now, false
+			next.Advance(advanceTo)
 		}
 		if done, err := s.writeClock(ctx, &r, next, advanceTo.IsZero()); err != nil {
 			return nil, err

@@ -20,12 +20,19 @@ type Row struct {
 	Resumed                       bool
 }
 
+// Now returns store time at the instant of the read.
 func (r *Row) Now() int64 { return r.Server + r.Correction }
+
+// Advance moves store time to t if that is later, and confirms it.
+func (r *Row) Advance(t time.Time) {
+	now := max(r.Now(), t.UnixMicro())
+	r.Correction, r.Confirmed, r.Resumed = now-r.Server, now, false
+}
 
 // Reading is a Row that the server has read between two instants of the node's monotonic clock.
 type Reading struct {
 	Row
-	ID             uint64
+	ID             uint64 // of the store
 	Sent, Received time.Time
 }
 
