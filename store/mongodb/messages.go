@@ -13,7 +13,9 @@ import (
 )
 
 func earliest(limit int) query {
-	return query{index: byAttempt, filter: bson.M{"m.class": unblocked()}, sort: "m.next", limit: limit, brief: true}
+	// Without a bound on the index's key, the server logs a warning for each query.
+	filter := bson.M{"m.class": unblocked(), "m.next": bson.M{"$gte": int64(math.MinInt64)}}
+	return query{index: byAttempt, filter: filter, sort: "m.next", limit: limit, brief: true}
 }
 
 // Claim implements store.Store. It skips locked messages, and returns fewer than limit if they exceed 4 MiB.
