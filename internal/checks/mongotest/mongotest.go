@@ -132,8 +132,10 @@ func (c *Cluster) Expose(ip string) string {
 }
 
 func (c *Cluster) launchShard(members int) *Set {
-	// A chunk cannot return to a shard until that has deleted its old copy.
-	s := launchSet(c.t, fmt.Sprint("shard", len(c.Shards)), members, "--shardsvr", "--setParameter=orphanCleanupDelaySecs=1")
+	// A chunk cannot return to a shard until that has deleted its old copy. A migration waits for open
+	// transactions, which on a busy machine outlast the default of 500 ms.
+	s := launchSet(c.t, fmt.Sprint("shard", len(c.Shards)), members, "--shardsvr",
+		"--setParameter=orphanCleanupDelaySecs=1", "--setParameter=migrationLockAcquisitionMaxWaitMS=3000")
 	c.Shards = append(c.Shards, s)
 	return s
 }

@@ -15,6 +15,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/meshnode/meshnode/internal/checks/mongotest"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -29,7 +30,7 @@ func TestMongoFaults(t *testing.T) {
 	c := newFaultCluster(t)
 	db := mongotest.Sharded(t, 3, 1)
 	c.where.url = db.Expose(c.ip)
-	c.period = 5 * logCallPeriod // seven database servers share the machine
+	c.period = 10 * logCallPeriod // seven database servers share the machine
 	c.checkLinearizable(func(d time.Duration) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var mover sync.WaitGroup
@@ -37,15 +38,32 @@ func TestMongoFaults(t *testing.T) {
 		defer cancel()
 		var moves atomic.Int64
 		mover.Go(func() { moveChunks(ctx, t, db, &moves) })
-		c.injectFaults(d, append(c.memberFaults(), c.mongoFaults(db)...), func() round { return round{victims: c.rng.Perm(len(c.members))} })
+		c.injectFaults(d, append(c.memberFaults(), c.mongoFaults(db)...), func() round {
+			c.awaitCommits()
+			return round{victims: c.rng.Perm(len(c.members))}
+		})
 		eventually(t, 3*time.Minute, func() bool { return moves.Load() >= 2 }, func() string { return "chunks do not move" })
 		c.counts["chunk move"] += int(moves.Load())
 	})
 }
 
+// awaitCommits waits until calls to many entities succeed in a row. An election can outlast a round,
+// and faults show nothing while the store is down.
+func (c *faultCluster) awaitCommits() {
+	var last error
+	streak := 0
+	eventually(c.t, 2*time.Minute, func() bool {
+		streak++
+		if _, err := bump.Call(c.t.Context(), c.n, new(1), rpc.Key(counterKey(streak)), rpc.Timeout(5*time.Second)); err != nil {
+			streak, last = 0, err
+		}
+		return streak == 20
+	}, func() string { return fmt.Sprint("commits do not resume: ", last) })
+}
+
 // moveChunks moves a random range of entities every few seconds, until ctx is done.
 func moveChunks(ctx context.Context, t *testing.T, db *mongotest.Cluster, moves *atomic.Int64) {
-	for ; ctx.Err() == nil; <-time.After(3 * time.Second) {
+	for ; ctx.Err() == nil; <-time.After(5 * time.Second) {
 		if err := db.MoveChunk(ctx, mongoDatabase, mongoRecords, int64(rand.Uint64())); err == nil {
 			moves.Add(1)
 		} else if ctx.Err() == nil {
