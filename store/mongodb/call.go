@@ -80,6 +80,10 @@ func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 		return fmt.Errorf("%w: %w", store.ErrFull, err)
 	case hasCode(err, codeOtherUUID):
 		err = errReplaced
+	case mongo.IsTimeout(err):
+		if outage := s.outage.Load(); outage != nil {
+			err = fmt.Errorf("%s: %w", *outage, err)
+		}
 	}
 	return fmt.Errorf("%w: %w", store.ErrUnavailable, err)
 }

@@ -1,6 +1,7 @@
 package mongodb
 
 import (
+	"context"
 	"strings"
 	"testing"
 )
@@ -41,5 +42,18 @@ func TestDatabaseName(t *testing.T) {
 		if s.Close(); s.db.Name() != want {
 			t.Errorf("got database %s; want %s", s.db.Name(), want)
 		}
+	}
+}
+
+func TestTimeoutNamesTheUnreachableServer(t *testing.T) {
+	s, err := Open(t.Context(), Config{URL: "mongodb://127.0.0.1:1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	if _, err := s.Info(ctx); err == nil || !strings.Contains(err.Error(), "127.0.0.1:1 is unreachable") {
+		t.Errorf("got error %v; want one that names the server", err)
 	}
 }

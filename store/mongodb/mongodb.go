@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"go.mongodb.org/mongo-driver/v2/event"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"go.mongodb.org/mongo-driver/v2/mongo/readconcern"
@@ -67,6 +68,8 @@ type Store struct {
 	lastNow   atomic.Int64 // the greatest result of now
 	contended atomic.Bool  // a document was locked since the last abortAbandoned
 	readOnly  atomic.Bool  // the last write of the clock was denied
+
+	outage atomic.Pointer[string] // why no server is usable; nil while one is
 }
 
 var _ store.Store = (*Store)(nil)
@@ -108,11 +111,12 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	opts.SetAppName(appPrefix + name).SetReadConcern(readconcern.Majority()).
 		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: new(true)})
-	client, err := mongo.Connect(opts)
+	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1)}
+	client, err := mongo.Connect(opts.SetServerMonitor(&event.ServerMonitor{TopologyDescriptionChanged: s.recordOutage}))
 	if err != nil {
 		return nil, errors.New("mongodb: invalid options or credentials; the details may contain a password and are omitted")
 	}
-	s := &Store{client: client, db: client.Database(name), log: cfg.Logger, syncing: make(chan struct{}, 1)}
+	s.client, s.db = client, client.Database(name)
 	s.admin = client.Database("admin", options.Database().SetReadConcern(readconcern.Local()))
 	s.records, s.meta = s.db.Collection("records"), s.db.Collection("store")
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -113,7 +114,10 @@ func run[T any](ctx context.Context, c *Client, op operation, f func(context.Con
 	case ctx.Err() != nil: // not the store's fault
 		return result, err
 	case bounded.Err() != nil:
-		err = fmt.Errorf("%w: no response within %v", store.ErrUnavailable, timeout)
+		// The store may know why, such as which server is unreachable.
+		detail := strings.TrimPrefix(err.Error(), store.ErrUnavailable.Error()+": ")
+		detail = strings.TrimSuffix(": "+detail, ": "+bounded.Err().Error())
+		err = fmt.Errorf("%w: no response within %v%s", store.ErrUnavailable, timeout, detail)
 	}
 	c.lastError.Store(&err)
 	c.stats.failures[op][causeOf(err)].Add(1)
