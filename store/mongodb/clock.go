@@ -16,7 +16,7 @@ import (
 const maxReadingAge = 20 * time.Second
 
 var (
-	errReplaced   = errors.New("it was dropped, or another store has replaced it; restart the node to use that one")
+	errReplaced   = errors.New("it was dropped, replaced or resharded; to use the result, stop all nodes, delete their files store-id, and start them")
 	errStaleClock = errors.New("its clock has not been readable lately")
 )
 

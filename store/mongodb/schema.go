@@ -41,7 +41,7 @@ type metadata struct {
 
 // identity describes the store that a node has found. It is immutable.
 type identity struct {
-	id      uint64      // depends on uuid, so that a restored dump is another store
+	id      uint64      // depends on uuid, so that a restored dump is another store; resharding looks the same
 	uuid    bson.Binary // of the collection "records"
 	sharded bool
 }

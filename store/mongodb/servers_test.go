@@ -27,7 +27,9 @@ func TestReplicaSet(t *testing.T) {
 
 func TestTwoShards(t *testing.T) {
 	c := mongotest.Sharded(t, 1, 1)
-	deployment{c.Routers[0].URL(), c.Routers[1].URL(), c.Shards}.run(t)
+	d := deployment{c.Routers[0].URL(), c.Routers[1].URL(), c.Shards}
+	d.run(t)
+	t.Run("Resharding", d.testResharding)
 }
 
 func (d deployment) run(t *testing.T) {

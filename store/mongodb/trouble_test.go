@@ -134,12 +134,16 @@ func (d deployment) testReadsThroughAnotherRouter(t *testing.T) {
 
 func (d deployment) testAbandonedTransaction(t *testing.T) {
 	d.onShards(t, "setParameter", 1, "transactionLifetimeLimitSeconds", 3600)
-	frozen := d.create(t, newStore)
-	session, err := frozen.client.StartSession()
-	wantError(t, err, nil)
-	wantError(t, session.StartTransaction(), nil)
 	const locked = 5
-	wantError(t, frozen.commitBatch(mongo.NewSessionContext(t.Context(), session), []request{{new(put(locked, 0)), new(store.Outcome)}}), nil)
+	begin := func(s *Store) *mongo.Session {
+		session, err := s.client.StartSession()
+		wantError(t, err, nil)
+		wantError(t, session.StartTransaction(), nil)
+		wantError(t, s.commitBatch(mongo.NewSessionContext(t.Context(), session), []request{{new(put(locked, 0)), new(store.Outcome)}}), nil)
+		return session
+	}
+	other, frozen := d.create(t, newStore), d.create(t, newStore)
+	bystander, session := begin(other), begin(frozen) // another application's transaction is idle for even longer
 
 	txns := make([]store.Txn, 16)
 	for i := range txns {
@@ -154,6 +158,22 @@ func (d deployment) testAbandonedTransaction(t *testing.T) {
 	commit(t, attach(t, Open, d.otherURL, frozen.db.Name()), put(locked, 0))
 	if session.CommitTransaction(t.Context()) == nil {
 		t.Error("the abandoned transaction has committed too")
+	}
+	wantError(t, bystander.CommitTransaction(t.Context()), nil)
+}
+
+// Resharding stops the running nodes, and restarted ones continue with the same data.
+func (d deployment) testResharding(t *testing.T) {
+	old := d.create(t, newStore)
+	version := commit(t, old, put("a", 0), put("b", 0), put("c", 0)).Version
+	command(t, old.admin, "reshardCollection", old.db.Name()+".records", "key", bson.M{"_id.e": "hashed"},
+		"forceRedistribution", true, "numInitialChunks", 1, "demoMode", true) // which skips a wait of five minutes
+	_, err := old.Commit(t.Context(), []store.Txn{put("a", version)})
+	wantError(t, err, errReplaced)
+	restarted := attach(t, newStore, d.otherURL, old.db.Name())
+	commit(t, restarted, put("a", version))
+	if page, err := restarted.Scan(t.Context(), store.ScanQuery{Kind: "kind", Limit: 9}); len(page) != 3 {
+		t.Errorf("got %v and error %v; want 3 entities", page, err)
 	}
 }
 
