@@ -124,12 +124,14 @@ func (s *Store) abortAbandoned(ctx context.Context) error {
 	var sessions []bson.Raw
 	cursor, err := s.admin.Aggregate(ctx, bson.A{
 		bson.M{"$currentOp": bson.M{"allUsers": s.identity.Load().sharded}}, // a shard sees only its router as the user
-		bson.M{"$match": bson.M{
-			"type": "idleSession", "appName": appPrefix + s.db.Name(),
-			"transaction.timeInactiveMicros": bson.M{"$gt": abandonedAfter.Microseconds()},
-			"transaction.timePreparedMicros": nil,
+		bson.M{"$match": bson.M{"appName": appPrefix + s.db.Name(), "transaction": exists(), "transaction.timePreparedMicros": nil}},
+		// A large commit is idle on one shard while another works on it.
+		bson.M{"$group": bson.M{
+			"_id":    bson.D{{Key: "id", Value: "$lsid.id"}, {Key: "txn", Value: "$transaction.parameters.txnNumber"}},
+			"active": bson.M{"$max": "$active"}, "idle": bson.M{"$min": "$transaction.timeInactiveMicros"},
 		}},
-		bson.M{"$project": bson.M{"id": "$lsid.id"}},
+		bson.M{"$match": bson.M{"active": false, "idle": bson.M{"$gt": abandonedAfter.Microseconds()}}},
+		bson.M{"$project": bson.M{"_id": 0, "id": "$_id.id"}},
 	})
 	if err == nil {
 		err = cursor.All(ctx, &sessions)

@@ -30,6 +30,7 @@ func TestTwoShards(t *testing.T) {
 	d := deployment{c.Routers[0].URL(), c.Routers[1].URL(), c.Shards}
 	d.run(t)
 	t.Run("Resharding", d.testResharding)
+	t.Run("SlowShard", d.testSlowShard)
 }
 
 func (d deployment) run(t *testing.T) {

@@ -221,3 +221,31 @@ func (d deployment) testExportPastSnapshotWindow(t *testing.T) {
 		t.Errorf("got error %v; want one that names the setting", err)
 	}
 }
+
+// A large commit, as of a restore, is idle on one shard for as long as another works on it.
+func (d deployment) testSlowShard(t *testing.T) {
+	ctx, s := t.Context(), d.create(t, newStore)
+	var first, second []request
+	for i := range 16 {
+		first = append(first, request{new(put(i, 0)), new(store.Outcome)})
+		second = append(second, request{new(put(-1-i, 0)), new(store.Outcome)})
+	}
+	_, err := s.commitUnlocked(ctx, first, false) // lets the shards learn their chunks
+	wantError(t, err, nil)
+	slow, done := d.shards[0].Client.Database("admin"), make(chan error, 1)
+	command(t, slow, "configureFailPoint", "hangDuringBatchInsert", "mode", "alwaysOn", "data", bson.M{"nss": s.db.Name() + ".records"})
+	go func() {
+		_, err := s.attempt(ctx, func(ctx context.Context) error { return s.commitBatch(ctx, second) })
+		done <- err
+	}()
+	for idle := []bson.RawValue(nil); len(idle) == 0 && len(done) == 0 && backOff(ctx, maxAttempts); {
+		idle, _ = command(t, d.shards[1].Client.Database("admin"), "currentOp", 1, "appName", appPrefix+s.db.Name(),
+			"transaction.timeInactiveMicros", bson.M{"$gt": abandonedAfter.Microseconds()}).Lookup("inprog").Array().Values()
+	}
+	s.contended.Store(true)
+	bounded, cancel := context.WithTimeout(ctx, 20*time.Second) // killing a session waits for its operation
+	defer cancel()
+	err = s.abortAbandoned(bounded)
+	command(t, slow, "configureFailPoint", "hangDuringBatchInsert", "mode", "off")
+	wantError(t, errors.Join(err, <-done), nil)
+}
