@@ -1,6 +1,7 @@
 package mongodb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,7 +21,8 @@ type request struct {
 	outcome *store.Outcome
 }
 
-// Commit implements store.Store. A batch that replaces states and records results takes four round trips.
+// Commit implements store.Store. A batch that replaces states and records results takes four round trips, to all its
+// shards at once.
 func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 	outcomes := make([]store.Outcome, len(txns))
 	err := s.call(ctx, func(ctx context.Context) error {
@@ -31,12 +33,16 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 				pending = append(pending, request{&txns[i], &outcomes[i]})
 			}
 		}
-		for attempt := 0; err == nil && len(pending) > 0; attempt++ {
-			if attempt > 0 && !backOff(ctx, attempt) {
-				return errors.Join(errLocked, ctx.Err())
-			}
-			// Most locks are gone after one pause, which costs less than finding them.
-			pending, err = s.commitUnlocked(ctx, pending, attempt > 0)
+		if err != nil {
+			return err
+		}
+		groups := s.chunks.Load().group(pending)
+		errs := make(chan error, len(groups))
+		for _, group := range groups {
+			go func() { errs <- s.commitAll(ctx, group) }()
+		}
+		for range groups {
+			err = cmp.Or(err, <-errs)
 		}
 		return err
 	})
@@ -44,6 +50,17 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 		return nil, err
 	}
 	return outcomes, nil
+}
+
+func (s *Store) commitAll(ctx context.Context, pending []request) (err error) {
+	for attempt := 0; err == nil && len(pending) > 0; attempt++ {
+		if attempt > 0 && !backOff(ctx, attempt) {
+			return errors.Join(errLocked, ctx.Err())
+		}
+		// Most locks are gone after one pause, which costs less than finding them.
+		pending, err = s.commitUnlocked(ctx, pending, attempt > 0)
+	}
+	return err
 }
 
 // commitUnlocked returns the requests to try again. Unless split is set, one lock returns its whole batch.

@@ -169,3 +169,24 @@ func (d deployment) testNoScans(t *testing.T) {
 		t.Error("the profiler has recorded nothing")
 	}
 }
+
+func (d deployment) testBatchNeedsNoTwoPhaseCommit(t *testing.T) {
+	s := d.create(t, newStore)
+	twoPhaseCommits := func(from int) int64 {
+		count := func() int64 {
+			return command(t, s.admin, "serverStatus", 1).Lookup("transactions", "commitTypes", "twoPhaseCommit", "successful").AsInt64()
+		}
+		var txns []store.Txn
+		for i := range 100 {
+			txns = append(txns, put(fmt.Sprint("\xff\x00", from+i), 0))
+		}
+		before := count()
+		commit(t, s, txns...)
+		return count() - before
+	}
+	without := twoPhaseCommits(0)
+	wantError(t, s.refreshChunks(t.Context()), nil)
+	if with := twoPhaseCommits(100); without != 1 || with != 0 {
+		t.Errorf("%d two-phase commits without the chunk map, and %d with it; want 1 and 0", without, with)
+	}
+}

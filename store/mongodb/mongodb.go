@@ -1,7 +1,7 @@
 // Package mongodb implements store.Store on a replica set or a sharded cluster of MongoDB 8.0 or later.
 //
-// All records are in one collection, which is sharded by a hash of their entity. A commit is one MongoDB
-// transaction: it reads what its batch needs, evaluates the batch in the node, and writes the difference.
+// All records are in one collection, which is sharded by a hash of their entity. A commit is one MongoDB transaction
+// per shard, and one for what spans shards. Each reads what its batch needs, evaluates the batch in the node, and writes the difference.
 package mongodb
 
 import (
@@ -64,6 +64,7 @@ type Store struct {
 
 	syncing   chan struct{} // held during syncClock; not a mutex, because that waits for the server
 	identity  atomic.Pointer[identity]
+	chunks    atomic.Pointer[chunkMap]
 	reading   atomic.Pointer[clock.Reading]
 	lastNow   atomic.Int64 // the greatest result of now
 	contended atomic.Bool  // a document was locked since the last abortAbandoned
@@ -90,6 +91,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.repeat(clock.ConfirmInterval, connectTimeout, "confirm store time", s.Ping)
 		s.repeat(time.Second, time.Minute, "prune expired records", new(pruner{store: s}).run)
 		s.repeat(time.Second, connectTimeout, "abort abandoned transactions", s.abortAbandoned)
+		s.repeat(time.Second, time.Minute, "read the chunks of the shards", s.refreshChunks)
 	}
 	return s, err
 }

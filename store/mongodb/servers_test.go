@@ -29,12 +29,19 @@ func TestTwoShards(t *testing.T) {
 	c := mongotest.Sharded(t, 1, 1)
 	d := deployment{c.Routers[0].URL(), c.Routers[1].URL(), c.Shards}
 	d.run(t)
+	t.Run("BatchNeedsNoTwoPhaseCommit", d.testBatchNeedsNoTwoPhaseCommit)
 	t.Run("Resharding", d.testResharding)
 	t.Run("SlowShard", d.testSlowShard)
 }
 
 func (d deployment) run(t *testing.T) {
-	t.Run("Conformance", func(t *testing.T) { storetest.Run(t, func(t *testing.T) store.Store { return d.create(t, Open) }) })
+	t.Run("Conformance", func(t *testing.T) {
+		storetest.Run(t, func(t *testing.T) store.Store {
+			s := d.create(t, Open)
+			wantError(t, s.refreshChunks(t.Context()), nil)
+			return s
+		})
+	})
 	t.Run("MissingAndReplacedStore", d.testMissingAndReplacedStore)
 	t.Run("WrongPassword", d.testWrongPassword)
 	t.Run("ReadsThroughAnotherRouter", d.testReadsThroughAnotherRouter)

@@ -107,7 +107,7 @@ func TestMongoAddedShardTakesItsShare(t *testing.T) {
 	c.probeTimeout = time.Second // see TestLeaderKills
 	c.start(addrs[0])
 	// The balancer tolerates a difference of three chunks, so the data must be much larger.
-	storePadding(t, c.store, 48)
+	storePadding(t, c.store, 72)
 	db.SetChunkSize(mongoDatabase, mongoRecords, 1)
 
 	counters := &counterCluster{t: t, n: c.n, args: []string{"-store"}, rate: 100}
