@@ -176,7 +176,7 @@ require_pydantic() {
 run_sdk() {
   local dir=$work/sdk python=/usr/bin/python3 oldest=${XDG_CACHE_HOME:-$HOME/.cache}/meshnode-ci/python
   require_postgres
-  require 'mypy flit python3-pip' "$python" -c 'import mypy, flit_core, pip'
+  require 'mypy flit python3-pip python3-pytest' "$python" -c 'import mypy, flit_core, pip, pytest'
   require_pydantic "$oldest"
   export PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"

@@ -67,6 +67,9 @@ class _Dialer:
     """Keeps one connection to the node, until it has drained."""
 
     def __init__(self, entities: Sequence[Entity[Any] | Workflow[Any]], socket: str | None, secret: str | None) -> None:
+        for entity in entities:
+            if not isinstance(entity, (Entity, Workflow)):
+                raise TypeError(f"want entities and workflows as separate arguments, as in serve(a, b) or serve(*kinds); got {type(entity).__name__}")
         self._entities = {entity.kind: entity for entity in entities if isinstance(entity, Entity)}
         self._workflows = {entity.kind: entity for entity in entities if isinstance(entity, Workflow)}
         if len({entity.kind for entity in entities}) < len(entities):

@@ -10,7 +10,7 @@ import unittest
 from typing import Any
 from unittest import mock
 
-from meshnode import Client, Context, EffectError, Entity, serving
+from meshnode import Client, Context, EffectError, Entity, serve, serving
 from meshnode._connection import _Cache
 
 kind = Entity[Any]("x", state=[])
@@ -90,6 +90,12 @@ def fork(ctx):
 
 meshnode.serve(kind, secret="s", socket=sys.argv[1])
 """
+
+
+class ArgumentsTest(unittest.TestCase):
+    def test_a_list_is_rejected(self) -> None:
+        with self.assertRaisesRegex(TypeError, "separate arguments.*got list"):
+            serve([kind])  # type: ignore[arg-type]
 
 
 class ServingTest(unittest.IsolatedAsyncioTestCase):

@@ -13,6 +13,8 @@ import (
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
 )
@@ -28,6 +30,24 @@ type Setting struct {
 func (s *Setting) Errorf(format string, args ...any) error {
 	name, _, _ := strings.Cut(s.Name, ":") // without a space, the value becomes part of the name
 	return fmt.Errorf("line %d: %.64s: %w", s.Line, name, fmt.Errorf(format, args...))
+}
+
+// Apply sets flag to the values of s.
+func (s *Setting) Apply(flag *pflag.Flag) error {
+	if _, repeatable := flag.Value.(cobra.SliceValue); s.IsList && !repeatable {
+		return s.Errorf("want one value, not a list")
+	}
+	for _, value := range s.Values {
+		if strings.TrimSpace(value) == "" { // for example, a secret failed to expand
+			return s.Errorf("it is empty; give it a value, or leave it out")
+		}
+		if err := flag.Value.Set(value); err != nil && flag.Value.Type() == "bool" {
+			return s.Errorf("want true or false")
+		} else if err != nil {
+			return s.Errorf("%w", err)
+		}
+	}
+	return nil
 }
 
 // maxSize is the maximum file size, in bytes.

@@ -33,6 +33,9 @@ consecutive ports of 127.0.0.1. The first three are the seeds. They share a buil
 store with three copies, or one if there are fewer nodes. It is deleted at the end,
 unless you give --data-dir.
 
+If ./meshnode.yaml exists, as after 'meshnode init', dev reads its flags from there, in
+lines such as "nodes: 3". The command line and the environment take precedence.
+
 It displays the members, their shares of the keys, and whether their routing tables
 agree. Each node also serves HTTP; open http://127.0.0.1:7180 (if that port was free)
 for the console. Ctrl-C shuts all nodes down gracefully. To see the cluster react,
@@ -73,7 +76,8 @@ const (
 type devFlags struct {
 	nodes, basePort int
 	once, verbose   bool
-	tls             bool
+	tls, test       bool
+	config, program string
 	origins         []string
 	policy          string
 	users           runcmd.UserFlags
@@ -93,12 +97,22 @@ func Commands(a *cli.App) []*cobra.Command {
 		Long:    devLong,
 		Example: devExample,
 		Args:    cli.NoArgs,
-		RunE:    cli.Action(func(ctx context.Context, _ *cobra.Command, _ []string) error { return runDev(ctx, a, f) }),
+		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+			if err := f.load(cmd); err != nil {
+				return err
+			}
+			if f.program != "" {
+				return runProgram(ctx, a, cmd, f)
+			}
+			return runDev(ctx, a, f)
+		}),
 	}
 	flags := cmd.Flags()
+	flags.StringVar(&f.config, "project", "", "read flags from this YAML `file` instead of ./"+projectFile)
 	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
+	flags.BoolVar(&f.test, "test", false, "for test fixtures: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
@@ -109,6 +123,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
 	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which uses an SDK or serves HTTP on $PORT")
+	flags.StringVar(&f.program, "program", "", "instead of nodes, run this shell `command`, a Go program that embeds its own; only --watch and --watch-ignore apply")
 	flags.StringVar(&f.policy, "policy", "", "let users call the methods and keys that this YAML `file` allows; it is reloaded on change")
 	f.users.Add(cmd)
 	f.app.AddRouting(cmd)
@@ -183,13 +198,16 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	w := &watcher{tls: tlsConfig, procs: c.all, clients: make([]*client.Client, len(c.all))}
 	defer func() {
 		w.close()
-		clean := stopAll(a, c)
+		clean := stopAll(a, c, a.JSON() || f.test)
 		if (clean && (err == nil || errors.Is(err, context.Canceled))) || a.JSON() {
 			err = errors.Join(err, cleanup())
 		} else if c.logDir != "" {
 			fmt.Fprintf(a.Stderr, "the logs are in %s\n", c.logDir)
 		}
 	}()
+	if f.test {
+		return runFixture(ctx, a, w)
+	}
 	if f.once {
 		return runOnce(ctx, a, w, began)
 	}
@@ -215,6 +233,9 @@ func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) 
 		p.proxy = proxies[i]
 		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
 		p.args = append(p.args, f.users.DevArgs()...)
+		if f.test {
+			p.args = append(p.args, "--log-level", "warn")
+		}
 		if f.policy != "" {
 			p.args = append(p.args, "--policy", f.policy)
 		}
@@ -276,7 +297,7 @@ func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
 }
 
 // stopAll stops all processes and reports whether they all exited with status 0.
-func stopAll(a *cli.App, c *cluster) (clean bool) {
+func stopAll(a *cli.App, c *cluster, quiet bool) (clean bool) {
 	began, running := time.Now(), 0
 	for _, p := range c.all {
 		if p.running() {
@@ -285,7 +306,7 @@ func stopAll(a *cli.App, c *cluster) (clean bool) {
 	}
 	killed := c.stop(stopTimeout)
 	clean = !slices.ContainsFunc(c.all, func(p *process) bool { return !p.cmd.ProcessState.Success() })
-	if a.JSON() {
+	if quiet {
 		return clean
 	}
 	if len(killed) > 0 {

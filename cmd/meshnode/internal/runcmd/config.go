@@ -3,7 +3,6 @@ package runcmd
 import (
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -99,20 +98,7 @@ func (f *runFlags) applySetting(s *config.Setting) error {
 	case flag == nil || flag.Name != s.Name || s.Name == "config":
 		return s.Errorf("unknown setting%s", cli.Suggestion(s.Name, f.settingNames()))
 	}
-	if _, repeatable := flag.Value.(cobra.SliceValue); s.IsList && !repeatable {
-		return s.Errorf("want one value, not a list")
-	}
-	for _, value := range s.Values {
-		if strings.TrimSpace(value) == "" { // for example, a secret failed to expand
-			return s.Errorf("it is empty; give it a value, or leave it out")
-		}
-		if err := flag.Value.Set(value); err != nil && flag.Value.Type() == "bool" {
-			return s.Errorf("want true or false")
-		} else if err != nil {
-			return s.Errorf("%w", err)
-		}
-	}
-	return nil
+	return s.Apply(flag)
 }
 
 func (f *runFlags) settingNames() (names []string) {

@@ -1,0 +1,130 @@
+package devcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
+)
+
+const (
+	projectFile    = "meshnode.yaml"
+	fixtureTimeout = 30 * time.Second
+)
+
+// load applies the project's file, and then --test, which must never touch the project's data.
+func (f *devFlags) load(cmd *cobra.Command) error {
+	path := cmp.Or(f.config, projectFile)
+	text, err := os.ReadFile(path)
+	if err != nil && (f.config != "" || !errors.Is(err, fs.ErrNotExist)) {
+		return err
+	}
+	if err := applyProject(cmd.Flags(), string(text)); err != nil {
+		return cli.Usagef("%s: %w", path, err)
+	}
+	if f.test {
+		if f.appCommand == "" {
+			return cli.Usagef("there is no app to test: run the tests in a directory whose %s sets app-command", projectFile)
+		}
+		f.nodes, f.basePort, f.dataDir, f.logDir = 1, 0, "", ""
+		f.tls, f.verbose, f.watch = false, true, runcmd.WatchFlags{}
+	}
+	return nil
+}
+
+// applyProject sets the flags that have no value from the command line or the environment. It rejects the
+// settings that only run has, so that dev does not start on a production node's file.
+func applyProject(flags *pflag.FlagSet, text string) error {
+	settings, err := config.Parse(text)
+	if err != nil {
+		return err
+	}
+	var names []string
+	flags.VisitAll(func(flag *pflag.Flag) { names = append(names, flag.Name) })
+	for _, s := range settings {
+		switch flag := flags.Lookup(s.Name); {
+		case flag == nil:
+			return s.Errorf("dev has no such flag%s; if this file is for run, skip it with --project %s", cli.Suggestion(s.Name, names), os.DevNull)
+		case s.Name == "project":
+			return s.Errorf("a file cannot name another")
+		case !flag.Changed:
+			if err := s.Apply(flag); err != nil {
+				return err
+			}
+			flag.Changed = true
+		}
+	}
+	return nil
+}
+
+// runFixture serves a test until stdin closes, which also happens if the test's process is killed.
+func runFixture(ctx context.Context, a *cli.App, w *watcher) error {
+	signal.Ignore(syscall.SIGPIPE) // clean up even if nobody reads the output any more
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		_, _ = io.Copy(io.Discard, a.Stdin)
+		cancel()
+	}()
+	s, _, err := w.await(ctx, fixtureTimeout)
+	if err != nil {
+		return err
+	}
+	if s.app != nil {
+		return appError(a, s.app)
+	}
+	if err := startStore(ctx, w.clients[0]); err != nil {
+		return err
+	}
+	if err := a.PrintLines("http://" + w.procs[0].http); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// runProgram runs a program that embeds its node, and runs it again after each change.
+func runProgram(ctx context.Context, a *cli.App, cmd *cobra.Command, f *devFlags) (err error) {
+	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		switch flag.Name {
+		case "program", "project", "watch", "watch-ignore", "verbose":
+		default:
+			if cli.Given(cmd, flag.Name) {
+				err = cli.Usagef("--%s does not apply to the program %q, which configures its own node", flag.Name, f.program)
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	files, err := f.watch.Open()
+	if err != nil {
+		return err
+	}
+	if files == nil {
+		return cli.Usagef("--program requires --watch, as in --watch .")
+	}
+	child := &sidecar.Child{Command: shellArgs(f.program), Env: os.Environ(), Out: a.Stdout, Err: a.Stderr}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() { files.Run(ctx, child.Restart) })
+	fmt.Fprintf(a.Stderr, "running %q; Ctrl-C stops it\n", f.program)
+	return child.RunAlone(ctx)
+}

@@ -1,0 +1,30 @@
+package devcmd
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+)
+
+func TestProjectFileSetsFlags(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, c := range []struct{ file, args, want string }{
+		{"nodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
+		{"nodes: 2\nbase-port: 65535", "--nodes 3", "3 nodes need ports"},
+		{"nodez: 2", "", "meshnode.yaml: line 1: nodez: dev has no such flag (did you mean nodes?)"},
+		{"store: builtin", "", "if this file is for run"},
+		{"store: builtin", "--base-port 65535 --project " + os.DevNull, "5 nodes need ports"},
+		{"", "--project absent.yaml", "absent.yaml"},
+		{"", "--test", "no app to test"},
+		{"program: go run .\nnodes: 3", "", "--nodes does not apply"},
+	} {
+		if err := os.WriteFile(projectFile, []byte(c.file), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := clitest.With(Commands).Run(t, "", strings.Fields("dev "+c.args)...); !strings.Contains(got.Stderr, c.want) {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}

@@ -1,0 +1,138 @@
+// Package initcmd implements the init command, which writes a new project from an embedded template.
+package initcmd
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+)
+
+// The files end in .tmpl, so that Go and git do not act on go.mod and .gitignore.
+//
+//go:embed all:templates
+var templates embed.FS
+
+func Commands(a *cli.App) []*cobra.Command {
+	var template string
+	cmd := &cobra.Command{
+		Use:   "init [DIR]",
+		Short: "Create a project",
+		Long: `Writes a small project into DIR, by default the current directory: an entity, a test,
+a Dockerfile, and a meshnode.yaml with which 'meshnode dev' runs and watches it. It keeps
+every file that exists, installs nothing, and prints the commands to run next.`,
+		Example: `  meshnode init --template typescript
+  meshnode init counter --template python`,
+		Args: cli.ArgCount(0, 1, "want at most one directory"),
+		RunE: cli.Action(func(_ context.Context, _ *cobra.Command, args []string) error {
+			if template == "" {
+				return cli.Usagef("choose a language with --template typescript, python or go")
+			}
+			p := &project{Dir: filepath.Clean(filepath.Join(args...))}
+			if err := p.write(template); err != nil {
+				return err
+			}
+			p.Next = p.nextCommands(template)
+			return a.Print(p, p.lines()...)
+		}),
+	}
+	cli.ChoiceFlag(cmd, &template, "template", "t", "", "the project's `language`: typescript, python or go", "typescript", "python", "go")
+	a.OutputFlag(cmd)
+	return []*cobra.Command{cmd}
+}
+
+// project is the result of init.
+//
+// Invariant: each file of the template is in either Created or Kept.
+type project struct {
+	Dir     string   `json:"dir"`
+	Created []string `json:"created,omitempty"`
+	Kept    []string `json:"kept,omitempty"`
+	Next    []string `json:"next"`
+}
+
+func (p *project) write(template string) error {
+	files, err := fs.Glob(templates, "templates/"+template+"/*.tmpl")
+	if err := errors.Join(err, os.MkdirAll(p.Dir, 0o755)); err != nil {
+		return err
+	}
+	for _, file := range files {
+		name := strings.TrimSuffix(path.Base(file), ".tmpl")
+		switch err := create(filepath.Join(p.Dir, name), file); {
+		case errors.Is(err, fs.ErrExist):
+			p.Kept = append(p.Kept, name)
+		case err != nil:
+			return err
+		default:
+			p.Created = append(p.Created, name)
+		}
+	}
+	return nil
+}
+
+func create(to, from string) error {
+	text, err := templates.ReadFile(from)
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(text)
+	return errors.Join(err, file.Close())
+}
+
+func (p *project) has(name string) bool {
+	_, err := os.Stat(filepath.Join(p.Dir, name))
+	return err == nil
+}
+
+// nextCommands never takes meshnode from a registry, where it is not published.
+func (p *project) nextCommands(template string) (next []string) {
+	if p.Dir != "." {
+		next = append(next, "cd "+render.ShellQuote(p.Dir))
+	}
+	if template == "go" {
+		return append(next, "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE", "go mod tidy", "go test", "meshnode dev")
+	}
+	if !p.has("vendor") {
+		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")
+	}
+	switch {
+	case template == "python":
+		return append(next, "python3 -m pip install pytest", "python3 -m pytest", "meshnode dev")
+	case slices.Contains(p.Kept, "package.json"):
+		next = append(next, `npm pkg set type=module scripts.dev="meshnode dev" scripts.test="vitest run"`, "npm install tsx@4", "npm install --save-dev vitest@4 @types/node@20")
+	default:
+		next = append(next, "npm install")
+	}
+	return append(next, "npm test", "npm run dev")
+}
+
+func (p *project) lines() (lines []string) {
+	for _, name := range p.Created {
+		lines = append(lines, "created  "+name)
+	}
+	for _, name := range p.Kept {
+		if strings.HasSuffix(name, "ignore") {
+			name += " (it should list .meshnode, which holds dev's state)"
+		}
+		lines = append(lines, "kept     "+name)
+	}
+	lines = append(lines, "", "Next:")
+	for _, command := range p.Next {
+		lines = append(lines, "  "+command)
+	}
+	return lines
+}

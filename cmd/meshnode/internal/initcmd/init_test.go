@@ -1,0 +1,29 @@
+package initcmd
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+)
+
+func TestInitOverwritesNothing(t *testing.T) {
+	for _, template := range []string{"typescript", "python", "go"} {
+		dir := t.TempDir()
+		readme := filepath.Join(dir, "README.md")
+		if err := os.WriteFile(readme, []byte("mine"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := clitest.Decode[project](t, clitest.With(Commands).MustRun(t, "init", dir, "--template", template, "-o", "json"))
+		if text, err := os.ReadFile(readme); string(text) != "mine" || !slices.Equal(p.Kept, []string{"README.md"}) {
+			t.Errorf("%s: README.md is %q (%v), and init kept %v", template, text, err, p.Kept)
+		}
+		for _, name := range []string{"meshnode.yaml", "Dockerfile", ".gitignore", ".dockerignore"} {
+			if !p.has(name) {
+				t.Errorf("%s: %s is missing", template, name)
+			}
+		}
+	}
+}
