@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,9 +22,23 @@ import (
 const (
 	root        = "../../.."
 	demoHeading = "## State survives kill -9\n"
+	meshHeading = "## Use the mesh\n"
 	// curlrc hides the progress meter, as a terminal does, and allows for a loaded machine.
 	curlrc = "silent\nshow-error\nnoproxy = *\nheader = \"Mesh-Timeout: 60s\"\n"
 )
+
+// goProgram is a script that runs the statements of the README's Go fence, and checks their reply.
+const goProgram = `cat >~/main.go <<'EOF'
+package main
+import ("context"; "log"; "github.com/meshnode/meshnode/node"; "github.com/meshnode/meshnode/rpc")
+func main() {
+	ctx := context.Background()
+	$1
+	if err != nil || *reply != "hello Alice" { log.Fatal(reply, err) }
+}
+EOF
+go run ~/main.go
+`
 
 var readme = flag.String("readme", root+"/README.md", "the file that contains the demo")
 
@@ -41,16 +56,21 @@ func TestPages(t *testing.T) {
 			t.Run(filepath.Join(filepath.Base(path), label), func(t *testing.T) { runPage(ctx, t, env, page) })
 		}
 	}
-	t.Run("README.md", func(t *testing.T) {
-		before, demo, found := strings.Cut(read(t, *readme), demoHeading)
-		if !found {
-			t.Fatalf("found no heading %q", demoHeading)
-		}
-		demo, _, _ = strings.Cut(demo, "\n## ")
-		install := "<!-- test: go install ./cmd/meshnode -->\n" // the shell function "ready" needs the binary
-		// Pad with newlines, so that failures report the README's line numbers.
-		runPage(ctx, t, env, strings.Repeat("\n", strings.Count(before, "\n"))+install+demo)
-	})
+	for name, heading := range map[string]string{"demo": demoHeading, "mesh": meshHeading} {
+		t.Run("README.md/"+name, func(t *testing.T) { runPage(ctx, t, env, readmeSection(t, heading)) })
+	}
+}
+
+func readmeSection(t *testing.T, heading string) string {
+	before, section, found := strings.Cut(read(t, *readme), heading)
+	if !found {
+		t.Fatalf("found no heading %q", heading)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	section = regexp.MustCompile("(?s)```go\n(.*?)```").ReplaceAllString(section, "```sh\n"+goProgram+"```")
+	install := "<!-- test: go install ./cmd/meshnode -->\n" // the shell function "ready" needs the binary
+	// Pad with newlines, so that failures report the README's line numbers.
+	return strings.Repeat("\n", strings.Count(before, "\n")) + install + section
 }
 
 // environment keeps the caches and settings that Go and npm would otherwise look for in HOME.
