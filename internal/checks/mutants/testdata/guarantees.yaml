@@ -704,3 +704,23 @@
     - file: internal/entities/runtime/presence.go
       old: w.authorized = time.Now()
       new: w.authorized = time.Time{}
+
+- name: presence-reported-before-others-resume
+  why: A resumed subscriber should get the set as quickly as a new one.
+  package: entity
+  test: TestPresenceDoesNotFlickerWhenTheOwnerChanges
+  reports: '\[alice=1 bob=2\] \[alice=1\]'
+  edits:
+    - file: internal/entities/feed/presence.go
+      old: if !p.started && r.settlingLocked() {
+      new: if false {
+
+- name: mongodb-accepts-one-acknowledgement
+  why: Only unacknowledged writes look unsafe.
+  package: store/mongodb
+  test: TestOpenRejectsWithoutRevealingThePassword
+  reports: 'w=1: got error'
+  edits:
+    - file: store/mongodb/mongodb.go
+      old: w.W != nil && w.W != "majority"
+      new: w.W == 0
