@@ -52,6 +52,7 @@ run_site() {
   git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read -T - -cf - | tar -C "$work/site" -xf -
   npm --prefix "$work/site/docs" ci --no-audit --no-fund || unavailable 'the npm packages of docs/package-lock.json'
   npm --prefix "$work/site/docs" run build
+  grep -F '(/concepts/which.md)' "$work/site/docs/.vitepress/dist/llms.txt"
   ((full)) || return 0
   local target
   for target in missing.md ../missing.go; do # a page and a source file

@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitepress'
@@ -9,7 +9,7 @@ const repository = 'https://github.com/meshnode/meshnode'
 // The sidebar, in reading order. Titles come from the pages.
 const sections = [
   ['Tutorials', 'tutorials', 'entity-typescript entity-python entity-go workflow shard-http-app simulator'],
-  ['Concepts', 'concepts', 'how-it-works entities state guarantees limits comparison decisions'],
+  ['Concepts', 'concepts', 'how-it-works entities which state guarantees limits comparison decisions'],
   ['How to build', 'how-to', 'use-collections find-entities use-transactions set-timers send-messages run-workflows subscribe serve-browsers stream migrate-state write-go-service tune-calls state-handoff'],
   ['How to operate', 'how-to', 'three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes'],
   ['How to troubleshoot', 'how-to', 'monitor use-console trace respond-to-alerts fix-join debug-call'],
@@ -58,11 +58,28 @@ function checkAnchors({ pages, outDir }) {
   }
 }
 
+// Writes an index for language models (llmstxt.org), and each page's Markdown beside its HTML.
+function writeLlmsTxt({ site, outDir }) {
+  const lines = [`# ${site.title}`, '', `> ${site.description}`]
+  for (const { text, items } of sidebar) {
+    lines.push('', `## ${text}`, '')
+    for (const { text, link } of items) {
+      lines.push(`- [${text}](${site.base}${link.slice(1)})`)
+      const page = readFileSync(path.join(docs, link), 'utf8').replace(/^<!-- test: .*\n+/gm, '')
+      writeFileSync(path.join(outDir, link), page.replaceAll('](../../', `](${repository}/blob/main/`))
+    }
+  }
+  writeFileSync(path.join(outDir, 'llms.txt'), `${lines.join('\n')}\n`)
+}
+
 export default defineConfig({
   title: 'meshnode',
   description: 'Stateful services by key, with no coordinator to run.',
   markdown: { config: linkToSources, attrs: { disable: true } },
-  buildEnd: checkAnchors,
+  buildEnd(config) {
+    checkAnchors(config)
+    writeLlmsTxt(config)
+  },
   themeConfig: {
     sidebar,
     nav: [
