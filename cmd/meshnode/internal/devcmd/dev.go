@@ -234,7 +234,7 @@ func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) 
 		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
 		p.args = append(p.args, f.users.DevArgs()...)
 		if f.test {
-			p.args = append(p.args, "--log-level", "warn")
+			p.args = append(p.args, "--log-level", "error")
 		}
 		if f.policy != "" {
 			p.args = append(p.args, "--policy", f.policy)
