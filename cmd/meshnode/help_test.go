@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -123,7 +124,15 @@ func TestRunHelpLayout(t *testing.T) {
 			t.Errorf("line is longer than 100 columns: %s", line)
 		}
 	}
-	for _, want := range []string{"\nNode:\n  -n, --name ", "\nSecurity:\n      --gossip-key ", "\nProxy:\n      --proxy "} {
+	first, _, _ := strings.Cut(flags, "\nNode:\n")
+	var names []string
+	for _, match := range regexp.MustCompile(`(?m)^  (?:-\w,|   ) --(\S+)`).FindAllStringSubmatch(first, -1) {
+		names = append(names, match[1])
+	}
+	if got := strings.Join(names, " "); got != "config name cluster bind join data-dir store gossip-key tls-cert tls-key tls-ca http http-token" {
+		t.Errorf("the help leads with the flags %s", got)
+	}
+	for _, want := range []string{"\nEssential:\n      --config ", "\nSecurity:\n      --insecure-gossip ", "\nProxy:\n      --proxy "} {
 		if !strings.Contains(flags, want) {
 			t.Errorf("no %q in\n%s", want, flags)
 		}

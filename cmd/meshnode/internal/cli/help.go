@@ -57,7 +57,7 @@ func (a *App) help(cmd *cobra.Command, _ []string) {
 		fmt.Fprintf(&b, "\nRun '%s COMMAND --help' for details on a command.\n", cmd.CommandPath())
 	}
 	if cmd.Runnable() || !cmd.HasAvailableSubCommands() {
-		fmt.Fprintf(&b, "\nFlags (each can also be set with the environment variable in brackets):\n%s", flagHelp(cmd.LocalFlags(), a.HelpWidth()))
+		fmt.Fprintf(&b, "\nFlags (each can also be set with the environment variable in brackets):\n%s", flagHelp(helpOrder(cmd), a.HelpWidth()))
 	}
 	_, _ = a.Stdout.Write([]byte(b.String()))
 }
@@ -76,6 +76,29 @@ func GroupFlags(cmd *cobra.Command, title string) {
 			annotate(f, heading, title)
 		}
 	})
+}
+
+// leading annotates a command with the names of the flags that its help lists first.
+const leading = "meshnode_leading"
+
+// LeadFlags moves the named flags, which cmd must have, to a first group in the help.
+func LeadFlags(cmd *cobra.Command, title string, names ...string) {
+	for _, name := range names {
+		annotate(cmd.Flags().Lookup(name), heading, title)
+	}
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
+	}
+	cmd.Annotations[leading] = strings.Join(names, " ")
+}
+
+func helpOrder(cmd *cobra.Command) *pflag.FlagSet {
+	ordered := &pflag.FlagSet{}
+	for name := range strings.FieldsSeq(cmd.Annotations[leading]) {
+		ordered.AddFlag(cmd.Flags().Lookup(name))
+	}
+	ordered.AddFlagSet(cmd.LocalFlags()) // skips those that it has
+	return ordered
 }
 
 // flagHelp formats flags in two columns, name and wrapped usage, under their group headings.

@@ -49,7 +49,7 @@ type runFlags struct {
 	log        cli.LogFlags
 }
 
-// add defines the flags in the order of the help.
+// add defines the flags in the order of the help, which moves the essential ones to the top.
 func (f *runFlags) add(cmd *cobra.Command) {
 	c, flags := &f.node, cmd.Flags()
 	f.set = flags
@@ -109,6 +109,9 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.log.AddTo(cmd)
 	f.trace.add(cmd)
 	cli.GroupFlags(cmd, "Logs and traces")
+
+	cli.LeadFlags(cmd, "Essential", "config", "name", "cluster", "bind", "join", "data-dir", "store",
+		"gossip-key", "tls-cert", "tls-key", "tls-ca", "http", "http-token")
 }
 
 func expectAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {

@@ -45,9 +45,9 @@ a store must use the same one. With --store builtin, the nodes that have a --dat
 replicate it. With any store, run 'meshnode store init' once when they are up; only a node
 with no seeds and --store-replicas 1 does that itself. Other calls continue while the store is down.
 
-An app in any language can serve entities, whose state the node keeps. Give its URL with
---app, or its command after --; the node then runs and restarts it, and passes it PORT. An
-app with an SDK announces its kinds; name those of any other app with --entity. A kind is
+An app in any language can serve entities, whose state the node keeps. Give its command after --,
+and the node runs and restarts it, and passes it PORT; or connect it with --app-socket or --app.
+An app with an SDK announces its kinds; name those of any other app with --entity. A kind is
 durable and needs --store, unless it has storage "memory" or the suffix :memory. With --serve
 the app serves plain methods instead, and --proxy shards HTTP requests across unmodified apps.
 

@@ -45,7 +45,7 @@ const (
 
 func (f *storeFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "store", "", "keep durable entities and calls in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres://, mongodb:// or mongodb+srv:// URL")
+	flags.StringVar(&f.url, "store", "", "keep durable entities and messages in this `store`: builtin, which the nodes with a --data-dir replicate, or a postgres://, mongodb:// or mongodb+srv:// URL")
 	cli.Flag(cmd, &f.builtin.Replicas, "store-replicas", "", "3",
 		"keep `n` copies of the built-in store: 1, 3, 5 or 7; it survives the loss of fewer than half", func(text string) (int, error) {
 			if choices := []string{"1", "3", "5", "7"}; !slices.Contains(choices, text) {
@@ -57,7 +57,7 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 		"move a silent node's copy of the built-in store to a spare node after this `duration`; allow time for a restart", cli.ParseTimeout)
 	flags.StringVar(&f.passwordFile, "store-password-file", "", "read the database password from this `file`; otherwise it comes from the URL, or for PostgreSQL from PGPASSWORD")
 	flags.StringVar(&f.schema, "store-schema", "", "PostgreSQL `schema` or MongoDB database; defaults to the one in a MongoDB URL, then to meshnode, or meshnode_NAME with --cluster NAME")
-	cli.Flag(cmd, &f.retention, "store-retention", "", "24h", "keep the id and the reply of a delivered call for this `duration`", func(text string) (time.Duration, error) {
+	cli.Flag(cmd, &f.retention, "store-retention", "", "24h", "keep the id and the reply of a delivered message for this `duration`", func(text string) (time.Duration, error) {
 		d, err := duration.Parse(text)
 		if err != nil || d < time.Minute {
 			return 0, errors.New("want a duration of at least 1m, such as 24h")

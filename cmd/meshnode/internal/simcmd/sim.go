@@ -28,8 +28,9 @@ reproduce it.
 
 By default, two runs with the same seed can order simultaneous events differently. With
 --exact the scenario runs in WebAssembly with a deterministic clock and random source,
-so the same seed gives a byte-identical trace. This needs the go command once, to build
-the simulator, and is about ten times slower.`
+so the same seed gives a byte-identical trace. This is about ten times slower. It builds
+the simulator from source, so it needs the go command, and you must run it in a checkout
+of meshnode.`
 
 const simExample = `  meshnode sim split-brain
   meshnode sim crash-one --nodes 100 --seed 7 --html report.html
@@ -73,7 +74,7 @@ func Commands(a *cli.App) []*cobra.Command {
 	flags.StringVar(&f.html, "html", "", "write an HTML report with plots to `file`")
 	flags.StringVar(&f.trace, "trace", "", "write the event trace to `file`, one event per line")
 	flags.StringVar(&f.log, "logs", "", "write all nodes' logs to `file`, with virtual timestamps; incompatible with --exact")
-	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace")
+	flags.BoolVar(&f.exact, "exact", false, "run deterministically: the same seed gives a byte-identical trace; needs Go and a checkout of meshnode")
 	a.OutputFlag(cmd)
 	cmd.AddCommand(newSimList(a), newSimInit(a), newSimFuzz(a), newSimCompare(a), newSimWorker(a))
 	return []*cobra.Command{cmd}
