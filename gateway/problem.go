@@ -14,9 +14,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// CodeOf maps an HTTP error status to an RPC error code.
-func CodeOf(status int) rpc.Code { return httpstatus.CodeOf(status) }
-
 // httpError is an error raised by the gateway itself, as opposed to a failed call.
 type httpError struct {
 	status     int

@@ -93,21 +93,6 @@ func TestMessageWithoutStore(t *testing.T) {
 	expect("queue status", cli.ExitFailure, "--store")
 }
 
-func TestRunRefusesOldDataDir(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "outbox"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	r := meshnode.Run(t, "", "run", "--bind", "127.0.0.1:0", "--store", "builtin", "--data-dir", dir)
-	if r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, "earlier version") {
-		t.Errorf("%+v", r)
-	}
-	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
-		t.Errorf("the directory has %v, %v", entries, err)
-	}
-}
-
 func TestNodeServesWhileDatabaseIsDown(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")

@@ -43,13 +43,7 @@ func overNetworks(t *testing.T, test func(*harness)) {
 // receive waits for a value.
 func receive[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
-	select {
-	case v := <-ch:
-		return v
-	case <-time.After(waitTimeout):
-		t.Fatalf("no %s within %v", what, waitTimeout)
-		panic("unreachable")
-	}
+	return testkit.Await(t, waitTimeout, what, ch)
 }
 
 // hold waits until a handler is released. It has a time limit, so that a test that failed earlier

@@ -25,18 +25,13 @@ const (
 	keyringName  = "keyring.json"
 )
 
-// outboxName is the subdirectory in which earlier versions kept messages.
-const outboxName = "outbox"
-
 // Errors of this package. They are wrapped with the path. Compare them with errors.Is.
 var (
 	// ErrDamaged means that a file does not have the expected content.
 	ErrDamaged = errors.New("datadir: damaged file")
 	// ErrNewerFormat means that a newer version of meshnode wrote the file.
 	ErrNewerFormat = errors.New("datadir: file of a newer format")
-	// ErrOldFormat means that the directory has an outbox, which this version cannot read.
-	ErrOldFormat = errors.New("datadir: old format")
-	ErrClosed    = errors.New("datadir: closed")
+	ErrClosed      = errors.New("datadir: closed")
 )
 
 // Config selects a data directory and the node identity it must match.
@@ -66,18 +61,12 @@ type Dir struct {
 
 // Open creates the directory if necessary and locks it. It then reads the node's identity, or
 // stores it if the directory is new. It fails if another process holds the lock, if the identity
-// differs from cfg or is unreadable (ErrDamaged, ErrNewerFormat), or if cfg.Check fails. It
-// writes nothing to a directory that it refuses with ErrOldFormat. The caller must Close the Dir.
+// differs from cfg or is unreadable (ErrDamaged, ErrNewerFormat), or if cfg.Check fails.
+// The caller must Close the Dir.
 func Open(cfg Config) (*Dir, error) {
 	path, err := filepath.Abs(cfg.Path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Path, err)
-	}
-	outbox := filepath.Join(path, outboxName)
-	if _, err := os.Lstat(outbox); err == nil {
-		return nil, fmt.Errorf("%w: %s holds the messages of an earlier version, which this version cannot deliver; nothing was changed. "+
-			"Run the earlier version until 'meshnode outbox status' shows no pending or delayed calls, and check its dead letters. "+
-			"Then move that subdirectory out of %s, and start this version with --store", ErrOldFormat, outbox, path)
 	}
 	if err := os.MkdirAll(path, dirMode); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", path, err)

@@ -3,14 +3,11 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"go.uber.org/goleak"
 )
@@ -160,43 +157,4 @@ func TestOpenRejectsBadPathOrIdentity(t *testing.T) {
 			t.Errorf("%.40q was changed to %q, %v", text, left, err)
 		}
 	}
-}
-
-func TestOldFormatIsRefusedUntouched(t *testing.T) {
-	path := t.TempDir()
-	outbox := filepath.Join(path, "outbox")
-	if err := os.CopyFS(outbox, fstest.MapFS{"state.db": {Data: []byte("state")}, "wal/1": {Data: []byte("calls")}}); err != nil {
-		t.Fatal(err)
-	}
-	cfg := Config{Path: path, Name: "a", DefaultCluster: "meshnode"}
-	before := contents(t, path)
-	_, err := Open(cfg)
-	if !errors.Is(err, ErrOldFormat) || !strings.Contains(err.Error(), outbox) || !strings.Contains(err.Error(), "move that subdirectory") {
-		t.Errorf("Open: %v", err)
-	}
-	if after := contents(t, path); !maps.Equal(before, after) {
-		t.Errorf("the directory has changed from %q to %q", before, after)
-	}
-	if err := os.Rename(outbox, filepath.Join(t.TempDir(), "outbox")); err != nil {
-		t.Fatal(err)
-	}
-	open(t, cfg)
-}
-
-// contents returns the bytes of each file under root, by path. Those of a directory are empty.
-func contents(t *testing.T, root string) map[string]string {
-	t.Helper()
-	all := map[string]string{}
-	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		var data []byte
-		if err == nil && !entry.IsDir() {
-			data, err = os.ReadFile(path)
-		}
-		all[path] = string(data)
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
 }
