@@ -38,7 +38,10 @@ func TestIdle(t *testing.T) {
 		}
 		n := h.start("a")
 		h.deposit(n, "x", 5)
-		testkit.Eventually(t, timeout, "it is evicted", func() bool { return metric(n, "") == 0 })
+		testkit.Eventually(t, timeout, "it is evicted", func() bool {
+			time.Sleep(100 * time.Millisecond) // virtual time is cheap, and a scrape is not
+			return metric(n, "") == 0
+		})
 		if got := h.deposit(n, "x", 1); got != want {
 			t.Errorf("%d; want %d", got, want)
 		}

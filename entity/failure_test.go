@@ -267,6 +267,7 @@ func TestEvictionUnderMemoryPressure(t *testing.T) {
 		limit := debug.SetMemoryLimit(1)
 		defer debug.SetMemoryLimit(limit)
 		c.Eventually(t, 2*time.Second, func() error {
+			time.Sleep(100 * time.Millisecond) // at this limit, each scrape causes many collections
 			if active := metric(n, ""); active != 5 {
 				return fmt.Errorf("with a limit: %v", active)
 			}

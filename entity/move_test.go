@@ -51,6 +51,7 @@ func testTimers(t *testing.T) {
 	b := h.start("b")
 	<-time.After(500 * time.Millisecond)
 	testkit.Eventually(t, timeout, "the timers have fired", func() bool {
+		time.Sleep(50 * time.Millisecond) // each round makes up to 100 calls
 		for i := range 100 {
 			if h.deposit(b, fmt.Sprint(i), 0) != min(i%3, 1) {
 				return false

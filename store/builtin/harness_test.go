@@ -3,6 +3,8 @@ package builtin_test
 import (
 	"cmp"
 	"fmt"
+	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -34,6 +36,8 @@ const (
 	smallestBody = 8 << 10 // bytes of a message
 )
 
+func TestMain(m *testing.M) { os.Exit(testkit.Run(m, time.Minute)) }
+
 // cluster runs the store on simulated disks. A node whose name starts with "x" has no directory, and
 // one whose name contains "-" is in the zone that follows.
 //
@@ -60,6 +64,9 @@ type cluster struct {
 // scenario runs f in virtual time, on a cluster without nodes.
 func scenario(t *testing.T, f func(t *testing.T, c *cluster)) {
 	t.Helper()
+	// A small cluster in virtual time rarely has two runnable goroutines, so further processors only
+	// spin. The long tests use all of them, to cover parallel execution.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(testkit.Size(1, 0)))
 	testcluster.Run(t, func(t *testing.T) {
 		c := &cluster{
 			t: t, cfg: builtin.Config{Dir: dataDir}, disks: map[string]*faulty.FS{},
