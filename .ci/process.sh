@@ -247,7 +247,7 @@ run_browser() {
     return 1
   fi
   export AXE=$dir/node_modules/axe-core/axe.min.js
-  (cd internal/checks/browser && go_test browser -timeout 8m -tags process ./...) || status=$?
+  (cd internal/checks/browser && go_test browser -timeout 8m -tags "$(size process process,long)" ./...) || status=$?
   test_logs browser
   return "$status"
 }

@@ -3,5 +3,5 @@
 //
 // The tests need Chromium on the PATH, and AXE set to the path of axe-core's axe.min.js.
 // SCREENSHOTS=DIR saves the images for docs/how-to/use-console.md, and LAYOUTS=DIR saves every view at every
-// screen size.
+// screen size. `.ci/run full browser` adds more sizes of cluster.
 package browser

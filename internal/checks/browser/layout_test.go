@@ -8,6 +8,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // layoutReport holds a page's computed layout and its axe-core violations.
@@ -36,15 +38,15 @@ var screens = []screen{
 }
 
 // TestLayouts checks the page of small and large meshes. The members of the other tests are too few
-// to fill it.
+// to fill it. The short form has only the largest, on two screens; TestConsole uses all screens.
 func TestLayouts(t *testing.T) {
-	for _, n := range []int{3, 12, many} {
+	for _, n := range testkit.Size([]int{many}, []int{3, 12, many}) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			s := httptest.NewServer(manyHandler(t, n, 0))
 			t.Cleanup(s.Close)
 			b := newTab(t, s.URL)
 			b.open("cluster", 1280, 860, "light")
-			checkLayouts(t, b, fmt.Sprintf("%d-", n))
+			checkLayouts(t, b, fmt.Sprintf("%d-", n), testkit.Size(screens[1:3], screens))
 			b.checkRequests()
 		})
 	}
@@ -52,7 +54,7 @@ func TestLayouts(t *testing.T) {
 
 // layouts checks the console of the five-process cluster and takes the documentation's screenshots.
 func layouts(t *testing.T, _ *cluster, b *tab) {
-	checkLayouts(t, b, "5-")
+	checkLayouts(t, b, "5-", screens)
 	for _, s := range screens[:2] {
 		b.show("cluster", s.width, s.height, s.scheme)
 		b.until("figures", `document.querySelector('.figures .spark')`)
@@ -61,7 +63,7 @@ func layouts(t *testing.T, _ *cluster, b *tab) {
 }
 
 // checkLayouts checks the views that need no entities.
-func checkLayouts(t *testing.T, b *tab, prefix string) {
+func checkLayouts(t *testing.T, b *tab, prefix string, screens []screen) {
 	checkViews(t, b, prefix, screens, map[string]string{"cluster": ".figures .spark", "keys?key=alice": ".owners", "traffic": ".plot .area", "events": ".events i", "messages": ".choice small", "store": "[data-replica]"})
 }
 

@@ -2,9 +2,10 @@ package schedule_test
 
 import (
 	"archive/zip"
-	"go/build"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +40,11 @@ func reference(matches func(local time.Time) bool, hourly bool, zone *time.Locat
 }
 
 func TestCronAgreesWithReferenceInAllZones(t *testing.T) {
-	zones, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))
+	goroot, err := exec.Command("go", "env", "GOROOT").Output() // a binary built with -trimpath does not know it
+	if err != nil {
+		t.Fatal(err)
+	}
+	zones, err := zip.OpenReader(filepath.Join(strings.TrimSpace(string(goroot)), "lib", "time", "zoneinfo.zip"))
 	if err != nil {
 		t.Fatal(err)
 	}
