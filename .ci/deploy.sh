@@ -5,6 +5,7 @@ chart=deploy/helm/meshnode
 
 # build_release DIR FLAG...: builds the artifacts twice, and requires identical bytes.
 build_release() {
+  require 'nodejs npm' has node npm
   go -C tools/release run . -out "$1" "${@:2}"
   go -C tools/release run . -out "$1.again" "${@:2}" | diff "$1/SHA256SUMS" -
   (cd "$1" && sha256sum --check --quiet SHA256SUMS)

@@ -64,8 +64,28 @@ run_site() {
   done
 }
 
+# build_packages: sets DIST to this platform's release files, unless you have set it.
+build_packages() {
+  require 'curl nodejs npm' has curl node npm
+  require python3-venv /usr/bin/python3 -c 'import ensurepip'
+  export DIST=${DIST:-$work/packages}
+  [[ -f $DIST/SHA256SUMS ]] || go -C tools/release run . -platforms host -out "$DIST"
+}
+
+# Needs the default ports of meshnode dev.
+run_quickstart() {
+  local language
+  unshare --mount true || unavailable 'the right to create mount namespaces'
+  require procps has pgrep
+  require python3-pytest /usr/bin/python3 -c 'import pytest'
+  build_packages
+  for language in TypeScript Python Go; do
+    unshare --mount .ci/quickstart "$language" "$work/quickstart/$language"
+  done
+}
+
 # Needs the default ports of meshnode dev, and 8080 to 8084.
 run_tutorials() {
-  require 'curl python3 nodejs npm' has curl python3 node npm
+  build_packages
   go_test tutorials -timeout 20m -tags process ./internal/checks/doctest
 }

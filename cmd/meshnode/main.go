@@ -6,6 +6,7 @@ import (
 	"os/signal"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -64,6 +65,11 @@ func handleSignals(stop func()) {
 	signal.Notify(signals, handled...)
 	<-signals
 	stop()
-	<-signals
-	os.Exit(cli.ExitInterrupted)
+	// One Ctrl-C can arrive several times: from the terminal, and from each parent that forwards it, as npm does.
+	first := time.Now()
+	for range signals {
+		if time.Since(first) > 500*time.Millisecond {
+			os.Exit(cli.ExitInterrupted)
+		}
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -91,22 +90,28 @@ func buildImage(b binary) (v1.Image, error) {
 	return mutate.AppendLayers(image, layer)
 }
 
-// entry is a file in a tar archive, or a directory if it has no source.
+// entry is a file in an archive, or a directory if its name ends in a slash.
 type entry struct {
 	name, source string
+	data         []byte // the content, if there is no source
 	mode         int64
 	owner        int
+}
+
+func (e entry) read() ([]byte, error) {
+	if e.source == "" {
+		return e.data, nil
+	}
+	return os.ReadFile(e.source)
 }
 
 func archive(entries []entry, modified time.Time) (_ []byte, err error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, e := range entries {
-		var data []byte
-		if e.source != "" {
-			if data, err = os.ReadFile(e.source); err != nil {
-				return nil, err
-			}
+		data, err := e.read()
+		if err != nil {
+			return nil, err
 		}
 		header := &tar.Header{Name: e.name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(data)), ModTime: modified}
 		if err := w.WriteHeader(header); err != nil {
@@ -121,13 +126,7 @@ func archive(entries []entry, modified time.Time) (_ []byte, err error) {
 }
 
 func archiveDir(dir string, modified time.Time) ([]byte, error) {
-	var entries []entry
-	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() {
-			entries = append(entries, entry{name: path, mode: 0o644, source: filepath.Join(dir, path)})
-		}
-		return err
-	})
+	entries, err := listFiles(dir, "")
 	if err != nil {
 		return nil, err
 	}

@@ -5,9 +5,15 @@ import "runtime/debug"
 
 const module = "github.com/meshnode/meshnode"
 
-// String returns the module's version, such as "v0.1.0". The go command derives it from the Git tag
-// or commit. It is "(devel)" if the build recorded none.
+// stamped is set by the linker in the builds of tools/release.
+var stamped string
+
+// String returns the module's version, such as "v0.2.0". Outside a release build, the go command
+// derives it from the Git tag or commit. It is "(devel)" if the build recorded none.
 func String() string {
+	if stamped != "" {
+		return stamped
+	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range append(info.Deps, &info.Main) {
 			if m.Path == module && m.Version != "" {

@@ -25,10 +25,25 @@ func TestVersionsMatchChangelog(t *testing.T) {
 	if latest == nil {
 		t.Fatal("CHANGELOG.md names no version")
 	}
-	declared := regexp.MustCompile(`(?m)^[ "]*version[ ":=]+` + regexp.QuoteMeta(latest[1]) + `["\n]`)
-	for _, file := range []string{"sdk/typescript/package.json", "sdk/python/pyproject.toml", "deploy/helm/meshnode/Chart.yaml"} {
-		if !declared.MatchString(repositoryFile(t, file)) {
-			t.Errorf("%s does not declare version %s", file, latest[1])
+	const templates = "cmd/meshnode/internal/initcmd/templates/"
+	const tarball = `meshnode-([\d.]+)\.tgz`
+	for file, pattern := range map[string]string{
+		"sdk/typescript/package.json":              `"version": "(.*)"`,
+		"sdk/typescript/package-lock.json":         `"name": "meshnode",\s+"version": "(.*)"`,
+		"sdk/python/pyproject.toml":                `\nversion = "(.*)"`,
+		"deploy/helm/meshnode/Chart.yaml":          `\n(?:version|appVersion): "?([^"\n]*)`,
+		"docs/how-to/install.md":                   tarball,
+		templates + "typescript/package.json.tmpl": tarball,
+		templates + "go/go.mod.tmpl":               `meshnode v(.*)`,
+	} {
+		matches := regexp.MustCompile(pattern).FindAllStringSubmatch(repositoryFile(t, file), -1)
+		if len(matches) == 0 {
+			t.Errorf("%s names no version", file)
+		}
+		for _, m := range matches {
+			if m[1] != latest[1] {
+				t.Errorf("%s names version %s, but the changelog has %s", file, m[1], latest[1])
+			}
 		}
 	}
 }

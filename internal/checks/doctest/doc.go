@@ -1,11 +1,11 @@
 // Package doctest executes the tutorials and the README's demo from their Markdown. It needs Linux,
 // bash, curl, Python, Node.js, the npm and Go registries, and meshnode's default ports:
 //
-//	go test -count=1 -tags process -v ./internal/checks/doctest
+//	.ci/run tutorials
 //
-// A page starts in the repository's root, with a temporary HOME and GOBIN. Its commands share
-// their variables and working directory. A word after a fence's language, which readers do not
-// see, selects what the test does:
+// A page starts in the repository's root, with a temporary HOME, and with DIST and the command
+// as docs/how-to/install.md leaves them. Its commands share their variables and working directory.
+// A word after a fence's language, which readers do not see, selects what the test does:
 //
 //	sh              runs the commands, which must succeed
 //	sh fails        runs the commands, which must fail

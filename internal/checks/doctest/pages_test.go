@@ -76,8 +76,13 @@ func readmeSection(t *testing.T, heading string) string {
 // environment keeps the caches and settings that Go and npm would otherwise look for in HOME.
 func environment(t *testing.T) []string {
 	bin, home := t.TempDir(), os.Getenv("HOME")
+	binary, err := exec.LookPath(os.Getenv("DIST") + "/meshnode-linux-" + runtime.GOARCH)
+	if err != nil {
+		t.Fatalf("set DIST to the output of tools/release: %v", err)
+	}
+	must(t, os.Symlink(binary, bin+"/meshnode"))
 	env := append(os.Environ(),
-		"GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"),
+		"GOBIN="+t.TempDir(), "PATH="+bin+":"+os.Getenv("PATH"),
 		"XDG_CONFIG_HOME="+cmp.Or(os.Getenv("XDG_CONFIG_HOME"), home+"/.config"),
 		"PYTHONDONTWRITEBYTECODE=1", "NO_COLOR=1", "MESHNODE_SIM_SEED=1",
 		"npm_config_prefer_offline=true", "npm_config_audit=false", "npm_config_update_notifier=false",

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/BurntSushi/toml"
+)
+
+const pythonSDK = "sdk/python/"
+
+// pyproject is the table "project" of pyproject.toml. Every artifact gets its version, which
+// TestVersionsMatchChangelog compares with the other declarations.
+type pyproject struct {
+	Version, Description string
+	Classifiers          []string
+	RequiresPython       string                       `toml:"requires-python"`
+	EntryPoints          map[string]map[string]string `toml:"entry-points"`
+}
+
+func readPyproject() (pyproject, error) {
+	var file struct{ Project pyproject }
+	_, err := toml.DecodeFile(pythonSDK+"pyproject.toml", &file)
+	return file.Project, err
+}
+
+func (p pyproject) metadata(readme []byte) []byte {
+	text := fmt.Appendf(nil, "Metadata-Version: 2.1\nName: meshnode\nVersion: %s\nSummary: %s\nRequires-Python: %s\nProject-URL: Source, %s\n",
+		p.Version, p.Description, p.RequiresPython, homepage)
+	for _, c := range p.Classifiers {
+		text = fmt.Appendf(text, "Classifier: %s\n", c)
+	}
+	return fmt.Appendf(text, "Description-Content-Type: text/markdown\n\n%s", readme)
+}
+
+func (p pyproject) entryPoints() (text []byte) {
+	for _, group := range slices.Sorted(maps.Keys(p.EntryPoints)) {
+		text = fmt.Appendf(text, "[%s]\n", group)
+		for _, name := range slices.Sorted(maps.Keys(p.EntryPoints[group])) {
+			text = fmt.Appendf(text, "%s = %s\n", name, p.EntryPoints[group][name])
+		}
+	}
+	return text
+}
+
+// platformTags lists both C libraries for Linux, because the binary is static. Go 1.26 needs macOS 12.
+func platformTags(b binary) []string {
+	return map[string][]string{
+		"linux/amd64":   {"manylinux_2_17_x86_64", "musllinux_1_1_x86_64"},
+		"linux/arm64":   {"manylinux_2_17_aarch64", "musllinux_1_1_aarch64"},
+		"darwin/amd64":  {"macosx_12_0_x86_64"},
+		"darwin/arm64":  {"macosx_12_0_arm64"},
+		"windows/amd64": {"win_amd64"},
+		"windows/arm64": {"win_arm64"},
+	}[b.os+"/"+b.arch]
+}
+
+// writeWheel packs the SDK with the binary as a script, which pip installs next to python.
+func writeWheel(out string, p pyproject, b binary) error {
+	readme, err := os.ReadFile(pythonSDK + "README.md")
+	if err != nil {
+		return err
+	}
+	files, err := listFiles(pythonSDK+"meshnode", "meshnode/")
+	if err != nil {
+		return err
+	}
+	files = slices.DeleteFunc(files, func(e entry) bool { return filepath.Ext(e.name) != ".py" && e.name != "meshnode/py.typed" })
+	name, tags := "meshnode-"+b.version, platformTags(b)
+	wheel := []byte("Wheel-Version: 1.0\nGenerator: meshnode\nRoot-Is-Purelib: false\n")
+	for _, tag := range tags {
+		wheel = fmt.Appendf(wheel, "Tag: py3-none-%s\n", tag)
+	}
+	files = append(files,
+		entry{name: name + ".data/scripts/meshnode" + b.suffix(), mode: 0o755, source: b.path},
+		entry{name: name + ".dist-info/LICENSE", mode: 0o644, source: "LICENSE"},
+		entry{name: name + ".dist-info/METADATA", mode: 0o644, data: p.metadata(readme)},
+		entry{name: name + ".dist-info/WHEEL", mode: 0o644, data: wheel},
+		entry{name: name + ".dist-info/entry_points.txt", mode: 0o644, data: p.entryPoints()})
+	data, err := zipWithRecord(files, name+".dist-info/RECORD", b.committed)
+	if err != nil {
+		return err
+	}
+	return writeFile(filepath.Join(out, "python", name+"-py3-none-"+strings.Join(tags, ".")+".whl"), data)
+}
+
+// zipWithRecord archives the files, followed by the list of their hashes.
+func zipWithRecord(files []entry, recordName string, modified time.Time) ([]byte, error) {
+	var buf bytes.Buffer
+	w := zip.NewWriter(&buf)
+	add := func(name string, mode int64, data []byte) error {
+		header := &zip.FileHeader{Name: name, Method: zip.Deflate, Modified: modified}
+		header.SetMode(fs.FileMode(mode))
+		f, err := w.CreateHeader(header)
+		if err == nil {
+			_, err = f.Write(data)
+		}
+		return err
+	}
+	var record []byte
+	for _, e := range files {
+		data, err := e.read()
+		if err != nil {
+			return nil, err
+		}
+		if err := add(e.name, e.mode, data); err != nil {
+			return nil, err
+		}
+		sum := sha256.Sum256(data)
+		record = fmt.Appendf(record, "%s,sha256=%s,%d\n", e.name, base64.RawURLEncoding.EncodeToString(sum[:]), len(data))
+	}
+	if err := add(recordName, 0o644, append(record, recordName+",,\n"...)); err != nil {
+		return nil, err
+	}
+	err := w.Close()
+	return buf.Bytes(), err
+}
