@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -68,9 +69,8 @@ func readmeSection(t *testing.T, heading string) string {
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	section = regexp.MustCompile("(?s)```go\n(.*?)```").ReplaceAllString(section, "```sh\n"+goProgram+"```")
-	install := "<!-- test: go install ./cmd/meshnode -->\n" // the shell function "ready" needs the binary
 	// Pad with newlines, so that failures report the README's line numbers.
-	return strings.Repeat("\n", strings.Count(before, "\n")) + install + section
+	return strings.Repeat("\n", strings.Count(before, "\n")+1) + section
 }
 
 // environment keeps the caches and settings that Go and npm would otherwise look for in HOME.
