@@ -104,8 +104,14 @@ class AsyncClient:
         self._endpoints = [Endpoint(url, tls, monitored=len(urls) > 1) for url in urls]
         if not self._endpoints:
             raise ValueError("addresses is empty")
+        self._urls = urls
         self._token = token
         self._timeout, self._retry_for, self._current = timeout, retry_for, 0
+
+    @property
+    def addresses(self) -> list[str]:
+        """The URLs of the nodes."""
+        return list(self._urls)
 
     async def __aenter__(self) -> "AsyncClient":
         return self

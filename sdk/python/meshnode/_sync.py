@@ -117,6 +117,11 @@ class Client:
     ) -> None:
         self._client = AsyncClient(addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls)
 
+    @property
+    def addresses(self) -> list[str]:
+        """The URLs of the nodes."""
+        return self._client.addresses
+
     def __enter__(self) -> "Client":
         return self
 

@@ -112,6 +112,11 @@ export class Client<E extends Entity = Entity> {
     this.#retryFor = options.retryFor ?? 15_000;
   }
 
+  /** The URLs of the nodes. */
+  get addresses(): string[] {
+    return [...this.#addresses];
+  }
+
   /** The socket's id in presence and in `ctx.caller`, once it has connected. Reconnects keep it. */
   get connection(): string | undefined {
     return this.#socket?.connection;
