@@ -10,7 +10,7 @@ const repository = 'https://github.com/meshnode/meshnode'
 const sections = [
   ['Tutorials', 'tutorials', 'entity-typescript entity-python entity-go workflow shard-http-app simulator'],
   ['Concepts', 'concepts', 'how-it-works entities which state guarantees limits comparison decisions'],
-  ['How to build', 'how-to', 'install use-collections find-entities use-transactions set-timers send-messages run-workflows subscribe serve-browsers stream migrate-state write-go-service tune-calls state-handoff'],
+  ['How to build', 'how-to', 'install test use-collections find-entities use-transactions set-timers send-messages run-workflows subscribe serve-browsers stream migrate-state write-go-service tune-calls state-handoff'],
   ['How to operate', 'how-to', 'three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes'],
   ['How to troubleshoot', 'how-to', 'monitor use-console trace respond-to-alerts fix-join debug-call'],
   ['Reference', 'reference', 'configuration commands http connect sdks app-protocol app-connection proxy errors types scenarios metrics logs protocol msgpack-rpc glossary'],
