@@ -13,13 +13,14 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 )
 
-// chunkMapAge is how long a chunkMap is used. Each chunk adds a millisecond, which bounds the config servers' work.
-const chunkMapAge = 10 * time.Second
+// chunkMapTTL is how long a chunkMap is used. Each chunk adds a millisecond, which bounds the config servers' work.
+const chunkMapTTL = 10 * time.Second
 
 // chunkMap tells which shard holds an entity. It is only a hint: routers still route each command, so a wrong
 // one costs a two-phase commit.
 //
-// Invariant: it is immutable, and shards[i] holds the hashes below bounds[i] that no earlier one does. The last has no bound.
+// Invariant: it is immutable, and shards[i] holds the hashes in [bounds[i-1], bounds[i]). The first and last
+// ranges are open-ended, so len(shards) == len(bounds)+1.
 type chunkMap struct {
 	bounds  []int64
 	shards  []string
@@ -42,8 +43,8 @@ func (m *chunkMap) shardOf(entity string) string {
 	return m.shards[sort.Search(len(m.bounds), func(i int) bool { return hash < m.bounds[i] })]
 }
 
-// group divides requests by shard. Those that span shards form the group "", with those that would conflict with them.
-// m may be nil.
+// group divides requests by shard. The group "" holds the cross-shard requests, and any request that shares an
+// entity with one, because separate transactions would conflict. If m is nil, it holds all requests.
 func (m *chunkMap) group(requests []request) map[string][]request {
 	if m == nil {
 		return map[string][]request{"": requests}
@@ -51,10 +52,11 @@ func (m *chunkMap) group(requests []request) map[string][]request {
 	ids, spanning, groups := make([][]docID, len(requests)), map[string]bool{}, map[string][]request{}
 	for i := range requests {
 		own := namedIDs(requests[i : i+1])
-		elsewhere := func(id docID) bool {
+		ids[i] = own
+		onOtherShard := func(id docID) bool {
 			return id.Entity != own[0].Entity && m.shardOf(id.Entity) != m.shardOf(own[0].Entity)
 		}
-		if ids[i] = own; slices.ContainsFunc(own, elsewhere) {
+		if slices.ContainsFunc(own, onOtherShard) {
 			for _, id := range own {
 				spanning[id.Entity] = true
 			}
@@ -72,7 +74,7 @@ func (m *chunkMap) group(requests []request) map[string][]request {
 
 func (s *Store) refreshChunks(ctx context.Context) error {
 	id, old := s.identity.Load(), s.chunks.Load()
-	if id == nil || !id.sharded || old != nil && time.Now().Before(old.expires) {
+	if id == nil || !id.sharded || (old != nil && time.Now().Before(old.expires)) {
 		return nil
 	}
 	var chunks []struct {
@@ -89,7 +91,7 @@ func (s *Store) refreshChunks(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	m := &chunkMap{shards: []string{""}, expires: time.Now().Add(chunkMapAge + time.Duration(len(chunks))*time.Millisecond)}
+	m := &chunkMap{shards: []string{""}, expires: time.Now().Add(chunkMapTTL + time.Duration(len(chunks))*time.Millisecond)}
 	for _, c := range chunks {
 		if bound, ok := c.Min.Lookup("_id.e").Int64OK(); ok {
 			m.bounds, m.shards = append(m.bounds, bound), append(m.shards, c.Shard)

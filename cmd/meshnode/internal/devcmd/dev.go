@@ -77,7 +77,8 @@ type devFlags struct {
 	nodes, basePort int
 	once, verbose   bool
 	tls, test       bool
-	config, program string
+	project         string
+	program         string
 	origins         []string
 	policy          string
 	users           runcmd.UserFlags
@@ -108,7 +109,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.config, "project", "", "read flags from this YAML `file` instead of ./"+projectFile)
+	flags.StringVar(&f.project, "project", "", "read flags from this YAML `file` instead of ./"+projectFile)
 	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")

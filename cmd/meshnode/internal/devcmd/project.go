@@ -29,9 +29,9 @@ const (
 
 // load applies the project's file, and then --test, which must never touch the project's data.
 func (f *devFlags) load(cmd *cobra.Command) error {
-	path := cmp.Or(f.config, projectFile)
+	path := cmp.Or(f.project, projectFile)
 	text, err := os.ReadFile(path)
-	if err != nil && (f.config != "" || !errors.Is(err, fs.ErrNotExist)) {
+	if err != nil && (f.project != "" || !errors.Is(err, fs.ErrNotExist)) {
 		return err
 	}
 	if err := applyProject(cmd.Flags(), string(text)); err != nil {
@@ -61,7 +61,7 @@ func applyProject(flags *pflag.FlagSet, text string) error {
 		case flag == nil:
 			return s.Errorf("dev has no such flag%s; if this file is for run, skip it with --project %s", cli.Suggestion(s.Name, names), os.DevNull)
 		case s.Name == "project":
-			return s.Errorf("a file cannot name another")
+			return s.Errorf("a project file cannot include another; remove this line")
 		case !flag.Changed:
 			if err := s.Apply(flag); err != nil {
 				return err
