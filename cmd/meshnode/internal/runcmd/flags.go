@@ -109,7 +109,6 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.log.AddTo(cmd)
 	f.trace.add(cmd)
 	cli.GroupFlags(cmd, "Logs and traces")
-
 	cli.LeadFlags(cmd, "Essential", "config", "name", "cluster", "bind", "join", "data-dir", "store",
 		"gossip-key", "tls-cert", "tls-key", "tls-ca", "http", "http-token")
 }
