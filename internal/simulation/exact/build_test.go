@@ -93,8 +93,8 @@ func TestBuildWithoutGo(t *testing.T) {
 	}
 }
 
-// Outside of all modules, only an executable of a released version can find its sources, and this
-// test is none. In a module that requires this one, go list finds them.
+// Outside of all modules, there are no sources. In a module that requires this one,
+// go list finds them.
 func TestBuildFindsTheSources(t *testing.T) {
 	ctx := t.Context()
 	here, err := findSource(ctx, filepath.Join("..", "..", ".."))

@@ -3,12 +3,10 @@ package exact
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime/debug"
 	"strings"
 )
 
@@ -37,8 +35,8 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 
 // findSource returns the root directory of this module's sources. If dir is not empty, it must be
 // in the module. Otherwise findSource uses the first that applies: the working directory's module
-// if it is this one, the version that this executable was built from, or the version that the
-// working directory's module requires.
+// if it is this one, or the version that it requires. It never downloads the module by name, which
+// could run somebody else's code.
 func findSource(ctx context.Context, dir string) (string, error) {
 	root, path, err := mainModule(ctx, dir)
 	switch {
@@ -48,9 +46,6 @@ func findSource(ctx context.Context, dir string) (string, error) {
 		return root, nil
 	case dir != "":
 		return "", fmt.Errorf("%w: %s is not a folder of module %s", ErrNoSource, dir, modulePath)
-	}
-	if version := ownVersion(); version != "" {
-		return downloaded(ctx, version)
 	}
 	if root != "" {
 		if out, err := goCommand(ctx, root, "list", "-m", "-f", "{{.Dir}}", modulePath); err == nil {
@@ -76,33 +71,4 @@ func mainModule(ctx context.Context, dir string) (root, path string, err error) 
 	}
 	path, root, _ = strings.Cut(strings.TrimSpace(string(out)), "\n")
 	return root, path, nil
-}
-
-// ownVersion returns the released version of this module that this executable was built from. It
-// returns "" if the version is "(devel)" or "+dirty", or if the main module is another one.
-func ownVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Path != modulePath || info.Main.Version == "(devel)" || strings.Contains(info.Main.Version, "+dirty") {
-		return ""
-	}
-	return info.Main.Version
-}
-
-// downloaded downloads a version of this module to the module cache and returns its directory.
-func downloaded(ctx context.Context, version string) (string, error) {
-	// Run outside of any module, whose settings might replace this one.
-	empty, err := os.MkdirTemp("", "meshnode-exact-")
-	if err != nil {
-		return "", fmt.Errorf("%w: %w", ErrCache, err)
-	}
-	defer os.RemoveAll(empty)
-	out, err := goCommand(ctx, empty, "mod", "download", "-json", modulePath+"@"+version)
-	if err != nil {
-		return "", fmt.Errorf("%w: this executable is %s %s, and its sources cannot be downloaded: %w", ErrNoSource, modulePath, version, err)
-	}
-	var got struct{ Dir, Error string }
-	if err := json.Unmarshal(out, &got); err != nil || got.Dir == "" {
-		return "", fmt.Errorf("%w: go mod download: %s", ErrNoSource, got.Error)
-	}
-	return got.Dir, nil
 }
