@@ -164,7 +164,7 @@ func (f *devFlags) checkApp() (err error) {
 }
 
 func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
-	if err := errors.Join(f.checkApp(), f.users.Check()); err != nil {
+	if err := errors.Join(f.checkApp(), f.users.Check(), f.checkKeptNodes()); err != nil {
 		return err
 	}
 	if f.dataDir == "" {

@@ -10,9 +10,16 @@ import (
 
 func TestProjectFileSetsFlags(t *testing.T) {
 	t.Chdir(t.TempDir())
+	for _, dir := range []string{"kept/node-3/store", "kept/node-4/store"} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for _, c := range []struct{ file, args, want string }{
 		{"nodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
 		{"nodes: 2\nbase-port: 65535", "--nodes 3", "3 nodes need ports"},
+		{"data-dir: kept\nbase-port: 65535", "--nodes 2", "use --nodes 4"},
+		{"data-dir: kept\nbase-port: 65535", "--nodes 4", "4 nodes need ports"},
 		{"nodez: 2", "", "meshnode.yaml: line 1: nodez: dev has no such flag (did you mean nodes?)"},
 		{"store: builtin", "", "if this file is for run"},
 		{"store: builtin", "--base-port 65535 --project " + os.DevNull, "5 nodes need ports"},

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -20,6 +23,23 @@ func storeArgs(nodes int, dataDir string) []string {
 		replicas = "1"
 	}
 	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s"}
+}
+
+// checkKeptNodes refuses to run only some of the nodes of a kept store, which may wait for the others forever.
+func (f *devFlags) checkKeptNodes() error {
+	if f.dataDir == "" {
+		return nil
+	}
+	kept := f.nodes
+	for ; ; kept++ {
+		if _, err := os.Stat(filepath.Join(f.dataDir, fmt.Sprintf("node-%d", kept+1), "store")); err != nil {
+			break
+		}
+	}
+	if kept > f.nodes {
+		return cli.Usagef("%s holds the state of %d nodes: use --nodes %d, or another --data-dir to start empty", f.dataDir, kept, kept)
+	}
+	return nil
 }
 
 // startStore creates the store unless it exists, and waits until it accepts writes. c leads to a
