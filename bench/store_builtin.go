@@ -31,7 +31,7 @@ func (c *storeCluster) runBuiltin(ctx context.Context, o options, out io.Writer)
 	r := c.compare(ctx, o, out, append(loads,
 		updateLoad{"etcd, " + callersText(durableCallers), func() updateRun { return etcd.puts(ctx, connections, durableCallers, o.window) }},
 		updateLoad{"etcd, " + callersText(1), func() updateRun { return etcd.puts(ctx, 1, 1, o.window) }}))
-	fmt.Fprintf(out, "within a round:\n  rate of entities / etcd    %5.2fx (target: at least 2.5)\n", r.median(func(r []updateRun) float64 { return r[0].rate / r[3].rate }))
+	fmt.Fprintf(out, "within a round:\n  rate of entities / etcd    %s (target: at least 2.5)\n", r.spread(func(r []updateRun) float64 { return r[0].rate / r[3].rate }))
 	fmt.Fprintf(out, "  p99 of entities / etcd     %5.2fx (target: at most 1)\n", r.median(func(r []updateRun) float64 { return float64(r[0].p99) / float64(r[3].p99) }))
 	fmt.Fprintf(out, "  p50 of one caller / etcd's %5.2fx (target: at most 1.2)\n", r.median(func(r []updateRun) float64 { return float64(r[2].p50) / float64(r[4].p50) }))
 }

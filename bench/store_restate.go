@@ -50,7 +50,7 @@ func writeRestateTable(out io.Writer, o options, rounds updateRounds, unit strin
 		fmt.Fprintf(out, "%-26s %10.0f %9.0f %9.0f\n", name, rounds.median(func(r []updateRun) float64 { return r[i].rate }),
 			rounds.median(func(r []updateRun) float64 { return micros(r[i].p50) }), rounds.median(func(r []updateRun) float64 { return micros(r[i].p99) }))
 	}
-	fmt.Fprintf(out, "within a round:\n  %7s of meshnode / Restate  %5.2fx (target: at least %v)\n", unit, rounds.median(func(r []updateRun) float64 { return r[0].rate / r[2].rate }), rateTarget)
+	fmt.Fprintf(out, "within a round:\n  %7s of meshnode / Restate  %s (target: at least %v)\n", unit, rounds.spread(func(r []updateRun) float64 { return r[0].rate / r[2].rate }), rateTarget)
 	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most %v)\n", rounds.median(func(r []updateRun) float64 { return float64(r[1].p50) / float64(r[3].p50) }), latencyTarget)
 }
 
