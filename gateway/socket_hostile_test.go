@@ -130,7 +130,11 @@ func TestStalledSocketsAreClosed(t *testing.T) {
 		"exceeds its backlog": {429, 6 * time.Second, func(c *socketClient) { request(c, 24) }},
 		"never ends a line": {408, 30 * time.Second, func(c *socketClient) {
 			w, _ := c.Writer(c.t.Context(), websocket.MessageText)
-			_, _ = w.Write(make([]byte, 2*maxHello))
+			line := make([]byte, 2*maxHello)
+			for i := range line { // with almost any mask, a masked byte is a newline
+				line[i] = max(byte(i/4), '\n'+1)
+			}
+			_, _ = w.Write(line)
 		}},
 		"endless line": {413, 6 * time.Second, func(c *socketClient) {
 			w, _ := c.Writer(c.t.Context(), websocket.MessageText)

@@ -72,6 +72,17 @@ func (c *charges) release() {
 	*c = nil
 }
 
+// messageReader drops the bytes of a failed read, which the WebSocket library returns without unmasking them.
+type messageReader struct{ io.Reader }
+
+func (r messageReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err != nil && err != io.EOF {
+		return 0, err
+	}
+	return n, err
+}
+
 // nextMessage waits for a message. Only then does the socket take a buffer.
 func (s *socket) nextMessage() error {
 	_ = s.raw.SetReadDeadline(time.Time{})
@@ -84,7 +95,7 @@ func (s *socket) nextMessage() error {
 	if s.in, _ = s.g.connected.readers.Get().(*bufio.Reader); s.in == nil {
 		s.in = bufio.NewReader(nil)
 	}
-	s.in.Reset(r)
+	s.in.Reset(messageReader{r})
 	return nil
 }
 
