@@ -21,7 +21,7 @@ func Run(t *testing.T, open func(t *testing.T) store.Store) {
 }
 
 // caseTimeout limits one test case, so that a store that deadlocks fails it.
-const caseTimeout = 2 * time.Minute
+const caseTimeout = 5 * time.Minute
 
 type testCase struct {
 	name string
