@@ -212,6 +212,7 @@ func (h *harness) retry(id string) {
 type link struct {
 	*faultstore.Store
 	commits, reads, rows, bytes atomic.Int64
+	held                        atomic.Bool
 	hook                        atomic.Pointer[commitFunc] // replaces the commits that write a run's rows
 }
 

@@ -41,7 +41,8 @@ import (
 
 // Workflow declares a function from In to Out. It is immutable. Its methods that take an id fail like rpc.Method.Call, and
 // except for Start with NotFound if there is no such run. With the context of an entity's handler, Start, Signal and Cancel
-// send a message that commits with its call, and c may be nil.
+// send a message that commits with its call, and c may be nil. Later calls of the other methods wait for such a Start,
+// and fail with Unavailable if it is not delivered within a few seconds.
 type Workflow[In, Out any] struct {
 	name    string
 	methods wf.Methods

@@ -165,6 +165,12 @@ func (w *Workflow) atStepLimit() bool {
 	return len(slots) == cap(slots)
 }
 
+func (w *Workflow) isActive(key string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.active[key]
+}
+
 func (w *Workflow) countExecutions() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -252,6 +258,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 	defer w.addWaiter(info.Key(), ended)()
 	defer func(began time.Time) { rpcstate.OfInfo(info).Waited = time.Since(began) }(time.Now()) // no load to balance
 	t := &txn{w: w, ended: w.awaitLocalEnd(ctx, info.Key(), ended)}
+	serve = t.afterStart(ctx, true, serve)
 	for t.ended == nil {
 		if _, err := serve(t.readEnd); err != nil {
 			return nil, err
@@ -285,10 +292,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 
 // awaitLocalEnd waits briefly for a run that executes on this node, which saves a short one a read of the store.
 func (w *Workflow) awaitLocalEnd(ctx context.Context, key string, ended <-chan *wf.Entry) *wf.Entry {
-	w.mu.Lock()
-	active := w.active[key]
-	w.mu.Unlock()
-	if active {
+	if w.isActive(key) {
 		select {
 		case e := <-ended:
 			return e

@@ -94,8 +94,12 @@ func (w *Workflow) register() error {
 // handle serves a method of a run's entity, or a query if m is idempotent.
 func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn, *Req) (*Reply, error)) error {
 	method := runtime.Method{Spec: m.Spec(), Query: m.Spec().Idempotent(), NewReply: func() any { return new(Reply) }}
-	return w.kind.Intercept(method, func(_ context.Context, serve runtime.Serve) (any, error) {
+	needsRun := method.Query || slices.Contains([]string{w.methods.Signal.Name(), w.methods.Cancel.Name(), w.methods.Retry.Name()}, m.Name())
+	return w.kind.Intercept(method, func(ctx context.Context, serve runtime.Serve) (any, error) {
 		t := &txn{w: w}
+		if needsRun {
+			serve = t.afterStart(ctx, method.Query, serve)
+		}
 		reply, err := serve(func(r *runtime.Run, req any) (any, error) {
 			if err := t.begin(r); err != nil {
 				return nil, err
@@ -120,10 +124,13 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 func (t *txn) exists() bool { return t.Status.Status != "" }
 
 func (t *txn) checkExists() error {
-	if !t.exists() {
-		return rpc.Errorf(rpc.NotFound, "%s has no run %.128q: it was not started, or has expired", t.w.name, t.run.Key())
+	switch {
+	case t.exists():
+		return nil
+	case t.mayStart:
+		return rpc.Errorf(rpc.Unavailable, "%s has no run %.128q yet, but a message may be about to start it; try again", t.w.name, t.run.Key()).After(time.Second)
 	}
-	return nil
+	return rpc.Errorf(rpc.NotFound, "%s has no run %.128q: it was not started, or has expired", t.w.name, t.run.Key())
 }
 
 // existing returns a handler that requires a run, and replies with its status.

@@ -54,6 +54,8 @@ type txn struct {
 	w      *Workflow
 	run    *runtime.Run
 	err    error
+	// mayStart means that a missing run may have a Start that is not delivered yet.
+	mayStart bool
 
 	// These are for after the commit.
 	next  *execution // reserved by an earlier invocation for the same call, or by this one
@@ -62,7 +64,7 @@ type txn struct {
 
 // begin resets t for an invocation of a handler.
 func (t *txn) begin(r *runtime.Run) error {
-	*t = txn{w: t.w, run: r, next: t.next}
+	*t = txn{w: t.w, run: r, mayStart: t.mayStart, next: t.next}
 	if data := r.State().Data; data != nil && (rpc.Decode(data, &t.state) != nil || !t.exists() && t.Cron == "") {
 		return r.StateError(rpc.Errorf(rpc.FailedPrecondition, "is not that of a workflow; give the workflow a name that no kind has had"))
 	}

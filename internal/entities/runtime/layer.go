@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
 )
 
 // This file is for a layer that also acts outside its kind's calls, as the workflow engine does.
@@ -28,6 +29,11 @@ func (h *Host) Node() *node.Node { return h.node }
 
 // Clock returns the clock of the kind's timers.
 func (k *Kind) Clock() schedule.Clock { return k.backend }
+
+// PendingMessages returns the oldest undelivered messages and timers of a durable entity, without their bodies.
+func (k *Kind) PendingMessages(ctx context.Context, key string, limit int) ([]store.Message, error) {
+	return k.host.store.Messages(ctx, store.MessageQuery{Status: store.Pending, Target: &store.EntityID{Kind: k.cfg.Name, Key: key}, Limit: limit})
+}
 
 // Emit sends a transient event to an entity's subscribers on this node.
 func (k *Kind) Emit(key string, event []byte) error {

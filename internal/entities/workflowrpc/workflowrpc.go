@@ -49,14 +49,15 @@ func Of(name string) Methods {
 	durable := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = true }
 	method := func(s *rpc.Spec) { rpcstate.OfSpec(s).EntityMethod = true }
 	query, admin := rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin)
+	// The queries are unlimited, because they may wait for a Start, which would need their admission slots.
 	return Methods{
 		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method),
 		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method),
 		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", durable, method),
 		Retry:   rpc.NewMethod[struct{}, Status](name+"Retry", durable, method, admin),
-		Status:  rpc.NewMethod[struct{}, Status](name+"Status", durable, query),
+		Status:  rpc.NewMethod[struct{}, Status](name+"Status", durable, query, rpc.Unlimited()),
 		Result:  rpc.NewMethod[struct{}, []byte](name+"Result", durable, query, rpc.Unlimited(), rpc.MethodTimeout(30*time.Second)),
-		Journal: rpc.NewMethod[JournalRequest, []Entry](name+"Journal", durable, query, admin),
+		Journal: rpc.NewMethod[JournalRequest, []Entry](name+"Journal", durable, query, rpc.Unlimited(), admin),
 	}
 }
 

@@ -724,3 +724,13 @@
     - file: store/mongodb/mongodb.go
       old: w.W != nil && w.W != "majority"
       new: w.W == 0
+
+- name: signal-overtakes-sent-start
+  why: Only a caller that waits for the result seems to need the run.
+  package: workflow
+  test: TestCallsDoNotOvertakeASentStart
+  reports: it was not started
+  edits:
+    - file: internal/entities/engine/methods.go
+      old: if needsRun {
+      new: if needsRun && method.Query {
