@@ -65,11 +65,17 @@ func handleSignals(stop func()) {
 	signal.Notify(signals, handled...)
 	<-signals
 	stop()
-	// One Ctrl-C can arrive several times: from the terminal, and from each parent that forwards it, as npm does.
+	awaitSecondSignal(signals)
+	os.Exit(cli.ExitInterrupted)
+}
+
+// awaitSecondSignal skips the copies of the first. One Ctrl-C can arrive several times: from the terminal, and from
+// each parent that forwards it, as npm does.
+func awaitSecondSignal(signals <-chan os.Signal) {
 	first := time.Now()
 	for range signals {
 		if time.Since(first) > 500*time.Millisecond {
-			os.Exit(cli.ExitInterrupted)
+			return
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -98,4 +100,16 @@ func TestRestartAfterLeaveWait(t *testing.T) {
 			t.Errorf("leave printed %q", out)
 		}
 	}
+}
+
+func TestForwardedCopyOfASignalDoesNotAbortTheShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		signals, began := make(chan os.Signal, 3), time.Now()
+		for _, after := range []time.Duration{0, 100 * time.Millisecond, time.Second} {
+			time.AfterFunc(after, func() { signals <- os.Interrupt })
+		}
+		if awaitSecondSignal(signals); time.Since(began) != time.Second {
+			t.Errorf("aborted after %v; want 1s", time.Since(began))
+		}
+	})
 }

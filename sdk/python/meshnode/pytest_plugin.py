@@ -20,7 +20,7 @@ def meshnode_client(request: pytest.FixtureRequest) -> Iterator[Client]:
     if not program:
         pytest.fail("the meshnode command is not on the PATH; install the wheel for this platform", pytrace=False)
     project = next((folder for folder in request.path.parents if (folder / "meshnode.yaml").exists()), None)
-    env = {**os.environ, "PATH": path, "PYTHONUNBUFFERED": "1"}
+    env = {**os.environ, "PATH": path}
     with tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as log:
         # dev stops when its stdin closes, so it cannot outlive a killed test either.
         with subprocess.Popen([program, "dev", "--test"], cwd=project, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log) as dev:

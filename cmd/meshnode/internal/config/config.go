@@ -71,7 +71,7 @@ func parseDocument(text string) (body ast.Node, err error) {
 			err = errors.New("it is not valid YAML")
 		}
 	}()
-	tokens := lexer.Tokenize(text)
+	tokens := lexer.Tokenize(strings.TrimPrefix(text, "\ufeff")) // some Windows editors write a byte order mark
 	if err := checkTokens(tokens); err != nil {
 		return nil, err
 	}

@@ -112,6 +112,16 @@ func (p *process) logTail() string {
 	return string(text)
 }
 
+// reloadFailure returns the line of a node's console log that rejects a changed file, unless a later reload has succeeded.
+func reloadFailure(log string) string {
+	failed := strings.LastIndex(log, " ERR reload failed")
+	if failed <= strings.LastIndex(log, " INF file reloaded") {
+		return ""
+	}
+	line, _, _ := strings.Cut(log[failed+len(" ERR "):], "\n")
+	return render.OneLine(line)
+}
+
 // appOutput extracts the app's last lines from a node's console log: those of its last completed
 // run, or of the current run if it has never exited.
 func appOutput(log string) []string {

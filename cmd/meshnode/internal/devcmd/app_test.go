@@ -18,3 +18,12 @@ func TestAppOutput(t *testing.T) {
 		}
 	}
 }
+
+func TestReloadFailureLastsUntilAReloadSucceeds(t *testing.T) {
+	const failed, fixed = "12:00:00.000 ERR reload failed; why\n", "12:00:01.000 INF file reloaded\n"
+	for log, want := range map[string]string{"": "", failed + fixed: "", fixed + failed + "app\n": "reload failed; why"} {
+		if got := reloadFailure(log); got != want {
+			t.Errorf("reloadFailure(%q) = %q, want %q", log, got, want)
+		}
+	}
+}

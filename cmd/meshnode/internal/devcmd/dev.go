@@ -43,14 +43,15 @@ stop or kill a process by the PID shown, or add a node:
 
   meshnode run --name node-6 --bind 127.0.0.1:7106 --join 127.0.0.1:7101 --profile local
 
-With --once it runs a check and exits: it waits up to 30 s for the cluster to converge,
-starts the store, routes 1,000 keys through the nodes round-robin, and verifies that each
-key reached its owner. The exit status is 1 on failure. Keys that a fallback owner served
-because a probe timed out are counted separately; that is normal on a busy machine.
+With --once it runs a check and exits: it waits for the cluster to converge (2 s per node,
+at least 30 s), starts the store, routes 1,000 keys through the nodes round-robin, and
+verifies that each key reached its owner. The exit status is 1 on failure. Keys that a
+fallback owner served because a probe timed out are counted separately; that is normal
+on a busy machine.
 
 With --app-command each node starts the app. dev shows the app's kinds of entities and
 a command that calls one, or why the app is unhealthy and its last lines of output.
---once fails if an app exits or is not healthy within the 30 s. --watch restarts the
+--once fails if an app exits or is not healthy when that wait ends. --watch restarts the
 apps when you save a file. The nodes keep running, so entities keep their state.
 
 Pages on localhost can connect as users, who may do what --policy allows. Without
@@ -99,7 +100,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		Example: devExample,
 		Args:    cli.NoArgs,
 		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
-			if err := f.load(cmd); err != nil {
+			if err := f.load(a, cmd); err != nil {
 				return err
 			}
 			if f.program != "" {
@@ -167,12 +168,11 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	if err := errors.Join(f.checkApp(), f.users.Check(), f.checkKeptNodes()); err != nil {
 		return err
 	}
-	if f.dataDir == "" {
-		if f.dataDir, err = os.MkdirTemp("", "meshnode-dev-data-"); err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, os.RemoveAll(f.dataDir)) }()
+	closeDataDir, err := f.openDataDir()
+	if err != nil {
+		return err
 	}
+	defer func() { err = errors.Join(err, closeDataDir()) }()
 	c, err := newCluster(ctx, a, f)
 	if err != nil {
 		return err
@@ -324,6 +324,9 @@ func shellArgs(command string) []string {
 		return []string{"cmd", "/c", command}
 	}
 	if !strings.ContainsAny(command, "&|;()\n") {
+		if first, _, _ := strings.Cut(command, " "); strings.Contains(first, "=") { // exec takes no assignments
+			command = "env " + command
+		}
 		command = "exec " + command
 	}
 	return []string{"/bin/sh", "-c", command}

@@ -35,10 +35,7 @@ func (s *snapshot) entityLines() []string {
 		return nil
 	}
 	url := fmt.Sprintf("http://%s/v1/call/%s?key=alice", s.procs[0].http, sampleMethod(s.kinds))
-	return []string{
-		"Entities: " + render.Join(s.kindNames(), render.MaxNames) + ". Try:", "  curl -d '{}' " + render.ShellQuote(url),
-		"Run dev with -v to see the apps' output and exceptions.",
-	}
+	return []string{"Entities: " + render.Join(s.kindNames(), render.MaxNames) + ". Try:", "  curl -d '{}' " + render.ShellQuote(url)}
 }
 
 // sampleMethod returns a method to try with an empty request. Get is the most likely to accept one.

@@ -18,6 +18,9 @@ const liveInterval = 250 * time.Millisecond
 
 // runLive displays the cluster until ctx is canceled or all processes have exited.
 func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
+	if f.appCommand != "" && !f.verbose && !a.JSON() {
+		fmt.Fprintln(a.Stderr, "Run dev with -v to see the apps' output and exceptions.")
+	}
 	show := viewFor(a, f)
 	tick := time.Tick(liveInterval)
 	var latest atomic.Pointer[restart]
@@ -38,6 +41,9 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 			}
 		}
 		s.kinds, s.restart = kinds, *latest.Load()
+		if f.policy != "" && !f.verbose {
+			s.reloadFailure = reloadFailure(w.procs[0].logTail())
+		}
 		if i := s.firstReady(); i >= 0 && !started {
 			started = true
 			if err := startStore(ctx, w.clients[i]); err != nil && ctx.Err() == nil {
@@ -169,6 +175,9 @@ func liveLines(s *snapshot) []render.Line {
 	if s.restart.reason != "" {
 		lines = append(lines, render.Line{}, render.Line{Text: s.restart.String(), Color: render.Dim})
 	}
+	if s.reloadFailure != "" {
+		lines = append(lines, render.Line{}, render.Line{Text: s.reloadFailure, Color: render.Red})
+	}
 	if s.app != nil {
 		lines = append(lines, render.Line{}, render.Line{Text: s.app.summary(), Color: render.Red})
 		for _, text := range s.app.quotedOutput() {
@@ -192,6 +201,7 @@ type lineView struct {
 	summary  string
 	entities []string
 	restart  restart
+	reload   string      // the last printed reloadFailure
 	shown    *appFailure // last failure printed; nil once all apps are healthy
 }
 
@@ -229,6 +239,10 @@ func (v *lineView) show(s *snapshot) error {
 	if s.restart != v.restart {
 		v.restart, v.shown, lines = s.restart, nil, append(lines, s.restart.String())
 	}
+	if s.reloadFailure != "" && s.reloadFailure != v.reload {
+		lines = append(lines, now+"  "+s.reloadFailure)
+	}
+	v.reload = s.reloadFailure
 	if s.app == nil {
 		v.shown = nil
 	} else if v.shown == nil || s.app.exited && !v.shown.exited {
@@ -245,6 +259,7 @@ type jsonView struct {
 	kinds   []string
 	restart restart
 	reason  string // of the last appFailure printed
+	reload  string // the last printed reloadFailure
 }
 
 type liveJSON struct {
@@ -254,6 +269,7 @@ type liveJSON struct {
 	Ready       int         `json:"ready"`
 	Members     []liveRow   `json:"members"`
 	App         *appFailure `json:"app_failure,omitempty"`
+	Reload      string      `json:"reload_failure,omitempty"`
 	Kinds       []string    `json:"kinds,omitempty"`
 	RestartedAt time.Time   `json:"restarted_at,omitzero"` // of the latest restart by --watch
 }
@@ -263,13 +279,13 @@ func (v *jsonView) show(s *snapshot) error {
 	if s.app != nil {
 		reason = s.app.Reason
 	}
-	if slices.Equal(rows, v.last) && reason == v.reason && slices.Equal(s.kindNames(), v.kinds) && s.restart == v.restart {
+	if slices.Equal(rows, v.last) && reason == v.reason && slices.Equal(s.kindNames(), v.kinds) && s.restart == v.restart && s.reloadFailure == v.reload {
 		return nil
 	}
-	v.last, v.reason, v.kinds, v.restart = rows, reason, s.kindNames(), s.restart
+	v.last, v.reason, v.kinds, v.restart, v.reload = rows, reason, s.kindNames(), s.restart, s.reloadFailure
 	fingerprint, have, ready := s.common()
 	return v.app.PrintJSONLine(liveJSON{
 		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows, App: s.app,
-		Kinds: v.kinds, RestartedAt: s.restart.at.UTC(),
+		Reload: v.reload, Kinds: v.kinds, RestartedAt: s.restart.at.UTC(),
 	})
 }

@@ -18,8 +18,13 @@ import (
 const (
 	onceKeys     = 1000
 	onceParallel = 32
-	onceTimeout  = 30 * time.Second
 )
+
+// convergeTimeout returns how long a cluster may take to converge. Its processes share the
+// machine's CPUs, so a larger one needs longer.
+func convergeTimeout(nodes int) time.Duration {
+	return time.Duration(max(30, 2*nodes)) * time.Second
+}
 
 type onceReport struct {
 	Nodes       int                `json:"nodes"`
@@ -45,7 +50,7 @@ type mismatch struct {
 // runOnce waits until the cluster has converged and all apps are healthy, then verifies the routing
 // of a sample of keys.
 func runOnce(ctx context.Context, a *cli.App, w *watcher, began time.Time) error {
-	s, fingerprint, err := w.await(ctx, onceTimeout)
+	s, fingerprint, err := w.await(ctx, convergeTimeout(len(w.procs)))
 	if err != nil {
 		return err
 	}

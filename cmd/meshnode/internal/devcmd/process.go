@@ -67,7 +67,7 @@ func (c *cluster) start() error {
 
 func (c *cluster) startOne(p *process) error {
 	cmd := exec.Command(c.executable, p.args...)
-	cmd.Env = cli.StripEnv(os.Environ())
+	cmd.Env = append(cli.StripEnv(os.Environ()), "PYTHONUNBUFFERED=1") // or a Python app's output appears only when it exits
 	cmd.SysProcAttr = childAttributes()
 	if c.logDir != "" {
 		log, err := os.Create(filepath.Join(c.logDir, p.name+".log"))

@@ -9,9 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -22,17 +22,16 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 )
 
-const (
-	projectFile    = "meshnode.yaml"
-	fixtureTimeout = 30 * time.Second
-)
+const projectFile = "meshnode.yaml"
 
 // load applies the project's file, and then --test, which must never touch the project's data.
-func (f *devFlags) load(cmd *cobra.Command) error {
+func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 	path := cmp.Or(f.project, projectFile)
 	text, err := os.ReadFile(path)
 	if err != nil && (f.project != "" || !errors.Is(err, fs.ErrNotExist)) {
 		return err
+	} else if dir := projectAbove(); err != nil && dir != "" {
+		fmt.Fprintf(a.Stderr, "not using the project in %s; to get its app and its state, run dev there\n", dir)
 	}
 	if err := applyProject(cmd.Flags(), string(text)); err != nil {
 		return cli.Usagef("%s: %w", path, err)
@@ -45,6 +44,17 @@ func (f *devFlags) load(cmd *cobra.Command) error {
 		f.tls, f.verbose, f.watch = false, true, runcmd.WatchFlags{}
 	}
 	return nil
+}
+
+// projectAbove returns the nearest parent of the working directory that has a project file, or "".
+func projectAbove() string {
+	for dir, _ := os.Getwd(); filepath.Dir(dir) != dir; {
+		dir = filepath.Dir(dir)
+		if _, err := os.Stat(filepath.Join(dir, projectFile)); err == nil {
+			return dir
+		}
+	}
+	return ""
 }
 
 // applyProject sets the flags that have no value from the command line or the environment. It rejects the
@@ -81,7 +91,7 @@ func runFixture(ctx context.Context, a *cli.App, w *watcher) error {
 		_, _ = io.Copy(io.Discard, a.Stdin)
 		cancel()
 	}()
-	s, _, err := w.await(ctx, fixtureTimeout)
+	s, _, err := w.await(ctx, convergeTimeout(len(w.procs)))
 	if err != nil {
 		return err
 	}
@@ -102,7 +112,7 @@ func runFixture(ctx context.Context, a *cli.App, w *watcher) error {
 func runProgram(ctx context.Context, a *cli.App, cmd *cobra.Command, f *devFlags) (err error) {
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 		switch flag.Name {
-		case "program", "project", "watch", "watch-ignore", "verbose":
+		case "program", "project", "watch", "watch-ignore", "verbose": // a program's output is always shown
 		default:
 			if cli.Given(cmd, flag.Name) {
 				err = cli.Usagef("--%s does not apply to the program %q, which configures its own node", flag.Name, f.program)

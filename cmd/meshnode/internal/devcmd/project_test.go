@@ -1,25 +1,34 @@
 package devcmd
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 )
 
 func TestProjectFileSetsFlags(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for _, dir := range []string{"kept/node-3/store", "kept/node-4/store"} {
+	for _, dir := range []string{"kept/node-3/store", "kept/node-4/store", "locked"} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+	lock, err := disk.System().Lock("locked/LOCK")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
 	for _, c := range []struct{ file, args, want string }{
 		{"nodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
 		{"nodes: 2\nbase-port: 65535", "--nodes 3", "3 nodes need ports"},
 		{"data-dir: kept\nbase-port: 65535", "--nodes 2", "use --nodes 4"},
 		{"data-dir: kept\nbase-port: 65535", "--nodes 4", "4 nodes need ports"},
+		{"\ufeffnodes: 2\nbase-port: 65535", "", "2 nodes need ports"},
+		{"data-dir: locked\nbase-port: 65535", "", "locked is in use: stop the other dev"},
 		{"nodez: 2", "", "meshnode.yaml: line 1: nodez: dev has no such flag (did you mean nodes?)"},
 		{"store: builtin", "", "if this file is for run"},
 		{"store: builtin", "--base-port 65535 --project " + os.DevNull, "5 nodes need ports"},
@@ -33,5 +42,16 @@ func TestProjectFileSetsFlags(t *testing.T) {
 		if got := clitest.With(Commands).Run(t, "", strings.Fields("dev "+c.args)...); !strings.Contains(got.Stderr, c.want) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
+	}
+}
+
+func TestDevInASubfolderNamesTheProject(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(os.WriteFile(projectFile, nil, 0o600), os.MkdirAll("src/lib", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir("src/lib")
+	if got := clitest.With(Commands).Run(t, "", "dev", "--base-port", "65535"); !strings.Contains(got.Stderr, "not using the project in ") {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -23,6 +24,25 @@ func storeArgs(nodes int, dataDir string) []string {
 		replicas = "1"
 	}
 	return []string{"--data-dir", dataDir, "--store", "builtin", "--store-replicas", replicas, "--store-replace-after", "10s"}
+}
+
+// openDataDir locks --data-dir, or creates a temporary directory that closeDir removes. The nodes' own locks would not keep
+// a second dev from adding nodes to the directory.
+func (f *devFlags) openDataDir() (closeDir func() error, err error) {
+	if f.dataDir == "" {
+		f.dataDir, err = os.MkdirTemp("", "meshnode-dev-data-")
+		return func() error { return os.RemoveAll(f.dataDir) }, err
+	}
+	if err := os.MkdirAll(f.dataDir, 0o700); err != nil {
+		return nil, err
+	}
+	lock, err := disk.System().Lock(filepath.Join(f.dataDir, "LOCK"))
+	if _, used := errors.AsType[*disk.InUseError](err); used {
+		return nil, fmt.Errorf("%s is in use: stop the other dev, or use another --data-dir", f.dataDir)
+	} else if err != nil {
+		return nil, err
+	}
+	return lock.Close, nil
 }
 
 // checkKeptNodes refuses to run only some of the nodes of a kept store, which may wait for the others forever.

@@ -40,6 +40,8 @@ type snapshot struct {
 	app     *appFailure        // nil: no app is unhealthy
 	kinds   []entityrpc.Kind
 	restart restart
+
+	reloadFailure string // why the nodes keep an old policy; empty if they do not, or with --verbose, which shows their log
 }
 
 type processStatus struct {

@@ -30,7 +30,7 @@ By default, two runs with the same seed can order simultaneous events differentl
 --exact the scenario runs in WebAssembly with a deterministic clock and random source,
 so the same seed gives a byte-identical trace. This is about ten times slower. It builds
 the simulator from source, so it needs the go command, and you must run it in a checkout
-of meshnode.`
+of meshnode, or in a module that requires it.`
 
 const simExample = `  meshnode sim split-brain
   meshnode sim crash-one --nodes 100 --seed 7 --html report.html
