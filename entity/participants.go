@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"reflect"
+	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -11,8 +12,8 @@ import (
 )
 
 // Participants makes a method a transaction over several entities, or lets a query read them as one snapshot. field
-// is the Go name of a field of the request, a string or a slice of strings, that holds keys of the kind k. Repeat the
-// option for more fields. All kinds must be durable, and served by the same Host.
+// is the Go name of a field of the request, a string or a slice of strings, that holds keys of the kind k. Append
+// "?" to it if an empty string names no participant. Repeat the option for more fields. All kinds must be durable, and served by the same Host.
 //
 // When the handler calls a participant with its context, that call runs on the same node, takes no options, and
 // commits together with the handler's own effects or not at all. If it fails, it has no effect, and the handler may
@@ -25,7 +26,8 @@ func Participants[S any](k Kind[S], field string) rpc.MethodOption {
 	return func(s *rpc.Spec) {
 		spec := rpcstate.OfSpec(s)
 		k.kind.require(k.kind.cfg.Durable && spec.Durable, "%s and its participants must belong to durable kinds", s.Name())
-		spec.Participants = append(spec.Participants, rpcstate.Participant{Field: field, Kind: k.Name()})
+		name, optional := strings.CutSuffix(field, "?")
+		spec.Participants = append(spec.Participants, rpcstate.Participant{Field: name, Kind: k.Name(), Optional: optional})
 	}
 }
 
@@ -43,13 +45,16 @@ func (k *kind) checkParticipants(s *rpc.Spec, request reflect.Type) {
 }
 
 // keysOf implements runtime.Method.KeysOf.
-func keysOf(req any, name string) (keys []string, ok bool) {
+func keysOf(req any, p rpcstate.Participant) (keys []string, ok bool) {
 	request := reflect.ValueOf(req).Elem()
-	declared, _ := request.Type().FieldByName(name)
+	declared, _ := request.Type().FieldByName(p.Field)
 	field, err := request.FieldByIndexErr(declared.Index)
 	if err != nil { // it belongs to an embedded pointer that is nil
-		return nil, false
+		return nil, p.Optional
 	} else if field.Kind() == reflect.String {
+		if field.Len() == 0 {
+			return nil, p.Optional
+		}
 		return []string{field.String()}, true
 	}
 	for i := range field.Len() {

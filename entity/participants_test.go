@@ -276,6 +276,33 @@ func TestBadParticipants(t *testing.T) {
 	})
 }
 
+func TestOptionalFieldMayNameNoParticipant(t *testing.T) {
+	type tip struct{ To string }
+	runDurable(t, func(t *testing.T, h *harness) {
+		optional := entity.NewMethod[tip, int](h.kind, "Optional", entity.Participants(h.kind, "To?"))
+		required := entity.NewMethod[tip, int](h.kind, "Required", entity.Participants(h.kind, "To"))
+		handle := func(ctx *entity.Context, _ *Account, req *tip) (_ *int, err error) {
+			if req.To != "" {
+				_, err = h.add.Call(ctx, nil, req.To, new(1))
+			}
+			return new(0), err
+		}
+		h.extra = func(*node.Node) {
+			optional.Handle(h.host, handle)
+			required.Handle(h.host, handle)
+		}
+		a := h.start("a")
+		for _, to := range []string{"", "y"} {
+			if _, err := optional.Call(t.Context(), a, "x", &tip{to}); err != nil {
+				t.Errorf("to %q: %v", to, err)
+			}
+		}
+		h.wantBalance(t, a, "y", 1)
+		_, err := required.Call(t.Context(), a, "x", &tip{})
+		wantError(t, err, rpc.InvalidArgument, `the field "To" must hold`)
+	})
+}
+
 func TestBadDeclarationsOfParticipants(t *testing.T) {
 	durable, inMemory := entity.New[int]("d"), entity.New[int]("m", entity.InMemory())
 	for i, declare := range []func(){

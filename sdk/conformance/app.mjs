@@ -184,12 +184,13 @@ const deal = entity("deal", {
   timeouts: { Deal: "25s", Pause: "25s" },
   participants: {
     Probe: { to: "probe" }, Shelf: { to: shelf }, Deal: { to: "deal" }, Note: { to: "note" }, Absent: { to: "absent" },
-    Both: { to: "probe", shelf }, Read: { to: "probe" },
+    Both: { to: "probe", shelf }, Maybe: { "to?": "probe" }, Read: { to: "probe" },
   },
   queries: { Get: (ctx) => ctx.state.value, Read: callParticipants },
   methods: {
     Probe: transact, Shelf: transact, Deal: transact, Note: transact, Absent: transact, Both: transact,
     Add: (ctx) => ++ctx.state.value,
+    Maybe: (_, __, { to }) => (to === undefined ? "nobody" : to.Add(1)),
     async Pause(ctx, file) {
       console.error(`paused ${process.pid}.`);
       while (!existsSync(file)) await sleep(10);

@@ -309,6 +309,11 @@ async def transact(ctx, request, **participants):
     return await call_participants(ctx, request, **participants)
 
 
+@deal.method("Maybe", participants={"to?": "probe"})
+async def maybe(ctx, *, to):
+    return "nobody" if to is None else await to.Add(1)
+
+
 @deal.method("Pause", timeout="25s")
 async def pause(ctx, file) -> None:
     print(f"paused {os.getpid()}.", file=sys.stderr)

@@ -39,6 +39,8 @@ type Descriptor struct {
 type Participant struct {
 	Field string `json:"field"`
 	Kind  string `json:"kind"`
+	// Optional lets the field be absent, null or the empty string. It then names no participant.
+	Optional bool `json:"optional,omitempty"`
 }
 
 // Policy converts to and from rpc.CallPolicy, which documents the fields.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/internal/codec/wire"
@@ -18,24 +19,34 @@ import (
 const maxKeysText = 256 << 10
 
 // keysOf implements runtime.Method.KeysOf. It reads the same JSON text as the app.
-func keysOf(request any, field string) (keys []string, ok bool) {
-	text, err := jsonpack.ToJSON(*request.(*[]byte))
+func keysOf(request any, p rpcstate.Participant) (keys []string, ok bool) {
+	packed := *request.(*[]byte)
+	if len(packed) == 0 { // no request
+		return nil, p.Optional
+	}
+	text, err := jsonpack.ToJSON(packed)
 	if err != nil {
 		return nil, false
 	}
+	field := []byte("null")
 	err = jsonscan.Members(text, func(name string, value []byte) error {
-		if name != field {
-			return nil
+		if name == p.Field {
+			field = value
 		}
-		keys, ok = make([]string, 1), len(value) <= maxKeysText
-		if !ok {
-			return nil
-		} else if value[0] == '[' {
-			return json.Unmarshal(value, &keys)
-		}
-		return json.Unmarshal(value, &keys[0])
+		return nil
 	})
-	return keys, ok && err == nil
+	switch {
+	case err != nil, len(field) > maxKeysText:
+		return nil, false
+	case string(field) == "null", string(field) == `""`:
+		return nil, p.Optional
+	case field[0] == '[':
+		err = json.Unmarshal(field, &keys)
+	default:
+		keys = make([]string, 1)
+		err = json.Unmarshal(field, &keys[0])
+	}
+	return keys, err == nil
 }
 
 // Call implements appproto.Run. The access policy checks the call like a message from the app.

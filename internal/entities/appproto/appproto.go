@@ -133,7 +133,8 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
 			method.Query, method.RequestSchema, method.ReplySchema = m.flag("query"), m.schema("request_schema"), m.schema("reply_schema")
 			for x := range m.objects("participants") {
-				if method.Participants = append(method.Participants, rpcstate.Participant{Field: x.text("field", true), Kind: x.text("kind", true)}); k.Memory {
+				participant := rpcstate.Participant{Field: x.text("field", true), Kind: x.text("kind", true), Optional: x.flag("optional")}
+				if method.Participants = append(method.Participants, participant); k.Memory {
 					m.fail("participants", "only a durable kind has participants")
 				}
 			}

@@ -55,6 +55,9 @@ type Method struct {
 func (m *Method) ParticipantsText() string {
 	all := make([]string, len(m.Participants))
 	for i, p := range m.Participants {
+		if p.Optional {
+			p.Field += "?"
+		}
 		all[i] = p.Field + ": " + p.Kind
 	}
 	return strings.Join(all, ", ")

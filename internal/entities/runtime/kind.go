@@ -71,9 +71,9 @@ type Method struct {
 	// run has no effects.
 	Handle func(r *Run, req any) (reply any, err error)
 	// Participants is empty unless the kind is durable. KeysOf returns the keys in one of their fields, or false
-	// if that is missing or has another type.
+	// if that has another type, or is missing and not optional.
 	Participants []rpcstate.Participant
-	KeysOf       func(req any, field string) (keys []string, ok bool)
+	KeysOf       func(req any, p rpcstate.Participant) (keys []string, ok bool)
 }
 
 // Kind serves the entities of one kind on one node. It is safe for concurrent use.

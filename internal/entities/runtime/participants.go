@@ -59,7 +59,7 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 		if err := c.checkKind(p.Kind); err != nil {
 			return nil, nil, err
 		}
-		keys, ok := c.method.KeysOf(req, p.Field)
+		keys, ok := c.method.KeysOf(req, p)
 		if len(keys) > maxListed {
 			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), maxListed, maxParticipants)
 		} else if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {

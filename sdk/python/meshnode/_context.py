@@ -218,8 +218,8 @@ class Context(Generic[S]):
         except JsonError as error:
             raise JsonError(f"{error}; the reply_to method must take the Outcome of {failed['method']}") from None
         for field, kind in entity._methods[name].participants.items():
-            keys = failed.get(field)
-            if any(not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key) for key in (keys if isinstance(keys, list) else [keys])):
+            keys = entity._methods[name].keys_in(failed, field) or []
+            if any(not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key) for key in keys):
                 raise self._run.refusal(f'{effect}: {name} has participants in the field "{field}", where the outcome would name no other entity; "key" names the receiver')
 
     def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:

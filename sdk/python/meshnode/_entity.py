@@ -89,6 +89,7 @@ class Entity(Generic[S]):
 
         participants makes it a transaction. It maps fields of the request, which hold a key or a list of keys, to
         kinds, by name or Entity. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
+        A field written as "to?" may be absent, None or empty, and the argument is then None.
 
         A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
         0.1 s and doubles. Unavailable nodes and the status 503 do not count.
@@ -147,7 +148,9 @@ class Entity(Generic[S]):
                 raise TypeError(f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}')
             if self.storage != "durable":
                 raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
-            options["participants"] = [{"field": field, "kind": kind} for field, kind in participants.items()]
+            options["participants"] = [
+                present(field=field.removesuffix("?"), kind=kind, optional=field.endswith("?") or None) for field, kind in participants.items()
+            ]
 
         def register(handler: F) -> F:
             self._check_new(f"{self.kind}.{name}", name in self._handlers)

@@ -93,12 +93,11 @@ class Call:
     def _participants(self, request: Any) -> set["Harness[Any]"]:
         harness, found = self._harness, set["Harness[Any]"]()
         for name, kind in self._method.participants.items():
-            entity, value = harness._app.kinds.get(kind), request.get(name) if isinstance(request, dict) else None
+            entity, keys = harness._app.kinds.get(kind), self._method.keys_in(request, name) or []
             if entity is None:
                 raise EntityError(501, f"{self._name} has participants of the kind {kind}, which the harness does not serve; add it to entities")
             if entity.storage != "durable":
                 raise EntityError(412, f"{self._name} has participants of the kind {kind}, which is in memory; make it durable")
-            keys = value if isinstance(value, list) else [value]
             if not all(isinstance(key, str) and 0 < len(key.encode()) <= _MAX_KEY for key in keys):
                 raise EntityError(400, f'{self._name}: the field "{name}" must hold the key of a participant, or a list of keys; a key is a string of 1 to {_MAX_KEY} bytes')
             found.update(harness.entity(entity, key) for key in keys)

@@ -20,6 +20,7 @@ class Method:
         self.handler, self.is_query = handler, "query" in options
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
         self.participants: dict[str, str] = {p["field"]: p["kind"] for p in options.get("participants", ())}
+        self._optional = {p["field"] for p in options.get("participants", ()) if "optional" in p}
         signature = inspect.signature(handler)
         parameters = [p for p in signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)]
         try:
@@ -49,6 +50,13 @@ class Method:
             return (self._request.load(request),) if self._takes_request and request is not ABSENT else ()
         except Invalid as error:
             raise EntityError(400, error.describe("request"), {"issues": error.issues}) from None
+
+    def keys_in(self, request: Any, field: str) -> list[Any] | None:
+        """Return what a field of participants holds, unchecked, or None if it is optional and names no participant."""
+        value = request.get(field) if isinstance(request, dict) else None
+        if field in self._optional and value in (None, ""):
+            return None
+        return value if isinstance(value, list) else [value]
 
     def encode_request(self, request: Any) -> bytes:
         return export(dump_or_plain(self._request, request, "request"), "request")

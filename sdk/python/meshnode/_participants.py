@@ -121,6 +121,9 @@ class ParticipantCalls:
         for field, kind in self.run.method.participants.items():
             if kind not in self.run.entities:
                 raise EntityError(501, f"{self.run.call['method']} has participants of the kind {kind}, which this app does not serve; serve both kinds in one app")
+            if self.run.method.keys_in(request, field) is None:
+                handles[python_name(field)] = None
+                continue
             entity, keys, hint = self.run.entities[kind], request[field], self.run.method.handle_hints.get(field)
             is_list = isinstance(keys, list)
             if (get_origin(hint) or hint) in ((Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)):

@@ -1,6 +1,7 @@
 import type { Context, Duration, QueryContext } from "./context.js";
 import { parse, stringify } from "./json.js";
 import type { InputOf, OutputOf, Schema } from "./schema.js";
+import type { ParticipantField } from "./participants.js";
 import type { Handles, IndexValues, OwnHandle, Signatures, ValidParticipants } from "./types.js";
 
 const maxIndexes = 8;
@@ -15,7 +16,7 @@ type Handlers<Ctx, Names extends string, R, P, K, Own> = {
   [N in Names]: (
     ctx: Ctx,
     request: N extends keyof R ? OutputOf<R[N]> : any,
-    participants: N extends keyof P ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, Own> : undefined,
+    participants: N extends keyof P ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, NoInfer<Own>> : undefined,
   ) => N extends "Authorize" ? boolean | Promise<boolean> : unknown;
 };
 
@@ -39,7 +40,8 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
   /**
    * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
    * their kind. The handler's third argument has a handle, or an array of them, per field. To type the handles of
-   * another kind, give its entity in place of its name.
+   * another kind, give its entity in place of its name. A field written as `"to?"` may be absent, null or empty, and
+   * its handle is then undefined.
    */
   participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
   /**
@@ -70,7 +72,7 @@ export interface Definition<S, M, Q = {}, R = {}, K extends string = string, MN 
 export interface Handler {
   readonly run: (ctx: any, request: unknown, participants: unknown) => any;
   readonly query: boolean;
-  readonly participants?: readonly { field: string; kind: string }[];
+  readonly participants?: readonly ParticipantField[];
   readonly request?: Schema;
   readonly timeout?: string;
   readonly attempts?: number;
@@ -162,7 +164,7 @@ function participantsOf(where: string, fields: Participants[string] = {}, storag
     const kind = typeof value === "string" ? value : value?.kind;
     if (!kind) throw new TypeError(`${where}.${field}: want the name of a kind, or its entity`);
     if (storage === "memory") throw new TypeError(`${where}: an in-memory kind cannot have participants; make it durable`);
-    return { field, kind };
+    return field.endsWith("?") ? { field: field.slice(0, -1), kind, optional: true } : { field, kind };
   });
   return participants.length > 0 ? participants : undefined;
 }

@@ -4,6 +4,7 @@ import type { Caller } from "./context.js";
 import type { Entity } from "./entity.js";
 import { EntityError, isDeliberate, problemOf } from "./errors.js";
 import { stringify } from "./json.js";
+import { keysIn } from "./participants.js";
 import { Table } from "./table.js";
 
 const maxParticipants = 100;
@@ -79,11 +80,12 @@ export class Draft {
 /** Returns the distinct participants that a request names, or throws the node's error. */
 export function participantsOf(app: App, { name, entity: own, handler }: Route, ownKey: string, request: any): [Entity, key: string][] {
   const found = new Map<string, [Entity, string]>();
-  for (const { field, kind } of handler.participants ?? []) {
+  for (const participant of handler.participants ?? []) {
+    const { field, kind } = participant;
     const entity = app.entity(kind);
     if (!entity) throw new EntityError(501, `${name} has participants of the kind ${kind}, which the harness does not serve; add it to the option entities`);
     if (entity.storage === "memory") throw new EntityError(412, `${name} has participants of the kind ${kind}, which is in memory; make it durable`);
-    for (const key of [request?.[field]].flat()) {
+    for (const key of keysIn(request, participant) ?? []) {
       if (typeof key !== "string" || !key || Buffer.byteLength(key) > maxKey) {
         throw new EntityError(400, `${name}: the field "${field}" must hold the key of a participant, or a list of keys; a key is a string of 1 to ${maxKey} bytes`);
       }

@@ -3,6 +3,15 @@ import { EffectError, EntityError, isError } from "./errors.js";
 
 const defer = globalThis.setImmediate ?? setTimeout; // taken now, before a test installs fake timers
 
+/** A field of a request that holds keys of a kind, as the manifest lists it. */
+export type ParticipantField = { field: string; kind: string; optional?: boolean };
+
+/** Returns what the field holds, unchecked, or undefined if it is optional and names no participant. */
+export function keysIn(request: any, { field, optional }: ParticipantField): unknown[] | undefined {
+  const value = request?.[field] ?? "";
+  return optional && value === "" ? undefined : [value].flat();
+}
+
 /** Wraps a field's handle, or its array of them, so that using it as the other blames the request. */
 export function guardShape(handles: object, { handlers }: Entity, where: string): object {
   const isList = Array.isArray(handles);

@@ -6,7 +6,7 @@ import { duration, rejectOptions, type Entity } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 import { encodeIndexes } from "./indexes.js";
 import { stringify } from "./json.js";
-import { guardShape, ParticipantCalls } from "./participants.js";
+import { guardShape, keysIn, ParticipantCalls } from "./participants.js";
 import { validate } from "./schema.js";
 import { containersOf, isFrozenError, loadState, readOnly } from "./state.js";
 
@@ -252,9 +252,11 @@ export class Run implements Context<unknown> {
 
   /** Returns the handler's third argument. The node has checked the kinds and the keys. */
   #handles(calls: ParticipantCalls): object {
-    const fields = this.#route.handler.participants!.map(({ field, kind }) => {
+    const fields = this.#route.handler.participants!.map((participant) => {
+      const { field, kind } = participant;
       const entity = this.#app.entity(kind);
       if (!entity) throw new EntityError(501, `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`);
+      if (!keysIn(this.#call.request, participant)) return [field, undefined];
       const keys = (this.#call.request as Record<string, string | string[]>)[field]!;
       const handles = Array.isArray(keys) ? keys.map((key) => this.#handle(calls, entity, key)) : this.#handle(calls, entity, keys);
       return [field, guardShape(handles, entity, `${this.#route.name}: the field "${field}"`)];
@@ -284,8 +286,9 @@ export class Run implements Context<unknown> {
     if (storage === "memory") throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
     const failed: Record<string, unknown> = { id: "id", ...message, error: { status: 500, code: "Internal", detail: "failed" } };
     this.#app.checkDelivery(where, `${kind}.${method}`, stringify({ request: failed }));
-    for (const { field, kind: other } of handler.participants ?? []) {
-      if ([failed[field]].flat().some((key) => typeof key !== "string" || !key || (other === kind && key === this.key))) {
+    for (const participant of handler.participants ?? []) {
+      const { field, kind: other } = participant;
+      if (keysIn(failed, participant)?.some((key) => typeof key !== "string" || !key || (other === kind && key === this.key))) {
         throw new EffectError(`${where}: ${method} has participants in the field "${field}", where the outcome would name no other entity; "key" names the receiver`);
       }
     }

@@ -77,8 +77,12 @@ export type OwnHandle<K extends string, Names extends string, R> = { readonly ke
 
 /** The handles for a handler's participant Fields, in the kind K whose handle is Own. */
 export type Handles<Fields, Request, K, Own> = {
-  [F in keyof Fields]: Shaped<HandleOf<Fields[F], K, Own>, F extends keyof Request ? Request[F] : unknown>;
+  [F in keyof Fields as FieldName<F>]:
+    | Shaped<HandleOf<Fields[F], K, Own>, FieldName<F> extends keyof Request ? NonNullable<Request[FieldName<F>]> : unknown>
+    | (F extends `${string}?` ? undefined : never);
 };
+
+type FieldName<F> = F extends `${infer Name}?` ? Name : F;
 
 // Another kind's name is not looked up in Kinds, because two kinds that name each other could then not be inferred.
 type HandleOf<Kind, K, Own> = Kind extends K ? Own : Participant<Kind extends string ? Entity : Kind>;
@@ -94,9 +98,11 @@ export type ValidParticipants<P, Names, H> = {
 
 type KeyField<Request, F extends PropertyKey> = unknown extends Request
   ? unknown
-  : [Request] extends [Record<F, string | readonly string[]>]
+  : [F extends `${string}?` ? Present<Request> : Request] extends [Record<FieldName<F> & PropertyKey, string | readonly string[]>]
     ? unknown
-    : { error: "the request must have this field, with a key or a list of keys" };
+    : { error: "the request must have this field, with a key or a list of keys; append ? to the name of an optional one" };
+
+type Present<Request> = { [F in keyof NonNullable<Request>]-?: NonNullable<NonNullable<Request>[F]> };
 
 /** A request that each of the handlers H accepts. */
 export type RequestOf<H> = [H] extends [(request: infer Request) => unknown] ? Request : never;

@@ -89,7 +89,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
         <span><b class="cut">{kind.name}</b> <span class={'state' + (kind.durable ? ' good' : '')}>{kind.workflow ? 'workflow' : kind.durable ? 'durable' : 'in memory'}</span></span>
         <small>{count(kind.active)} active, served by {kind.app ? 'an app' : 'Go handlers'}</small>
         <small>{methods.join(', ') || 'The app has not announced its methods.'}</small>
-        {kind.methods?.map((m) => m.participants && <small key={'method ' + m.name}>Participants of {m.name}: {m.participants.map((p) => `${p.field} (${p.kind})`).join(', ')}</small>)}
+        {kind.methods?.map((m) => m.participants && <small key={'method ' + m.name}>Participants of {m.name}: {m.participants.map((p) => `${p.field} (${p.kind}${p.optional ? ', optional' : ''})`).join(', ')}</small>)}
         {kind.indexes?.map((x) => <small key={x.name}>Index {x.name}, version {x.version}{x.missing && <b>: {progress(x)}</b>}</small>)}
       </a>
     </li>

@@ -182,7 +182,7 @@ export interface StoreStatus {
 export interface EntityMethod {
   name: string
   query?: boolean
-  participants?: { field: string; kind: string }[]
+  participants?: { field: string; kind: string; optional?: boolean }[]
   timeout_ns?: number
   request_schema?: unknown
 }

@@ -85,6 +85,20 @@ entity("x", { state: 0, participants: { A: { too: "x" } }, methods: { A: (_, req
 entity("x", { state: 0, participants: { A: { to: "x" } }, methods: { A: (_, request: { to: number }) => request } });
 // @ts-expect-error: the field is optional
 entity("x", { state: 0, participants: { A: { to: "x" } }, methods: { A: (_, request: { to?: string }) => request } });
+entity("x", { state: 0, participants: { A: { "to?": stock } }, methods: { A: (_, __: { to?: string | null }, { to }) => to?.Level() } });
+entity("x", {
+  state: 0,
+  requests: { A: z.object({ to: z.string().optional(), all: z.array(z.string()).nullish() }) },
+  participants: { A: { "to?": stock, "all?": stock } },
+  methods: {
+    A(_, __, { to, all }) {
+      typeOf(to).is<Participant<typeof stock> | undefined>();
+      typeOf(all).is<Participant<typeof stock>[] | undefined>();
+    },
+  },
+});
+// @ts-expect-error: there is no such optional field
+entity("x", { state: 0, participants: { A: { "too?": "x" } }, methods: { A: (_, request: { to?: string }) => request } });
 // @ts-expect-error: the method has no participants
 entity("x", { state: 0, methods: { A: (_, __, { to }) => to } });
 // @ts-expect-error: the own kind's names are checked even without an entry in Kinds
