@@ -80,7 +80,7 @@ run_quickstart() {
   require python3-pytest /usr/bin/python3 -c 'import pytest'
   build_packages
   for language in TypeScript Python Go; do
-    unshare --mount .ci/quickstart "$language" "$work/quickstart/$language"
+    .ci/quickstart "$language" "$work/quickstart/$language"
   done
 }
 

@@ -32,6 +32,7 @@ func TestVersionsMatchChangelog(t *testing.T) {
 		"sdk/typescript/package-lock.json":         `"name": "meshnode",\s+"version": "(.*)"`,
 		"sdk/python/pyproject.toml":                `\nversion = "(.*)"`,
 		"deploy/helm/meshnode/Chart.yaml":          `\n(?:version|appVersion): "?([^"\n]*)`,
+		"cmd/meshnode/internal/initcmd/init.go":    tarball,
 		"docs/how-to/install.md":                   tarball,
 		templates + "typescript/package.json.tmpl": tarball,
 		templates + "go/go.mod.tmpl":               `meshnode v(.*)`,

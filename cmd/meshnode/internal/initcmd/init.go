@@ -104,20 +104,19 @@ func (p *project) nextCommands(template string) (next []string) {
 		next = append(next, "cd "+render.ShellQuote(p.Dir))
 	}
 	if template == "go" {
-		return append(next, "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE", "go mod tidy", "go test", "meshnode dev")
+		return append(next, "go mod edit -replace github.com/meshnode/meshnode=PATH_OF_YOUR_CLONE", "go mod tidy", "go mod vendor", "go test", "meshnode dev")
 	}
 	if !p.has("vendor") {
 		next = append(next, "# first install meshnode into this directory, as docs/how-to/install.md shows")
 	}
 	switch {
 	case template == "python":
-		return append(next, "python3 -m pip install pytest", "python3 -m pytest", "meshnode dev")
-	case slices.Contains(p.Kept, "package.json"):
-		next = append(next, `npm pkg set type=module scripts.dev="meshnode dev" scripts.test="vitest run"`, "npm install tsx@4", "npm install --save-dev vitest@4 @types/node@20")
-	default:
-		next = append(next, "npm install")
+		return append(next, "python -m pip install pytest", "python -m pytest", "meshnode dev")
+	case slices.Contains(p.Kept, "package.json"): // its scripts are the user's
+		return append(next, `# app.ts needs "type": "module" in package.json`, "npm install ./vendor/meshnode-0.2.0.tgz tsx@4",
+			"npm install --save-dev vitest@4 @types/node@20", "npx vitest run", "npx --no meshnode dev")
 	}
-	return append(next, "npm test", "npm run dev")
+	return append(next, "npm install", "npm test", "npm run dev")
 }
 
 func (p *project) lines() (lines []string) {
