@@ -14,14 +14,15 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the go command records the tag
+          fetch-depth: 0 # the binary's build information records the tag
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: stable # go.mod names a release without the later security fixes
+          go-version: 1.26.x # a later Go needs a later macOS; see platformTags in tools/release
+          check-latest: true # for the security fixes
           cache: false
       - run: go -C tools/release run .
-      - run: dist/meshnode-linux-amd64 version | grep -F "meshnode $GITHUB_REF_NAME "
+      - run: dist/meshnode-linux-amd64 version | grep -F "meshnode $GITHUB_REF_NAME " # the tag must match pyproject.toml
       - run: sed -Ei 's,  (npm|python)/,  ,' dist/SHA256SUMS # a release has no folders
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." dist/SHA256SUMS dist/meshnode* dist/npm/* dist/python/*
         env:
@@ -37,7 +38,8 @@ jobs:
             dist/registry/python
 
   # The next jobs are off until you set their repository variables. First own every package name,
-  # and register this workflow and the environment "publish" as its trusted publisher.
+  # and register this workflow and the environment "publish" as its trusted publisher. Then change init's
+  # templates and advice, and docs/how-to/install.md, which all install from vendor/.
   npm:
     if: vars.PUBLISH_NPM == 'true'
     needs: release

@@ -3,9 +3,12 @@ package main
 import (
 	"archive/zip"
 	"bytes"
+	"compress/flate"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"maps"
 	"os"
@@ -56,8 +59,8 @@ func (p pyproject) entryPoints() (text []byte) {
 // platformTags lists both C libraries for Linux, because the binary is static. Go 1.26 needs macOS 12.
 func platformTags(b binary) []string {
 	return map[string][]string{
-		"linux/amd64":   {"manylinux_2_17_x86_64", "musllinux_1_1_x86_64"},
-		"linux/arm64":   {"manylinux_2_17_aarch64", "musllinux_1_1_aarch64"},
+		"linux/amd64":   {"manylinux2014_x86_64", "manylinux_2_17_x86_64", "musllinux_1_1_x86_64"},
+		"linux/arm64":   {"manylinux2014_aarch64", "manylinux_2_17_aarch64", "musllinux_1_1_aarch64"},
 		"darwin/amd64":  {"macosx_12_0_x86_64"},
 		"darwin/arm64":  {"macosx_12_0_arm64"},
 		"windows/amd64": {"win_amd64"},
@@ -98,30 +101,43 @@ func writeWheel(out string, p pyproject, b binary) error {
 func zipWithRecord(files []entry, recordName string, modified time.Time) ([]byte, error) {
 	var buf bytes.Buffer
 	w := zip.NewWriter(&buf)
-	add := func(name string, mode int64, data []byte) error {
-		header := &zip.FileHeader{Name: name, Method: zip.Deflate, Modified: modified}
-		header.SetMode(fs.FileMode(mode))
-		f, err := w.CreateHeader(header)
-		if err == nil {
-			_, err = f.Write(data)
-		}
-		return err
-	}
 	var record []byte
 	for _, e := range files {
 		data, err := e.read()
 		if err != nil {
 			return nil, err
 		}
-		if err := add(e.name, e.mode, data); err != nil {
+		if err := addToZip(w, e.name, e.mode, modified, data); err != nil {
 			return nil, err
 		}
 		sum := sha256.Sum256(data)
 		record = fmt.Appendf(record, "%s,sha256=%s,%d\n", e.name, base64.RawURLEncoding.EncodeToString(sum[:]), len(data))
 	}
-	if err := add(recordName, 0o644, append(record, recordName+",,\n"...)); err != nil {
+	if err := addToZip(w, recordName, 0o644, modified, append(record, recordName+",,\n"...)); err != nil {
 		return nil, err
 	}
 	err := w.Close()
 	return buf.Bytes(), err
+}
+
+// addToZip puts the sizes and the checksum into the header. CreateHeader would append them in a data descriptor, which PyPI rejects.
+func addToZip(w *zip.Writer, name string, mode int64, modified time.Time, data []byte) error {
+	var packed bytes.Buffer
+	compressor, _ := flate.NewWriter(&packed, flate.DefaultCompression) // only an invalid level fails
+	_, err := compressor.Write(data)
+	if err := errors.Join(err, compressor.Close()); err != nil {
+		return err
+	}
+	const deflateVersion = 20
+	header := &zip.FileHeader{
+		Name: name, Method: zip.Deflate, CreatorVersion: deflateVersion, ReaderVersion: deflateVersion,
+		CRC32: crc32.ChecksumIEEE(data), CompressedSize64: uint64(packed.Len()), UncompressedSize64: uint64(len(data)),
+	}
+	header.SetMode(fs.FileMode(mode))
+	header.SetModTime(modified) //nolint:staticcheck // CreateRaw ignores the field Modified
+	f, err := w.CreateRaw(header)
+	if err == nil {
+		_, err = packed.WriteTo(f)
+	}
+	return err
 }
