@@ -13,10 +13,14 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
+// measured is the URL suffix of a store whose work a test counts. Its one connection must be the only one that tracks counts:
+// the server's statistics sum all sessions, and a session may report its counts after its client has closed it.
+const measured = "&pool_max_conns=1&track_counts=on"
+
 // cost counts the buffers that the store's tables have used, the tuples written to them, and the bytes of WAL.
 type cost struct{ buffers, tuples, wal int }
 
-// measure calls f n times, and requires that the average stays within the limit. s must have one connection.
+// measure calls f n times, and requires that the average stays within the limit. Open s with measured.
 func measure(t *testing.T, s *Store, name string, n int, limit cost, f func(i int)) {
 	t.Helper()
 	read := func() (c cost) {
@@ -35,13 +39,13 @@ func measure(t *testing.T, s *Store, name string, n int, limit cost, f func(i in
 	}
 	after := read()
 	got := cost{(after.buffers - before.buffers) / n, (after.tuples - before.tuples) / n, (after.wal - before.wal) / n}
-	if t.Logf("%s: %+v", name, got); got.buffers > limit.buffers || got.tuples > limit.tuples || got.wal > limit.wal {
-		t.Errorf("want at most %+v", limit)
+	if t.Logf("%s: %+v", name, got); got.buffers > limit.buffers || got.tuples > limit.tuples || got.wal > limit.wal || got.buffers == 0 {
+		t.Errorf("want at most %+v, and some buffers", limit)
 	}
 }
 
 func testCostOfUpdates(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
+	s := openWithoutPruner(t, db.URL()+measured, "")
 	const size, batches = 40, 10
 	versions := make([]store.Version, batches)
 	update := func(n int) {
@@ -60,7 +64,7 @@ func testCostOfUpdates(t *testing.T, db *pgtest.Server) {
 }
 
 func testCostBesideLargeState(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1&work_mem=1MB&temp_file_limit=0", "")
+	s := openWithoutPruner(t, db.URL()+measured+"&work_mem=1MB&temp_file_limit=0", "")
 	state := make([]byte, 2<<20)
 	_, _ = rand.Read(state)
 	v := commit(t, s, put("a", commit(t, s, put("a", 0, string(state))), string(state)))
@@ -87,7 +91,7 @@ func moveTimer(t testing.TB, s *Store) func(int) {
 const holdSnapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"
 
 func testCostUnderOldSnapshot(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
+	s := openWithoutPruner(t, db.URL()+measured, "")
 	session(t, db)(holdSnapshot)
 	move := moveTimer(t, s)
 	for range 3 {

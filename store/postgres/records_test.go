@@ -91,7 +91,7 @@ func testMigrationKeepsData(t *testing.T, db *pgtest.Server) {
 func testReclaimResumes(t *testing.T, db *pgtest.Server) {
 	count, _ := strconv.Atoi(os.Getenv("RECLAIM_ROWS"))
 	count = cmp.Or(count, 3*pruneRows)
-	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
+	s := openWithoutPruner(t, db.URL()+measured, "")
 	v := commit(t, s, put("a", 0, "1"))
 	for i := 0; i < count; i += 10_000 {
 		v = commit(t, s, withRows(change("a", v, store.Patch), i, min(i+10_000, count)))

@@ -191,7 +191,7 @@ func testPruneDuringCommit(t *testing.T, db *pgtest.Server) {
 
 // The plans are made for empty tables, and used for large ones.
 func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
-	s := openWithoutPruner(t, db.URL()+"&pool_max_conns=1", "")
+	s := openWithoutPruner(t, db.URL()+measured, "")
 	db.Query("VACUUM ANALYZE meshnode.entities, meshnode.results, meshnode.messages, meshnode.locks, meshnode.rows, meshnode.index_entries, meshnode.result_log")
 	useEveryStatement(t, s, "1")
 	db.Query(fmt.Sprintf(`CREATE TEMP VIEW n AS SELECT i, int4send(i) id, 4e15::bigint future FROM generate_series(1, %d) i;
@@ -210,14 +210,14 @@ func testPlansSurviveGrowth(t *testing.T, db *pgtest.Server) {
 		useEveryStatement(t, s, run)
 		after := rowsRead(t, s)
 		t.Logf("%d rows and index entries read", after-before)
-		if after-before > 1000 {
-			t.Error("want at most 1000")
+		if after == before || after-before > 1000 {
+			t.Error("want 1 to 1000")
 		}
 		db.Query("ANALYZE") // makes new plans
 	}
 }
 
-// rowsRead returns the number of rows and index entries that the only connection of s has read.
+// rowsRead returns the number of rows and index entries that s has read. Open s with measured.
 func rowsRead(t *testing.T, s *Store) (n int) {
 	const sum = `SELECT sum(pg_stat_get_tuples_returned(oid) + pg_stat_get_xact_tuples_returned(oid))::bigint
 		FROM pg_class WHERE relnamespace = 'meshnode'::regnamespace`

@@ -23,7 +23,7 @@ const (
 // TestOneServer runs the tests that can share a server, one at a time, each with a new schema.
 func TestOneServer(t *testing.T) {
 	t.Parallel()
-	db := pgtest.Start(t, "autovacuum = off", "fsync = off", "full_page_writes = off")
+	db := pgtest.Start(t, "autovacuum = off", "track_counts = off", "fsync = off", "full_page_writes = off")
 	for name, test := range map[string]func(*testing.T, *pgtest.Server){
 		"BlockedCommit":                    testBlockedCommit,
 		"WriteSkew":                        testWriteSkew,

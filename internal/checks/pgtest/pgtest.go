@@ -186,7 +186,8 @@ func (s *Server) Standby() *Server {
 // Promote makes a standby a primary.
 func (s *Server) Promote() {
 	s.t.Helper()
-	s.Await("SELECT pg_promote()")
+	s.Await("SELECT pg_promote(wait => false)") // a query that waits holds a snapshot, which can block the replay
+	s.Await("SELECT NOT pg_is_in_recovery()")
 }
 
 // Bouncer starts a PgBouncer in transaction mode in front of s, and returns its URL, without the
