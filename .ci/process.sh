@@ -2,6 +2,7 @@
 # The steps that run real processes. Each installs its prerequisites and runs Go tests, which hold
 # the assertions. Settings, with their values in a full run:
 #
+#   DEV_NODES=60      size of the large cluster in the step dev
 #   PROC_COUNT=10     repetitions of the step process
 #   JOINING_COUNT=1   repetitions of the step joining
 #   CHAOS_COUNT=2     repetitions of the step chaos
@@ -31,10 +32,10 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Foreign|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Failover|Foreign|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
 }
 
-run_dev() { proctest dev 5m '^TestDev'; }
+run_dev() { DEV_NODES=${DEV_NODES:-$(size 30 60)} proctest dev 5m '^TestDev'; }
 run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
 run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
 
@@ -178,6 +179,7 @@ run_sdk() {
   require_postgres
   require 'mypy flit python3-pip python3-pytest' "$python" -c 'import mypy, flit_core, pip, pytest'
   require_pydantic "$oldest"
+  require curl has curl
   export PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
   npm_config_ignore_scripts=true npm_install sdk/typescript "$work/typescript"

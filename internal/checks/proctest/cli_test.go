@@ -104,13 +104,17 @@ func TestDevOnce(t *testing.T) {
 	mustExecute(t, 2*time.Minute, daemon, "dev", "--once")
 }
 
-func TestDevConvergesWith60Nodes(t *testing.T) {
+// A large cluster converges and serves every key; otherwise meshnode dev --once exits with an error.
+// The duration is not checked, because it depends on the speed of the CPUs. DEV_NODES sets the size.
+func TestDevConvergesWithManyNodes(t *testing.T) {
+	nodes := int(envUint("DEV_NODES", 30))
 	report := decodeJSON[struct {
 		AgreedMS int `json:"agreed_ms"`
-	}](t, mustExecute(t, 2*time.Minute, daemon, "dev", "--once", "--nodes", "60", "-o", "json"))
-	t.Logf("60 processes converged in %d ms", report.AgreedMS)
-	if report.AgreedMS <= 0 || report.AgreedMS > 15_000 {
-		t.Error("want at most 15 s")
+		Members  []struct{}
+	}](t, mustExecute(t, 4*time.Minute, daemon, "dev", "--once", "--nodes", strconv.Itoa(nodes), "-o", "json"))
+	t.Logf("%d processes converged in %d ms", nodes, report.AgreedMS)
+	if len(report.Members) != nodes {
+		t.Errorf("they agree on %d members, want %d", len(report.Members), nodes)
 	}
 }
 

@@ -30,15 +30,20 @@ func TestMongoFaults(t *testing.T) {
 	c := newFaultCluster(t)
 	db := mongotest.Sharded(t, 3, 1)
 	c.where.url = db.Expose(c.ip)
-	c.period = 10 * logCallPeriod // seven database servers share the machine
+	// Call rarely, because seven MongoDB servers share the CPUs with the nodes. Once the CPUs are
+	// saturated, the backlog of messages and timers grows until calls time out.
+	c.period = 40 * logCallPeriod
 	c.checkLinearizable(func(d time.Duration) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var mover sync.WaitGroup
 		defer mover.Wait()
 		defer cancel()
 		var moves atomic.Int64
-		mover.Go(func() { moveChunks(ctx, t, db, &moves) })
+		var recovering atomic.Bool // a move is a fault too: it blocks its shard's commits for seconds
+		mover.Go(func() { moveChunks(ctx, t, db, &recovering, &moves) })
 		c.injectFaults(d, append(c.memberFaults(), c.mongoFaults(db)...), func() round {
+			recovering.Store(true)
+			defer recovering.Store(false)
 			c.awaitCommits()
 			return round{victims: c.rng.Perm(len(c.members))}
 		})
@@ -61,9 +66,12 @@ func (c *faultCluster) awaitCommits() {
 	}, func() string { return fmt.Sprint("commits do not resume: ", last) })
 }
 
-// moveChunks moves a random range of entities every few seconds, until ctx is done.
-func moveChunks(ctx context.Context, t *testing.T, db *mongotest.Cluster, moves *atomic.Int64) {
+// moveChunks moves a random range of entities every few seconds unless it is paused, until ctx is done.
+func moveChunks(ctx context.Context, t *testing.T, db *mongotest.Cluster, paused *atomic.Bool, moves *atomic.Int64) {
 	for ; ctx.Err() == nil; <-time.After(5 * time.Second) {
+		for paused.Load() { // then the move begins together with the next faults
+			<-time.After(100 * time.Millisecond)
+		}
 		if err := db.MoveChunk(ctx, mongoDatabase, mongoRecords, int64(rand.Uint64())); err == nil {
 			moves.Add(1)
 		} else if ctx.Err() == nil {

@@ -16,7 +16,7 @@ func TestSDKFixtureCleansUp(t *testing.T) {
 	forEachSDK(t, func(t *testing.T, s sdk) {
 		app := strings.Join(s.command(t, "jobs/jobs"), " ")
 		for _, c := range []struct{ name, app, test, want string }{
-			{"passes", app, "echo ran-$?", "ran-0"},
+			{"passes", app, "curl -s --data @claims $ADDRESS/v1/dev/token", `"token"`},
 			{"killed", app, "echo ran-$?; kill -9 $PPID", "ran-0"},
 			{"broken app", "ls no-such-app", "true", "no-such-app"},
 		} {
@@ -24,6 +24,7 @@ func TestSDKFixtureCleansUp(t *testing.T) {
 				dir, temp := t.TempDir(), t.TempDir()
 				project := "data-dir: kept\napp-command: echo $$ >>pids; exec " + c.app
 				must(t, os.WriteFile(filepath.Join(dir, "meshnode.yaml"), []byte(project), 0o600))
+				must(t, os.WriteFile(filepath.Join(dir, "claims"), []byte(`{"sub":"alice"}`), 0o600))
 				cmd := fixtureRunner(t, s, dir, c.test)
 				cmd.Dir, cmd.Env = dir, append(os.Environ(), "TMPDIR="+temp, "PATH="+filepath.Dir(daemon)+":"+os.Getenv("PATH"))
 				if out, err := cmd.CombinedOutput(); (err == nil) != (c.name == "passes") || !strings.Contains(string(out), c.want) {
@@ -46,10 +47,10 @@ func TestSDKFixtureCleansUp(t *testing.T) {
 	})
 }
 
-// fixtureRunner returns a command that runs a shell script while the SDK's fixture is set up.
+// fixtureRunner returns a command that runs a shell script while the SDK's fixture is set up. ADDRESS is its node.
 func fixtureRunner(t *testing.T, s sdk, dir, script string) *exec.Cmd {
 	if s.name == "python" {
-		test := "import os\ndef test(meshnode_client): os.system('" + script + "')"
+		test := "import os\ndef test(meshnode_client): os.system(f'ADDRESS={meshnode_client.addresses[0]}; " + script + "')"
 		must(t, os.WriteFile(filepath.Join(dir, "test_it.py"), []byte(test), 0o600))
 		return exec.Command(s.interpreter, "-m", "pytest", "-s")
 	}
@@ -57,5 +58,5 @@ func fixtureRunner(t *testing.T, s sdk, dir, script string) *exec.Cmd {
 	return exec.Command(s.interpreter, "--input-type=module", "-e", `
 		import { execSync } from "node:child_process";
 		import { meshnodeClient } from "meshnode/vitest";
-		await meshnodeClient({}, async () => execSync("`+script+`", { stdio: "inherit" }));`)
+		await meshnodeClient({}, async (client) => execSync("ADDRESS=" + client.addresses[0] + "; `+script+`", { stdio: "inherit" }));`)
 }
