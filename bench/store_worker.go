@@ -144,7 +144,7 @@ func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 	arm.Handle(host, func(ctx *entity.Context, _ *account, r *armRequest) (*struct{}, error) {
 		due := time.Now().Add(r.Delay)
 		for i := range r.Count {
-			if err := fire.SetTimer(ctx, strconv.Itoa(r.First+i), entity.At(due), &due); err != nil {
+			if err := fire.SetTimer(ctx, strconv.Itoa(r.First+i), entity.After(r.Delay), &due); err != nil { // burst could not move a wall time
 				return nil, err
 			}
 		}
