@@ -7,11 +7,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 // etcdCluster is three etcd servers with default settings, on the disk of a storeCluster.
@@ -53,11 +54,12 @@ func (c *storeCluster) output(cmd *exec.Cmd) string {
 }
 
 func (c *storeCluster) freeURLs(n int) (urls []string) {
+	var reserved freeport.Set
+	c.Cleanup(reserved.Release)
 	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		addr, err := reserved.Reserve(context.Background())
 		c.check(err)
-		defer l.Close()
-		urls = append(urls, "http://"+l.Addr().String())
+		urls = append(urls, "http://"+addr.String())
 	}
 	return urls
 }

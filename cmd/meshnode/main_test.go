@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 	"github.com/meshnode/meshnode/membership"
 )
 
@@ -88,14 +89,19 @@ func tlsArgs(dir, name string) string {
 func TestRestartAfterLeaveWait(t *testing.T) {
 	t.Parallel()
 	args := []string{"run", "--name", "a", "--bootstrap", "--profile", "local", "--log-format", "json", "--data-dir", filepath.Join(t.TempDir(), "data")}
-	addr := "127.0.0.1:0"
+	var reserved freeport.Set
+	defer reserved.Release()
+	port, err := reserved.Reserve(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := port.String()
 	for i := range testkit.Size(2, 3) {
 		n := meshnode.Start(t, append(args[:len(args):len(args)], "--bind", addr)...)
 		clitest.WaitFor(t, func() bool { return clitest.LogField(n.Stderr.String(), "ready", "time") != "" || len(n.Exited) > 0 })
 		if len(n.Exited) > 0 {
 			t.Fatalf("run %d: %s", i, n.Stderr.String())
 		}
-		addr = n.Addr(t)
 		if out := meshnode.MustRun(t, "leave", "--wait", "--addr", addr); out != "a has stopped\n" {
 			t.Errorf("leave printed %q", out)
 		}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
@@ -19,6 +18,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 const members = 5
@@ -155,13 +155,14 @@ func (c *cluster) owners(key string) []string {
 // freeAddrs returns n unused loopback addresses.
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
+	var reserved freeport.Set
+	t.Cleanup(reserved.Release)
 	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		addr, err := reserved.Reserve(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer l.Close()
-		addrs = append(addrs, l.Addr().String())
+		addrs = append(addrs, addr.String())
 	}
 	return addrs
 }

@@ -3,7 +3,6 @@ package mongotest
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 const (
@@ -95,13 +96,14 @@ func launch(t TB, program string, flags ...string) *Server {
 	dir, err := os.MkdirTemp("", "mongotest")
 	check(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	var reserved freeport.Set
+	t.Cleanup(reserved.Release)
+	addr, err := reserved.Reserve(context.Background())
 	check(t, err)
-	check(t, l.Close())
-	s := &Server{Addr: l.Addr().String(), t: t, dir: dir}
+	s := &Server{Addr: addr.String(), t: t, dir: dir}
 	s.command = append([]string{
 		filepath.Join(os.Getenv("MONGODB_BIN"), program),
-		"--bind_ip=127.0.0.1", fmt.Sprint("--port=", l.Addr().(*net.TCPAddr).Port), "--nounixsocket", "--quiet", "--slowms=5000",
+		"--bind_ip=127.0.0.1", fmt.Sprint("--port=", addr.Port()), "--nounixsocket", "--quiet", "--slowms=5000",
 		"--networkMessageCompressors=disabled",
 		"--setParameter=diagnosticDataCollectionEnabled=false", "--setParameter=enableTestCommands=1",
 	}, flags...)

@@ -4,7 +4,6 @@ package pgtest
 
 import (
 	"context"
-	"net"
 	"os"
 	"os/exec"
 	"os/user"
@@ -13,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 const (
@@ -55,10 +56,11 @@ func writeFile(t testing.TB, path, content string) {
 }
 
 func freePort(t testing.TB) int {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	var reserved freeport.Set
+	t.Cleanup(reserved.Release)
+	addr, err := reserved.Reserve(context.Background())
 	check(t, err)
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+	return int(addr.Port())
 }
 
 func command(t testing.TB, name string, args ...string) *exec.Cmd {

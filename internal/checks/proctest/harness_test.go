@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -117,8 +117,9 @@ func (p *process) waitExit(t *testing.T) int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// nextPort is the next port that freeAddrs tries. It stays below the ephemeral port range.
-var nextPort = 10000 + os.Getpid()%20000
+// nextPort is the next port that freeAddrs tries. Some tests need consecutive ports, so it has its own range,
+// below the ephemeral ports and those that nodes and databases reserve.
+var nextPort = 10000 + os.Getpid()%(freeport.First-10000)
 
 // freeAddrs returns loopback addresses whose ports are free for both TCP and UDP.
 func freeAddrs(t *testing.T, n int) []string {
@@ -129,27 +130,14 @@ func freeAddrs(t *testing.T, n int) []string {
 			t.Fatalf("no %d free ports below %d", n, nextPort)
 		}
 		addr := fmt.Sprintf("127.0.0.1:%d", nextPort)
-		if nextPort++; nextPort > 31000 {
+		if nextPort++; nextPort == freeport.First {
 			nextPort = 10000
 		}
-		if isFree(addr) {
+		if freeport.Check(t.Context(), addr) == nil {
 			addrs = append(addrs, addr)
 		}
 	}
 	return addrs
-}
-
-func isFree(addr string) bool {
-	ln, err := net.Listen("tcp", addr)
-	if err != nil {
-		return false
-	}
-	defer ln.Close()
-	pc, err := net.ListenPacket("udp", addr)
-	if err != nil {
-		return false
-	}
-	return pc.Close() == nil
 }
 
 // cluster is a set of meshnode processes that have joined each other.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 // npmServer answers with its pid. It starts a helper outside its process group, and takes 500 ms to
@@ -128,6 +129,15 @@ func TestSidecarIgnoresStaleServer(t *testing.T) {
 	}
 	stale.kill()
 	a.pids(t)
+}
+
+// An SDK app may never bind PORT. If another process took it, a restart would wait for the app to release it.
+func TestSidecarKeepsAnUnusedPortReserved(t *testing.T) {
+	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--", "sh", "-c", "echo got $PORT.; exec sleep 60")
+	port, _ := strconv.Atoi(awaitMatch(t, `got (\d+)\.`, p.log.String)[1])
+	if lock := fmt.Sprint("127.0.0.1:", port+1); port >= 32768 || freeport.Check(t.Context(), lock) == nil {
+		t.Errorf("port %d is ephemeral, or its lock is not held", port)
+	}
 }
 
 // The app gets SIGUSR1, is killed if it ignores SIGTERM, and dies with its supervisor.

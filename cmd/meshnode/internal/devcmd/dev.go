@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -173,7 +174,9 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeDataDir()) }()
-	c, err := newCluster(ctx, a, f)
+	var reserved freeport.Set
+	defer reserved.Release()
+	c, err := newCluster(ctx, a, &reserved, f)
 	if err != nil {
 		return err
 	}
@@ -216,12 +219,12 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 }
 
 // newCluster assigns ports and arguments to the processes, without starting them.
-func newCluster(ctx context.Context, a *cli.App, f *devFlags) (*cluster, error) {
-	addrs, err := meshAddrs(ctx, f)
+func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devFlags) (*cluster, error) {
+	addrs, err := meshAddrs(ctx, reserved, f)
 	if err != nil {
 		return nil, err
 	}
-	web, proxies, err := httpAddrs(ctx, f)
+	web, proxies, err := httpAddrs(ctx, reserved, f)
 	if err != nil {
 		return nil, err
 	}

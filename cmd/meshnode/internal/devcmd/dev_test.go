@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -152,6 +153,16 @@ func TestDevPortInUse(t *testing.T) {
 	r := meshnode.Run(t, "", "dev", "--nodes", "1", "--base-port", taken)
 	if r.Status != cli.ExitFailure || !strings.Contains(r.Stderr, "port "+taken+" is not free") || !strings.Contains(r.Stderr, "--base-port 0") {
 		t.Errorf("exit status %d: %s", r.Status, r.Stderr)
+	}
+}
+
+// With --base-port 7180, as with 80 nodes or more, the mesh ports include the preferred HTTP ports.
+func TestDevAssignsNoPortTwice(t *testing.T) {
+	var reserved freeport.Set
+	defer reserved.Release()
+	web, _, err := httpAddrs(t.Context(), &reserved, &devFlags{basePort: firstHTTP, nodes: 1})
+	if err != nil || web[0] == "127.0.0.1:7180" {
+		t.Errorf("got %v, %v", web, err)
 	}
 }
 

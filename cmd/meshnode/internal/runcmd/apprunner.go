@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -20,6 +19,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/entities/app"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -32,6 +32,7 @@ type appRunner struct {
 	listener net.Listener     // for SDK apps; may be nil
 	secret   string
 	port     string             // the first worker's PORT
+	reserved freeport.Set       // holds port, unless --app has chosen it
 	files    *filewatch.Watcher // nil: no --watch
 	stop     context.CancelFunc
 	tasks    sync.WaitGroup
@@ -101,11 +102,11 @@ func (f *AppFlags) listen(ctx context.Context, a *cli.App) (l net.Listener, secr
 func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node, cfg *node.Config) error {
 	at := f.url
 	if at == "" && len(s.workers) > 0 {
-		port, err := freePort(ctx)
+		addr, err := s.reserved.Reserve(ctx)
 		if err != nil {
-			return err
+			return cli.Failf(rpc.Unavailable, "no port for the app; choose one with --app: %w", err)
 		}
-		at = "http://127.0.0.1:" + port
+		at = "http://" + addr.String()
 	}
 	services := make([]string, len(f.services))
 	for i, pattern := range f.services {
@@ -130,15 +131,6 @@ func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node,
 	u, _ := url.Parse(at) // validated by sidecar.New
 	s.port = u.Port()
 	return nil
-}
-
-func freePort(ctx context.Context) (string, error) {
-	l, err := transport.System().Listen(ctx, "127.0.0.1:0")
-	if err != nil {
-		return "", cli.Failf(rpc.Unavailable, "no port is free for the app: %w", err)
-	}
-	_, port, err := net.SplitHostPort(l.Addr().String())
-	return port, errors.Join(err, l.Close())
 }
 
 // start monitors the app's health, and launches a child app once the node's address arrives on
@@ -191,13 +183,17 @@ func (s *appRunner) restart(reason string) {
 
 // close stops the health checks and, if the node started the app, stops it and waits for its exit.
 func (s *appRunner) close() {
-	if s != nil && s.stop != nil {
+	if s == nil {
+		return
+	}
+	if s.stop != nil {
 		s.stop()
 		s.tasks.Wait()
 	}
-	if s != nil && s.listener != nil {
+	if s.listener != nil {
 		_ = s.listener.Close() // in case the app never ran
 	}
+	s.reserved.Release()
 }
 
 // localAddr returns the address that local processes use to reach a listener: 127.0.0.1 replaces a

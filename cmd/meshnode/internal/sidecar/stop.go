@@ -40,6 +40,9 @@ func (c *Child) replace(ctx context.Context, old process, reload bool) {
 		})
 		return
 	}
+	if len(conns) > 0 {
+		c.Logger.Info().Str("port", c.App.port()).Msg("the app's port is in use; stopping the app before starting its successor")
+	}
 	long, cancel := context.WithTimeout(ctx, longCallGrace)
 	defer cancel()
 	// Find a moment without a long call before Retire, or all other calls would wait behind it.

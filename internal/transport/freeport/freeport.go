@@ -1,0 +1,80 @@
+// Package freeport reserves loopback ports for processes that bind them later, repeatedly, or never.
+//
+// Listening on port 0 and closing the listener is not enough, because the kernel may then assign that port to any
+// other socket. So the ports come from below the default ephemeral ranges. Each is even, and its lock is a UDP socket
+// on the next port, which the kernel releases if the process dies.
+package freeport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/netip"
+	"syscall"
+
+	"github.com/meshnode/meshnode/internal/transport/portmux"
+	"github.com/meshnode/meshnode/transport"
+)
+
+const (
+	// First is the lowest port that a Set reserves.
+	First = 20_000
+	last  = 29_999 // the node ports of Kubernetes follow
+
+	maxAttempts = 100
+)
+
+// Set holds reservations. Its zero value is empty. It is not safe for concurrent use.
+//
+// Invariant: no two Sets in one network namespace hold the same port, even in different processes.
+type Set struct{ locks []io.Closer }
+
+// Reserve returns an address on 127.0.0.1 that is free for TCP and UDP, and holds it until Release.
+func (s *Set) Reserve(ctx context.Context) (addr netip.AddrPort, err error) {
+	for range maxAttempts {
+		port := First + 2*rand.N[uint16]((last-First+1)/2) //nolint:forbidigo // the simulator has no real ports
+		if err = s.reserve(ctx, port); err == nil {
+			return loopback(port), nil
+		}
+	}
+	return netip.AddrPort{}, fmt.Errorf("found no free port from %d to %d: %w", First, last, err)
+}
+
+func (s *Set) reserve(ctx context.Context, port uint16) error {
+	lock, err := transport.System().ListenPacket(ctx, loopback(port+1).String())
+	if err != nil {
+		return err
+	}
+	if err := Check(ctx, loopback(port).String()); err != nil {
+		return errors.Join(err, lock.Close())
+	}
+	// On macOS and Windows, Check succeeds beside a listener on all interfaces.
+	if conn, err := transport.System().Dial(ctx, loopback(port).String()); err == nil {
+		return errors.Join(syscall.EADDRINUSE, conn.Close(), lock.Close())
+	}
+	s.locks = append(s.locks, lock)
+	return nil
+}
+
+// Release ends all reservations of s.
+func (s *Set) Release() {
+	for _, lock := range s.locks {
+		_ = lock.Close()
+	}
+	s.locks = nil
+}
+
+// Check returns an error unless addr can be bound now, for both TCP and UDP.
+func Check(ctx context.Context, addr string) error {
+	port, err := portmux.Open(ctx, transport.System(), addr)
+	if err != nil {
+		return err
+	}
+	return port.Close()
+}
+
+func loopback(port uint16) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port)
+}
