@@ -12,7 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/meshnode/meshnode/examples/rate-limiter/limiter"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 // takeScript is the handler of package limiter in Lua.
@@ -26,12 +26,13 @@ return 1`)
 
 // withRedis runs a temporary Redis server on a free loopback port until use returns.
 func withRedis(ctx context.Context, args []string, use func(decider) error) error {
-	free, err := transport.System().Listen(ctx, "127.0.0.1:0")
+	var reserved freeport.Set
+	defer reserved.Release()
+	free, err := reserved.Reserve(ctx)
 	if err != nil {
 		return err
 	}
-	addr := free.Addr().String()
-	_ = free.Close()
+	addr := free.String()
 	host, port, _ := net.SplitHostPort(addr)
 	server := exec.Command("redis-server", append(args, "--bind", host, "--port", port, "--save", "")...)
 	if server.Dir, err = os.MkdirTemp("", "meshnode-redis-"); err != nil {

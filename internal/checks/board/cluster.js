@@ -31,8 +31,8 @@ async function listen(handler, port = 0) {
   return { server, url: `http://127.0.0.1:${server.address().port}` };
 }
 
-// Below the ephemeral range, so that no outgoing connection takes the port of a node that restarts.
-let nextPort = 20_000 + (process.pid % 500) * 20;
+// Below the ephemeral ports and those that nodes reserve for their apps, so that nothing takes the port of a node that restarts.
+let nextPort = 10_000 + (process.pid % 450) * 20;
 async function freeAddress() {
   const listener = await listen(undefined, nextPort++).catch(() => {});
   listener?.server.close();

@@ -5,7 +5,6 @@ package tracetest
 import (
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +16,8 @@ import (
 	"go.opentelemetry.io/collector/pdata/pcommon"
 	"go.opentelemetry.io/collector/receiver/otlpreceiver"
 	"go.opentelemetry.io/collector/receiver/receivertest"
+
+	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 // waitTimeout limits every wait for a condition.
@@ -36,14 +37,13 @@ type collector struct {
 
 func startCollector(t *testing.T, protocol string) *collector {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	var reserved freeport.Set
+	t.Cleanup(reserved.Release)
+	port, err := reserved.Reserve(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := l.Addr().String()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	addr := port.String()
 	factory := otlpreceiver.NewFactory()
 	cfg := factory.CreateDefaultConfig()
 	given := map[string]any{"protocols": map[string]any{protocol: map[string]any{"endpoint": addr}}}

@@ -12,18 +12,20 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/netip"
+	"runtime"
 	"syscall"
+	"time"
 
-	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/transport"
 )
 
 const (
 	// First is the lowest port that a Set reserves.
 	First = 20_000
-	last  = 29_999 // the node ports of Kubernetes follow
+	last  = 29_999 // Kubernetes NodePorts start at 30000
 
 	maxAttempts = 100
+	dialTimeout = 100 * time.Millisecond
 )
 
 // Set holds reservations. Its zero value is empty. It is not safe for concurrent use.
@@ -31,7 +33,8 @@ const (
 // Invariant: no two Sets in one network namespace hold the same port, even in different processes.
 type Set struct{ locks []io.Closer }
 
-// Reserve returns an address on 127.0.0.1 that is free for TCP and UDP, and holds it until Release.
+// Reserve returns an address on 127.0.0.1 that is free for TCP and UDP. No other Set returns it until Release,
+// but any process can bind it.
 func (s *Set) Reserve(ctx context.Context) (addr netip.AddrPort, err error) {
 	for range maxAttempts {
 		port := First + 2*rand.N[uint16]((last-First+1)/2) //nolint:forbidigo // the simulator has no real ports
@@ -43,18 +46,24 @@ func (s *Set) Reserve(ctx context.Context) (addr netip.AddrPort, err error) {
 }
 
 func (s *Set) reserve(ctx context.Context, port uint16) error {
-	lock, err := transport.System().ListenPacket(ctx, loopback(port+1).String())
+	return s.lock(ctx, port+1, func() error { return Check(ctx, loopback(port).String()) })
+}
+
+// ReserveTCP reserves a given port on 127.0.0.1 for TCP only. Its lock is the UDP port with the same number.
+func (s *Set) ReserveTCP(ctx context.Context, port uint16) error {
+	return s.lock(ctx, port, func() error { return checkTCP(ctx, loopback(port).String()) })
+}
+
+// lock binds a UDP port, and keeps it if check then succeeds.
+func (s *Set) lock(ctx context.Context, port uint16, check func() error) error {
+	socket, err := transport.System().ListenPacket(ctx, loopback(port).String())
 	if err != nil {
 		return err
 	}
-	if err := Check(ctx, loopback(port).String()); err != nil {
-		return errors.Join(err, lock.Close())
+	if err := check(); err != nil {
+		return errors.Join(err, socket.Close())
 	}
-	// On macOS and Windows, Check succeeds beside a listener on all interfaces.
-	if conn, err := transport.System().Dial(ctx, loopback(port).String()); err == nil {
-		return errors.Join(syscall.EADDRINUSE, conn.Close(), lock.Close())
-	}
-	s.locks = append(s.locks, lock)
+	s.locks = append(s.locks, socket)
 	return nil
 }
 
@@ -68,11 +77,28 @@ func (s *Set) Release() {
 
 // Check returns an error unless addr can be bound now, for both TCP and UDP.
 func Check(ctx context.Context, addr string) error {
-	port, err := portmux.Open(ctx, transport.System(), addr)
+	socket, err := transport.System().ListenPacket(ctx, addr)
 	if err != nil {
 		return err
 	}
-	return port.Close()
+	return errors.Join(socket.Close(), checkTCP(ctx, addr))
+}
+
+func checkTCP(ctx context.Context, addr string) error {
+	l, err := transport.System().Listen(ctx, addr)
+	if err != nil {
+		return err
+	}
+	if err := l.Close(); err != nil || runtime.GOOS == "linux" {
+		return err
+	}
+	// On other systems, Listen succeeds beside a listener on all interfaces.
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	if conn, err := transport.System().Dial(ctx, addr); err == nil {
+		return errors.Join(syscall.EADDRINUSE, conn.Close())
+	}
+	return nil
 }
 
 func loopback(port uint16) netip.AddrPort {

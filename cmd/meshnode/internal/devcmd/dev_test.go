@@ -166,6 +166,19 @@ func TestDevAssignsNoPortTwice(t *testing.T) {
 	}
 }
 
+func TestTwoDevsGetDifferentHTTPPorts(t *testing.T) {
+	seen := map[string]bool{}
+	for _, base := range []int{7101, 7201} {
+		var reserved freeport.Set
+		defer reserved.Release()
+		web, _, err := httpAddrs(t.Context(), &reserved, &devFlags{basePort: base, nodes: 1})
+		if err != nil || seen[web[0]] {
+			t.Fatalf("got %v, %v after %v", web, err, seen)
+		}
+		seen[web[0]] = true
+	}
+}
+
 // If a process exits before convergence, the error has its name and exit status.
 func TestDevReportsExitedProcess(t *testing.T) {
 	emptyTemp(t)

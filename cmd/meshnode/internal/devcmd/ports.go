@@ -57,7 +57,7 @@ func httpAddrs(ctx context.Context, reserved *freeport.Set, f *devFlags) (web, p
 	return web, proxies, err
 }
 
-// pickAddrs returns a currently unused address for each node. It prefers consecutive ports starting
+// pickAddrs reserves an address for each node. It prefers consecutive ports starting
 // at first, unless --base-port is 0.
 func pickAddrs(ctx context.Context, reserved *freeport.Set, f *devFlags, first int) ([]string, error) {
 	addrs := make([]string, f.nodes)
@@ -65,7 +65,7 @@ func pickAddrs(ctx context.Context, reserved *freeport.Set, f *devFlags, first i
 		port := first + i
 		addrs[i] = fmt.Sprint("127.0.0.1:", port)
 		isMeshPort := f.basePort <= port && port < f.basePort+f.nodes
-		if f.basePort != 0 && !isMeshPort && freeport.Check(ctx, addrs[i]) == nil {
+		if f.basePort != 0 && !isMeshPort && reserved.ReserveTCP(ctx, uint16(port)) == nil {
 			continue
 		}
 		addr, err := reserved.Reserve(ctx)
