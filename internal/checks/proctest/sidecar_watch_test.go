@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -88,4 +89,20 @@ func TestSidecarWatchKeepsState(t *testing.T) {
 	if status := dev.waitExit(t); status != 0 || strings.Count(dev.log.String(), "changed; restarting") != 2 {
 		t.Errorf("exit status %d; want 0, after two restarts", status)
 	}
+}
+
+func TestSidecarWatchSeesTwoPythonEditsInOneSecond(t *testing.T) {
+	t.Setenv("PYTHONDONTWRITEBYTECODE", "")
+	dir := t.TempDir()
+	save := func(version int64) {
+		temp, modified := filepath.Join(dir, "lib.tmp"), time.UnixMilli(1e12+version)
+		must(t, os.WriteFile(temp, fmt.Appendf(nil, "print('version %d', flush=True)", version), 0o600))
+		must(t, os.Chtimes(temp, modified, modified))
+		must(t, os.Rename(temp, filepath.Join(dir, "lib.py")))
+	}
+	save(1)
+	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--watch", dir, "--", "env", "PYTHONPATH="+dir, "python3", "-c", "import lib, time; time.sleep(60)")
+	awaitMatch(t, "version 1", p.log.String)
+	save(2)
+	awaitMatch(t, "version 2", p.log.String)
 }

@@ -38,7 +38,7 @@ type Watcher struct {
 type fileState struct{ size, modified int64 }
 
 // New scans dirs for the first time. It skips hidden files other than .env*, the ignoredNames, and
-// each element of ignore, which is a path or a pattern for names.
+// each element of ignore, which is a path, or a filepath.Match pattern for names or paths.
 func New(dirs, ignore []string) (*Watcher, error) {
 	w := &Watcher{patterns: append(strings.Fields(ignoredNames), ignore...)}
 	for _, dir := range dirs {
@@ -48,6 +48,9 @@ func New(dirs, ignore []string) (*Watcher, error) {
 		w.dirs = append(w.dirs, resolve(dir))
 	}
 	for _, path := range ignore {
+		if strings.Contains(path, "**") {
+			return nil, fmt.Errorf("cannot ignore %q: ** is not supported; give a directory, or a name such as '*.json', which matches at any depth", path)
+		}
 		w.patterns = append(w.patterns, resolve(path))
 	}
 	w.files = w.scan()
@@ -71,6 +74,9 @@ func resolve(path string) string {
 func (w *Watcher) ignores(path, name string) bool {
 	return name[0] == '.' && !strings.HasPrefix(name, ".env") || slices.ContainsFunc(w.patterns, func(pattern string) bool {
 		matches, _ := filepath.Match(pattern, name) // a malformed pattern may still be a path
+		if !matches && filepath.IsAbs(pattern) {
+			matches, _ = filepath.Match(pattern, path)
+		}
 		return matches || pattern == path
 	})
 }

@@ -28,9 +28,12 @@ func TestRun(t *testing.T) {
 	if _, err := New([]string{filepath.Join(dir, "missing")}, nil); err == nil {
 		t.Error("New accepted a missing directory")
 	}
+	if _, err := New([]string{dir}, []string{"**/*.json"}); err == nil {
+		t.Error("New accepted a recursive pattern")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		write("app.py")
-		w, err := New([]string{dir}, []string{"*.out", filepath.Join(dir, "data")})
+		w, err := New([]string{dir}, []string{"*.out", filepath.Join(dir, "data"), filepath.Join(dir, "out", "*.py")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +50,7 @@ func TestRun(t *testing.T) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
-		write(".git/index", "node_modules/a/b.js", "__pycache__/a.pyc", ".app.py.swp", "app.py~", "a.out", "data/n/redo")
+		write(".git/index", "node_modules/a/b.js", "__pycache__/a.pyc", ".app.py.swp", "app.py~", "a.out", "data/n/redo", "out/a.py")
 		expect()
 		write("app.py", "app.py", "app.py", "app.py", "app.py", "app.py")
 		expect("app.py changed")

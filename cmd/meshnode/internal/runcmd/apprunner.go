@@ -167,6 +167,9 @@ func (s *appRunner) environOf(worker int, env map[string]string) []string {
 	}
 	env["APP_SOCKET"], env["APP_SECRET"], env["APP_WORKER"] = s.listener.Addr().String(), s.secret, strconv.Itoa(worker)
 	environ := append(cli.StripEnv(os.Environ()), "PORT="+port)
+	if s.files != nil { // Python's bytecode cache misses an edit that keeps the file's size and its time in seconds
+		environ = append(environ, "PYTHONDONTWRITEBYTECODE=1")
+	}
 	for name, value := range env {
 		if value != "" {
 			environ = append(environ, cli.EnvPrefix+name+"="+value)

@@ -11,9 +11,9 @@ import (
 type WatchFlags struct{ Dirs, Ignore []string }
 
 func (f *WatchFlags) Add(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVar(&f.Dirs, "watch", nil, "restart the app when a file under this `directory` changes; entities keep their state; repeatable")
+	cmd.Flags().StringArrayVar(&f.Dirs, "watch", nil, "restart the app when a file under this `directory` changes; entities keep their state; repeat it for symlinked subdirectories and other folders")
 	cmd.Flags().StringArrayVar(&f.Ignore, "watch-ignore", nil,
-		"`path` or name pattern, such as '*.csv', that --watch ignores besides hidden files, dependencies, logs and editors' temporary files; repeatable")
+		"`path` or pattern, such as '*.csv' or 'data/*.json', that --watch ignores besides hidden files, dependencies, logs and editors' temporary files; repeatable")
 }
 
 // Exclude ignores a directory that meshnode itself writes to, unless dir is empty.
