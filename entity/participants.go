@@ -13,7 +13,8 @@ import (
 
 // Participants makes a method a transaction over several entities, or lets a query read them as one snapshot. field
 // is the Go name of a field of the request, a string or a slice of strings, that holds keys of the kind k. Append
-// "?" to it if an empty string names no participant. Repeat the option for more fields. All kinds must be durable, and served by the same Host.
+// "?", as in "To?", to make it optional: an empty string then names no participant. Repeat the option for more fields.
+// All kinds must be durable, and served by the same Host.
 //
 // When the handler calls a participant with its context, that call runs on the same node, takes no options, and
 // commits together with the handler's own effects or not at all. If it fails, it has no effect, and the handler may

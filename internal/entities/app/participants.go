@@ -28,6 +28,9 @@ func keysOf(request any, p rpcstate.Participant) (keys []string, ok bool) {
 	if err != nil {
 		return nil, false
 	}
+	if text[0] != '{' { // only an object has fields
+		return nil, p.Optional
+	}
 	field := []byte("null")
 	err = jsonscan.Members(text, func(name string, value []byte) error {
 		if name == p.Field {
