@@ -25,6 +25,16 @@ const signals = windows ? ["SIGINT", "SIGBREAK"] : ["SIGINT", "SIGTERM", "SIGHUP
 for (const signal of signals) process.on(signal, () => windows || child.kill(signal));
 
 const child = spawn(findBinary(), process.argv.slice(2), { stdio: "inherit" });
+// npm forwards a signal only to the shell that runs its script, and some shells exit without passing it on.
+const isForegroundScript = /^"?meshnode\b[^&]*$/.test(process.env.npm_lifecycle_script ?? "");
+if (isForegroundScript && !windows) {
+  const parent = process.ppid;
+  const timer = setInterval(() => {
+    if (process.ppid === parent) return;
+    clearInterval(timer);
+    if (!child.killed) child.kill("SIGTERM"); // a second signal would abort the drain
+  }, 200);
+}
 child.on("error", (error) => fail(error.message));
 child.on("exit", (status, signal) => {
   if (signal) {
