@@ -21,7 +21,8 @@ const maxStartWait, maxListed = 7 * time.Second, 32
 // therefore send a Start, and return an id that its caller uses at once.
 func (t *txn) afterStart(ctx context.Context, query bool, serve runtime.Serve) runtime.Serve {
 	return func(handle func(*runtime.Run, any) (any, error)) (any, error) {
-		if query { // a method is served only once, so it must wait first
+		// A query can be repeated, so it waits only after NotFound. A method is served once, so it waits first.
+		if query {
 			if reply, err := serve(handle); !errors.Is(err, rpc.NotFound) {
 				return reply, err
 			}

@@ -38,16 +38,22 @@ func (s *snapshot) entityLines() []string {
 	return []string{"Entities: " + render.Join(s.kindNames(), render.MaxNames) + ". Try:", "  curl -d '{}' " + render.ShellQuote(url)}
 }
 
-// sampleMethod returns a method to try with an empty request. Get is the most likely to accept one.
+// sampleMethod returns a method to try with an empty request. Get is the most likely to accept one, and
+// any other query at least changes nothing. A workflow has nothing to query before its Start.
 func sampleMethod(kinds []entityrpc.Kind) string {
-	first := ""
+	var query, other string
 	for _, k := range kinds {
 		for _, m := range k.Methods {
-			if m.Name == "Get" {
-				return k.Name + ".Get"
+			switch name := k.Name + "." + m.Name; {
+			case m.Name == "Get":
+				return name
+			case k.Workflow && m.Name != "Start":
+			case m.Query:
+				query = cmp.Or(query, name)
+			default:
+				other = cmp.Or(other, name)
 			}
-			first = cmp.Or(first, k.Name+"."+m.Name)
 		}
 	}
-	return cmp.Or(first, kinds[0].Name+".METHOD") // an app without a manifest does not list its methods
+	return cmp.Or(query, other, kinds[0].Name+".METHOD") // an app without a manifest does not list its methods
 }

@@ -195,7 +195,7 @@ func (f *runFlags) openPolicy(n *node.Node, cfg *node.Config) (*watchedFile, err
 		cfg.Logger.Warn().Msg("without TLS, the access policy applies only to HTTP tokens; every client of the mesh port is an admin")
 	}
 	if host, _, _ := net.SplitHostPort(f.http.addr); f.http.token == "" && (f.http.insecure || host == "localhost" || net.ParseIP(host).IsLoopback()) {
-		cfg.Logger.Warn().Msg("without --http-token, the access policy does not apply to --http; its clients are admins")
+		cfg.Logger.Warn().Msg("without --http-token, clients of --http that send no token are admins, and bypass the access policy")
 	}
 	return file, nil
 }
