@@ -26,7 +26,7 @@ for (const signal of signals) process.on(signal, () => windows || child.kill(sig
 
 const child = spawn(findBinary(), process.argv.slice(2), { stdio: "inherit" });
 // npm forwards a signal only to the shell that runs its script, and some shells exit without passing it on.
-const isForegroundScript = /^"?meshnode\b[^&]*$/.test(process.env.npm_lifecycle_script ?? "");
+const isForegroundScript = /^["']?meshnode\b[^&]*$/.test(process.env.npm_lifecycle_script ?? "");
 if (isForegroundScript && !windows) {
   const parent = process.ppid;
   const timer = setInterval(() => {
