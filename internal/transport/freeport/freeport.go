@@ -1,7 +1,7 @@
 // Package freeport reserves loopback ports for processes that bind them later, repeatedly, or never.
 //
 // Listening on port 0 and closing the listener is not enough, because the kernel may then assign that port to any
-// other socket. So the ports come from below the default ephemeral ranges. Each is even, and its lock is a UDP socket
+// other socket. So Reserve picks ports below the default ephemeral ranges. Each is even, and its lock is a UDP socket
 // on the next port, which the kernel releases if the process dies.
 package freeport
 
@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// First is the lowest port that a Set reserves.
+	// First is the lowest port that Reserve picks.
 	First = 20_000
 	last  = 29_999 // Kubernetes NodePorts start at 30000
 
