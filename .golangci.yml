@@ -62,11 +62,11 @@ linters:
         # Layers. A package imports only its own layer and lower ones; tests are exempt.
         #
         #   6  cmd
-        #   5  sim, internal/simulation/{runner,report,scenario,exact}
+        #   5  sim
         #   4  entity, workflow, queue, store/builtin, gateway, prom, telemetry, internal/entities, internal/storage/{monitor,backup}
         #   3  node, node/client
         #   2  membership, admin, node/internal, the rest of internal
-        #   1  certs, router, rpc, store, transport, internal/{base,call,codec,transport}
+        #   1  certs, router, rpc, store, transport, internal/{base,call,codec}
         #
         # The rules add up: each one covers a layer and all layers below it. The compiler already
         # keeps cmd private.
@@ -78,17 +78,9 @@ linters:
             - "!${base-path}/examples/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/internal/checks/**"
-            - "!${base-path}/internal/simulation/runner/**"
-            - "!${base-path}/internal/simulation/report/**"
-            - "!${base-path}/internal/simulation/scenario/**"
-            - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/sim, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/simulation/runner, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/simulation/report, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/simulation/scenario, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/simulation/exact, desc: it is in a higher layer}
         layers-1-to-3:
           files:
             - "${base-path}/certs/**"
@@ -105,10 +97,6 @@ linters:
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
             - "!${base-path}/store/builtin/**"
-            - "!${base-path}/internal/simulation/runner/**"
-            - "!${base-path}/internal/simulation/report/**"
-            - "!${base-path}/internal/simulation/scenario/**"
-            - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/entity, desc: it is in a higher layer}
@@ -137,10 +125,6 @@ linters:
             - "!${base-path}/internal/storage/monitor/**"
             - "!${base-path}/internal/storage/backup/**"
             - "!${base-path}/store/builtin/**"
-            - "!${base-path}/internal/simulation/runner/**"
-            - "!${base-path}/internal/simulation/report/**"
-            - "!${base-path}/internal/simulation/scenario/**"
-            - "!${base-path}/internal/simulation/exact/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/node$, desc: it is in a higher layer}
@@ -154,14 +138,12 @@ linters:
             - "${base-path}/transport/**"
             - "${base-path}/internal/base/**"
             - "${base-path}/internal/codec/**"
-            - "${base-path}/internal/transport/**"
             - "${base-path}/internal/call/**"
             - "!${base-path}/store/builtin/**"
             - "!$test"
           deny:
             - {pkg: github.com/meshnode/meshnode/membership, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/admin, desc: it is in a higher layer}
-            - {pkg: github.com/meshnode/meshnode/internal/membership, desc: it is in a higher layer}
             - {pkg: github.com/meshnode/meshnode/internal/node, desc: it is in a higher layer}
         # Within node: routing (with journal, announce and join), handoff, server, caller, from the bottom up.
         node-routing:
@@ -190,7 +172,6 @@ linters:
             - *caller
         transport:
           files:
-            - "${base-path}/internal/transport/**"
             - "${base-path}/transport/**"
             - "!$test"
           deny:
@@ -199,11 +180,11 @@ linters:
         memberlist:
           files:
             - $all
-            - "!${base-path}/internal/membership/swim/**"
+            - "!${base-path}/membership/internal/swim/**"
             - "!${base-path}/bench/**"
             - "!$test"
           deny:
-            - {pkg: github.com/hashicorp/memberlist, desc: only the adapter internal/membership/swim may use it}
+            - {pkg: github.com/hashicorp/memberlist, desc: only the adapter membership/internal/swim may use it}
         postgres:
           files:
             - $all
@@ -252,10 +233,11 @@ linters:
             - "${base-path}/router/**"
             - "${base-path}/rpc/**"
             - "${base-path}/telemetry/**"
+            - "${base-path}/transport/wire/**"
             - "${base-path}/internal/codec/**"
             - "${base-path}/internal/traffic/**"
             - "${base-path}/internal/base/workerpool/**"
-            - "${base-path}/internal/simulation/report/**"
+            - "${base-path}/sim/report/**"
             - "!$test"
           deny:
             - {pkg: net$, desc: this package does no I/O}
@@ -282,19 +264,19 @@ linters:
     rules:
       - path: _test\.go$
         linters: [forbidigo, funlen, gochecknoinits]
-      # Only public packages must document every exported name.
-      - path: (^|/)internal/|^examples/
+      # Only packages for users must document every exported name.
+      - path: (^|/)internal/|^examples/|^sim/\w+/|^transport/(callctx|connlimit|pipe|portmux|sequencer|wire)/
         text: "^exported:"
-      # transport implements transport.Network.
-      - path: ^(transport|internal/checks|bench)/
+      # Package sockets implements transport.Network.
+      - path: ^(transport/sockets|internal/checks|bench)/
         text: go through transport\.Network
       # Unix sockets do not cross the network.
       - path: ^cmd/
         source: net\.\w+\("unix(gram)?"
         text: go through transport\.Network
-      - path-except: ^internal/codec/(wire|pack)/
+      - path-except: ^(transport/wire|internal/codec/pack)/
         text: codecs do not read the clock
-      - path: ^(cmd|examples|bench|tools|internal/checks|internal/simulation/exact/simulator)/
+      - path: ^(cmd|examples|bench|tools|internal/checks|sim/exact/simulator)/
         text: libraries return errors
       # Packages rpcstate and extension use these embedded fields through their promoted methods.
       - path: ^(rpc|node)/

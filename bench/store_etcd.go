@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 )
 
 // etcdCluster is three etcd servers with default settings, on the disk of a storeCluster.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // format is the encoding of a request or response body.

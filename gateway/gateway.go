@@ -17,9 +17,9 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
 // Config configures a Gateway. The zero value serves everything, without authentication.

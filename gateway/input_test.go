@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // TestBadInput checks the status and error message for each kind of invalid request.

@@ -1,12 +1,4 @@
-// Package membership defines the types that describe the members of a cluster, and the settings
-// with which a node finds and joins one:
-//
-//	key, err := membership.ParseKey(os.Getenv("GOSSIP_KEY")) // for node.Config
-//	...
-//	for _, m := range n.Members().Members {
-//		fmt.Println(m.Name, m.Addr, m.State)
-//	}
-//
-// A process is one run of a node: a restart keeps the name but gets a new boot id. A member is live
-// while it is alive or suspect.
+// Package membership runs the membership protocol for one node: SWIM (hashicorp/memberlist) on the port
+// that the node shares with its other traffic. Errors that it does not declare, such as ErrNameTaken,
+// are those of package membership.
 package membership

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/membership/timing"
+	"github.com/meshnode/meshnode/membership/internal/timing"
 )
 
 // Profile is a set of timings for one kind of network. All nodes of a cluster should use the same

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
@@ -183,7 +183,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill, 99} {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
+			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(nodes[0].ClusterTable().Partition("k")), Key: []byte("k"), Takeover: way,
 			}})
 			if err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 func TestBuiltinRoles(t *testing.T) {
@@ -240,8 +240,8 @@ func TestRolesOverMessagePackRPC(t *testing.T) {
 func TestAdminRequiresMembership(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, l *callerHarness) {
 		m := l.serveGuarded(rpc.RoleAdmin)
-		call := func(conn *mesh.Conn, method string) rpc.Code {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
+		call := func(conn *transport.Conn, method string) rpc.Code {
+			reply, err := conn.Call(t.Context(), &transport.Request{Method: method, Body: []byte{0x80}, Meta: rpcwire.NodeMeta()})
 			if err != nil {
 				return rpc.Unavailable
 			}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -147,9 +146,9 @@ func (l *callerHarness) msgpackRPC(t *testing.T, at *Node) *mprpcClient {
 }
 
 // rawPeer is an endpoint that claims any name, with the certificate of that name.
-func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node) *mesh.Conn {
+func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node) *transport.Conn {
 	t.Helper()
-	cfg := mesh.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
+	cfg := transport.Config{Network: hostNetwork(at), Name: name, Cluster: l.name, Boot: boot}
 	if name != "" {
 		cfg.KeyIDs = l.a.keyring.IDs
 	}
@@ -159,7 +158,7 @@ func (l *callerHarness) rawPeer(t *testing.T, name string, boot uint64, at *Node
 	case l.pki != nil:
 		cfg.TLS = (*transport.TLS)(l.pki.client())
 	}
-	ep, err := mesh.NewEndpoint(cfg)
+	ep, err := transport.NewEndpoint(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/membership/member"
 )
 
 // eachChange finds every difference between two lists of members, at the beginning and the end as

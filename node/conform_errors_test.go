@@ -13,10 +13,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // limits tests the size limits of calls.
@@ -254,7 +254,7 @@ func oneWays() []behaviour {
 	return []behaviour{
 		{name: "one-way, unknown", want: "<nil>", make: refused(false, 1)},
 		{name: "one-way, no request", want: "<nil>", make: refused(true, 1)},
-		{name: "one-way, too long", make: refused(false, mesh.MaxOneWay+1)},
+		{name: "one-way, too long", make: refused(false, transport.MaxOneWay+1)},
 		{name: "one-way, far too long", make: refused(false, conformLimit+1)},
 		{name: "one-way, the caller has gone", want: "<nil> true", make: func(c *conform) observe {
 			release, seen := make(chan struct{}, 1), make(chan string, 1)
@@ -326,7 +326,7 @@ func TestForwardedErrorKeepsRetryHints(t *testing.T) {
 				t.Errorf("%s: retry after %v", where, e.RetryAfter)
 			}
 		}
-		long := &job{Data: make([]byte, mesh.DefaultMaxBody)}
+		long := &job{Data: make([]byte, transport.DefaultMaxBody)}
 		_, err := work.Call(t.Context(), client, long, rpc.Any(rpc.RoundRobin))
 		if e := wantCode(t, err, rpc.ResourceExhausted); !strings.Contains(e.Message, "limit of 4194304 bytes") {
 			t.Errorf("a long request: %v", e)

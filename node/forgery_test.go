@@ -11,10 +11,10 @@ import (
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Only members can name the original caller of a forwarded call.
@@ -37,7 +37,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 		}
 		for i, c := range []struct {
 			what string
-			conn *mesh.Conn
+			conn *transport.Conn
 			meta wire.Meta
 			code rpc.Code
 			want rpc.Identity // if it is executed
@@ -62,7 +62,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := l.a.Stats()["callers_refused"]
-			req := mesh.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(waitTimeout)}
+			req := transport.Request{Method: who.Name(), Body: body, Meta: c.meta, Deadline: time.Now().Add(waitTimeout)}
 			reply, err := c.conn.Call(t.Context(), &req)
 			if err != nil {
 				t.Fatal(err)

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/membership/gossip"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/internal/transport/portmux"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/advertise"
 	"github.com/meshnode/meshnode/node/internal/peerstore"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // Errors of the lifecycle.
@@ -206,9 +206,9 @@ func (n *Node) openLocked(ctx context.Context) error {
 }
 
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
-func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*gossip.Cluster, error) {
+func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
-	cfg := gossip.Config{
+	cfg := membership.Config{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
 		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},

@@ -12,12 +12,12 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Stop and Close may be called at once, often, and before Start.
@@ -283,7 +283,7 @@ func TestPausedNodeRejectsKeyedCalls(t *testing.T) {
 		}
 		key := keysOf(b, "b", 1)[0]
 		refused := func() bool {
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Meta: wire.Meta{
+			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Meta: wire.Meta{
 				Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key),
 			}})
 			if err != nil {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/stats"
+	"github.com/meshnode/meshnode/transport"
 )
 
 func (n *Node) collectApp(s *metrics.Sink) {
@@ -51,7 +51,7 @@ func (n *Node) collect(s *metrics.Sink) {
 	n.planner.Collect(s)
 	help := stats.Help()
 	maps.Copy(help, mprpc.Help())
-	maps.Copy(help, mesh.CounterHelp())
+	maps.Copy(help, transport.CounterHelp())
 	for name, value := range n.Stats() {
 		s.Family("meshnode_"+name+"_total", help[name])
 		s.Counter(value)

@@ -13,18 +13,14 @@ import (
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
-	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/builtin"
 	"github.com/meshnode/meshnode/node/internal/caller"
@@ -41,6 +37,10 @@ import (
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/connlimit"
+	"github.com/meshnode/meshnode/transport/portmux"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Protocol is the version of everything that members must agree on above the framing: gossip
@@ -160,11 +160,11 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Interceptors: cfg.Interceptors.Client, Skip: cfg.Interceptors.Skip, CanServe: n.announcer.CanServe,
 		Server: n.server, Codec: codec, Guard: n.guard, Stats: n.stats, Seed: seed, Log: n.log,
 	})
-	n.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
+	n.router.Endpoint, err = transport.NewEndpoint(transport.Config{
 		Network: cfg.Network, Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot,
 		KeyIDs: n.keyring.IDs, Handler: n.server, Logger: n.log, TLS: cfg.TLS,
 		Limits: limits.Transport, RandSeed: seed, Budget: n.budget,
-		Liveness: mesh.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
+		Liveness: transport.Liveness{After: max(limits.ProbeTimeout, 0), Yield: n.caller.MayYield},
 		IsMember: n.router.IsMember, AllowExpired: n.router.Vouches,
 	})
 	if err == nil {
@@ -213,7 +213,7 @@ func (n *Node) TableOf(service string) *router.Table {
 }
 
 // Members returns the live members that the node knows, itself included. The snapshot is immutable.
-func (n *Node) Members() *membership.Snapshot { return n.router.View().Public() }
+func (n *Node) Members() *membership.Snapshot { return n.router.View().Members }
 
 // Changed returns a channel that is closed at the next change of Members, a table or Ready, except
 // when Ready turns false because of Stopping. To miss no change, get the channel before you read.

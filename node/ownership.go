@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // OwnershipChange is the difference between two ownership tables. Updates in quick succession may

@@ -9,12 +9,12 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Only nodes can ask a node to test whether it reaches them, and only about themselves. Others
@@ -44,7 +44,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &mesh.Request{
+			reply, err := conn.Call(t.Context(), &transport.Request{
 				Method: join.Reach.Name(), Body: body, Meta: wire.Meta{Partition: wire.NoPartition},
 			})
 			if err != nil {

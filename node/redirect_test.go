@@ -11,11 +11,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // injectOwners makes n believe that these members own the partitions, until its
@@ -247,7 +247,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	reply, err := conn.Call(t.Context(), &mesh.Request{
+	reply, err := conn.Call(t.Context(), &transport.Request{
 		Method: work.Name(), Body: body, Meta: wire.Meta{Partition: partition, Key: []byte(keyIn(from, partition))},
 	})
 	if err != nil {
@@ -318,7 +318,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reply, err := conn.Call(t.Context(), &mesh.Request{Method: work.Name(), Body: body, Meta: m})
+			reply, err := conn.Call(t.Context(), &transport.Request{Method: work.Name(), Body: body, Meta: m})
 			if err != nil {
 				t.Fatal(err)
 			}

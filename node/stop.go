@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/membership/gossip"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/deadline"
@@ -159,7 +158,7 @@ const (
 // leave gives up the node's keys, drains it, and leaves the cluster. The channel is closed when the
 // handlers that were running at its start have returned, which may be later. The error says which
 // state was not handed off.
-func (n *Node) leave(ctx context.Context, cluster *gossip.Cluster) (handlers <-chan struct{}, err error) {
+func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers <-chan struct{}, err error) {
 	n.log.Info().Msg("leaving")
 	if err := cluster.SetState(membership.StateDraining); err != nil {
 		n.log.Warn().Err(err).Msg("failed to announce that this node is draining")

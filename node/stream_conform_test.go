@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // streamCase is an observable behaviour of a stream. The caller's and the handler's results, joined

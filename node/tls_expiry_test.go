@@ -16,12 +16,11 @@ import (
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/simnet"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // certLifetime is how long the certificates in an expiryHarness last that do expire.
@@ -150,7 +149,7 @@ func TestClientCertificateExpires(t *testing.T) {
 		}
 		defer admin.Close()
 		// x is no member, but it has the certificate of a node.
-		x, err := mesh.NewEndpoint(mesh.Config{
+		x, err := transport.NewEndpoint(transport.Config{
 			Network: l.Network("x"), Name: "x", Cluster: l.a.cfg.Cluster, Boot: 7, KeyIDs: l.a.keyring.IDs,
 			TLS: (*transport.TLS)(l.security(l.named("x"), certLifetime)),
 		})
@@ -168,11 +167,11 @@ func TestClientCertificateExpires(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: callerIdentity.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
+				reply, err := conn.Call(t.Context(), &transport.Request{Method: callerIdentity.Name(), Body: []byte{0x80}, Meta: wire.Meta{Partition: wire.NoPartition}})
 				if err == nil {
 					reply.Release()
 				}
-				if mesh.IsUnsent(err) { // the connection has just closed; the next dial reports why
+				if transport.IsUnsent(err) { // the connection has just closed; the next dial reports why
 					return nil
 				}
 				return err

@@ -18,8 +18,6 @@ import (
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/transport/connerr"
-	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/announce"
@@ -27,6 +25,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 // pki makes the certificates of a harness.
@@ -295,8 +294,8 @@ func TestTLSConfig(t *testing.T) {
 		text string
 	}{
 		"no gossip key":           {Config{Name: "a", TLS: p.of("a")}, ErrConfig, "--insecure-gossip"},
-		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, connerr.ErrCertificateName, `"a"`},
-		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, connerr.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
+		"another name":            {Config{Name: "a", TLS: p.of("b"), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `"a"`},
+		"a client's certificate":  {Config{Name: "a", TLS: p.client(), Gossip: Gossip{Key: key}}, transport.ErrCertificateName, `it is that of the client "cli", which no node can use; want one of the node "a"`},
 		"none, and that is meant": {Config{Name: "a", TLS: p.of("a"), Gossip: Gossip{Insecure: true}}, nil, ""},
 	} {
 		n, err := New(c.cfg)

@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // For every caller, the keys of a service belong to the members that serve it. A member that serves
@@ -87,7 +87,7 @@ func TestNonOwnerRedirectsUnservedMethod(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, way := range []wire.Takeover{wire.ServedByOwner, wire.ForFailover, wire.ForSpill} {
-				reply, err := conn.Call(t.Context(), &mesh.Request{Method: some.Name(), Meta: wire.Meta{
+				reply, err := conn.Call(t.Context(), &transport.Request{Method: some.Name(), Meta: wire.Meta{
 					Partition: int64(b.ClusterTable().Partition(key)), Key: []byte(key), Takeover: way,
 				}})
 				if err != nil {

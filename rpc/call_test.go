@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func TestOptions(t *testing.T) {

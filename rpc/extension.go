@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // errExtension reports an extension value in a position where the decoder would misread its

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Spec describes a method without its Go types. Specs are immutable.

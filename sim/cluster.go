@@ -11,13 +11,13 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/simulation/control"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/sim/internal/control"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // ErrDown means that a node is not running.

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/control"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim/internal/control"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 func init() { //nolint:gochecknoinits // package control cannot import this package

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/disk/faulty"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // syncTime is how long a simulated disk takes to sync a file. It is not zero, so that a failure can

@@ -19,7 +19,7 @@
 //
 // The simulator replaces the network: it provides the transport.Network of each node. Packets and
 // streams have latency, loss and limited bandwidth. Hosts can crash, lose power, pause, slow down,
-// and restart at the same or another address. Package internal/simulation/simnet describes the
+// and restart at the same or another address. Package sim/simnet describes the
 // limits of the model.
 //
 // Each host also has a disk in memory, which only the built-in store uses; see [TestEntities]. The

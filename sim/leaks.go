@@ -125,7 +125,7 @@ func dumpGoroutines(id string) *goroutines {
 // background reports whether a goroutine profile record belongs to the runtime, package testing or
 // the simulator.
 func background(record string) bool {
-	for _, of := range []string{"\ttesting.", "\ttesting/", "\truntime.main", "/internal/simulation/simtime.", "/internal/base/pause.Every", "\truntime/pprof.", "\tos/signal.", "/sim.(*Cluster)."} {
+	for _, of := range []string{"\ttesting.", "\ttesting/", "\truntime.main", "/sim/simtime.", "/internal/base/pause.Every", "\truntime/pprof.", "\tos/signal.", "/sim.(*Cluster)."} {
 		if strings.Contains(record, of) {
 			return true
 		}

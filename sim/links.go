@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // Partition splits the network into groups of nodes that cannot reach each other. Clients and

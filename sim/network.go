@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/sim/simnet"
 )
 
 // Link describes one direction between two hosts of the simulated network. The zero value is a

@@ -8,8 +8,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/sim/simnet"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // drainTime is how long Run sleeps after f returns, so that background work such as probes of

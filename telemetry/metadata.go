@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Metadata keys. All but senderKey are defined by the W3C.

@@ -1,6 +1,11 @@
 package transport
 
-import "github.com/meshnode/meshnode/internal/transport/connerr"
+import (
+	"errors"
+	"fmt"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+)
 
 // Errors for which a connection is rejected or closed. errors.Is matches them in the errors of
 // package node, and usually on both sides, because the rejecting side tries to send its reason.
@@ -20,12 +25,16 @@ var (
 	ErrNoTLS = connerr.ErrNoTLS
 	// ErrTLS means that a TLS handshake failed. All certificate errors wrap it.
 	ErrTLS = connerr.ErrTLS
-	// ErrCertificate means that a certificate was rejected. The next two errors wrap it.
+	// ErrCertificate means that a certificate was rejected. The next three errors wrap it.
 	ErrCertificate = connerr.ErrCertificate
 	// ErrUnknownCA means that no trusted CA has signed the certificate.
 	ErrUnknownCA = connerr.ErrUnknownCA
 	// ErrCertificateExpired means that the certificate has expired, or is not valid yet.
 	ErrCertificateExpired = connerr.ErrCertificateExpired
+	// ErrCertificateName means that the certificate is not that of the expected node.
+	ErrCertificateName = connerr.ErrCertificateName
+	// ErrIdle means that the connection carried no call for IdleTimeout.
+	ErrIdle = connerr.ErrIdle
 	// ErrTooManyConns means that a node at MaxConns rejected or evicted the connection.
 	ErrTooManyConns = connerr.ErrTooManyConns
 	// ErrHandshakeTimeout means that a dial or a handshake timed out.
@@ -33,3 +42,61 @@ var (
 	// ErrShutdown means that a node is stopping or a connection is draining. Accepted calls go on.
 	ErrShutdown = connerr.ErrShutdown
 )
+
+// Errors of calls and streams.
+var (
+	// ErrClosed means that the connection, peer or endpoint is closed.
+	ErrClosed = errors.New("transport: closed")
+	// ErrStopped means that Drain or Retire gave up waiting for a call or stream to complete.
+	ErrStopped = errors.New("transport: this side stopped first")
+	// ErrBackoff means that the last dial failed and its backoff has not elapsed.
+	ErrBackoff = errors.New("transport: waiting before the next dial")
+	// ErrWriteQueueFull means that the peer reads more slowly than this side writes.
+	ErrWriteQueueFull = errors.New("transport: write queue full")
+	// ErrTooManyCalls means that the connection has reached the MaxCalls of one of the sides.
+	ErrTooManyCalls = errors.New("transport: too many calls in flight")
+	// ErrTooManyServed means that the peer has reached MaxServed.
+	ErrTooManyServed = errors.New("transport: too many calls in flight at the node that was called")
+	// ErrTooManyBytes means that the peer has reached MaxIncomplete, or this connection's share.
+	ErrTooManyBytes = errors.New("transport: too many bytes of requests in flight at the node that was called")
+	// ErrBodyTooLarge means that a request, reply or message exceeds the limit of one of the sides.
+	ErrBodyTooLarge = errors.New("transport: body too large")
+	// ErrStreamEnded means that the stream has completed or was closed.
+	ErrStreamEnded = errors.New("transport: stream closed")
+	ErrSendClosed  = errors.New("transport: no more can be sent on this stream")
+	// ErrStalled means that the other side accepted no data for StallTimeout.
+	ErrStalled = errors.New("transport: stream stalled: the peer is not reading")
+	// ErrUnresponsive means that the peer did not answer a liveness probe.
+	ErrUnresponsive = errors.New("transport: peer is unresponsive")
+	ErrKeepalive    = errors.New("transport: no answer to a keepalive ping")
+	// errDuplicateID means that a call's ID is not greater than that of the previous call.
+	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
+	// errWrongSide means that a call's ID has the parity that its receiver uses.
+	errWrongSide       = fmt.Errorf("%w: call id of the wrong side", connerr.ErrProtocol)
+	errBodyLength      = fmt.Errorf("%w: body of another length than declared", connerr.ErrProtocol)
+	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", connerr.ErrProtocol)
+)
+
+// CallError says why a call got no reply.
+type CallError struct {
+	Unsent bool // the peer cannot have executed the call
+	Err    error
+}
+
+func (e *CallError) Error() string {
+	if e.Unsent {
+		return e.Err.Error() + " (not sent)"
+	}
+	return e.Err.Error() + " (outcome unknown)"
+}
+
+func (e *CallError) Unwrap() error { return e.Err }
+
+// IsUnsent reports whether err means that the peer cannot have executed the call. Sending the call
+// again, even elsewhere, is then safe for every method.
+func IsUnsent(err error) bool {
+	var ce *CallError
+	return errors.As(err, &ce) && ce.Unsent
+}
+
+func unsent(err error) error { return &CallError{Unsent: true, Err: err} }

@@ -1,6 +1,6 @@
 package transport
 
-import "github.com/meshnode/meshnode/internal/transport/mtls"
+import "github.com/meshnode/meshnode/transport/mtls"
 
 // TLS holds the credentials with which one process authenticates all its connections, using mutual
 // TLS 1.3. Create it with NewTLS. It is safe for concurrent use and needs no closing.

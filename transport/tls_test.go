@@ -1,154 +1,161 @@
-package transport_test
+package transport
 
 import (
-	"crypto/x509"
-	"errors"
-	"os"
-	"path/filepath"
-	"strings"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testca"
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/mtls"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-// identity holds the paths of a process's PEM files.
-type identity struct{ cert, key, ca string }
-
-func newIdentity(t *testing.T, authority *certs.Authority) identity {
-	t.Helper()
-	dir := t.TempDir()
-	id := identity{filepath.Join(dir, "a.crt"), filepath.Join(dir, "a.key"), filepath.Join(dir, "ca.crt")}
-	if err := os.WriteFile(id.ca, authority.Pair().Cert, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	id.issue(t, authority)
-	return id
-}
-
-func (id identity) issue(t *testing.T, authority *certs.Authority) {
-	t.Helper()
-	pair, err := authority.IssueNode("a", time.Hour)
-	if err = errors.Join(err, pair.WriteFiles(id.cert, id.key, true)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func newAuthority(t *testing.T) *certs.Authority {
-	t.Helper()
-	authority, err := certs.NewAuthority(certs.AuthorityOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return authority
-}
-
-// CredentialFiles returns a new pointer exactly when the files have changed.
-func TestCredentialFiles(t *testing.T) {
-	t.Parallel()
-	authority := newAuthority(t)
-	id := newIdentity(t, authority)
-	load := transport.CredentialFiles(id.cert, id.key, id.ca)
-	first, err := load()
-	if err != nil || first.CAs == nil || certs.Names(first.Certificate.Leaf)[0] != "a" {
-		t.Fatalf("%+v, %v", first, err)
-	}
-	if again, err := load(); again != first || err != nil {
-		t.Errorf("the same files make other credentials, %v", err)
-	}
-	id.issue(t, authority)
-	second, err := load()
-	if err != nil || second == first || second.Certificate.Leaf.SerialNumber.Cmp(first.Certificate.Leaf.SerialNumber) == 0 {
-		t.Errorf("a new certificate is not seen: %v", err)
-	}
-	if err := os.WriteFile(id.cert, authority.Pair().Cert, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if creds, err := load(); creds != nil || err == nil {
-		t.Errorf("a certificate beside the key of another: %v, %v", creds, err)
-	}
-}
-
-// A damaged block in a CA bundle is an error. Skipping it would silently distrust that CA.
-func TestCredentialFilesRejectsMalformedCA(t *testing.T) {
-	t.Parallel()
-	authority := newAuthority(t)
-	id, good := newIdentity(t, authority), string(authority.Pair().Cert)
-	notBase64 := strings.Replace(good, "\n", "\n!", 1)
-	for name, c := range map[string]struct {
-		bundle    string
-		malformed bool
-	}{
-		"comments":       {"# from -----BEGIN on\n" + good + "\nsubject=b\n" + good + "# end", false},
-		"CRLF":           {strings.ReplaceAll(good+good, "\n", "\r\n"), false},
-		"invalid first":  {notBase64 + good, true},
-		"invalid last":   {good + notBase64, true},
-		"invalid only":   {notBase64, true},
-		"indented":       {good + "  " + strings.ReplaceAll(good, "\n", "\n  "), true},
-		"truncated":      {good + good[:len(good)/2], true},
-		"no BEGIN line":  {good + good[1:], true},
-		"no final break": {good + strings.TrimSpace(good) + good, true},
-	} {
-		if err := os.WriteFile(id.ca, []byte(c.bundle), 0o600); err != nil {
+// TestTLSWithoutALPN checks that inside TLS, the first byte identifies a client of MessagePack-RPC,
+// which does not use ALPN. No other stream may get in without ALPN.
+func TestTLSWithoutALPN(t *testing.T) {
+	ca := testca.New(t)
+	server, client := testca.TLS(t, ca.Credentials(t, "b")), testca.TLS(t, ca.Credentials(t, "a"))
+	l := &harness{t, memnet.New(64 << 10)}
+	taken, from := make(chan string, 1), make(chan string, 1)
+	h := l.host(Config{Name: "b", TLS: server}, func(s *portmux.Handlers) {
+		s.MsgpackRPC = func(nc net.Conn) {
+			all, _ := io.ReadAll(nc)
+			taken <- string(all)
+			id := CertificateIdentity(nc)
+			name, verified := id.Subject, id.Verified
+			from <- fmt.Sprint(name, " ", verified)
+			_ = nc.Close()
+		}
+	})
+	open := func(data string) *tls.Conn {
+		raw, err := l.net.Dial(context.Background(), h.addr)
+		if err != nil {
 			t.Fatal(err)
 		}
-		_, err := transport.CredentialFiles(id.cert, id.key, id.ca)()
-		if (err != nil) != c.malformed || err != nil && !strings.Contains(err.Error(), "malformed PEM") {
-			t.Errorf("%s: %v", name, err)
+		t.Cleanup(func() { _ = raw.Close() })
+		config := mtls.ClientConfig(client, mtls.ProtoMesh).Clone()
+		config.NextProtos = nil
+		tc := tls.Client(raw, config)
+		if _, err := tc.Write([]byte(data)); err != nil {
+			t.Fatal(err)
 		}
+		_ = tc.CloseWrite()
+		return tc
 	}
+	open("\x94\x00\x01\xa1m\x90")
+	same(t, "taken", receive(t, "stream", taken), "\x94\x00\x01\xa1m\x90")
+	same(t, "from", receive(t, "name", from), "a true")
+	for n, data := range []string{"mesh", "\xf4gossip", "\x16\x03\x01", "GET /", ""} {
+		_, err := io.ReadAll(open(data))
+		if err == nil {
+			t.Logf("%q ended without an alert", data)
+		}
+		eventually(t, "refusal", func() bool { return server.Stats()["tls_handshakes_failed"] == uint64(n)+1 })
+	}
+	same(t, "others taken", len(taken), 0)
 }
 
-// NewTLS rejects credentials that no peer would accept.
-func TestNewTLS(t *testing.T) {
-	t.Parallel()
-	id := newIdentity(t, newAuthority(t))
-	foreign := newIdentity(t, newAuthority(t))
-	failed := errors.New("the disk is gone")
-	for _, c := range []struct {
-		name string
-		load func() (*transport.Credentials, error)
-		want string // a part of the error; empty: none
+// TestTLSIdentity checks the identities of callers over TLS. A node is identified by its name. Any
+// other caller is identified by the subject of its certificate, even if that certificate belongs to
+// a node.
+func TestTLSIdentity(t *testing.T) {
+	ca := testca.New(t)
+	l := &harness{t, memnet.New(64 << 10)}
+	who := make(chan Identity, 1)
+	h := l.host(Config{Name: "b", TLS: testca.TLS(t, ca.Credentials(t, "b")), Handler: methods{"who": func(in *Incoming) {
+		who <- in.Peer()
+		_ = in.Reply(CodeOK, nil, nil)
+	}}})
+	admin, err := ca.IssueClient("admin", time.Hour)
+	client := testca.TLS(t, ca.Parse(t, admin, err))
+	node := testca.TLS(t, ca.Credentials(t, "a"))
+	for what, c := range map[string]struct {
+		cfg  Config
+		want Identity
 	}{
-		{"good files", transport.CredentialFiles(id.cert, id.key, id.ca), ""},
-		{"no load", nil, "Load"},
-		{"load fails", func() (*transport.Credentials, error) { return nil, failed }, failed.Error()},
-		{"no credentials", func() (*transport.Credentials, error) { return nil, nil }, "credentials"},
-		{"another authority", transport.CredentialFiles(id.cert, id.key, foreign.ca), "unknown authority"},
+		"a client":                    {Config{TLS: client}, Identity{Cluster: "test", Subject: "admin", Role: "call", Verified: true}},
+		"a node":                      {Config{Name: "a", Boot: 7, TLS: node}, Identity{Name: "a", Cluster: "test", Boot: 7, Subject: "a", Verified: true}},
+		"a client with a node's":      {Config{TLS: node}, Identity{Cluster: "test", Subject: "a", Verified: true}},
+		"a client with another's too": {Config{TLS: testca.TLS(t, ca.Credentials(t, "b"))}, Identity{Cluster: "test", Subject: "b", Verified: true}},
 	} {
-		x, err := transport.NewTLS(transport.TLSConfig{Load: c.load})
-		switch {
-		case c.want == "" && (err != nil || x.Valid() != nil):
-			t.Errorf("%s: %v", c.name, err)
-		case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)):
-			t.Errorf("%s: %v, want an error with %q", c.name, err, c.want)
-		}
+		conn := l.dial(l.endpoint(c.cfg), h)
+		call(t, conn, "who", nil)
+		same(t, what, receive(t, "call", who), c.want)
+		same(t, "the server of "+what, conn.Peer(), Identity{Name: "b", Cluster: "test", Subject: "b", Verified: true})
 	}
 }
 
-// A TLS verifies peer certificates as a handshake would, and reloads its own from the files.
-func TestTLS(t *testing.T) {
-	t.Parallel()
-	authority := newAuthority(t)
-	id, foreign := newIdentity(t, authority), newIdentity(t, newAuthority(t))
-	x, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(id.cert, id.key, id.ca), Recheck: time.Nanosecond})
-	if err != nil {
-		t.Fatal(err)
+// TestTLSRotation replaces certificates, keys and CAs while calls run on old and new connections.
+// No call may fail, and the old connections must stay open.
+func TestTLSRotation(t *testing.T) {
+	dir := t.TempDir()
+	first, second := testca.New(t), testca.New(t)
+	names := []string{"a", "b"}
+	files, sides := make(map[string]testca.Files), make(map[string]*mtls.TLS)
+	for _, name := range names {
+		f := testca.NewFiles(dir, name)
+		f.Trust(t, first)
+		f.Issue(t, first, name)
+		files[name], sides[name] = f, f.TLS(t, zerolog.Nop())
 	}
-	first := x.Own()
-	if err := x.Verify([]*x509.Certificate{first.Certificate.Leaf}); err != nil {
-		t.Errorf("its own certificate: %v", err)
+	l := &harness{t, System()}
+	h := l.host(Config{Name: "b", Handler: echo{}, TLS: sides["b"]})
+	ep := l.endpoint(Config{Name: "a", TLS: sides["a"]})
+	old := l.dial(ep, h)
+
+	var calls atomic.Int64
+	stop := make(chan struct{})
+	var load sync.WaitGroup
+	for range 3 {
+		load.Go(func() {
+			for {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				c, err := ep.Dial(context.Background(), h.addr, "b")
+				if err != nil {
+					t.Errorf("dial: %v", err)
+					return
+				}
+				call(t, c, "echo", []byte("new"))
+				call(t, old, "echo", []byte("old"))
+				c.Close()
+				calls.Add(2)
+			}
+		})
 	}
-	theirs, err := transport.CredentialFiles(foreign.cert, foreign.key, foreign.ca)()
-	if err != nil {
-		t.Fatal(err)
+	step := func(what string, change func(name string, f testca.Files)) {
+		before := map[string]uint64{}
+		for _, name := range names {
+			before[name] = sides[name].Stats()["tls_reloads"]
+			change(name, files[name])
+		}
+		done := calls.Load()
+		eventually(t, what, func() bool {
+			return sides["a"].Stats()["tls_reloads"] > before["a"] && sides["b"].Stats()["tls_reloads"] > before["b"] && calls.Load() > done+20
+		})
 	}
-	if err := x.Verify([]*x509.Certificate{theirs.Certificate.Leaf}); err == nil {
-		t.Error("a certificate of another authority is accepted")
-	}
-	id.issue(t, authority)
-	if x.Own() == first || x.Stats()["tls_reloads"] != 1 {
-		t.Errorf("the new certificate was not taken: %v", x.Stats())
-	}
+	step("a new certificate", func(name string, f testca.Files) { f.Issue(t, first, name) })
+	step("both CAs", func(_ string, f testca.Files) { f.Trust(t, first, second) })
+	step("certificates of the second CA", func(name string, f testca.Files) { f.Issue(t, second, name) })
+	step("the second CA alone", func(_ string, f testca.Files) { f.Trust(t, second) })
+	close(stop)
+	load.Wait()
+	same(t, "the old connection's end", old.Err(), nil)
+	entry := l.endpoint(Config{Name: "a", TLS: testca.Unchecked(t, first.Credentials(t, "a", second))})
+	_, err := entry.Dial(context.Background(), h.addr, "b")
+	is(t, "a certificate of the first CA", err, connerr.ErrUnknownCA, false)
+	t.Logf("%d calls, 0 failed", calls.Load())
 }

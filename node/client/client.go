@@ -14,15 +14,14 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/extension"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // checkCall validates the call's metadata and rejects rpc.OnBehalf, which only members may use.
@@ -78,7 +77,7 @@ type Client struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 
-	contact     atomic.Pointer[mesh.Peer]
+	contact     atomic.Pointer[transport.Peer]
 	timeout     time.Duration
 	contactOnly bool
 	candidates  candidates // guarded by connecting
@@ -229,12 +228,12 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	if err != nil {
 		return err
 	}
-	req := mesh.Request{Method: call.Spec.Name(), Body: body, Deadline: deadline, Into: call.Into}
+	req := transport.Request{Method: call.Spec.Name(), Body: body, Deadline: deadline, Into: call.Into}
 	if req.Meta, err = requestMeta(ctx, call, deadline); err != nil {
 		return err
 	}
 	if inner, forwards := call.Req.(*forward.Request); rpcstate.OfCall(call).ID.Sent() || forwards && inner.ID != "" {
-		req.Watch = mesh.Abortable // it is retried through another contact node
+		req.Watch = transport.Abortable // it is retried through another contact node
 	}
 	conn, reply, err := c.exchange(ctx, call, &req)
 	if c.shouldResend(ctx, conn, err) {
@@ -243,7 +242,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	if rpcwire.IsTooLarge(err) {
 		limit := conn.MaxBody()
 		if call.OneWay {
-			limit = min(limit, mesh.MaxOneWay)
+			limit = min(limit, transport.MaxOneWay)
 		}
 		return rpcwire.RequestTooLong(call.Spec, len(body), limit, conn.Peer().Name)
 	}
@@ -255,7 +254,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 	if !reply.Meta.Refused {
 		rpcstate.OfCall(call).MarkReached()
 	}
-	if reply.Code != mesh.CodeOK {
+	if reply.Code != transport.CodeOK {
 		return dispatch.MarkNotExecuted(rpcwire.ErrorOf(reply), reply.Meta.Refused)
 	}
 	if call.Reply, err = rpcwire.DecodeReply(call, reply); err != nil {
@@ -266,7 +265,7 @@ func (c *Client) callContact(ctx context.Context, call *rpc.Call, deadline time.
 
 // exchange sends a request to the contact node and waits for the reply, which is nil for a one-way
 // call.
-func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *mesh.Request) (*mesh.Conn, *mesh.Reply, error) {
+func (c *Client) exchange(ctx context.Context, call *rpc.Call, req *transport.Request) (*transport.Conn, *transport.Reply, error) {
 	conn, err := c.connect(ctx, req.Deadline)
 	if err != nil {
 		return nil, nil, err
@@ -285,7 +284,7 @@ func (c *Client) deadline(ctx context.Context, call *rpc.Call) time.Time {
 
 // contactError is transportError for a unary call to the contact node. It also says whether another
 // contact node may succeed, and whether this one may have crashed. conn may be nil.
-func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *mesh.Conn, err error) error {
+func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *transport.Conn, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -294,7 +293,7 @@ func (c *Client) contactError(ctx context.Context, call *rpc.Call, conn *mesh.Co
 	}
 	e := rpc.AsError(transportError(ctx, call, err))
 	rpcstate.OfError(e).Interrupted = e.Code == rpc.Unavailable && c.ctx.Err() == nil
-	if conn != nil && !mesh.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
+	if conn != nil && !transport.IsUnsent(err) && rpcwire.BrokenByPeer(err) {
 		rpcstate.OfError(e).LostBoot = conn.Peer().Boot
 	}
 	return e
@@ -306,7 +305,7 @@ func transportError(ctx context.Context, call *rpc.Call, err error) error {
 	if err == nil {
 		return nil
 	}
-	if !mesh.IsUnsent(err) {
+	if !transport.IsUnsent(err) {
 		rpcstate.OfCall(call).MarkReached()
 	}
 	switch {

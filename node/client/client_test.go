@@ -9,11 +9,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // A client reaches every destination through the node that it is connected to.
@@ -155,8 +155,8 @@ func TestClientMetadataAndSend(t *testing.T) {
 func TestClientRejectsInvalidReplies(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t)
-		liar := mesh.Config{Network: l.Network("liar"), Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
-		ep, err := mesh.NewEndpoint(liar)
+		liar := transport.Config{Network: l.Network("liar"), Name: "liar", Cluster: "lab", Handler: invalidReplies{}}
+		ep, err := transport.NewEndpoint(liar)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,10 +183,10 @@ func TestClientRejectsInvalidReplies(t *testing.T) {
 // invalidReplies gives answers that are well formed and wrong.
 type invalidReplies struct{}
 
-func (invalidReplies) ServeCall(in *mesh.Incoming) {
+func (invalidReplies) ServeCall(in *transport.Incoming) {
 	body := []byte{0xa1, 'x'}
 	if method := string(in.Method); strings.HasPrefix(method, "mesh.") {
 		body = []byte{0x80} // an empty reply
 	}
-	_ = in.Reply(mesh.CodeOK, nil, body)
+	_ = in.Reply(transport.CodeOK, nil, body)
 }

@@ -13,8 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
@@ -87,12 +86,12 @@ func (h *candidates) untried(contact string, members []member.Info) (list []stri
 
 // connectContact returns a connection to the contact node. If that node is unreachable, or leaving
 // is true, it switches to one of the addresses passed to Dial, or to a member.
-func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *mesh.Conn, err error) {
+func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *transport.Conn, err error) {
 	select {
 	case c.connecting <- struct{}{}:
 		defer func() { <-c.connecting }()
 	case <-ctx.Done():
-		return nil, &mesh.CallError{Unsent: true, Err: ctx.Err()}
+		return nil, &transport.CallError{Unsent: true, Err: ctx.Err()}
 	}
 	h, contact, members := &c.candidates, c.contact.Load(), c.router.View().Members.Members
 	if leaving {
@@ -139,11 +138,11 @@ const (
 const contactTimeout = 2 * time.Second
 
 // errContactLeaving means that the contact node is leaving and no other node is reachable.
-var errContactLeaving = &mesh.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
+var errContactLeaving = &transport.CallError{Unsent: true, Err: errors.New("the contact node is leaving")}
 
 // switchContact connects to addr and makes it the contact node. others says that there are more
 // candidates, in which case the dial is limited to contactTimeout.
-func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*mesh.Conn, error) {
+func (c *Client) switchContact(ctx context.Context, addr string, others bool) (*transport.Conn, error) {
 	if others {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, contactTimeout)
@@ -228,7 +227,7 @@ func (c *Client) watchLoop() {
 }
 
 // connect returns a connection to the contact node, dialing if none is open.
-func (c *Client) connect(ctx context.Context, deadline time.Time) (*mesh.Conn, error) {
+func (c *Client) connect(ctx context.Context, deadline time.Time) (*transport.Conn, error) {
 	if conn := c.contact.Load().Current(); conn != nil {
 		return conn, nil
 	}
@@ -240,6 +239,6 @@ func (c *Client) connect(ctx context.Context, deadline time.Time) (*mesh.Conn, e
 // shouldResend reports whether the request was not sent and conn is no longer the contact node's
 // connection, so that a new connection may succeed. This happens, for example, when a node retires
 // a connection that is idle or whose client certificate has expired.
-func (c *Client) shouldResend(ctx context.Context, conn *mesh.Conn, err error) bool {
-	return conn != nil && mesh.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
+func (c *Client) shouldResend(ctx context.Context, conn *transport.Conn, err error) bool {
+	return conn != nil && transport.IsUnsent(err) && ctx.Err() == nil && c.contact.Load().Current() != conn
 }

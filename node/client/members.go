@@ -10,13 +10,13 @@ import (
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/caller"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // clientName identifies a client in logs and errors. It contains a space, so no member can have the
@@ -61,9 +61,9 @@ func (c *Client) init(cfg Config) (err error) {
 		Interceptors: cfg.Interceptors, Next: c.dispatch, Codec: c.codec, Stats: counters, Seed: seed, Log: log,
 		Guard: &guard.Guard{Node: clientName, Log: ratelog.Limit(log, 100), Stats: counters},
 	})
-	c.router.Endpoint, err = mesh.NewEndpoint(mesh.Config{
+	c.router.Endpoint, err = transport.NewEndpoint(transport.Config{
 		Network: cfg.Network, Cluster: cfg.Cluster, TLS: cfg.TLS, Limits: cfg.Limits, Logger: cfg.Logger,
-		Liveness: mesh.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield},
+		Liveness: transport.Liveness{After: cfg.ProbeTimeout, Yield: c.caller.MayYield},
 	})
 	if err != nil {
 		return err

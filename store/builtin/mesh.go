@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // The store's protocol, which only members may call. A packet or call that exceeds the mesh's limit

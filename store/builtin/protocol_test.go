@@ -15,12 +15,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/store/builtin"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // speak sends data to each method of the protocol that takes bytes, and returns the errors.

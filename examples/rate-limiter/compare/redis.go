@@ -12,7 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/meshnode/meshnode/examples/rate-limiter/limiter"
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 )
 
 // takeScript is the handler of package limiter in Lua.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 func TestFor(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // IsolatedCaller runs each call on its own goroutine. The library uses it for its own calls: they

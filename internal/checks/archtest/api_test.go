@@ -31,7 +31,7 @@ func apiListing(t *testing.T) string {
 	t.Helper()
 	var public []string
 	for _, p := range productPackages(t) {
-		if p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/") {
+		if p.isPublic() && !p.isUnstable(t) {
 			public = append(public, p.ImportPath)
 		}
 	}

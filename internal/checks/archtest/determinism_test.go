@@ -13,7 +13,7 @@ import (
 // The simulator runs many nodes in one process, so they must not share state through globals.
 func TestNoMutableGlobals(t *testing.T) {
 	for _, p := range productPackages(t) {
-		if p.ImportPath == module+"internal/simulation/simtime" {
+		if p.ImportPath == module+"sim/simtime" {
 			continue // it manages GOMAXPROCS, which is per process
 		}
 		fset := token.NewFileSet()
@@ -24,7 +24,7 @@ func TestNoMutableGlobals(t *testing.T) {
 }
 
 func TestPurePackagesStartNoGoroutines(t *testing.T) {
-	pure := regexp.MustCompile(`^` + module + `(router|internal/traffic|internal/codec/(wire|pack))(/|$)`)
+	pure := regexp.MustCompile(`^` + module + `(router|internal/traffic|transport/wire|internal/codec/pack)(/|$)`)
 	for _, p := range productPackages(t) {
 		if !pure.MatchString(p.ImportPath) {
 			continue

@@ -79,7 +79,7 @@ func (p listedPackage) parse(t *testing.T, fset *token.FileSet) (files []*ast.Fi
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
-		f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+		f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,4 +121,17 @@ func linesOnlyIn(a, b, prefix string) (out string) {
 		}
 	}
 	return out
+}
+
+// isPublic reports whether other modules can import the package.
+func (p listedPackage) isPublic() bool {
+	return p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/")
+}
+
+// isUnstable reports whether the package's comment excludes it from the compatibility promise.
+func (p listedPackage) isUnstable(t *testing.T) bool {
+	t.Helper()
+	return slices.ContainsFunc(p.parse(t, token.NewFileSet()), func(f *ast.File) bool {
+		return strings.Contains(f.Doc.Text(), "This package is unstable")
+	})
 }

@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 const members = 5

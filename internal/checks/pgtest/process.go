@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 )
 
 const (

@@ -13,11 +13,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (p *process) signal(t *testing.T, s syscall.Signal) {
@@ -39,16 +39,16 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 	table, _ := router.New(nil, router.Params{})
 	body, _ := rpc.Encode(nil, &adminrpc.EchoRequest{Data: "piled up"})
 	forwarded, _ := rpc.Encode(nil, &forward.Request{Method: adminrpc.Echo.Name(), Body: body, Keyed: true, Key: key})
-	requests := []mesh.Request{
+	requests := []transport.Request{
 		{Method: adminrpc.Echo.Name(), Body: body, Meta: wire.Meta{Partition: int64(table.Partition(key)), Key: []byte(key)}},
 		{Method: forward.Method.Name(), Body: forwarded, Meta: wire.Meta{Partition: wire.NoPartition}},
 	}
-	ep, err := mesh.NewEndpoint(mesh.Config{})
+	ep, err := transport.NewEndpoint(transport.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(ep.Close)
-	conns := make([]*mesh.Conn, 32)
+	conns := make([]*transport.Conn, 32)
 	for i := range conns {
 		if conns[i], err = ep.Dial(t.Context(), p.addr, p.name); err != nil {
 			t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/transport/freeport"
 )
 
 // npmServer answers with its pid. It starts a helper outside its process group, and takes 500 ms to

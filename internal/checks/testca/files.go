@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 // Files holds the paths of one process's PEM files.
@@ -22,9 +22,9 @@ func NewFiles(dir, name string) Files {
 }
 
 // TLS returns a TLS that rereads the files at every use.
-func (f Files) TLS(t testing.TB, log zerolog.Logger) *transport.TLS {
+func (f Files) TLS(t testing.TB, log zerolog.Logger) *mtls.TLS {
 	t.Helper()
-	x, err := transport.NewTLS(transport.TLSConfig{Load: transport.CredentialFiles(f.Cert, f.Key, f.CA), Recheck: time.Nanosecond, Logger: log})
+	x, err := mtls.New(mtls.Config{Load: mtls.CredentialFiles(f.Cert, f.Key, f.CA), Recheck: time.Nanosecond, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

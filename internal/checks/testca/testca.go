@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/mtls"
 )
 
 // CA is a certificate authority.
@@ -26,14 +26,14 @@ func New(t testing.TB) *CA {
 
 // Credentials issues credentials that are valid for an hour to the node called name. They trust the
 // given CAs, or ca if there are none.
-func (ca *CA) Credentials(t testing.TB, name string, trusted ...*CA) *transport.Credentials {
+func (ca *CA) Credentials(t testing.TB, name string, trusted ...*CA) *mtls.Credentials {
 	t.Helper()
 	pair, err := ca.IssueNode(name, time.Hour)
 	return ca.Parse(t, pair, err, trusted...)
 }
 
 // Parse is like Credentials for the results of one of ca's Issue methods.
-func (ca *CA) Parse(t testing.TB, pair *certs.Pair, err error, trusted ...*CA) *transport.Credentials {
+func (ca *CA) Parse(t testing.TB, pair *certs.Pair, err error, trusted ...*CA) *mtls.Credentials {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -41,7 +41,7 @@ func (ca *CA) Parse(t testing.TB, pair *certs.Pair, err error, trusted ...*CA) *
 	if len(trusted) == 0 {
 		trusted = []*CA{ca}
 	}
-	creds := &transport.Credentials{CAs: x509.NewCertPool()}
+	creds := &mtls.Credentials{CAs: x509.NewCertPool()}
 	for _, one := range trusted {
 		creds.CAs.AppendCertsFromPEM(one.Pair().Cert)
 	}
@@ -52,9 +52,9 @@ func (ca *CA) Parse(t testing.TB, pair *certs.Pair, err error, trusted ...*CA) *
 }
 
 // TLS returns a TLS that always uses creds.
-func TLS(t testing.TB, creds *transport.Credentials) *transport.TLS {
+func TLS(t testing.TB, creds *mtls.Credentials) *mtls.TLS {
 	t.Helper()
-	x, err := transport.NewTLS(transport.TLSConfig{Load: func() (*transport.Credentials, error) { return creds, nil }})
+	x, err := mtls.New(mtls.Config{Load: func() (*mtls.Credentials, error) { return creds, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TLS(t testing.TB, creds *transport.Credentials) *transport.TLS {
 
 // Unchecked is like TLS for credentials that NewTLS would reject. It overwrites valid ones after
 // they have been checked.
-func Unchecked(t testing.TB, creds *transport.Credentials) *transport.TLS {
+func Unchecked(t testing.TB, creds *mtls.Credentials) *mtls.TLS {
 	t.Helper()
 	valid := New(t).Credentials(t, "placeholder")
 	x := TLS(t, valid)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simnet"
+	"github.com/meshnode/meshnode/sim/simnet"
 	"github.com/meshnode/meshnode/transport"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // timeout limits each wait of a Cluster, and how long goroutines may outlive their test.

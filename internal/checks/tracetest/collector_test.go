@@ -17,7 +17,7 @@ import (
 	"go.opentelemetry.io/collector/receiver/otlpreceiver"
 	"go.opentelemetry.io/collector/receiver/receivertest"
 
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 )
 
 // waitTimeout limits every wait for a condition.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // FromJSON converts the one JSON value in text to msgpack. The error is one line. Only a syntax

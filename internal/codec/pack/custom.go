@@ -7,7 +7,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // mechanism selects how a type is encoded or decoded. It is an enum and not a function, because the

@@ -6,7 +6,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // decode decodes a value and stores it where p points. If the input contains a field twice, the

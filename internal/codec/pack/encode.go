@@ -7,7 +7,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // sliceHeader is the memory layout of a slice of any type. data is an unsafe.Pointer and not a

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // compare decodes b with the codec and the model. Both must refuse it, or accept it with the same

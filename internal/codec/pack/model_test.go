@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // modelDecode decodes b into the pointer v by the rules of the documentation, case by case.

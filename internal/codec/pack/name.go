@@ -3,7 +3,7 @@ package pack
 import (
 	"encoding/binary"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // wordBytes is the size of a uint64.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // numberOf encodes a number in the form of its Go type.

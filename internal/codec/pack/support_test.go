@@ -12,7 +12,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // wantUnsupported checks the error for a type, both when it is declared and when it is used.

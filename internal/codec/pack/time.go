@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (

@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Limits of a response, in bytes.

@@ -14,9 +14,9 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // The limits of a message. They leave space for the metadata that its delivery adds.

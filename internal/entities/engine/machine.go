@@ -15,9 +15,9 @@ import (
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Limits of a run. Sizes are in bytes, and durations in milliseconds.

@@ -6,10 +6,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // ReplyTo returns the address of a method of the run's entity, given its full name.

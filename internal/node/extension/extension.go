@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
 // Holder is embedded, under an unexported name, by node.Node and client.Client.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.

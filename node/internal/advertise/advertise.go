@@ -10,9 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/membership/endpoint"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
 )
 
@@ -32,7 +31,7 @@ func Parse(text string) (netip.AddrPort, error) {
 	if err != nil {
 		return addr, fmt.Errorf("advertise address %q; want ip:port that others can reach, such as 10.0.0.1:7101", text)
 	}
-	if problem := endpoint.AddrProblem(addr.Addr()); problem != "" {
+	if problem := member.AddrProblem(addr.Addr()); problem != "" {
 		return netip.AddrPort{}, fmt.Errorf("advertise address %q: %s; want ip:port that others can reach, such as 10.0.0.1:7101", text, problem)
 	}
 	return addr, nil
@@ -83,7 +82,7 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 	}
 	try := func(name string, addr netip.AddrPort) bool {
 		source, err := network.Source(ctx, addr)
-		if err != nil || source.IsLoopback() || endpoint.AddrProblem(source) != "" {
+		if err != nil || source.IsLoopback() || member.AddrProblem(source) != "" {
 			return false
 		}
 		from, to = source.Unmap(), fmt.Sprintf("%s (%v)", name, addr.Addr())

@@ -14,10 +14,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/membership/gossip"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -33,7 +32,7 @@ type Config struct {
 
 // Node is the part of routing.Router that an Announcer uses.
 type Node interface {
-	Cluster() *gossip.Cluster
+	Cluster() *membership.Cluster
 	Stopping() bool
 	Go(func())
 }

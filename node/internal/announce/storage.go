@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/agreement"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // storeSetting stands for the store in member.Storage.Objections. No kind can have this name.

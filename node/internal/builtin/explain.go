@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adminrpc.ExplainReply, error) {

@@ -7,13 +7,13 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // toAny sends the call to any node that serves the method, including this one. Like a keyed call,
@@ -169,7 +169,7 @@ func isFailure(err error) bool {
 }
 
 // recordOutcome updates the peer's load and health with an attempt that began at Router.Now start.
-func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *mesh.Reply, err error) {
+func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *transport.Reply, err error) {
 	now := cc.caller.router.Now()
 	cc.finishedAt = now
 	code, keyed := rpc.OK, t.partition != wire.NoPartition

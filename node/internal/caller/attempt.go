@@ -10,13 +10,13 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // attempt describes the destination and routing metadata of one attempt.
@@ -61,7 +61,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 }
 
 // conclude records and classifies the result of exchange, and releases the reply.
-func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *mesh.Reply, err error) (outcome, string, error) {
+func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Duration, reply *transport.Reply, err error) (outcome, string, error) {
 	if err == nil && (reply == nil || reply.Meta.StoreTime == 0) || err != nil && ctx.Err() == nil {
 		cc.recordOutcome(t, start, reply, err)
 	} else if t.counted {
@@ -84,7 +84,7 @@ func (cc *clientCall) conclude(ctx context.Context, t *attempt, start time.Durat
 
 // exchange sends the call and waits for its reply. The reply is nil without an error for a one-way
 // call and for a stream that was opened.
-func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, error) {
+func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Reply, error) {
 	conn, err := cc.connect(ctx, t)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	if cc.lastErr != nil || cc.pauses > 0 { // time has passed since remaining was computed
 		cc.remaining = 0
 	}
-	var req mesh.Request // a composite literal would cost a copy
+	var req transport.Request // a composite literal would cost a copy
 	req.Method, req.Body, req.Into = cc.call.Spec.Name(), cc.body, cc.call.Into
 	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
 	cc.remaining = 0
@@ -103,14 +103,14 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*mesh.Reply, er
 	case rpcstate.OfSpec(cc.call.Spec).Stream:
 		return cc.openStream(ctx, conn, t.name, &req)
 	case cc.call.OneWay:
-		cc.limit = min(cc.limit, mesh.MaxOneWay)
+		cc.limit = min(cc.limit, transport.MaxOneWay)
 		return nil, conn.Notify(&req)
 	}
 	return conn.Call(ctx, &req)
 }
 
 // connect returns a connection to the attempt's peer, dialing if none is open.
-func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, error) {
+func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn, error) {
 	to := t.peer.ForPartition(t.partition)
 	if spec := cc.call.Spec; cc.sent > 1 && (spec == handoff.Push.Spec() || spec == handoff.Confirm.Spec()) {
 		to = t.peer.Spare() // the first connection may be full of calls that wait for this handoff
@@ -131,24 +131,24 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*mesh.Conn, erro
 	cc.caller.router.Links.NoteConn(t.peer, conn)
 	if err != nil && deadline != cc.deadline && bounded.Err() != nil && ctx.Err() == nil {
 		// The dial continues in the background, so a later call may use the connection.
-		err = &mesh.CallError{Unsent: true, Err: errDialTimeout}
+		err = &transport.CallError{Unsent: true, Err: errDialTimeout}
 	}
 	return conn, err
 }
 
 // errExpiredUnsent means that the deadline passed before the stream was opened.
-var errExpiredUnsent = &mesh.CallError{Unsent: true, Err: context.DeadlineExceeded}
+var errExpiredUnsent = &transport.CallError{Unsent: true, Err: context.DeadlineExceeded}
 
 // errDialTimeout means that a peer did not accept a connection within ProbeTimeout.
 var errDialTimeout = errors.New("no response within the probe timeout")
 
 // handleReply decodes and classifies a peer's reply. The string is the owner named by a redirect.
-func (cc *clientCall) handleReply(peer string, reply *mesh.Reply) (outcome, string, error) {
+func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome, string, error) {
 	cc.served = reply.Meta.Takeover
 	if cc.served != wire.ServedByOwner && !reply.Meta.Refused && len(reply.Meta.Owner) > 0 {
 		peer = string(reply.Meta.Owner)
 	}
-	if reply.Code == mesh.CodeOK {
+	if reply.Code == transport.CodeOK {
 		cc.reached = true
 		v, err := rpcwire.DecodeReply(cc.call, reply)
 		if err != nil {
@@ -192,7 +192,7 @@ func (cc *clientCall) relayFailed(peer string, e *rpc.Error) (outcome, string, e
 
 // handleFailure classifies an attempt that failed in the transport, without a reply.
 func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error) (outcome, string, error) {
-	if !mesh.IsUnsent(err) {
+	if !transport.IsUnsent(err) {
 		cc.reached = true
 	}
 	switch {
@@ -204,7 +204,7 @@ func (cc *clientCall) handleFailure(ctx context.Context, peer string, err error)
 		return done, "", rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), cc.limit, peer)
 	}
 	cc.lost = rpcwire.LossOf(err)
-	if mesh.IsUnsent(err) {
+	if transport.IsUnsent(err) {
 		return unsent, "", fmt.Errorf("%s could not be reached: %w", peer, err)
 	}
 	if cc.lost == rpcwire.Unresponsive {
@@ -246,16 +246,16 @@ func (cc *clientCall) unknown(err error) error {
 // once for all of them. A process with slow handlers still answers the probe. Until the peer
 // answers, the connection rejects new calls, which then bypass that owner. In-flight calls that may
 // be retried are aborted and sent to the fallback owner. The others keep waiting.
-func (cc *clientCall) watch(t *attempt) mesh.Watch {
+func (cc *clientCall) watch(t *attempt) transport.Watch {
 	switch {
 	case !t.canFailOver: // there is no fallback owner
-		return mesh.Unwatched
+		return transport.Unwatched
 	case rpcstate.OfCall(cc.call).ID.Sent():
-		return mesh.Abortable
+		return transport.Abortable
 	case !cc.call.Spec.Idempotent(), cc.nested, cc.route.repeats >= cc.retries():
-		return mesh.Watched
+		return transport.Watched
 	}
-	return mesh.Yielding
+	return transport.Yielding
 }
 
 // unsafeBytes returns the bytes of s without copying. They must not be modified.
@@ -276,7 +276,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 }
 
 // openStream opens the call's stream on conn. A non-nil reply means that the peer refused it.
-func (cc *clientCall) openStream(ctx context.Context, conn *mesh.Conn, peer string, req *mesh.Request) (*mesh.Reply, error) {
+func (cc *clientCall) openStream(ctx context.Context, conn *transport.Conn, peer string, req *transport.Request) (*transport.Reply, error) {
 	if req.AcceptTimeout = time.Until(cc.deadline); req.AcceptTimeout <= 0 {
 		return nil, errExpiredUnsent
 	}

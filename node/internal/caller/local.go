@@ -6,11 +6,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // local makes one attempt on this node and releases key. The outcome is done, missing, or unsent if
@@ -98,7 +98,7 @@ func (cc *clientCall) encodeLocal() error {
 	}
 	limit := cc.caller.codec.Limit
 	if cc.call.OneWay {
-		limit = min(limit, mesh.MaxOneWay)
+		limit = min(limit, transport.MaxOneWay)
 	}
 	if len(cc.body) > limit {
 		return rpcwire.RequestTooLong(cc.call.Spec, len(cc.body), limit, cc.caller.cfg.Name)

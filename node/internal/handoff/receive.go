@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // How long a received message waits for the membership change that caused it to reach this node. A

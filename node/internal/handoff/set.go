@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Set holds the drivers of a node, by wire.ServiceID. The zero value is empty. Reads take no lock.

@@ -4,14 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/membership/gossip"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/routing"
 )
 
 // holdDownLeft returns the remaining time for which flap damping keeps this node from owning keys.
 // It returns 0 if the hold-down has expired or no other verified member serves.
-func (j *Joiner) holdDownLeft(v *routing.View, cluster *gossip.Cluster) time.Duration {
+func (j *Joiner) holdDownLeft(v *routing.View, cluster *membership.Cluster) time.Duration {
 	until := cluster.DampedUntil()
 	if until.IsZero() {
 		return 0
@@ -26,7 +25,7 @@ func (j *Joiner) holdDownLeft(v *routing.View, cluster *gossip.Cluster) time.Dur
 }
 
 // waitHoldDown waits until this node's hold-down no longer applies, or ctx is done.
-func (j *Joiner) waitHoldDown(ctx context.Context, cluster *gossip.Cluster) error {
+func (j *Joiner) waitHoldDown(ctx context.Context, cluster *membership.Cluster) error {
 	for {
 		v := j.router.View()
 		left := j.holdDownLeft(v, cluster)

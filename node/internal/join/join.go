@@ -8,10 +8,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/membership/gossip"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -152,7 +151,7 @@ func (j *Joiner) awaitRoute(ctx context.Context, name string, boot uint64) error
 }
 
 // announce gossips that this node has joined, and which services it serves.
-func (j *Joiner) announce(cluster *gossip.Cluster) error {
+func (j *Joiner) announce(cluster *membership.Cluster) error {
 	j.announcer.MarkJoined()
 	own := member.Meta{State: membership.StateServing}
 	if j.announcer.Fill(&own); own.State == membership.StateServing {

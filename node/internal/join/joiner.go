@@ -10,13 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/membership/gossip"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/transport/portmux"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/announce"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/portmux"
 )
 
 type Events struct {
@@ -52,7 +51,7 @@ func New(ctx context.Context, rt *routing.Router, a *announce.Announcer, caller 
 // Start starts gossip, after adding the node's identity and callbacks to cfg. storeName is the
 // location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
 // the node begins to stop.
-func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, error) {
+func (j *Joiner) Start(cfg membership.Config, storeName string) (*membership.Cluster, error) {
 	observe := cfg.Events.OnChange
 	onChange := func(s *member.Snapshot) {
 		if observe != nil && !j.router.Stopping() { // members that leave together must find each other again
@@ -66,12 +65,12 @@ func (j *Joiner) Start(cfg gossip.Config, storeName string) (*gossip.Cluster, er
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = j.cfg.Boot, j.cfg.Zone, j.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
 	cfg.Identify, cfg.Reach = j.identify, j.askReach
-	cfg.Events = gossip.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
+	cfg.Events = membership.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnRefute = j.events.OnRefute
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)
 	}
-	cluster, err := gossip.New(cfg)
+	cluster, err := membership.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +102,7 @@ func (j *Joiner) WhyWaiting(v *routing.View) string {
 	return ""
 }
 
-func (j *Joiner) whyNotJoined(c *gossip.Cluster) string {
+func (j *Joiner) whyNotJoined(c *membership.Cluster) string {
 	if c.Listening() {
 		return "it is listening for existing members before it bootstraps a cluster"
 	}

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -130,13 +129,13 @@ func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.R
 }
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
-func (j *Joiner) callReach(ctx context.Context, conn *mesh.Conn, req *ReachRequest) (member.ReachReply, error) {
+func (j *Joiner) callReach(ctx context.Context, conn *transport.Conn, req *ReachRequest) (member.ReachReply, error) {
 	body, err := rpcstate.OfSpec(Reach.Spec()).Request.Encode(nil, req, 0)
 	if err != nil {
 		return member.ReachReply{}, err
 	}
 	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &mesh.Request{
+	reply, err := conn.Call(ctx, &transport.Request{
 		Method: Reach.Name(), Deadline: due, Body: body,
 		Meta: rpcwire.NodeMeta(),
 	})
@@ -144,7 +143,7 @@ func (j *Joiner) callReach(ctx context.Context, conn *mesh.Conn, req *ReachReque
 		return member.ReachReply{}, err
 	}
 	defer reply.Release()
-	if reply.Code != mesh.CodeOK {
+	if reply.Code != transport.CodeOK {
 		err := rpcwire.ErrorOf(reply)
 		switch rpc.CodeOf(err) {
 		case rpc.Unimplemented, rpc.PermissionDenied, rpc.Unauthenticated:

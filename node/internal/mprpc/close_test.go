@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // overTCP returns a client on a real TCP connection, which can be half-closed and reset.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/transport/connlimit"
+	"github.com/meshnode/meshnode/transport/sequencer"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 const (
@@ -44,7 +44,7 @@ type conn struct {
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup // the writer and the calls
 	place  *connlimit.Entry
-	order  mesh.Sequencer
+	order  sequencer.Sequencer
 	used   atomic.Bool // has calls in flight, so it must not be evicted
 
 	mu       sync.Mutex

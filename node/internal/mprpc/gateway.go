@@ -14,8 +14,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
 const (

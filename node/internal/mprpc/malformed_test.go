@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // Malformed input closes the connection and is counted. A valid request before it is still served.

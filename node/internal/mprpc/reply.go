@@ -4,8 +4,8 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // maxErrorText is the length in bytes at which error messages in responses are truncated.

@@ -6,9 +6,9 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/sequencer"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // request is one request or notification in flight. method and params are encoded values, which it
@@ -19,7 +19,7 @@ type request struct {
 	id             uint64
 	method, params []byte
 	size           int // bytes of its message
-	place          *mesh.Place
+	place          *sequencer.Place
 }
 
 // sequence orders the request after the client's earlier notifications to the same key. It must run

@@ -16,10 +16,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/guard"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 // Save is called after a change, at most once a second. It is retried after an error, and called on

@@ -12,10 +12,10 @@ import (
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
@@ -47,8 +47,8 @@ type link struct {
 
 	relayLog, takeoverLog logLimit
 
-	conns []*mesh.Peer // Config.Connections handles; the first is Peer.Peer
-	spare *mesh.Peer   // dialed only for handoffs that failed on the first connection
+	conns []*transport.Peer // Config.Connections handles; the first is Peer.Peer
+	spare *transport.Peer   // dialed only for handoffs that failed on the first connection
 
 	attempts stats.ByCode  // call attempts by status code
 	health   *outlier.Peer // outlier statistics of calls to the process
@@ -184,7 +184,7 @@ func (ls *Links) ping(p *Peer) bool {
 
 // NoteConn reports p's address to membership as a join candidate if conn leads to a process with a
 // different boot id. A restarted member may have failed to find the cluster. conn may be nil.
-func (ls *Links) NoteConn(p *Peer, conn *mesh.Conn) {
+func (ls *Links) NoteConn(p *Peer, conn *transport.Conn) {
 	if conn == nil || conn.Peer().Boot == p.boot || ls.cfg.External {
 		return
 	}
@@ -196,14 +196,14 @@ func (ls *Links) NoteConn(p *Peer, conn *mesh.Conn) {
 // rejectedByLivePeer reports whether err comes from a peer that is alive but overloaded or shutting
 // down.
 func rejectedByLivePeer(err error) bool {
-	var call *mesh.CallError // any other error is a local timeout or cancellation
-	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, mesh.ErrClosed)
+	var call *transport.CallError // any other error is a local timeout or cancellation
+	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, transport.ErrClosed)
 }
 
-func sendPing(ctx context.Context, conn *mesh.Conn) error {
+func sendPing(ctx context.Context, conn *transport.Conn) error {
 	const emptyMap = 0x80
 	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &mesh.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
+	reply, err := conn.Call(ctx, &transport.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
 	if err == nil {
 		reply.Release()
 	}
@@ -269,12 +269,12 @@ func (p *Peer) Ejected(now time.Duration) bool { return p.link.health.Ejected(no
 
 // ForPartition returns the connection handle for a partition. The mapping is fixed, so calls to a
 // key stay in order. Calls without a key pass a negative partition, and use the first connection.
-func (p *Peer) ForPartition(partition int64) *mesh.Peer {
+func (p *Peer) ForPartition(partition int64) *transport.Peer {
 	return p.link.conns[max(partition, 0)%int64(len(p.link.conns))]
 }
 
 // Spare returns the handle of an additional connection to p, which is dialed on first use.
-func (p *Peer) Spare() *mesh.Peer { return p.link.spare }
+func (p *Peer) Spare() *transport.Peer { return p.link.spare }
 
 // RecordAttempt counts an attempt to p that completed at now. failed counts against p's health.
 func (ls *Links) RecordAttempt(p *Peer, code rpc.Code, failed bool, now, took time.Duration) {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -15,7 +14,7 @@ import (
 // An error reply from a live process never counts as a lost connection.
 func TestReplyIsNeverConnectionLoss(t *testing.T) {
 	t.Parallel()
-	unsent := func(err error) error { return &mesh.CallError{Unsent: true, Err: err} }
+	unsent := func(err error) error { return &transport.CallError{Unsent: true, Err: err} }
 	for _, c := range []struct {
 		err   error
 		loss  rpcwire.Loss
@@ -23,14 +22,14 @@ func TestReplyIsNeverConnectionLoss(t *testing.T) {
 	}{
 		{unsent(errors.New("connection refused")), rpcwire.NoConnection, false},
 		{unsent(errors.New("probe timed out")), rpcwire.NoConnection, false},
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, errors.New("connection refused"))), rpcwire.NoConnection, false},
+		{unsent(fmt.Errorf("%w to b: %w", transport.ErrBackoff, errors.New("connection refused"))), rpcwire.NoConnection, false},
 		{unsent(transport.ErrHandshakeTimeout), rpcwire.NoConnection, false},
-		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
-		{&mesh.CallError{Err: fmt.Errorf("%w: %w", mesh.ErrClosed, mesh.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
-		{unsent(mesh.ErrClosed), rpcwire.NotLost, false}, // by this node itself
-		{unsent(fmt.Errorf("%w to b: %w", mesh.ErrBackoff, fmt.Errorf("%w (reported by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
+		{&transport.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, io.EOF)}, rpcwire.BrokeInFlight, false},
+		{&transport.CallError{Err: fmt.Errorf("%w: %w", transport.ErrClosed, transport.ErrKeepalive)}, rpcwire.BrokeInFlight, false},
+		{unsent(transport.ErrClosed), rpcwire.NotLost, false}, // by this node itself
+		{unsent(fmt.Errorf("%w to b: %w", transport.ErrBackoff, fmt.Errorf("%w (reported by the peer)", transport.ErrTooManyConns))), rpcwire.NotLost, true},
 		{unsent(fmt.Errorf("%w (reported by the peer)", transport.ErrShutdown)), rpcwire.NotLost, true},
-		{unsent(mesh.ErrTooManyCalls), rpcwire.NotLost, true},
+		{unsent(transport.ErrTooManyCalls), rpcwire.NotLost, true},
 		{context.DeadlineExceeded, rpcwire.NotLost, false}, // nothing is known of the peer
 	} {
 		if got := rpcwire.LossOf(c.err); got != c.loss {

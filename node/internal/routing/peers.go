@@ -9,18 +9,18 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/inflight"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // Peer is a view's handle for another member.
 type Peer struct {
-	*mesh.Peer
+	*transport.Peer
 	boot      uint64
 	state     membership.State
 	identity  identityState
@@ -94,7 +94,7 @@ func (ls *Links) peerOf(m *member.Info, old *Peer) *Peer {
 	return p
 }
 
-func connectedTo(p *mesh.Peer, boot uint64) bool {
+func connectedTo(p *transport.Peer, boot uint64) bool {
 	c := p.Current()
 	return c != nil && c.Peer().Boot == boot
 }
@@ -102,7 +102,7 @@ func connectedTo(p *mesh.Peer, boot uint64) bool {
 // closePeer closes the connections to a member that was removed or has restarted, except those in
 // keep, so that calls to a dead process fail fast. If the member was draining, in-flight calls
 // first get retireTimeout to complete.
-func (ls *Links) closePeer(p *Peer, keep ...*mesh.Peer) {
+func (ls *Links) closePeer(p *Peer, keep ...*transport.Peer) {
 	if p == nil {
 		return
 	}

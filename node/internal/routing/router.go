@@ -12,15 +12,13 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/membership/gossip"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/simulation/simhook"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/journal"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
@@ -63,7 +61,7 @@ type Config struct {
 type Router struct {
 	// Endpoint opens the connections to peers. Set it before any other use of the Router. It is not
 	// in Config, because the endpoint calls back into the Router.
-	Endpoint *mesh.Endpoint
+	Endpoint *transport.Endpoint
 	Started  time.Time // the origin of Now
 
 	Links     *Links
@@ -72,7 +70,7 @@ type Router struct {
 	Journal   *journal.Journal
 
 	cfg     Config
-	cluster atomic.Pointer[gossip.Cluster]
+	cluster atomic.Pointer[membership.Cluster]
 	placer  placer
 
 	tasks             sync.WaitGroup
@@ -107,7 +105,7 @@ func New(ctx context.Context, cfg Config) (*Router, error) {
 	nobody := new(member.Snapshot)
 	r.view.Store(&View{
 		placements: placements{Placement: &Placement{Table: table, Set: balance.NewSet(nil, cfg.Zone)}},
-		Members:    nobody, Public: sync.OnceValue(nobody.Public), Peers: map[string]*Peer{}, Changed: make(chan struct{}),
+		Members:    nobody, Peers: map[string]*Peer{}, Changed: make(chan struct{}),
 	})
 	return r, nil
 }
@@ -121,10 +119,10 @@ func (r *Router) Go(f func()) { r.tasks.Go(f) }
 func (r *Router) History() []adminrpc.TableChange { return r.Journal.History() }
 
 // SetCluster must be called before c starts.
-func (r *Router) SetCluster(c *gossip.Cluster) { r.cluster.Store(c) }
+func (r *Router) SetCluster(c *membership.Cluster) { r.cluster.Store(c) }
 
 // Cluster returns the gossip cluster, or nil before SetCluster.
-func (r *Router) Cluster() *gossip.Cluster { return r.cluster.Load() }
+func (r *Router) Cluster() *membership.Cluster { return r.cluster.Load() }
 
 // Self returns this node's own load. It is reset when the weight changes.
 func (r *Router) Self() *balance.Node { return r.placer.self.Load() }

@@ -10,8 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/membership/member"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/transport"
@@ -65,7 +64,7 @@ func (vf *Verifier) Describe(v *View, m *member.Info) (identity, doubt string, d
 }
 
 type verifyResult struct {
-	peer     *mesh.Peer
+	peer     *transport.Peer
 	identity identityState
 	chain    []*x509.Certificate // the chain that was verified or has expired
 	err      error               // why the peer is not verified
@@ -83,7 +82,7 @@ func (vf *Verifier) start(p *Peer) {
 }
 
 // verify retries with backoff until the member is verified or removed, or the node stops.
-func (vf *Verifier) verify(p *mesh.Peer, boot uint64) {
+func (vf *Verifier) verify(p *transport.Peer, boot uint64) {
 	random := rand.New(rand.NewPCG(vf.cfg.Seed, boot))
 	slots := vf.firstSlots
 	for failures := 0; ; {
@@ -94,9 +93,9 @@ func (vf *Verifier) verify(p *mesh.Peer, boot uint64) {
 			vf.cfg.Stats.Add(stats.IdentitiesProven)
 			vf.submitResult(verifyResult{peer: p, identity: identityVerified, chain: chain})
 			return
-		case errors.Is(err, mesh.ErrClosed) || vf.ctx.Err() != nil:
+		case errors.Is(err, transport.ErrClosed) || vf.ctx.Err() != nil:
 			return
-		case !errors.Is(err, mesh.ErrBackoff):
+		case !errors.Is(err, transport.ErrBackoff):
 			failures++
 			vf.cfg.Stats.Add(stats.IdentitiesRefused)
 			if failures&(failures-1) == 0 { // log the 1st, 2nd, 4th, 8th failure and so on
@@ -116,7 +115,7 @@ func (vf *Verifier) verify(p *mesh.Peer, boot uint64) {
 
 // verifyOnce connects to p and returns its certificate chain. The TLS handshake checks the name,
 // and verifyOnce checks that the boot id is the one that gossip announced.
-func (vf *Verifier) verifyOnce(slots chan struct{}, p *mesh.Peer, boot uint64) ([]*x509.Certificate, error) {
+func (vf *Verifier) verifyOnce(slots chan struct{}, p *transport.Peer, boot uint64) ([]*x509.Certificate, error) {
 	select {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
@@ -132,7 +131,7 @@ func (vf *Verifier) verifyOnce(slots chan struct{}, p *mesh.Peer, boot uint64) (
 
 // peerChain returns the certificate chain of conn's peer. It fails if the peer's boot id is not
 // boot.
-func peerChain(conn *mesh.Conn, boot uint64) ([]*x509.Certificate, error) {
+func peerChain(conn *transport.Conn, boot uint64) ([]*x509.Certificate, error) {
 	if got := conn.Peer().Boot; got != boot {
 		return nil, fmt.Errorf("%w: peer has boot id %x, want %x", transport.ErrWrongPeer, got, boot)
 	}

@@ -6,15 +6,14 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sync"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // View is an immutable snapshot of the members and ownership tables that the node routes by.
@@ -24,11 +23,10 @@ import (
 type View struct {
 	placements
 	Members *member.Snapshot
-	Records placement.Set               // the plans and rollouts that the tables follow
-	Public  func() *membership.Snapshot // returns Members as apps see them
-	Peers   map[string]*Peer            // all members but this node
-	Ready   bool                        // this node may route and serve keyed calls
-	Joined  bool                        // it has completed its join, so the tables are in effect
+	Records placement.Set    // the plans and rollouts that the tables follow
+	Peers   map[string]*Peer // all members but this node
+	Ready   bool             // this node may route and serve keyed calls
+	Joined  bool             // it has completed its join, so the tables are in effect
 	Changed chan struct{}
 
 	durable    []uint64 // the ids of the services that a member keeps in the store
@@ -59,11 +57,8 @@ func (r *Router) Update(s *member.Snapshot) {
 // viewMu.
 func (r *Router) replaceLocked(old *View, s *member.Snapshot, peers map[string]*Peer) {
 	next := &View{
-		placements: old.placements, Members: s, Records: r.records, Public: old.Public, Peers: peers,
+		placements: old.placements, Members: s, Records: r.records, Peers: peers,
 		Joined: old.Joined, Changed: make(chan struct{}), durable: durableServices(s), ownCertErr: r.Verifier.ownCertErr.Load(),
-	}
-	if s != old.Members {
-		next.Public = sync.OnceValue(s.Public)
 	}
 	next.Ready = next.Joined && r.mayServe(next)
 	if owners := next.servingMembers(); r.wantsTable(next, owners) {

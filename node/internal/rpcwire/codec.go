@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // MaxPooled is the largest encoding buffer kept for reuse, in bytes.
@@ -47,7 +47,7 @@ func UnsupportedEncoding(encoding uint8) error {
 
 // DecodeReply decodes a reply into the method's reply type. A raw reply is not copied if it
 // came in parts or was read directly into call.Into.
-func DecodeReply(call *rpc.Call, reply *mesh.Reply) (any, error) {
+func DecodeReply(call *rpc.Call, reply *transport.Reply) (any, error) {
 	spec := call.Spec
 	if encoding := reply.Meta.Encoding; encoding != 0 {
 		return nil, UnsupportedEncoding(encoding)

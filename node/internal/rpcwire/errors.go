@@ -7,8 +7,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/transport/connerr"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -16,13 +14,13 @@ import (
 // IsTooLarge reports whether a request exceeds the size that the peer accepts. An error that the
 // peer itself reports about a frame does not count.
 func IsTooLarge(err error) bool {
-	var ce *mesh.CallError
-	return errors.As(err, &ce) && ce.Err == mesh.ErrBodyTooLarge
+	var ce *transport.CallError
+	return errors.As(err, &ce) && ce.Err == transport.ErrBodyTooLarge
 }
 
 // Cause strips the mesh.CallError wrapper, which records whether a call was sent, from err.
 func Cause(err error) error {
-	if ce, ok := errors.AsType[*mesh.CallError](err); ok {
+	if ce, ok := errors.AsType[*transport.CallError](err); ok {
 		return ce.Err
 	}
 	return err
@@ -34,7 +32,7 @@ func IsDeadline(err error) bool {
 	return Cause(err) == context.DeadlineExceeded
 }
 
-func ErrorOf(reply *mesh.Reply) *rpc.Error {
+func ErrorOf(reply *transport.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
@@ -56,7 +54,7 @@ func RequestTooLong(spec *rpc.Spec, length, limit int, peer string) *rpc.Error {
 // in a crash. It is false for a graceful shutdown, which the peer announces first, and for an
 // unresponsive or partitioned peer, which does not close the connection.
 func BrokenByPeer(err error) bool {
-	return LossOf(err) == BrokeInFlight && !errors.Is(err, mesh.ErrKeepalive) && !IsTimeout(err)
+	return LossOf(err) == BrokeInFlight && !errors.Is(err, transport.ErrKeepalive) && !IsTimeout(err)
 }
 
 // IsTimeout reports whether err is a handshake or network timeout.
@@ -88,23 +86,23 @@ const (
 // LossOf classifies a transport error. It returns NotLost if the peer is reachable but rejected the
 // call, or the cause is local, such as a limit, a shutdown or a cancellation.
 func LossOf(err error) Loss {
-	var call *mesh.CallError
+	var call *transport.CallError
 	switch {
-	case !errors.As(err, &call), call.Err == mesh.ErrClosed:
+	case !errors.As(err, &call), call.Err == transport.ErrClosed:
 		return NotLost // ErrClosed: this node closed the connection, because the member was removed
-	case call.Err == mesh.ErrUnresponsive:
+	case call.Err == transport.ErrUnresponsive:
 		return Unresponsive
 	}
 	for _, rejection := range []error{
-		transport.ErrShutdown, mesh.ErrStopped, connerr.ErrIdle, mesh.ErrTooManyCalls, mesh.ErrTooManyServed,
-		mesh.ErrTooManyBytes, transport.ErrTooManyConns, mesh.ErrWriteQueueFull,
-		mesh.ErrBodyTooLarge, mesh.ErrStalled,
+		transport.ErrShutdown, transport.ErrStopped, transport.ErrIdle, transport.ErrTooManyCalls, transport.ErrTooManyServed,
+		transport.ErrTooManyBytes, transport.ErrTooManyConns, transport.ErrWriteQueueFull,
+		transport.ErrBodyTooLarge, transport.ErrStalled,
 	} {
 		if errors.Is(err, rejection) {
 			return NotLost
 		}
 	}
-	if errors.Is(err, mesh.ErrClosed) {
+	if errors.Is(err, transport.ErrClosed) {
 		return BrokeInFlight
 	}
 	return NoConnection

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"io"
 
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/pipe"
 )
 
 // LocalStream returns the caller's side of a stream that this node serves.
-func LocalStream(p *mesh.Pipe, spec *rpc.Spec) rpc.RawStream {
+func LocalStream(p *pipe.Pipe, spec *rpc.Spec) rpc.RawStream {
 	return &clientStream{spec: spec, rawStream: p.Caller(), status: p.Status}
 }
 
@@ -22,7 +22,7 @@ type clientStream struct {
 	status func() error // returns the handler's final error; valid after io.EOF
 }
 
-// rawStream is a *mesh.Stream or the caller's side of a mesh.Pipe.
+// rawStream is a *transport.Stream or the caller's side of a pipe.Pipe.
 type rawStream interface {
 	Send(msg []byte) error
 	Recv() ([]byte, error)
@@ -56,13 +56,13 @@ func (s *clientStream) Recv() ([]byte, error) {
 }
 
 // RemoteStream returns the caller's side of a stream that a peer serves.
-func RemoteStream(s *mesh.Stream, spec *rpc.Spec) rpc.RawStream {
+func RemoteStream(s *transport.Stream, spec *rpc.Spec) rpc.RawStream {
 	return &clientStream{spec: spec, rawStream: s, status: func() error {
 		status, err := s.Status()
 		switch {
 		case err != nil:
 			return brokenStream(spec, RecvError(err))
-		case status.Code != mesh.CodeOK:
+		case status.Code != transport.CodeOK:
 			return ErrorOf(status)
 		}
 		return nil
@@ -75,9 +75,9 @@ func SendError(err error) error {
 	switch err {
 	case nil:
 		return nil
-	case mesh.ErrStreamEnded:
+	case transport.ErrStreamEnded:
 		return io.EOF
-	case mesh.ErrSendClosed:
+	case transport.ErrSendClosed:
 		return rpc.Errorf(rpc.FailedPrecondition, "Send called after CloseSend")
 	}
 	return RecvError(err)
@@ -89,11 +89,11 @@ func RecvError(err error) error {
 	switch {
 	case err == nil || err == io.EOF:
 		return err
-	case err == mesh.ErrBodyTooLarge:
+	case err == transport.ErrBodyTooLarge:
 		return rpc.Errorf(rpc.ResourceExhausted, "a message exceeds what one of the nodes accepts")
-	case err == mesh.ErrStreamEnded: // this side closed it, or its handler returned
+	case err == transport.ErrStreamEnded: // this side closed it, or its handler returned
 		return rpc.Errorf(rpc.Canceled, "the stream was closed locally")
-	case errors.Is(err, mesh.ErrStopped):
+	case errors.Is(err, transport.ErrStopped):
 		return rpc.Errorf(rpc.Unavailable, "this node stopped before the stream completed")
 	case errors.Is(err, transport.ErrShutdown):
 		return rpc.Errorf(rpc.Unavailable, "the other node stopped before the stream completed")

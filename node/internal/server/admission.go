@@ -7,14 +7,14 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (s *Server) CollectAdmission(sink *metrics.Sink) {
@@ -123,7 +123,7 @@ func outcomeOf(ctx context.Context, e *rpc.Error) admission.Outcome {
 	return admission.Done
 }
 
-func (s *Server) replyOverloaded(in *mesh.Incoming, e *rpc.Error) {
+func (s *Server) replyOverloaded(in *transport.Incoming, e *rpc.Error) {
 	refusal := s.refusal(s.router.View(), "%s", e.Message)
 	refusal.Pushback = dispatch.Pushback(e)
 	_ = in.Reply(uint64(e.Code), refusal, nil)

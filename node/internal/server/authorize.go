@@ -5,11 +5,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // authorize returns PermissionDenied if the caller lacks the required role, or the access policy
@@ -46,7 +46,7 @@ func denialMessage(method string, required rpc.Role, caller rpc.Identity) string
 
 // authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
 // already sent the error reply.
-func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
+func (s *Server) authorizeRemote(in *transport.Incoming, spec *rpc.Spec) bool {
 	required := rpc.Role(rpcstate.OfSpec(spec).Role)
 	roleSuffices := required < rpc.RoleAdmin && !s.Policy.Enabled() || required == rpc.RoleRead
 	if in.Meta.Caller != 0 {
@@ -71,7 +71,7 @@ func (s *Server) authorizeRemote(in *mesh.Incoming, spec *rpc.Spec) bool {
 // admin or falls under the access policy. With TLS, a node certificate is not enough: the node must be
 // a member. It may have just joined, so the call waits for gossip, and the rejection is retryable.
 // Reach is exempt, because nodes call it before joining.
-func (s *Server) authorizeNode(in *mesh.Incoming, spec *rpc.Spec) bool {
+func (s *Server) authorizeNode(in *transport.Incoming, spec *rpc.Spec) bool {
 	if !s.cfg.TLS || s.peerStateOf(in).identity.Member || spec == join.Reach.Spec() {
 		return true
 	}

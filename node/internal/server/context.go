@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/callctx"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Key describes the routing key of a call and its admission to the key's partition.
@@ -27,13 +28,13 @@ type Key struct {
 
 // callContext is a handler's context and its rpc.Info, in one allocation.
 type callContext struct {
-	call mesh.CallContext
+	call callctx.Context
 	rpcstate.ServerContext[rpc.Info]
 }
 
 // contextFor returns the handler's context for a call. The inline calls of one connection reuse a
 // single context.
-func (s *Server) contextFor(in *mesh.Incoming, h *handler, key *Key) *callContext {
+func (s *Server) contextFor(in *transport.Incoming, h *handler, key *Key) *callContext {
 	ctx, reused := in.Scratch.(*callContext)
 	if !reused {
 		ctx = new(callContext)
@@ -87,12 +88,12 @@ type peerState struct {
 	logged      bool // a rejected forwarded call has already been logged
 }
 
-func (s *Server) peerIdentity(in *mesh.Incoming) rpc.Identity {
+func (s *Server) peerIdentity(in *transport.Incoming) rpc.Identity {
 	return s.peerStateOf(in).identity
 }
 
 // peerStateOf returns the cached state of a call's peer, and refreshes it if the view has changed.
-func (s *Server) peerStateOf(in *mesh.Incoming) *peerState {
+func (s *Server) peerStateOf(in *transport.Incoming) *peerState {
 	v, value := s.router.View(), in.ConnValue()
 	old, cached := value.Load().(*peerState)
 	if cached && old.viewChanged == v.Changed {
@@ -106,7 +107,7 @@ func (s *Server) peerStateOf(in *mesh.Incoming) *peerState {
 	return state
 }
 
-func (s *Server) updatePeerState(in *mesh.Incoming, edit func(*peerState)) {
+func (s *Server) updatePeerState(in *transport.Incoming, edit func(*peerState)) {
 	next := *s.peerStateOf(in)
 	edit(&next)
 	in.ConnValue().Store(&next)
@@ -116,7 +117,7 @@ func (s *Server) updatePeerState(in *mesh.Incoming, edit func(*peerState)) {
 // routing.MemberWait. Inline calls do not wait. A new member may call before gossip has announced
 // it here, and an identity check would then reject it with a permanent error. Use it only before
 // such a check. A connection times out here at most once, as its peer may never become a member.
-func (s *Server) awaitMember(in *mesh.Incoming) {
+func (s *Server) awaitMember(in *transport.Incoming) {
 	state := s.peerStateOf(in)
 	if state.identity.Member || state.waited || in.Inline() || in.PeerName() == "" || in.PeerName() == s.cfg.Name {
 		return
@@ -130,7 +131,7 @@ func (s *Server) awaitMember(in *mesh.Incoming) {
 }
 
 // callerOf returns the sender of an admitted call, or the original caller if it was forwarded.
-func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
+func (s *Server) callerOf(in *transport.Incoming) rpc.Identity {
 	m := in.Meta
 	if m.Caller == 0 {
 		return s.peerIdentity(in)
@@ -146,7 +147,7 @@ func (s *Server) callerOf(in *mesh.Incoming) rpc.Identity {
 // trustsForwarder reports whether the sender may forward a call on behalf of another caller. Only
 // members may. If it returns false, it has already sent the error reply. An unknown node may have
 // just joined, so it gets the retryable NotOwner.
-func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
+func (s *Server) trustsForwarder(in *transport.Incoming) bool {
 	v, m := s.router.View(), in.Meta
 	malformed := m.Caller&wire.CallerForwarded == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
 	if !malformed && s.peerIdentity(in).Member {
@@ -172,7 +173,7 @@ func (s *Server) trustsForwarder(in *mesh.Incoming) bool {
 // authorizeMessage reports whether a call may proceed, and rejects messages from non-members,
 // which could otherwise reuse the ID of another caller's call. The handler cannot check this
 // itself, because a relay hides the sender.
-func (s *Server) authorizeMessage(in *mesh.Incoming) bool {
+func (s *Server) authorizeMessage(in *transport.Incoming) bool {
 	delivers := slices.ContainsFunc(in.Meta.User, func(p wire.Pair) bool { return string(p.Key) == rpcstate.ReceiptKey })
 	if !delivers || s.router.Vouches(in.Peer()) {
 		return true

@@ -3,13 +3,13 @@ package server
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/deadline"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // EnterPartition stores a permit for key's partition in key, if the service hands off state. If the
@@ -61,7 +61,7 @@ func AwaitPartition(ctx context.Context, v *routing.View, opened <-chan struct{}
 
 // awaitPartitionRemote is AwaitPartition for a call from a peer. It rejects the call and returns
 // false if the handler is inline, the call is canceled, or its deadline is near.
-func (s *Server) awaitPartitionRemote(in *mesh.Incoming, v *routing.View, opened <-chan struct{}) bool {
+func (s *Server) awaitPartitionRemote(in *transport.Incoming, v *routing.View, opened <-chan struct{}) bool {
 	if in.Inline() {
 		s.stats.Add(stats.NotOwnerSent)
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "node %s has just gained partition %d and is not ready to serve it", s.cfg.Name, in.Meta.Partition), nil)

@@ -9,15 +9,15 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/mprpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // enter counts a handler as in flight and returns the counter to call Leave on. It returns nil
@@ -101,8 +101,8 @@ func (s *Server) isWildcard(method string) bool {
 }
 
 func (s *Server) ServeMsgpackRPC(nc net.Conn) {
-	client := mprpc.Client{Until: mesh.CertificateExpiry(nc)}
-	id := mesh.CertificateIdentity(nc)
+	client := mprpc.Client{Until: transport.CertificateExpiry(nc)}
+	id := transport.CertificateIdentity(nc)
 	client.Identity = rpc.Identity{Name: id.Subject, Verified: id.Verified, Role: routing.DirectRole(id.Verified, id.Role)}
 	s.Gateway.ServeConn(nc, client)
 }
@@ -113,7 +113,7 @@ func (s *Server) ServeMsgpackRPC(nc net.Conn) {
 // runtime.Goexit. The call therefore always gets its reply and releases its resources.
 type inboundCall struct {
 	server *Server
-	in     *mesh.Incoming
+	in     *transport.Incoming
 	h      *handler
 	key    Key
 	ticket ticket

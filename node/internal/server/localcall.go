@@ -8,11 +8,11 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // localCall is a call whose caller and handler are on the same node. As with a remote call, the
@@ -154,7 +154,7 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 // replyTooLong returns the error for a reply that exceeds the caller's size limit. Both arguments
 // are in bytes.
 func replyTooLong(length, limit int) *rpc.Error {
-	return rpc.Errorf(rpc.ResourceExhausted, "%s", mesh.ReplyTooLong(length, limit)).After(rpc.NeverRetry)
+	return rpc.Errorf(rpc.ResourceExhausted, "%s", transport.ReplyTooLong(length, limit)).After(rpc.NeverRetry)
 }
 
 // copyMetadata returns a copy of m, or nil if m is empty, as a remote handler would receive it.

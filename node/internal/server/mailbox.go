@@ -5,8 +5,9 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/sequencer"
 )
 
 // queuedCall is the progress of a call to a handler with per-key mailboxes, if the call holds an
@@ -16,7 +17,7 @@ import (
 // backlog of one key would exhaust the limit of the whole service.
 type queuedCall struct {
 	server   *Server
-	place    *mesh.Place
+	place    *sequencer.Place
 	ticket   ticket
 	paused   *admission.Class // the ticket's class while the call waits
 	executed bool
@@ -24,7 +25,7 @@ type queuedCall struct {
 
 // trackQueued installs a queuedCall in ctx, through which the handler reports the call's progress.
 // Ownership of the ticket moves to the context, and *t is cleared.
-func (s *Server) trackQueued(ctx *callContext, place *mesh.Place, t *ticket) {
+func (s *Server) trackQueued(ctx *callContext, place *sequencer.Place, t *ticket) {
 	if place.Held() || t.class != nil {
 		rpcstate.OfInfo(&ctx.Info).Queued, *t = &queuedCall{server: s, place: place, ticket: *t}, ticket{}
 	}
@@ -68,8 +69,8 @@ func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
 	}
 }
 
-// Ordered implements mesh.Orderer. It reports whether the call's handler has per-key mailboxes.
-func (s *Server) Ordered(in *mesh.Incoming) bool {
+// Ordered implements transport.Orderer. It reports whether the call's handler has per-key mailboxes.
+func (s *Server) Ordered(in *transport.Incoming) bool {
 	h := s.handlerOf(in)
 	return h != nil && h.Mailbox
 }
@@ -77,7 +78,7 @@ func (s *Server) Ordered(in *mesh.Incoming) bool {
 // awaitPlace blocks a local call to a mailbox handler until this node's earlier one-way calls to
 // the same key are enqueued. It blocks the sender, so that a loop of Notify calls cannot pile up
 // goroutines. ok is false if the call is canceled or times out, or the node stops.
-func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *mesh.Place, ok bool) {
+func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) (_ *sequencer.Place, ok bool) {
 	call := req.Call
 	if !h.Mailbox || !s.localOrder.Needed(call.OneWay) {
 		return nil, true

@@ -14,8 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
-	"github.com/meshnode/meshnode/internal/transport/connlimit"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -24,6 +22,8 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/connlimit"
+	"github.com/meshnode/meshnode/transport/sequencer"
 )
 
 type Config struct {
@@ -46,7 +46,7 @@ type Config struct {
 	Announce func(service string) error // see announce.Announcer.AddService
 }
 
-// Server serves the calls of one node. It implements mesh.Handler, mesh.Inliner and mesh.Orderer.
+// Server serves the calls of one node. It implements transport.Handler, transport.Inliner and transport.Orderer.
 type Server struct {
 	Gateway *mprpc.Gateway // serves MessagePack-RPC clients
 	Policy  *policy.Enforcer
@@ -68,8 +68,8 @@ type Server struct {
 	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
 	workers    *workerpool.Pool[*localCall]
-	waiters    sync.Pool      // of *waiter
-	localOrder mesh.Sequencer // orders local calls
+	waiters    sync.Pool           // of *waiter
+	localOrder sequencer.Sequencer // orders local calls
 }
 
 // New returns a server without handlers. The contexts of local calls are canceled when ctx is done.

@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/pipe"
 )
 
 // serverStream is the handler's side of a stream.
@@ -50,7 +51,7 @@ func (s *serverStream) CloseSend() error { return nil }
 func (s *serverStream) Close() {}
 
 // serveStream serves a stream that a peer opened.
-func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
+func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 	ctx := s.contextFor(in, h, &key)
 	running := s.enter()
 	stream := in.Stream()
@@ -65,7 +66,7 @@ func (s *Server) serveStream(in *mesh.Incoming, h *handler, key Key) {
 		key.permit.Release()
 		e = cmp.Or(aborted.Load(), e)
 		if e = streamStatus(ctx, e); e == nil {
-			_ = in.Reply(mesh.CodeOK, nil, nil)
+			_ = in.Reply(transport.CodeOK, nil, nil)
 		} else {
 			_ = in.Reply(uint64(e.Code), errorMeta(key, e), e.Detail)
 		}
@@ -143,9 +144,9 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 		streamCtx, cancel = context.WithDeadline(ctx, deadline)
 	}
 	s.initContext(handlerCtx, req, deadline)
-	p := mesh.NewPipe(s.router.Endpoint.Limits(), handlerCtx.call.End)
+	p := pipe.New(s.router.Endpoint.Limits(), handlerCtx.call.End)
 	stopAbort := context.AfterFunc(streamCtx, func() { p.Abort(streamCtx.Err()) })
-	stopCut := context.AfterFunc(s.ctx, func() { p.Cut(mesh.ErrStopped) })
+	stopCut := context.AfterFunc(s.ctx, func() { p.Cut(transport.ErrStopped) })
 	req.Key.permit = handoff.Permit{}
 	unregister := s.onAbort(h, &key, &handlerCtx.Info, func(e *rpc.Error) {
 		p.End(e)
@@ -157,7 +158,7 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 		key.permit.Release()
 		var status error
 		if e = streamStatus(handlerCtx, e); e != nil {
-			status = copyError(e, min(s.codec.Limit, mesh.MaxStreamDetail))
+			status = copyError(e, min(s.codec.Limit, transport.MaxStreamDetail))
 		}
 		p.End(status)
 		handlerCtx.call.End(context.Canceled)

@@ -9,15 +9,15 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/transport/mesh"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
-func (s *Server) setRelayMeta(m *wire.Meta, in *mesh.Incoming) {
+func (s *Server) setRelayMeta(m *wire.Meta, in *transport.Incoming) {
 	*m = wire.Meta{
 		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,
 		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority,
@@ -113,7 +113,7 @@ func (s *Server) allowsSpill(spec *rpc.Spec) bool {
 
 // relay forwards a call to an owner that this node can reach but the caller cannot, and passes the
 // reply back. A call is relayed at most once. Streams are redirected instead.
-func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
+func (s *Server) relay(in *transport.Incoming, p *routing.Peer) {
 	s.stats.Add(stats.Relays)
 	v := s.router.View()
 	if in.Stream() != nil {
@@ -130,7 +130,7 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 	switch {
 	case err == nil:
 		return
-	case mesh.IsUnsent(err):
+	case transport.IsUnsent(err):
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(v, "relaying the call to %s: %v", p.Name(), err), nil)
 		return
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded):
@@ -150,14 +150,14 @@ func (s *Server) relay(in *mesh.Incoming, p *routing.Peer) {
 }
 
 // relayOver forwards a call over conn. If it returns an error, no reply has been sent.
-func (s *Server) relayOver(ctx context.Context, conn *mesh.Conn, in *mesh.Incoming) error {
-	req := mesh.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
+func (s *Server) relayOver(ctx context.Context, conn *transport.Conn, in *transport.Incoming) error {
+	req := transport.Request{Method: string(in.Method), Body: in.Body, Deadline: in.Deadline}
 	s.setRelayMeta(&req.Meta, in)
 	if in.OneWay() {
 		return conn.Notify(&req)
 	}
 	if _, identified := rpcwire.Lookup(in.Meta.User, callid.Metadata); identified {
-		req.Watch = mesh.Abortable // the caller retries it
+		req.Watch = transport.Abortable // the caller retries it
 	}
 	reply, err := conn.Call(ctx, &req)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/membership/keyring"
+	"github.com/meshnode/meshnode/internal/node/keyring"
 )
 
 // maxKeyringFile limits the size of keyring.json, in bytes. It allows for 40,000 rotations.

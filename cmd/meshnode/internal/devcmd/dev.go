@@ -22,7 +22,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/runcmd"
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"

@@ -7,7 +7,7 @@ import (
 	"syscall"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/transport/freeport"
+	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/rpc"
 )
 

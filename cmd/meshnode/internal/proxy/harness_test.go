@@ -20,11 +20,11 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/codec/wire"
-	"github.com/meshnode/meshnode/internal/membership/member"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }

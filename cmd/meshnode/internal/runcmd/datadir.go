@@ -10,7 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/datadir"
-	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 )
 

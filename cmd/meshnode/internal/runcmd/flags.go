@@ -16,10 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/membership/endpoint"
-	"github.com/meshnode/meshnode/internal/membership/keyring"
-	"github.com/meshnode/meshnode/internal/membership/member"
+	"github.com/meshnode/meshnode/internal/node/keyring"
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -243,7 +242,7 @@ func parseAdvertise(text string) (string, error) {
 	}
 	host, _, _ := net.SplitHostPort(text)
 	if ip, err := netip.ParseAddr(host); err == nil {
-		if problem := endpoint.AddrProblem(ip); problem != "" {
+		if problem := member.AddrProblem(ip); problem != "" {
 			return "", errors.New(problem)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/gateway"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/simulation/simtime"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim/simtime"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/meshnode/meshnode/internal/codec/wire"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // EpochHeader carries the ownership epoch of a request's key to the app.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/simulation/report"
-	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 const simFuzzLong = `Searches for bugs in meshnode itself. It generates random scenarios, each a small

@@ -17,11 +17,11 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/simulation/exact"
-	"github.com/meshnode/meshnode/internal/simulation/report"
-	"github.com/meshnode/meshnode/internal/simulation/runner"
-	"github.com/meshnode/meshnode/internal/simulation/scenario"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/exact"
+	"github.com/meshnode/meshnode/sim/report"
+	"github.com/meshnode/meshnode/sim/runner"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 func runSim(ctx context.Context, a *cli.App, s *scenario.Scenario, name string, f *simFlags) (err error) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
-	"github.com/meshnode/meshnode/internal/simulation/scenario"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 const simLong = `Simulates a whole cluster in this process, on a simulated network and in virtual time.

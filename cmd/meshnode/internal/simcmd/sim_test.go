@@ -13,7 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
-	"github.com/meshnode/meshnode/internal/simulation/scenario"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 var meshnode = clitest.With(Commands)

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/simulation/runner"
-	"github.com/meshnode/meshnode/internal/simulation/scenario"
+	"github.com/meshnode/meshnode/sim/runner"
+	"github.com/meshnode/meshnode/sim/scenario"
 )
 
 // workerPool is a pool of processes that run scenarios.

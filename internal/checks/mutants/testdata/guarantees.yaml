@@ -420,7 +420,7 @@
   test: TestNotExecutedWhenFull
   reports: ResourceExhausted
   edits:
-    - file: internal/transport/mesh/serve.go
+    - file: transport/serve.go
       old: meta := refusalMeta(err.Error())
       new: meta := errorMeta(err.Error())
 
@@ -440,7 +440,7 @@
   test: TestDroppedSendsAreCounted
   reports: of 100 calls
   edits:
-    - file: internal/transport/mesh/incoming.go
+    - file: transport/incoming.go
       old: in.conn.ep.DropOneWay(string(in.Method), string(meta.Message))
       new: ''
 

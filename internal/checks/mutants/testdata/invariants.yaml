@@ -2,7 +2,7 @@
 
 - name: stale-table
   why: The table is rebuilt only for new members.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/eventful
   tags: long
   reports: agreement at
@@ -13,7 +13,7 @@
 
 - name: serve-foreign
   why: The caller has already looked up the owner.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
@@ -25,7 +25,7 @@
 
 - name: retry-ambiguous
   why: A call without a reply is taken for one that did not run.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
@@ -40,20 +40,20 @@
 
 - name: no-refutation
   why: An alive message with unchanged metadata looks like a duplicate.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/eventful
   tags: long
   runs: 3
   reports: alive at
   edits:
-    - file: internal/membership/gossip/delegate.go
+    - file: membership/delegate.go
       old: if err == nil && d.c.tombstoned(
       new: |-
         if err == nil && d.c.roster.IsDuplicate(n.Name, meta) {
           return swim.ErrTombstone
         }
         if err == nil && d.c.tombstoned(
-    - file: internal/membership/roster/roster.go
+    - file: membership/internal/roster/roster.go
       old: '// Others returns'
       new: |-
         func (r *Roster) IsDuplicate(name string, m member.Meta) bool {
@@ -63,23 +63,23 @@
 
 - name: let-in-unreachable
   why: A node that can reach a member seems reachable itself.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestShippedOthers/unreachable-address
   tags: long
   reports: flapping at
   edits:
-    - file: internal/membership/discovery/reach.go
+    - file: membership/internal/discovery/reach.go
       old: p peer) error { if c.cfg.Reach == nil {
       new: p peer) error { if true {
 
 - name: found-alone
   why: A node without other seeds seems to be the first of its cluster.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestShippedOthers/first-restarts
   tags: long
   reports: alone at
   edits:
-    - file: internal/membership/discovery/bootstrap.go
+    - file: membership/internal/discovery/bootstrap.go
       old: 'case !alone:'
       new: |-
         case alone:
@@ -88,19 +88,19 @@
 
 - name: forget-left
   why: Gossip has already told every member of a leave.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/missed-leave
   tags: long
   runs: 3
   reports: grave at
   edits:
-    - file: internal/membership/gossip/departures.go
+    - file: membership/departures.go
       old: c.tombstones.Add(time.Now(), m.Since, m.Boot)
       new: _, _ = m, time.Now()
 
 - name: trust-gossip
   why: A member that answers by UDP seems reachable by TCP.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/blocked-tcp
   tags: long
   reports: blocked at
@@ -113,7 +113,7 @@
 
 - name: one-table
   why: All members are assumed to serve all services.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/two-services
   tags: long
   reports: served at
@@ -124,46 +124,46 @@
 
 - name: heal-rarely
   why: Contacting dead members looks like wasted traffic.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestInvariantsHold/long-partition
   tags: long
   runs: 3
   reports: expectation at
   edits:
-    - file: internal/membership/discovery/discovery.go
+    - file: membership/internal/discovery/discovery.go
       old: wait := d.c.tune.HealInterval
       new: wait := d.c.tune.HealInterval * 30
-    - file: internal/membership/discovery/watch.go
+    - file: membership/internal/discovery/watch.go
       old: if !c.Joined() || c.hooks.HasLeft() {
       new: if true {
 
 - name: heal-one
   why: One random missing member per round is enough, unless most of them are gone for good.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestShippedOthers/ghosts
   tags: long
   runs: 5
   reports: expectation at
   edits:
-    - file: internal/membership/discovery/heal.go
+    - file: membership/internal/discovery/heal.go
       old: limit -= len(seeds) + len(recent)
       new: |-
         all := append(append(seeds, recent...), rest...)
         d.rnd.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
         seeds, recent, rest = all[:min(len(all), 1)], nil, nil
-    - file: internal/membership/discovery/watch.go
+    - file: membership/internal/discovery/watch.go
       old: if !c.Joined() || c.hooks.HasLeft() {
       new: if true {
 
 - name: packets-only
   why: Gossip spreads joins and leaves by itself, unless UDP is blocked.
-  package: internal/simulation/runner
+  package: sim/runner
   test: TestShippedOthers/tcp-only
   tags: long
   runs: 5
   reports: alive at
   edits:
-    - file: internal/membership/gossip/updates.go
+    - file: membership/updates.go
       old: pushPullNode(m member.Info) bool {
       new: pushPullNode(m member.Info) bool { return false
 

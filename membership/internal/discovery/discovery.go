@@ -1,0 +1,364 @@
+package discovery
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/membership/internal/roster"
+	"github.com/meshnode/meshnode/membership/member"
+)
+
+// idleDelay is how long discoveryLoop sleeps when it has no work, unless it is woken.
+const idleDelay = time.Hour
+
+// reannouncements is how many times a node gossips its metadata again after restarting at another
+// address. Members that received its alive message before the death of its previous process have
+// ignored it.
+const reannouncements = 3
+
+// search is the state of discoveryLoop, which first joins the cluster and then keeps reconnecting
+// to missing members. Only that goroutine uses it.
+type search struct {
+	c         *Controller
+	rnd       *rand.Rand
+	failures  int                // consecutive failed rounds
+	announce  int                // re-announcements still to make
+	known     []member.KnownPeer // the known peers that have not appeared in the roster yet
+	found     time.Time          // when the cluster was found; zero: not yet
+	refusals  map[string]string  // the last permanent error that was logged, by seed
+	lastTried string             // name of the last peer that heal contacted in its rotation
+
+	listenUntil  time.Time // until when a node without seeds listens for its cluster; zero: not yet
+	drained      bool      // drainPackets has run after listenUntil
+	bootstrapped bool      // this node started a new cluster instead of joining one
+}
+
+func (c *Controller) discoveryLoop() {
+	d := &search{
+		c:        c,
+		rnd:      c.cfg.Rand,
+		refusals: map[string]string{},
+		known:    slices.Clone(c.join.known),
+	}
+	timer := time.NewTimer(idleDelay)
+	defer timer.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.join.wake:
+		case <-timer.C:
+		}
+		timer.Reset(d.step(c.ctx))
+	}
+}
+
+// step runs one iteration of discoveryLoop and returns the delay until the next.
+func (d *search) step(ctx context.Context) time.Duration {
+	c := d.c
+	active, done := c.join.status()
+	switch {
+	case !active || c.hooks.HasLeft():
+		return idleDelay
+	case !done:
+		return d.findCluster(ctx)
+	}
+	if d.bootstrappedAlone() {
+		if d.recheckBootstrap(ctx); !c.Joined() {
+			return d.findCluster(ctx)
+		}
+	}
+	if d.announce > 0 {
+		d.announce--
+		c.hooks.Announce()
+	}
+	if len(c.join.seeds) > 0 && c.roster.Others(c.cfg.Name) == 0 {
+		return d.rejoin(ctx)
+	}
+	c.logMerge()
+	began := time.Now()
+	d.heal(ctx, maxHealPeers)
+	return max(d.healInterval()-time.Since(began), c.tune.ProbeInterval)
+}
+
+// healInterval resets the backoff and returns the jittered time until the next call of heal.
+func (d *search) healInterval() time.Duration {
+	d.failures = 0
+	wait := d.c.tune.HealInterval
+	if d.announce > 0 {
+		wait = min(wait, 4*d.c.tune.ProbeInterval)
+	}
+	return d.jitter(wait)
+}
+
+// jitter returns a random time between 3/4 and 5/4 of mean.
+func (d *search) jitter(mean time.Duration) time.Duration {
+	return mean*3/4 + time.Duration(d.rnd.Int64N(int64(mean/2)+1))
+}
+
+// backoff returns the delay after a failed round. It doubles with each consecutive failure, up to
+// BackoffMax.
+func (d *search) backoff(err error) time.Duration {
+	t := d.c.tune
+	wait := min(t.BackoffMin<<min(d.failures, 16), t.BackoffMax)
+	d.failures++
+	if errors.Is(err, member.ErrNameNotReleased) || errors.Is(err, errNotAccepted) || errors.Is(err, errLoopsBack) || errors.Is(err, errIsolated) {
+		wait = min(wait, 2*t.ProbeInterval) // this reason may go away soon
+	}
+	return d.jitter(wait)
+}
+
+// findCluster runs one join round, bootstraps a cluster if appropriate, and returns the delay until
+// the next step.
+func (d *search) findCluster(ctx context.Context) time.Duration {
+	c := d.c
+	err := d.round(ctx)
+	if err == nil {
+		d.succeed(ctx)
+		return d.healInterval()
+	}
+	if ctx.Err() != nil {
+		return idleDelay
+	}
+	reason, listen := d.decideBootstrap(err)
+	c.join.setListening(listen > 0)
+	switch {
+	case reason != "":
+		d.bootstrap(reason)
+		d.succeed(ctx)
+		return d.healInterval()
+	case listen > 0:
+		return listen
+	}
+	c.join.setError(err)
+	d.logRefusals(err)
+	var seeds seedErrors
+	taken := errors.Is(err, member.ErrNameTaken)
+	if taken || errors.As(err, &seeds) && seeds.permanent() {
+		if c.join.abort(err) {
+			return idleDelay
+		}
+		if taken {
+			c.hooks.Fail(err)
+			return d.backoff(err)
+		}
+	}
+	d.logRetry(err)
+	return d.backoff(err)
+}
+
+// succeed completes the search after this node has joined or bootstrapped a cluster.
+func (d *search) succeed(ctx context.Context) {
+	d.found = time.Now()
+	d.joinRemaining(ctx)
+	if !d.bootstrapped {
+		d.listenForCluster(ctx)
+	}
+	_ = d.c.hooks.Sync(ctx) // fails only when the Cluster stops
+	d.c.join.succeed()
+}
+
+// joinRemaining joins the other seeds and known peers that are not yet in the cluster this node has
+// just found. Nodes that start simultaneously first form small groups, and this merges them. It
+// stops probing after one probe timeout.
+func (d *search) joinRemaining(ctx context.Context) {
+	c := d.c
+	targets := d.missingSeeds(ctx)
+	for _, k := range d.unseenPeers(time.Now()) {
+		targets = append(targets, knownTarget(k))
+	}
+	if len(targets) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ProbeTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	results := c.probeAll(ctx, targets, &wg)
+	for range targets {
+		out := <-results
+		c.noteAbsence(targets[out.index], out.err)
+		if out.err != nil || d.isMember(out.peer) {
+			continue
+		}
+		if err := c.joinPeer(ctx, out.peer); err != nil {
+			c.log.Debug().Str("peer", out.peer.id.Name).Err(err).Msg("failed to join a reachable peer")
+			continue
+		}
+		d.recordJoin(out.peer)
+	}
+}
+
+// rejoin runs a join round after all other members were lost, and returns the delay until the next
+// step.
+func (d *search) rejoin(ctx context.Context) time.Duration {
+	c := d.c
+	err := d.round(ctx)
+	if err == nil || errors.Is(err, errAlone) {
+		return d.healInterval()
+	}
+	d.logRefusals(err)
+	if taken, ok := errors.AsType[*member.NameTakenError](err); ok && c.younger(taken) {
+		c.hooks.Fail(err)
+	} else {
+		d.logRetry(err)
+	}
+	d.heal(ctx, maxContacts) // lost members may be reachable although the seeds are not
+	if c.roster.Others(c.cfg.Name) > 0 {
+		return d.healInterval()
+	}
+	return d.backoff(err)
+}
+
+// round tries the seeds and the unseen known peers. Only if none accepts this node does it try the
+// hints, which may belong to another cluster with the same name. It returns nil if this node has
+// joined, and errAlone or seedErrors otherwise.
+func (d *search) round(ctx context.Context) error {
+	c := d.c
+	targets, hints, failed := d.targets(ctx)
+	p, refused, ok := c.joinAny(ctx, targets)
+	if !ok && len(hints) > 0 && !errors.Is(refused, member.ErrNameTaken) {
+		var more seedErrors
+		p, more, ok = c.joinAny(ctx, hints)
+		if len(targets)+len(failed) > 0 { // a hint may be a foreign cluster, so ignore its name conflicts
+			more = slices.DeleteFunc(more, func(e *seedError) bool { return errors.Is(e.err, member.ErrNameTaken) })
+		}
+		refused = append(refused, more...)
+	}
+	if ok {
+		d.recordJoin(p)
+		return nil
+	}
+	for _, se := range refused {
+		if se.hint.IsValid() && !se.inCluster() {
+			c.candidates.dropHint(se.hint) // the hint was wrong
+			continue
+		}
+		failed = append(failed, se)
+	}
+	if len(failed) > 0 {
+		return failed
+	}
+	if len(c.join.seeds) > 0 {
+		if err := c.checkOwnAddr(ctx); err != nil {
+			return seedErrors{{seed: c.cfg.Advertise.String(), err: err}}
+		}
+	}
+	return errAlone
+}
+
+// targets returns the targets of a round, which are the seeds in random order and then the unseen
+// known peers; the hints; and the seeds that did not resolve.
+//
+// Until the cluster is found, members that have contacted this node are targets too, because all of
+// its seeds may have moved.
+func (d *search) targets(ctx context.Context) (targets, hints []target, failed seedErrors) {
+	c := d.c
+	targets, failed = c.resolve(ctx)
+	d.rnd.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
+	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
+	for _, t := range targets {
+		seen[t.addr] = true
+	}
+	known := d.unseenPeers(time.Now())
+	if d.found.IsZero() {
+		for _, m := range c.roster.Members() {
+			known = append(slices.Clip(known), member.KnownPeer{Name: m.Name, Addr: m.Addr})
+		}
+	}
+	for _, k := range known {
+		if !seen[k.Addr] {
+			seen[k.Addr] = true
+			targets = append(targets, knownTarget(k))
+		}
+	}
+	for _, addr := range c.candidates.hints() {
+		if !seen[addr] {
+			hints = append(hints, target{name: addr.String(), addr: addr, known: true, hint: true, unverified: true})
+		}
+	}
+	return targets, hints, failed
+}
+
+// unseenPeers returns the known peers that have not appeared in the roster, in their configured
+// order. Until the cluster is found it returns all of them, and from a day after that, none.
+func (d *search) unseenPeers(now time.Time) []member.KnownPeer {
+	if d.found.IsZero() {
+		return d.known
+	}
+	if now.Sub(d.found) > roster.DeadRetention {
+		d.known = nil
+	}
+	d.known = slices.DeleteFunc(d.known, func(k member.KnownPeer) bool {
+		_, forgotten := d.c.join.forgotten.Load(k.Name)
+		return forgotten || d.c.roster.KnowsName(k.Name)
+	})
+	return d.known
+}
+
+func (d *search) recordJoin(p peer) {
+	clear(d.refusals)
+	if p.listsPrevious {
+		d.announce = reannouncements
+	}
+	d.c.hooks.OnJoined(p.id)
+	d.c.log.Info().Str("peer", p.id.Name).Stringer("addr", p.addr).
+		Int("members", d.c.roster.Others(d.c.cfg.Name)+1).Msg("joined the cluster")
+}
+
+// MemberJoined starts the next join round immediately if another member has appeared while this
+// node is still joining.
+func (c *Controller) MemberJoined(name string) {
+	if name != c.cfg.Name && !c.Joined() {
+		pause.Wake(c.join.wake)
+	}
+}
+
+// logRefusals logs the rejections among the errors of a round, once per seed and reason.
+func (d *search) logRefusals(err error) {
+	if seeds, ok := errors.AsType[seedErrors](err); ok && d.c.ctx.Err() == nil {
+		for _, se := range seeds {
+			d.logRefusal(se)
+		}
+	}
+}
+
+// logRetry logs why a round failed, with rate limiting. Call it only if another round follows.
+func (d *search) logRetry(err error) {
+	if d.c.ctx.Err() == nil && d.c.log.Allow("round", time.Now()) {
+		d.c.log.Warn().Err(err).Int("round", d.failures+1).Msg("failed to join any " + d.c.targetKinds() + "; retrying")
+	}
+}
+
+func (c *Controller) targetKinds() string {
+	switch {
+	case len(c.join.known) == 0:
+		return "seed"
+	case len(c.join.seeds) == 0:
+		return "known peer"
+	}
+	return "seed or known peer"
+}
+
+func (d *search) logRefusal(se *seedError) {
+	text := se.err.Error()
+	switch {
+	case d.refusals[se.seed] == text:
+		return
+	case errors.Is(se.err, errIsolated):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("not joining until this node reaches most members; retrying")
+	case errors.Is(se.err, member.ErrUnreachable):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node: an advertised address is unreachable; retrying")
+	case permanent(se.err):
+		d.c.log.Error().Str("seed", se.seed).Err(se.err).Msg("seed rejected this node permanently")
+	default:
+		return
+	}
+	d.refusals[se.seed] = text
+}

@@ -1,0 +1,132 @@
+package discovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/meshnode/meshnode/membership/internal/endpoint"
+	"github.com/meshnode/meshnode/membership/member"
+)
+
+// target is an address at which to look for a process to join.
+type target struct {
+	name  string // for errors and logs
+	addr  netip.AddrPort
+	known bool // it is one of JoinConfig.KnownPeers, or a hint, and not a seed
+	hint  bool // the address comes from candidates
+
+	unverified bool   // the process there may be of another cluster; see checkSameCluster
+	memberName string // the name of the member that was known there; may be empty
+}
+
+func knownTarget(k member.KnownPeer) target {
+	return target{name: k.Name + " (" + k.Addr.String() + ")", addr: k.Addr, known: true, unverified: true, memberName: k.Name}
+}
+
+func (t *target) failed(err error) *seedError {
+	se := &seedError{seed: t.name, known: t.known, err: err}
+	if t.hint {
+		se.hint = t.addr
+	}
+	return se
+}
+
+// memberTarget returns an unverified target for a member's address, which may have been reassigned.
+func memberTarget(m member.Info) target {
+	return target{name: m.Addr.String(), addr: m.Addr, unverified: true, memberName: m.Name}
+}
+
+// usablePeers returns the first MaxKnownPeers known peers that have a valid name and address,
+// without duplicates and without this node.
+func usablePeers(cfg *Config) []member.KnownPeer {
+	var usable []member.KnownPeer
+	seen := map[netip.AddrPort]bool{cfg.Advertise: true}
+	for _, k := range cfg.Join.KnownPeers {
+		k.Addr = endpoint.Unmap(k.Addr)
+		if !endpoint.ValidName(k.Name) || k.Name == cfg.Name || !endpoint.ValidAddr(k.Addr) || seen[k.Addr] {
+			continue
+		}
+		seen[k.Addr] = true
+		usable = append(usable, k)
+		if len(usable) == member.MaxKnownPeers {
+			break
+		}
+	}
+	return usable
+}
+
+// resolve turns the seeds into targets, one for each address other than this node's own. It returns
+// an error for each seed that does not resolve.
+func (c *Controller) resolve(ctx context.Context) ([]target, seedErrors) {
+	var targets []target
+	var failed seedErrors
+	seen := map[netip.AddrPort]bool{c.cfg.Advertise: true}
+	for _, s := range c.join.seeds {
+		addrs, err := c.lookup(ctx, s)
+		if err != nil {
+			failed = append(failed, &seedError{seed: s.String(), err: err})
+			continue
+		}
+		for _, a := range addrs {
+			if seen[a] {
+				continue // this node, or a seed that is named twice
+			}
+			seen[a] = true
+			name := s.String()
+			if name != a.String() {
+				name = fmt.Sprintf("%v (%v)", s, a)
+			}
+			targets = append(targets, target{name: name, addr: a})
+		}
+	}
+	return targets, failed
+}
+
+// lookup returns the addresses of a seed, those of this node's own IP family first.
+func (c *Controller) lookup(ctx context.Context, s member.Seed) ([]netip.AddrPort, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
+	defer cancel()
+	ips, err := c.cfg.Network.Resolve(ctx, s.Host)
+	if err != nil {
+		return nil, err
+	}
+	addrs := make([]netip.AddrPort, 0, len(ips))
+	for _, ip := range ips {
+		if ip.IsValid() {
+			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap().WithZone(""), s.Port))
+		}
+	}
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("%w %s: the name has no addresses", member.ErrSeed, s)
+	}
+	own := c.cfg.Advertise.Addr().Is4()
+	slices.SortFunc(addrs, func(a, b netip.AddrPort) int {
+		if fa, fb := a.Addr().Is4() == own, b.Addr().Is4() == own; fa != fb {
+			if fa {
+				return -1
+			}
+			return 1
+		}
+		return a.Compare(b)
+	})
+	return slices.Compact(addrs), nil
+}
+
+// ownAddr reports whether only this node can be at addr. err is the result of inspecting addr. An
+// address of this host in the other IP family, with the same port, counts if nobody listens there,
+// because a name such as localhost has both.
+func (c *Controller) ownAddr(addr netip.AddrPort, err error) bool {
+	own := c.cfg.Advertise
+	switch {
+	case addr == own:
+		return true
+	case !addr.Addr().IsLoopback() && (c.cfg.Join.OnHost == nil || !c.cfg.Join.OnHost(addr.Addr())):
+		return false
+	case errors.Is(err, errSelf):
+		return true
+	}
+	return addr.Port() == own.Port() && addr.Addr().Is4() != own.Addr().Is4() && unanswered(err)
+}

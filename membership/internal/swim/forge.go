@@ -1,0 +1,89 @@
+package swim
+
+import (
+	"net/netip"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/meshnode/meshnode/membership/member"
+)
+
+// memberlist has no API to suspect a member, to declare it dead, or to send a message to chosen
+// members. The methods here forge the messages that a peer would send. A message carries the
+// incarnation of its Node argument, and memberlist ignores it if it knows a higher one.
+
+// Lookup returns the local state of the live process with this name and boot id, and the state of
+// all members. Matching the boot id keeps forged messages from hitting a successor that has just
+// taken the name.
+func (l *List) Lookup(name string, boot uint64) (n Node, all []Node, ok bool) {
+	all, _ = l.LocalState(l.transport.ctx) // empty after an error
+	for _, n := range all {
+		if n.Name == name && n.Live() {
+			meta, err := member.DecodeMeta(n.Meta)
+			return n, all, err == nil && meta.Boot == boot
+		}
+	}
+	return Node{}, all, false
+}
+
+// InjectSuspect makes the local memberlist suspect n, as after a failed probe.
+func (l *List) InjectSuspect(n Node) { l.inject(faultMessage(suspectMessage, n, l.cfg.Name)) }
+
+// SendSuspect notifies the member at the address to that this node suspects n.
+func (l *List) SendSuspect(n Node, to netip.AddrPort) {
+	l.send(faultMessage(suspectMessage, n, l.cfg.Name), to)
+}
+
+// BroadcastSuspect queues the message that this node suspects n for gossip, without changing the
+// local state. It replaces any queued message about n.
+func (l *List) BroadcastSuspect(n Node) {
+	l.queue.put(n.Name, faultMessage(suspectMessage, n, l.cfg.Name))
+}
+
+// CancelBroadcast stops gossiping the queued message about a member, by replacing it with an empty
+// user message, which members ignore.
+func (l *List) CancelBroadcast(name string) { l.queue.put(name, []byte{userMessage}) }
+
+// InjectDead gives the local memberlist the message that n is dead according to the member named
+// from. If from is n itself, the message means that n has left.
+func (l *List) InjectDead(n Node, from string) { l.inject(faultMessage(deadMessage, n, from)) }
+
+// SendAlive sends the message that n is alive directly to the given members.
+func (l *List) SendAlive(n Node, to ...netip.AddrPort) { l.send(aliveMessageOf(n), to...) }
+
+// SendBeacon sends an empty user message. It only makes the receiver call Delegate.OnPacket.
+func (l *List) SendBeacon(to netip.AddrPort) { l.send([]byte{userMessage}, to) }
+
+// send ignores errors, because a packet may be lost anyway.
+func (l *List) send(message []byte, to ...netip.AddrPort) {
+	packet := l.codec.packet(message)
+	for _, addr := range to {
+		_, _ = l.transport.WriteTo(packet, addr.String())
+	}
+}
+
+func (l *List) inject(message []byte) { l.transport.inject(l.codec.packet(message)) }
+
+// faultMessage encodes a suspect or dead message about n, sent by the member named from.
+func faultMessage(kind byte, n Node, from string) []byte {
+	body, _ := msgpack.Marshal(struct {
+		Incarnation uint // a uint32 would be encoded at a fixed width
+		Node, From  string
+	}{uint(n.Incarnation), n.Name, from})
+	return append([]byte{kind}, body...)
+}
+
+// aliveMessageOf encodes an alive message for a member that has this node's protocol versions.
+func aliveMessageOf(s Node) []byte {
+	body, _ := msgpack.Marshal(struct { // these types never fail
+		Incarnation     uint32
+		Node            string
+		Port            uint16
+		Addr, Meta, Vsn []byte
+	}{s.Incarnation, s.Name, s.Addr.Port(), s.Addr.Addr().AsSlice(), s.Meta, []byte{
+		memberlist.ProtocolVersionMin, memberlist.ProtocolVersionMax, memberlist.ProtocolVersion2Compatible,
+		delegateVersion, delegateVersion, delegateVersion,
+	}})
+	return append([]byte{aliveMessage}, body...)
+}

@@ -1,0 +1,228 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/sim/scenario"
+)
+
+// journal is the state of an entity: the IDs of the writes that were applied to it.
+type journal struct{ Writes []uint64 }
+
+// entities serves the workload with one entity per key, and checks that handoffs or the store keep
+// their state. It is nil in a scenario without entities.
+//
+// Invariant: a write in acked may be missing from its entity only if it is in discarded, or is in
+// memory and was executed no later than lastCrash.
+type entities struct {
+	run         *run
+	durable     bool
+	read, write entity.Method[journal, workRequest, workReply]
+	dump        entity.Method[journal, struct{}, journal]
+
+	mu         sync.Mutex
+	acked      map[string][]uint64  // by key
+	ackedAt    map[uint64]time.Time // by write
+	discarded  map[uint64]bool      // writes that only the losing copy of a conflict or a recovery had
+	wrongStore map[int]int          // by node: the number of active faults that give it another store
+	lastCrash  time.Duration        // when a process last exited without handing off its state; 0: never
+}
+
+func newEntities(r *run) *entities {
+	e := &entities{run: r, acked: map[string][]uint64{}, discarded: map[uint64]bool{}, ackedAt: map[uint64]time.Time{}, wrongStore: map[int]int{}}
+	opts := []entity.Option{entity.InMemory(), entity.Merge(e.merge)}
+	if e.durable = r.scenario.Workload.Durable; e.durable {
+		opts = []entity.Option{entity.Expire(durableExpiry)}
+	}
+	kind := entity.New[journal](defaultService, opts...)
+	e.read = entity.NewMethod[workRequest, workReply](kind, "Read", rpc.Idempotent())
+	e.write = entity.NewMethod[workRequest, workReply](kind, "Write")
+	e.dump = entity.NewMethod[struct{}, journal](kind, "Dump", rpc.Idempotent())
+	return e
+}
+
+func (e *entities) serve(i int, n *node.Node) {
+	var host *entity.Host
+	if e.durable {
+		host = e.openStore(i, n)
+	} else {
+		host = entity.NewHost(n)
+	}
+	w := e.run.work
+	e.read.Handle(host, func(ctx *entity.Context, _ *journal, req *workRequest) (*workReply, error) {
+		return w.reply(ctx, n, req)
+	})
+	e.write.Handle(host, func(ctx *entity.Context, j *journal, req *workRequest) (*workReply, error) {
+		if !e.durable { // a durable handler may run again; the audit finds a write that was applied twice
+			info, _ := rpc.InfoFrom(ctx)
+			w.checkOnce(n, info, req)
+		}
+		reply, err := w.reply(ctx, n, req)
+		if err == nil {
+			j.Writes = append(j.Writes, req.ID)
+		}
+		return reply, err
+	})
+	e.dump.Handle(host, func(_ *entity.Context, j *journal, _ *struct{}) (*journal, error) { return j, nil })
+}
+
+// merge keeps the newer copy and records the discarded writes. A conflict without a fault is itself
+// a violation, because it would otherwise mask lost writes.
+func (e *entities) merge(key string, newer, older *journal) *journal {
+	e.run.check.check(invState, e.run.faultSince(0), "%s has a conflict, although nodes only joined and left", key)
+	e.run.check.check(invState, len(newer.Writes) > 0, "a copy of %s that was only read replaces one with %d writes", key, len(older.Writes))
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, id := range older.Writes {
+		if !slices.Contains(newer.Writes, id) {
+			e.discarded[id] = true
+		}
+	}
+	return newer
+}
+
+// populate tries one write to every entity, so that they have state before the first fault.
+func (e *entities) populate() {
+	w := e.run.work
+	if e.durable {
+		e.run.initStore()
+	}
+	for k := range uint64(w.spec.Keys.Count) {
+		req := &workRequest{ID: 1<<32 + k, Key: keyName(k)} // above the IDs of the dispatcher
+		if _, n := e.run.caller(w.rnd); n != nil && w.send(n, e.write.RPC(), req) == nil {
+			e.acknowledged(req)
+		}
+	}
+}
+
+func (e *entities) acknowledged(req *workRequest) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.acked[req.Key], e.ackedAt[req.ID] = append(e.acked[req.Key], req.ID), time.Now()
+}
+
+// crashed records that a process has exited without handing off its state.
+func (e *entities) crashed() {
+	if e == nil {
+		return
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.lastCrash = e.run.now()
+}
+
+// stopped checks that a Stop that started at began succeeded, unless a fault or crash was recent. A
+// failed Stop counts as a crash. So does the Stop of a node that knows no other serving member,
+// which drops its state by design.
+func (e *entities) stopped(n *node.Node, began time.Duration, err error) {
+	if e == nil || errors.Is(err, sim.ErrDown) {
+		return
+	}
+	recent := max(began-e.run.convergeTimeout(), 0)
+	e.mu.Lock()
+	disturbed := e.lastCrash > recent
+	e.mu.Unlock()
+	if !disturbed && !e.run.faultSince(recent) {
+		e.run.check.check(invStop, err == nil, "%s failed to stop after the faults were over: %v", n.Name(), err)
+	}
+	if err != nil || n.TableOf(defaultService).Len() == 0 {
+		e.crashed()
+	}
+}
+
+// faultSince reports whether the links are permanently degraded or a fault other than a join, a
+// leave, a plan or a rollout began or ended after t.
+func (r *run) faultSince(t time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.truth.degradedLinks || slices.ContainsFunc(r.faults, func(f scenario.FaultRecord) bool {
+		return f.Do != "add" && f.Do != "stop" && !isPlacement(f.Do) && max(f.AtS, f.UntilS) > t.Seconds()
+	})
+}
+
+// audit checks all entities at the end of the run. It allows pending handoffs the convergence
+// timeout to complete.
+func (e *entities) audit(ctx context.Context) {
+	_, n := e.run.caller(e.run.work.rnd)
+	if n == nil || ctx.Err() != nil {
+		return
+	}
+	keys, deadline := e.run.work.spec.Keys.Count, time.Now().Add(e.run.convergeTimeout())
+	for {
+		lost, existing := e.lostWrites(n)
+		copies := existing
+		if !e.durable { // any node may cache a durable entity
+			copies = e.copies()
+		}
+		if len(lost) == 0 && copies == existing || time.Now().After(deadline) {
+			e.run.check.check(invState, len(lost) == 0, "%d of %d entities: %s", len(lost), keys, cmp.Or(lost...))
+			e.run.check.check(invCopies, copies == existing, "the nodes hold %d copies of %d entities", copies, existing)
+			return
+		}
+		if !pause.For(ctx, e.run.convergeTimeout()/4) {
+			return
+		}
+	}
+}
+
+// lostWrites reads every entity through n and describes those that are missing an acknowledged
+// write that no crash or conflict explains. It returns early if a read fails. An entity whose
+// writes were all lost does not exist, because reading it creates no state.
+func (e *entities) lostWrites(n *node.Node) (lost []string, existing int) {
+	existing = e.run.work.spec.Keys.Count
+	for k := range uint64(e.run.work.spec.Keys.Count) {
+		key := keyName(k)
+		j, err := e.dump.Call(context.Background(), n, key, &struct{}{})
+		if err != nil {
+			return append(lost, fmt.Sprintf("%s does not answer: %v", key, err)), existing
+		}
+		if len(j.Writes) == 0 {
+			existing--
+		}
+		distinct := slices.Compact(slices.Sorted(slices.Values(j.Writes)))
+		e.run.check.check(invOnce, len(distinct) == len(j.Writes), "%s has a write twice: %v", key, j.Writes)
+		if missing := e.missing(key, j); len(missing) > 0 {
+			lost = append(lost, fmt.Sprintf("%s has %d writes and lacks %d, the last %s", key, len(j.Writes), len(missing), missing[len(missing)-1]))
+		}
+	}
+	return lost, existing
+}
+
+func (e *entities) missing(key string, j *journal) (writes []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, id := range e.acked[key] {
+		if x := e.run.work.executionOf(id); !slices.Contains(j.Writes, id) && !e.discarded[id] && (e.durable || x.at > e.lastCrash) {
+			writes = append(writes, fmt.Sprintf("acknowledged by %s at %v", cmp.Or(x.node, "the store"), e.ackedAt[id].Sub(e.run.began)))
+		}
+	}
+	return writes
+}
+
+// copies returns the number of entities in the memory of all nodes. It reads the metric, because
+// Kind.Keys omits entities that a node holds but does not own.
+func (e *entities) copies() (sum int) {
+	for i := range e.run.cluster.Len() {
+		var text strings.Builder
+		if n := e.run.cluster.Node(i); n != nil && n.WriteMetrics(&text) == nil {
+			_, rest, _ := strings.Cut(text.String(), "\nmeshnode_entities{kind=\""+defaultService+"\"} ")
+			value, _, _ := strings.Cut(rest, "\n")
+			count, _ := strconv.ParseFloat(value, 64) // 0 without the metric, which fails the check
+			sum += int(count)
+		}
+	}
+	return sum
+}

@@ -1,0 +1,111 @@
+package runner
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim/scenario"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// exchangePlacement is the method by which the planner publishes its plans.
+var exchangePlacement = rpc.NewMethod[placementRecords, placementRecords]("mesh.ExchangePlacement", rpc.MethodTimeout(time.Second))
+
+type placementRecords struct {
+	Records []placement.Record `json:"records"`
+}
+
+func isPlacement(do string) bool { return do == "plan" || do == "rollout" }
+
+func (r *run) versionOf(i int) string {
+	if all := r.scenario.Versions; len(all) > 0 {
+		return all[i%len(all)]
+	}
+	return ""
+}
+
+// changePlacement makes each running node of ev publish a plan or a rollout for each service. Other faults
+// may make that fail. No node counts as faulty, so this excuses no failover and no lost write.
+func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
+	r.truth.begin(nil, false, false, time.Now())
+	for _, i := range ev.Nodes {
+		n, rnd := r.cluster.Node(i), rand.New(rand.NewPCG(r.scenario.Seed, uint64(ev.At)+uint64(i)))
+		if n == nil || r.cluster.Member(i).Paused() {
+			continue
+		}
+		r.faultTasks.Go(func() {
+			for _, s := range r.work.services {
+				if percent := ev.Fault.Percent; ev.Do == "rollout" {
+					if ev.Fault.Version == "" {
+						percent = 0
+					}
+					_, _ = admin.SetRollout.Call(ctx, n, &admin.Rollout{Service: s.name, Version: ev.Fault.Version, Percent: percent}, rpc.Peer(n.Name()))
+					continue
+				}
+				plan := r.randomPlan(n, s.name, rnd)
+				if len(ev.To) == 0 {
+					_, _ = exchangePlacement.Gather(ctx, n, plan)
+				}
+				for _, name := range r.names(ev.To) {
+					_, _ = exchangePlacement.Call(ctx, n, plan, rpc.Peer(name))
+				}
+			}
+		})
+	}
+}
+
+// randomPlan returns a successor of the plan that n knows. It may name nodes that are down or own no keys.
+func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placementRecords {
+	anyNode := func() string { return r.cluster.Member(rnd.IntN(r.cluster.Len())).Name }
+	plan := placement.Plan{Weights: map[string]int{}}
+	for range rnd.IntN(4) {
+		plan.Weights[anyNode()] = 25 * rnd.IntN(4)
+	}
+	for k := range 1 + rnd.Uint64N(100) {
+		plan.Overrides = append(plan.Overrides, placement.Override{Partition: n.ClusterTable().Partition(keyName(k)), Member: anyNode(), Reason: placement.ReasonLoad})
+	}
+	known, _ := extension.Of(n).Placement()
+	counter := known.Get(placement.KindPlan, wire.ServiceID(service)).Counter + 1
+	return &placementRecords{[]placement.Record{{Kind: placement.KindPlan, Service: service, Counter: counter, Author: n.Name(), Plan: plan}}}
+}
+
+// onServicesConverged runs while all live nodes have the tables and records of n. It checks that each table
+// follows from its members, their true versions and the records, and counts the moves that records have caused.
+func (t *tables) onServicesConverged(n *node.Node, live int) {
+	records, digest := extension.Of(n).Placement()
+	if digest == t.digest {
+		return
+	}
+	t.digest = digest
+	if i, _ := t.run.index(n.Name()); !t.run.scenario.Rebalance {
+		t.run.checkNoFlapping(i, time.Now())
+	}
+	for _, s := range t.run.work.services {
+		old, now, id := t.services[s.name], n.TableOf(s.name), wire.ServiceID(s.name)
+		if _, latest := extension.Of(n).Placement(); latest != digest {
+			return // a record has just arrived
+		}
+		if t.services[s.name] = now; records.Digest() == 0 || old == nil {
+			continue
+		}
+		rollout, canaries := records.Get(placement.KindRollout, id).Rollout, []string(nil)
+		for i := range t.run.cluster.Len() {
+			if rollout.Version != "" && t.run.versionOf(i) == rollout.Version {
+				canaries = append(canaries, t.run.cluster.Member(i).Name)
+			}
+		}
+		hashed, _ := router.New(now.Members(), now.Params()) // those of a table are valid
+		wrong, _ := now.Diff(hashed.WithPlan(records.Get(placement.KindPlan, id).Plan.Router(canaries, rollout.Percent)))
+		t.run.check.check(invMoves, len(wrong) == 0, "the table of %s differs from its plan and rollout in %d partitions", s.name, len(wrong))
+		if moves, _ := now.Diff(old); len(moves) > 0 && old.WithPlan(router.Plan{}).Fingerprint() == hashed.Fingerprint() {
+			t.count(len(moves), len(moves), len(moves)*live)
+		}
+	}
+}

@@ -1,0 +1,176 @@
+package transport
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/meshnode/meshnode/transport/internal/connerr"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// Liveness configures the detection of unresponsive peers.
+//
+// A frozen process, a power failure or a black-holed route does not close a TCP connection. A peer
+// that leaves calls unanswered is therefore pinged; its reader responds however slow its handlers
+// are. Without a response, Peer stops handing out the connection until a frame arrives on it, and
+// Yielding calls fail with ErrUnresponsive and an unknown outcome if Yield allows it.
+type Liveness struct {
+	// After is how long a peer may send nothing while watched calls are pending before it is
+	// pinged. It is also the timeout of that ping. 0 disables detection.
+	After time.Duration
+	// Yield reports whether one Yielding call may be failed. It runs with a lock held and must not
+	// block. If it is nil, no Yielding call is failed.
+	Yield func() bool
+}
+
+// Watch selects how a call reacts to an unresponsive peer.
+type Watch uint8
+
+const (
+	Unwatched Watch = iota
+	Watched         // the peer is probed, but the call keeps waiting
+	Yielding        // the call fails with ErrUnresponsive, if Liveness.Yield allows it
+	Abortable       // the call fails with ErrUnresponsive
+)
+
+// maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
+// calls, as a multiple of Liveness.After.
+const maxProbeBackoff = 256
+
+// livenessProbe detects an unresponsive peer. A call that is answered in time costs it only a
+// counter update. It shares the deadline timer of outCalls, and checks only while watched calls are
+// pending.
+//
+// Invariant: while watched calls are pending, next is not 0, and the timer fires at next or
+// earlier. Times are in ns since the endpoint's start.
+type livenessProbe struct {
+	after    int64         // Liveness.After
+	lastRead *atomic.Int64 // points to connActivity.lastRead
+
+	calls     int   // pending watched calls
+	from      int64 // when calls last became non-zero; earlier silence does not count
+	next      int64 // time of the next check; 0: none
+	pinged    bool  // a ping is outstanding; mark is lastRead at the time it was sent
+	mark      int64
+	threshold int64  // current silence threshold, with backoff
+	last      uint64 // the table's last sequence number at the time of the probe
+}
+
+// probeAction is the result of a liveness check.
+type probeAction uint8
+
+const (
+	probeNone     probeAction = iota
+	probePing                 // send a ping
+	probeTimedOut             // the ping timed out
+)
+
+// addLocked counts a watched call that is sent at now, and schedules a check of the peer.
+func (q *livenessProbe) addLocked(now int64) {
+	if q.calls == 0 {
+		q.from = now
+	}
+	q.calls++
+	// A new call resets the backoff.
+	if q.next == 0 || q.threshold != q.after {
+		q.threshold = q.after
+		if at := now + q.after; q.next == 0 || at < q.next {
+			q.next = at
+		}
+	}
+}
+
+func (q *livenessProbe) removeLocked(w Watch) {
+	if w != Unwatched {
+		q.calls--
+	}
+}
+
+// checkLocked runs the liveness check if it is due. last is the sequence number of the latest call.
+func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
+	switch {
+	case q.next == 0 || now < q.next:
+		return probeNone
+	case q.calls == 0:
+		q.next, q.pinged = 0, false
+		return probeNone
+	}
+	lastRead, late := q.lastRead.Load(), now-q.next > q.after/4
+	if q.pinged && lastRead == q.mark {
+		q.next = now + q.after
+		if late { // this process was paused, and may not have read the response yet
+			return probeNone
+		}
+		return probeTimedOut
+	}
+	q.pinged = false
+	if at := max(lastRead, q.from) + q.threshold; at > now {
+		q.next = at
+		return probeNone
+	}
+	if q.last == last { // the peer is alive and its handlers are slow, so back off
+		q.threshold = min(2*q.threshold, maxProbeBackoff*q.after)
+	}
+	q.pinged, q.mark, q.last, q.next = true, lastRead, last, now+q.after
+	return probePing
+}
+
+// applyProbe sends a ping. If the ping has timed out, it marks the peer unresponsive, and fails
+// calls with ErrUnresponsive according to their Watch mode.
+func (c *Conn) applyProbe(v probeAction) {
+	switch v {
+	case probePing:
+		c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
+	case probeTimedOut:
+		c.MarkUnresponsive(c.LastActivity())
+		yield := c.ep.cfg.Liveness.Yield
+		abort := func(r *Reply) bool { return r.watch == Abortable || r.watch == Yielding && yield != nil && yield() }
+		for _, r := range c.outCalls.takeIf(abort) {
+			c.cancel(r.id, ErrUnresponsive)
+			r.finish(&CallError{Err: ErrUnresponsive})
+		}
+	}
+}
+
+// LastActivity returns an opaque value that increases whenever frames arrive from the peer.
+func (c *Conn) LastActivity() int64 { return c.activity.lastRead.Load() }
+
+// MarkUnresponsive stops Peer from handing out the connection until a frame arrives on it; Call
+// still works. It does nothing unless LastActivity still returns lastRead. Call it after a timeout:
+// the next dial then shows whether the peer or only this connection is dead.
+//
+// It also marks the other connections to the same process that have been silent for Liveness.After.
+// Otherwise each of them would lose a call to find out.
+func (c *Conn) MarkUnresponsive(lastRead int64) {
+	if c.LastActivity() != lastRead || c.activity.unresponsiveAt.Swap(lastRead+1) == lastRead+1 {
+		return
+	}
+	c.ep.stats.add(peersUnresponsive, 1)
+	silentSince := int64(time.Since(c.ep.start) - c.ep.cfg.Liveness.After)
+	c.ep.mu.Lock()
+	defer c.ep.mu.Unlock()
+	for p := range c.ep.peers {
+		other := p.conn.Load()
+		if other == nil || other.peer.Name != c.peer.Name || other.peer.Boot != c.peer.Boot {
+			continue
+		}
+		if last := other.LastActivity(); last <= silentSince {
+			other.activity.unresponsiveAt.Store(last + 1)
+		}
+	}
+}
+
+// unresponsive reports whether the peer did not answer a probe, and nothing has arrived from it
+// since.
+func (c *Conn) unresponsive() bool {
+	since := c.activity.unresponsiveAt.Load()
+	return since != 0 && since == c.activity.lastRead.Load()+1
+}
+
+// retireIfUnresponsive sends a goaway on an unresponsive connection that a new one has replaced. A
+// peer that recovers then sends its remaining replies and closes the connection.
+func (c *Conn) retireIfUnresponsive() {
+	if c.unresponsive() && !c.goaway.Load() {
+		c.sendGoAway(connerr.ErrIdle)
+	}
+}
