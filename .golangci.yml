@@ -265,7 +265,7 @@ linters:
       - path: _test\.go$
         linters: [forbidigo, funlen, gochecknoinits]
       # Only packages for users must document every exported name.
-      - path: (^|/)internal/|^examples/|^sim/\w+/|^transport/(callctx|connlimit|pipe|portmux|sequencer|wire)/
+      - path: (^|/)internal/|^examples/|^sim/\w+/|^membership/member/|^transport/(callctx|connlimit|pipe|portmux|sequencer|wire)/
         text: "^exported:"
       # Package sockets implements transport.Network.
       - path: ^(transport/sockets|internal/checks|bench)/

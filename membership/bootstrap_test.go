@@ -9,7 +9,7 @@ import (
 )
 
 // lanConfig returns a config for profile LAN without Bootstrap.
-func (h *harness) lanConfig(name string, seeds ...string) Config {
+func (h *harness) lanConfig(name string, seeds ...string) EmbedConfig {
 	cfg := h.config(name, seeds...)
 	cfg.Profile, cfg.Join.Bootstrap = LAN, false
 	return cfg
@@ -230,7 +230,7 @@ func TestSeedBehindVirtualAddress(t *testing.T) {
 func TestBootstrap(t *testing.T) {
 	t.Parallel()
 	virtual(t, func(t *testing.T, h *harness) {
-		bootstrap := func(name string, seeds ...string) Config {
+		bootstrap := func(name string, seeds ...string) EmbedConfig {
 			cfg := h.lanConfig(name, seeds...)
 			cfg.Join.Bootstrap = true
 			return cfg

@@ -29,8 +29,8 @@ var (
 	ErrLeft = errors.New("membership: node has left the cluster")
 )
 
-// Cluster is this node's membership in a cluster. It can be started and stopped once. Its methods
-// are safe for concurrent use.
+// Cluster is this node's membership in a cluster. [Join] returns one. Read it with Snapshot, watch
+// Failed, and end it with Leave and Stop. Its methods are safe for concurrent use.
 //
 // # Names
 //
@@ -50,12 +50,13 @@ var (
 // dead members, so partitions of up to a day heal automatically. A node that has lost all other
 // members retries its seeds with backoff, but does not bootstrap.
 type Cluster struct {
-	cfg  Config
+	cfg  EmbedConfig
 	tune timing.Config
 	log  *throttle.Logger
 
 	list      *swim.List
 	discovery *discovery.Controller
+	listener  *listener // nil if the caller of Embed owns the port
 
 	own        ownMeta
 	roster     *roster.Roster
@@ -94,9 +95,12 @@ const (
 	phaseStopped // or stopping
 )
 
-// New validates cfg and returns a Cluster that has not started. If Start succeeds, the caller must
-// call Stop. Errors: ErrConfig, ErrSeed, ErrKey, ErrBadMeta and ErrMetaTooLarge.
-func New(cfg Config) (*Cluster, error) {
+// Embed validates cfg and returns a Cluster that has not started, for a caller that owns the port
+// and passes it gossip streams. If Start succeeds, the caller must call Stop. Errors: ErrConfig,
+// ErrKey, and member.ErrSeed, ErrBadMeta and ErrMetaTooLarge.
+//
+// Unstable: it serves package node.
+func Embed(cfg EmbedConfig) (*Cluster, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -135,10 +139,14 @@ func New(cfg Config) (*Cluster, error) {
 
 // SetKeys replaces the gossip keys with one or two. The first encrypts, and both decrypt. Calls must not
 // overlap. The error is ErrKey if a key is invalid or gossip is not encrypted.
+//
+// Unstable: it serves package node.
 func (c *Cluster) SetKeys(keys [][]byte) error { return c.list.SetKeys(keys) }
 
 // Start starts gossip with this node as the only member, and publishes the first snapshot. It
 // returns ErrNotRunning if the Cluster was already started or stopped.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Start() error {
 	if err := c.start(); err != nil {
 		return err
@@ -175,6 +183,8 @@ func (c *Cluster) running() bool {
 // ServeStream takes ownership of an inbound gossip stream, one whose first byte is 244. No bytes
 // may have been consumed from it. ServeStream returns immediately. The stream is closed after it
 // has been served, or at once if the Cluster is not running.
+//
+// Unstable: it serves package node.
 func (c *Cluster) ServeStream(conn net.Conn) {
 	if !c.running() {
 		_ = conn.Close()
@@ -262,6 +272,9 @@ func (c *Cluster) Stop() {
 	c.tasks.Wait()
 	c.discovery.Wait()
 	c.list.MuteLog()
+	if c.listener != nil {
+		c.listener.close()
+	}
 	close(c.life.stopped)
 }
 
@@ -282,6 +295,8 @@ func (c *Cluster) fail(err error) {
 // Members returns all members that gossip knows, sorted by name, including those that recently died
 // or left. It runs an in-memory push/pull, so use it for diagnostics and not per call. It fails
 // with ErrNotRunning or the error of ctx.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Members(ctx context.Context) ([]member.Info, error) {
 	if !c.running() {
 		return nil, ErrNotRunning
@@ -319,7 +334,7 @@ const (
 	forPauses
 )
 
-// random returns a generator for one goroutine, seeded by Config.RandSeed, p and the node's port.
+// random returns a generator for one goroutine, seeded by EmbedConfig.RandSeed, p and the node's port.
 func (c *Cluster) random(p purpose) *rand.Rand {
 	return rand.New(rand.NewPCG(c.cfg.RandSeed, uint64(p)<<16|uint64(c.cfg.Advertise.Port())))
 }
@@ -330,7 +345,9 @@ func sortMembers(members []member.Info) {
 
 // Stats returns the counters of gossip, and the number of live members that are reachable by TCP but not by
 // UDP. They are zero unless the Cluster is running.
-func (c *Cluster) Stats() (stats swim.Stats, blocked int) {
+//
+// Unstable: it serves package node.
+func (c *Cluster) Stats() (stats member.GossipStats, blocked int) {
 	if !c.running() {
 		return stats, 0
 	}

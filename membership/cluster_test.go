@@ -237,7 +237,7 @@ func TestLifecycle(t *testing.T) {
 		pause.Wake(n.publish.changes)
 		n.roster.Remove("a", time.Now())
 
-		unstarted, err := New(n.cfg)
+		unstarted, err := Embed(n.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,10 @@ import (
 	"github.com/meshnode/meshnode/transport/connlimit"
 )
 
-type Config struct {
+// EmbedConfig configures a member that shares its port with other protocols. See Embed.
+//
+// Unstable: it serves package node.
+type EmbedConfig struct {
 	// Name is the node's name, unique in the cluster. It is 1 to 128 bytes of printable ASCII
 	// without spaces and slashes.
 	Name string
@@ -66,6 +69,8 @@ type Config struct {
 }
 
 // Events holds optional callbacks. They must not call Stop.
+//
+// Unstable: it serves package node.
 type Events struct {
 	// OnChange is called with each new snapshot, serially and in order. Changes are batched for 5
 	// to 25 ms, or longer above 50 members: 100 to 500 ms at 1,000. Intermediate states may be
@@ -92,7 +97,7 @@ type Events struct {
 }
 
 // validate fills in defaults and returns an ErrConfig if cfg is invalid. swim.New checks the key.
-func (cfg *Config) validate() error {
+func (cfg *EmbedConfig) validate() error {
 	if err := member.CheckNames(cfg.Name, cfg.Cluster); err != nil {
 		return err
 	}

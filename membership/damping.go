@@ -22,6 +22,8 @@ func (c *Cluster) damp(wait time.Duration) {
 
 // DampedUntil returns when this node's hold-down expires. A node that repeatedly fails and returns
 // is held down: it should own no keys until then. The result is zero if it never was.
+//
+// Unstable: it serves package node.
 func (c *Cluster) DampedUntil() time.Time { return c.damping.Until() }
 
 const flappingBacklog = 64
@@ -42,7 +44,7 @@ func (c *Cluster) recordReturn(m *member.Info, now time.Time) {
 }
 
 // dampLoop sends hold-downs to flapping members that returned through gossip. Members that return
-// through a join receive theirs in the reply to Config.Reach.
+// through a join receive theirs in the reply to EmbedConfig.Reach.
 func (c *Cluster) dampLoop() {
 	for {
 		select {

@@ -12,6 +12,8 @@ import (
 )
 
 // Lost returns the names of the members that died during the last day without leaving.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Lost() (names []string) {
 	for _, m := range c.roster.Lost() {
 		names = append(names, m.Name)
@@ -21,6 +23,8 @@ func (c *Cluster) Lost() (names []string) {
 
 // Forget stops listing and dialing a member that is dead or has left, and reports whether the name
 // was known. The member may still join again.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Forget(name string) (known bool) {
 	known = !c.roster.Since(name).IsZero()
 	c.roster.Forget(name)

@@ -3,71 +3,51 @@ package membership_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
-	"net/netip"
-	"time"
+	"log"
 
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/member"
-	"github.com/meshnode/meshnode/transport"
 )
 
-// Two nodes in one process find each other.
+// Three members find each other, and notice that one has crashed. They run in one process here.
 func Example() {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	network := transport.System()
-	rnd := rand.New(rand.NewPCG(1, 2))
-	who := map[netip.AddrPort]member.Identity{} // takes the place of the mesh protocol
-	var seeds []string
-	for _, name := range []string{"alice", "bob"} {
-		streams, err := network.Listen(ctx, "127.0.0.1:0")
+	ctx := context.Background()
+	join := func(cfg membership.Config) *membership.Cluster {
+		cfg.Profile = membership.Local
+		c, err := membership.Join(ctx, cfg)
 		if err != nil {
-			fmt.Println(err)
-			return
+			log.Fatal(err)
 		}
-		defer streams.Close()
-		packets, err := network.ListenPacket(ctx, streams.Addr().String())
-		if err != nil {
-			fmt.Println(err)
-			return
-		}
-		defer packets.Close()
-
-		cfg := membership.Config{
-			Name: name, Cluster: "example", Profile: membership.Local,
-			Join:    member.JoinConfig{Seeds: seeds, Bootstrap: seeds == nil},
-			Network: network, Packets: packets, Advertise: streams.Addr().(*net.TCPAddr).AddrPort(),
-			Meta: member.Meta{Boot: member.NewBootID(time.Now(), rnd)},
-			Identify: func(_ context.Context, addr netip.AddrPort) (member.Identity, error) {
-				return who[addr], nil
-			},
-		}
-		who[cfg.Advertise] = member.Identity{Name: name, Boot: cfg.Meta.Boot}
-		c, err := membership.New(cfg)
-		if err != nil {
-			fmt.Println(err)
-			return
-		}
-		if err := c.Start(); err != nil {
-			fmt.Println(err)
-			return
-		}
-		defer c.Stop()
-		go func() {
-			for conn, err := streams.Accept(); err == nil; conn, err = streams.Accept() {
-				c.ServeStream(conn)
-			}
-		}()
-		if err := c.Join(ctx); err != nil {
-			fmt.Println(err)
-			return
-		}
-		fmt.Println(name, "sees", c.Snapshot().Names())
-		seeds = []string{cfg.Advertise.String()}
+		return c
 	}
+
+	changed := make(chan struct{}, 1)
+	alice := join(membership.Config{Name: "alice", OnChange: func(*membership.Snapshot) {
+		select {
+		case changed <- struct{}{}:
+		default: // a signal is already pending
+		}
+	}})
+	defer alice.Stop()
+	awaitMembers := func(count int) {
+		for {
+			if names := alice.Snapshot().Names(); len(names) == count {
+				fmt.Println("alice sees", names)
+				return
+			}
+			<-changed
+		}
+	}
+
+	seeds := []string{alice.Addr().String()}
+	bob := join(membership.Config{Name: "bob", Seeds: seeds})
+	defer bob.Stop()
+	carol := join(membership.Config{Name: "carol", Seeds: seeds})
+	awaitMembers(3)
+
+	carol.Stop() // without Leave, this looks like a crash
+	awaitMembers(2)
+
 	// Output:
-	// alice sees [alice]
-	// bob sees [alice bob]
+	// alice sees [alice bob carol]
+	// alice sees [alice bob]
 }

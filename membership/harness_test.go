@@ -49,7 +49,7 @@ type harness struct {
 type testNode struct {
 	*Cluster
 	harness *harness
-	cfg     Config
+	cfg     EmbedConfig
 	addr    netip.AddrPort
 	logs    *testkit.Log
 
@@ -105,11 +105,11 @@ func (h *harness) setHost(name string, addrs ...netip.Addr) {
 }
 
 // config returns a working config, with a later boot id than all before.
-func (h *harness) config(name string, seeds ...string) Config {
+func (h *harness) config(name string, seeds ...string) EmbedConfig {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.boots++
-	return Config{
+	return EmbedConfig{
 		Name: name, Cluster: h.name, Profile: Local, RandSeed: h.boots,
 		Join: member.JoinConfig{Seeds: seeds, Bootstrap: len(seeds) == 0},
 		Meta: member.Meta{
@@ -121,7 +121,7 @@ func (h *harness) config(name string, seeds ...string) Config {
 
 // open starts a node that has not joined. at is its address in virtual time, or zero for a free
 // one.
-func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
+func (h *harness) open(cfg EmbedConfig, at netip.AddrPort) *testNode {
 	h.t.Helper()
 	n := &testNode{harness: h, cfg: cfg, logs: &testkit.Log{}}
 	var listener net.Listener
@@ -138,7 +138,7 @@ func (h *harness) open(cfg Config, at netip.AddrPort) *testNode {
 	n.cfg.Advertise = cmp.Or(n.cfg.Advertise, n.addr)
 	n.cfg.Logger = zerolog.New(n.logs).Level(zerolog.InfoLevel)
 	var err error
-	if n.Cluster, err = New(n.cfg); err != nil {
+	if n.Cluster, err = Embed(n.cfg); err != nil {
 		h.t.Fatal(err)
 	}
 	if err := n.Start(); err != nil {
@@ -168,7 +168,7 @@ func (h *harness) start(name string, seeds ...string) *testNode {
 	return h.startConfig(h.config(name, seeds...))
 }
 
-func (h *harness) startConfig(cfg Config) *testNode {
+func (h *harness) startConfig(cfg EmbedConfig) *testNode {
 	h.t.Helper()
 	n := h.open(cfg, netip.AddrPort{})
 	n.mustJoin()

@@ -23,7 +23,7 @@ func TestMembersShowSuspicion(t *testing.T) {
 	for name, key := range map[string][]byte{"plain": nil, "encrypted": []byte("0123456789abcdef01234567")} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
-				config := func(name string, seeds ...string) Config {
+				config := func(name string, seeds ...string) EmbedConfig {
 					cfg := h.config(name, seeds...)
 					cfg.GossipKey = key
 					return cfg

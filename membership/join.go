@@ -35,6 +35,8 @@ func (c *Cluster) discoveryConfig() discovery.Config {
 //
 // If ctx is done first, the error wraps ctx.Err() and the errors of the last round. After a failed
 // Join, call Stop but not Leave.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Join(ctx context.Context) error {
 	switch {
 	case !c.running():
@@ -47,31 +49,44 @@ func (c *Cluster) Join(ctx context.Context) error {
 
 // Joined reports whether this node has joined or bootstrapped a cluster. It stays true when the
 // other members disappear, except as described at Events.OnRejoin.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Joined() bool { return c.discovery.Joined() }
 
 // Listening reports whether this node is waiting for gossip from an existing cluster before it
 // bootstraps one. That happens if it has no address to try, or has found only joining nodes.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Listening() bool { return c.discovery.Listening() }
 
+// JoinError returns why the latest round of attempts to join has failed, or nil.
+//
+// Unstable: it serves package node.
 func (c *Cluster) JoinError() error { return c.discovery.JoinError() }
 
 // PermanentJoinError returns the part of JoinError that retrying will not fix, such as
 // ErrClusterMismatch, or nil. Join keeps retrying as long as other seeds are merely unreachable.
+//
+// Unstable: it serves package node.
 func (c *Cluster) PermanentJoinError() error { return c.discovery.PermanentJoinError() }
 
 // AddCandidate reports that a process of this cluster with the given boot id has answered at addr.
 // If gossip does not know the process, for example because it restarted without seeds, this node
 // joins it. AddCandidate never blocks, and checks of one address are rate-limited.
+//
+// Unstable: it serves package node.
 func (c *Cluster) AddCandidate(addr netip.AddrPort, boot uint64) {
 	c.discovery.AddCandidate(addr, boot)
 }
 
-// AnswerReach handles a peer's Config.Reach request. It tests whether the requester answers at
+// AnswerReach handles a peer's EmbedConfig.Reach request. It tests whether the requester answers at
 // req.Addr, over the mesh protocol with its name and boot id, and over UDP; with req.Probe, it only
 // tests that target by TCP. The caller must verify that the request came from a process named
 // req.Name. req.Wait is honored only if the requester is or was a member and is reached.
 // AnswerReach takes at most 3 s (LAN), 10 s (WAN) or 1 s (Local). Errors: ErrNotRunning, and
 // ErrBadMeta for an invalid name or address.
+//
+// Unstable: it serves package node.
 func (c *Cluster) AnswerReach(ctx context.Context, req member.ReachRequest) (member.ReachReply, error) {
 	if !c.running() {
 		return member.ReachReply{}, ErrNotRunning

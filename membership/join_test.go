@@ -30,15 +30,15 @@ func TestPermanentJoinErrors(t *testing.T) {
 	key := make([]byte, 32)
 	for _, tt := range []struct {
 		name string
-		edit func(*Config)
+		edit func(*EmbedConfig)
 		want error
 		text string // of the error
 	}{
-		{"cluster", func(c *Config) { c.Cluster = "other" }, ErrClusterMismatch, ""},
-		{"key", func(c *Config) { c.GossipKey = key }, ErrGossipKeyMismatch, ""},
-		{"params", func(c *Config) { c.Meta.Params.Partitions = 64 }, ErrParamsMismatch, "16384 partitions, this node 64"},
-		{"slack", func(c *Config) { c.Meta.Params.SlackPermille = 7 }, ErrParamsMismatch, "a slack of 50‰, this node 7‰"},
-		{"protocol", func(c *Config) { c.Meta.Protocol = 9 }, ErrProtocolMismatch, "speaks protocol 1, this node protocol 9"},
+		{"cluster", func(c *EmbedConfig) { c.Cluster = "other" }, ErrClusterMismatch, ""},
+		{"key", func(c *EmbedConfig) { c.GossipKey = key }, ErrGossipKeyMismatch, ""},
+		{"params", func(c *EmbedConfig) { c.Meta.Params.Partitions = 64 }, ErrParamsMismatch, "16384 partitions, this node 64"},
+		{"slack", func(c *EmbedConfig) { c.Meta.Params.SlackPermille = 7 }, ErrParamsMismatch, "a slack of 50‰, this node 7‰"},
+		{"protocol", func(c *EmbedConfig) { c.Meta.Protocol = 9 }, ErrProtocolMismatch, "speaks protocol 1, this node protocol 9"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
@@ -189,34 +189,34 @@ func TestNewValidatesConfig(t *testing.T) {
 	good := h.config("a")
 	good.Network, good.Packets, good.Advertise = testNetwork{}, packets, netip.MustParseAddrPort("127.0.0.1:7101")
 	good.Identify = (&testNode{}).identify
-	if _, err := New(good); err != nil {
+	if _, err := Embed(good); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
 		name string
-		edit func(*Config)
+		edit func(*EmbedConfig)
 		want error
 		text string
 	}{
-		{"no name", func(c *Config) { c.Name = "" }, ErrConfig, "node name"},
-		{"long name", func(c *Config) { c.Name = strings.Repeat("n", 129) }, ErrConfig, "128 bytes"},
-		{"slash", func(c *Config) { c.Name = "a/b" }, ErrConfig, "slashes"},
-		{"space", func(c *Config) { c.Name = "a b" }, ErrConfig, "spaces"},
-		{"no cluster", func(c *Config) { c.Cluster = "" }, ErrConfig, "cluster name"},
-		{"no address", func(c *Config) { c.Advertise = netip.AddrPort{} }, ErrConfig, "advertised"},
-		{"any address", func(c *Config) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7101") }, ErrConfig, "advertised"},
-		{"no boot", func(c *Config) { c.Meta.Boot = 0 }, ErrConfig, "boot"},
-		{"profile", func(c *Config) { c.Profile = 9 }, ErrConfig, "profile"},
-		{"key", func(c *Config) { c.GossipKey = []byte("short") }, ErrKey, "5 bytes, want 16, 24 or 32"},
-		{"seed", func(c *Config) { c.Join.Seeds = []string{"a:1", "b"} }, member.ErrSeed, `"b": missing port, want host:port`},
-		{"weight", func(c *Config) { c.Meta.Weight = 1e9 }, member.ErrBadMeta, "weight"},
-		{"zone", func(c *Config) { c.Meta.Zone = "a\nb" }, member.ErrBadMeta, "zone"},
-		{"large", func(c *Config) { c.Meta.Zone = strings.Repeat("z", 500) }, member.ErrMetaTooLarge, "the zone is 500 bytes; the limit is 128"},
+		{"no name", func(c *EmbedConfig) { c.Name = "" }, ErrConfig, "node name"},
+		{"long name", func(c *EmbedConfig) { c.Name = strings.Repeat("n", 129) }, ErrConfig, "128 bytes"},
+		{"slash", func(c *EmbedConfig) { c.Name = "a/b" }, ErrConfig, "slashes"},
+		{"space", func(c *EmbedConfig) { c.Name = "a b" }, ErrConfig, "spaces"},
+		{"no cluster", func(c *EmbedConfig) { c.Cluster = "" }, ErrConfig, "cluster name"},
+		{"no address", func(c *EmbedConfig) { c.Advertise = netip.AddrPort{} }, ErrConfig, "advertised"},
+		{"any address", func(c *EmbedConfig) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7101") }, ErrConfig, "advertised"},
+		{"no boot", func(c *EmbedConfig) { c.Meta.Boot = 0 }, ErrConfig, "boot"},
+		{"profile", func(c *EmbedConfig) { c.Profile = 9 }, ErrConfig, "profile"},
+		{"key", func(c *EmbedConfig) { c.GossipKey = []byte("short") }, ErrKey, "5 bytes, want 16, 24 or 32"},
+		{"seed", func(c *EmbedConfig) { c.Join.Seeds = []string{"a:1", "b"} }, member.ErrSeed, `"b": missing port, want host:port`},
+		{"weight", func(c *EmbedConfig) { c.Meta.Weight = 1e9 }, member.ErrBadMeta, "weight"},
+		{"zone", func(c *EmbedConfig) { c.Meta.Zone = "a\nb" }, member.ErrBadMeta, "zone"},
+		{"large", func(c *EmbedConfig) { c.Meta.Zone = strings.Repeat("z", 500) }, member.ErrMetaTooLarge, "the zone is 500 bytes; the limit is 128"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cfg := good
 			tt.edit(&cfg)
-			_, err := New(cfg)
+			_, err := Embed(cfg)
 			if !errors.Is(err, tt.want) || !strings.Contains(err.Error(), tt.text) {
 				t.Errorf("got %v", err)
 			}

@@ -72,7 +72,7 @@ func TestAllStartedAtOnce(t *testing.T) {
 		for _, n := range testkit.Size([]int{2, 5}, []int{2, 3, 5, 12}) {
 			t.Run(fmt.Sprintf("%v-%d", p, n), func(t *testing.T) {
 				virtual(t, func(t *testing.T, h *harness) {
-					cfgs, nodes, names := make([]Config, n), make([]*testNode, n), make([]string, n)
+					cfgs, nodes, names := make([]EmbedConfig, n), make([]*testNode, n), make([]string, n)
 					addrs := make([]KnownPeer, n)
 					for i := range n {
 						cfgs[i] = h.config(fmt.Sprintf("n%02d", i))

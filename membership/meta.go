@@ -40,6 +40,9 @@ func (o *ownMeta) bytes() []byte {
 	return o.encoded
 }
 
+// SetState gossips this node's state. Errors are those of UpdateMeta.
+//
+// Unstable: it serves package node.
 func (c *Cluster) SetState(s State) error {
 	return c.UpdateMeta(func(m *member.Meta) { m.State = s })
 }
@@ -47,6 +50,8 @@ func (c *Cluster) SetState(s State) error {
 // UpdateMeta applies edit to this node's metadata and gossips the result, without waiting for it to
 // spread. Changes to Boot, Protocol and Params are ignored. Before Start, it changes the initial
 // metadata. Errors: ErrBadMeta, ErrMetaTooLarge, ErrLeft, and ErrNotRunning after Stop.
+//
+// Unstable: it serves package node.
 func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	// Serialize updates, so that the last change is also the last one gossiped. This is a channel
 	// and not a mutex because memberlist blocks briefly while it is held.

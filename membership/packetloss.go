@@ -44,6 +44,8 @@ func (c *Cluster) pingTwice(m member.Info) bool {
 }
 
 // Ping reports whether a live member answers one UDP ping within the probe timeout, 0.5 s for LAN.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Ping(name string) bool {
 	m, live := c.roster.Get(name)
 	return live && c.running() && c.list.Ping(m.Name, m.Addr) == nil

@@ -40,6 +40,8 @@ func (c *Cluster) renewAwake(at time.Time) { c.awakeUntil.Store(new(at.Add(c.tun
 // it is still a member. Requests queued during the pause may be read before Events.OnPaused is
 // called, so check Paused for each of them. now must be a recent time.Now, such as the time the
 // request was read. Paused takes no lock.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Paused(now time.Time) bool {
 	until := c.awakeUntil.Load()
 	// Check the wall clock too, because the monotonic clock stops during system sleep.

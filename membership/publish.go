@@ -39,6 +39,8 @@ func (c *Cluster) Snapshot() *member.Snapshot { return c.publish.snap.Load() }
 
 // Sync blocks until Snapshot reflects every change that this node has received so far. OnChange may
 // not have been called for it yet. It fails with ErrNotRunning after Stop, or the error of ctx.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Sync(ctx context.Context) error {
 	done := make(chan struct{})
 	select {

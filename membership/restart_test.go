@@ -144,7 +144,7 @@ func TestSeedlessNodeRejoinsAfterRestart(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			virtual(t, func(t *testing.T, h *harness) {
-				config := func(name string, seeds ...string) Config {
+				config := func(name string, seeds ...string) EmbedConfig {
 					cfg := h.lanConfig(name, seeds...)
 					cfg.GossipKey = tt.key
 					return cfg

@@ -30,6 +30,8 @@ type suspicion struct {
 //
 // Suspect never blocks. It ignores this node, processes that are not live members, and repeated
 // calls for the same process within a probe interval.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Suspect(name string, boot uint64) {
 	select {
 	case c.suspicions <- suspicion{name, boot}:

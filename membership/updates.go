@@ -168,6 +168,8 @@ func (c *Cluster) pushPullInterval() time.Duration {
 // Neighbors returns the members that UpdateMeta notifies directly, without waiting for gossip. In a
 // cluster of up to 64 these are all other live members. In a larger one it is the member that this
 // node last joined through, if that is still live.
+//
+// Unstable: it serves package node.
 func (c *Cluster) Neighbors() []member.Info {
 	c.updates.mu.Lock()
 	contact := c.updates.pending.contact.Name

@@ -184,10 +184,8 @@ func (n *Node) openLocked(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	handlers := portmux.Handlers{
-		Mesh: n.router.Endpoint.ServeConn, Gossip: cluster.ServeStream, Refused: n.router.Endpoint.Refused,
-		IsMember: n.router.IsMember, TLS: n.cfg.TLS, Budget: n.budget,
-	}
+	handlers := n.router.Endpoint.PortHandlers()
+	handlers.Gossip = cluster.ServeStream
 	if !n.cfg.NoMsgpackRPC {
 		handlers.MsgpackRPC = n.server.ServeMsgpackRPC
 	}
@@ -208,7 +206,7 @@ func (n *Node) openLocked(ctx context.Context) error {
 // startGossip loads the known peers, chooses the advertised address, and starts the membership.
 func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*membership.Cluster, error) {
 	host := advertise.Config{Bind: n.cfg.Bind, Advertise: n.cfg.Advertise, Seeds: n.cfg.Seeds, Network: n.cfg.Network}
-	cfg := membership.Config{
+	cfg := membership.EmbedConfig{
 		Cluster: n.cfg.Cluster, Network: n.cfg.Network, Packets: port.Packets(), GossipKey: n.cfg.Gossip.Key, SecondaryKey: n.cfg.Gossip.Secondary,
 		Meta: member.Meta{Protocol: Protocol}, Damping: n.cfg.Limits.Damping, Budget: n.budget,
 		Join: member.JoinConfig{Seeds: n.cfg.Seeds, Bootstrap: n.cfg.Join.Bootstrap, FreePort: host.FreePort(), OnHost: host.OnHost()},

@@ -16,7 +16,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
-	"github.com/meshnode/meshnode/sim/internal/control"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
@@ -30,7 +29,7 @@ var ErrDown = errors.New("sim: node is not running")
 // down has no node.
 type Cluster struct {
 	cfg     Config
-	opts    control.Options
+	onView  func(i int, old, next *router.Table) // set by NewControl; may be nil
 	net     *simnet.Net
 	tables  *simhook.Tables
 	created time.Time
@@ -244,8 +243,8 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 	h := &simhook.Hooks{Tables: c.tables}
 	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
-	if c.opts.OnView != nil {
-		h.Published = func(old, next *router.Table) { c.opts.OnView(m.Index, old, next) }
+	if c.onView != nil {
+		h.Published = func(old, next *router.Table) { c.onView(m.Index, old, next) }
 	}
 	return h
 }

@@ -8,34 +8,46 @@ import (
 
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/sim/internal/control"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim/simnet"
 )
 
-func init() { //nolint:gochecknoinits // package control cannot import this package
-	control.Attach = func(cluster any, opts control.Options) control.Cluster {
-		c := cluster.(*Cluster)
-		c.opts = opts
-		return controller{c}
-	}
+// Control gives the scenario runner what tests do not need: the ground truth about the network,
+// and misconfigured nodes. Nodes are identified by their index.
+//
+// Unstable: it serves package runner, and any minor version may change it.
+type Control struct{ cluster *Cluster }
+
+// NewControl returns the controls of c. Each node that starts afterwards calls onView with its
+// index before it uses a new view, and passes the cluster-wide tables, which may be the same.
+//
+// Unstable: it serves package runner.
+func NewControl(c *Cluster, onView func(i int, old, next *router.Table)) Control {
+	c.onView = onView
+	return Control{c}
 }
 
-// controller implements control.Cluster.
-type controller struct{ *Cluster }
+// Leaks describes the goroutines and memory of processes that exited at least grace ago.
+func (ctl Control) Leaks(grace time.Duration) []string { return ctl.cluster.leaks(grace) }
 
-func (c controller) Leaks(grace time.Duration) []string { return c.leaks(grace) }
-
-func (c controller) Reaches(from, to int) bool {
+// Reaches reports whether a stream segment sent now would reach a running node.
+func (ctl Control) Reaches(from, to int) bool {
+	c := ctl.cluster
 	return c.net.Reaches(c.Member(from).host, c.Member(to).host)
 }
 
-func (c controller) Ready(i int) (bool, time.Time) {
+// Ready reports whether node i has joined, and when it last did.
+func (ctl Control) Ready(i int) (bool, time.Time) {
+	c := ctl.cluster
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.members[i].ready, c.members[i].readyAt
 }
 
-func (c controller) StartDuplicate(ctx context.Context, i int) error {
+// StartDuplicate starts a second process with the name of node i at another address, and closes it
+// again. It returns the start error, which should be membership.ErrNameTaken.
+func (ctl Control) StartDuplicate(ctx context.Context, i int) error {
+	c := ctl.cluster
 	m, k := c.Member(i), int(c.clientCount.Add(1))-1
 	host := c.net.Host(fmt.Sprintf("%s-again%d", m.Name, k), clientAddr(k))
 	return c.runExtra(host, uint64(k)*7919+500_000_009, node.Config{Name: m.Name, Zone: m.Zone}, func(n *node.Node) error {
@@ -43,7 +55,11 @@ func (c controller) StartDuplicate(ctx context.Context, i int) error {
 	})
 }
 
-func (c controller) StartUnreachable(ctx context.Context, i int) (name string, err error) {
+// StartUnreachable starts an extra node that advertises a wrong address: that of node i or, if i is
+// negative, an unused one. The node tries to join until ctx is done and is then closed. The error
+// is the reason why it was rejected, or nil if it was admitted.
+func (ctl Control) StartUnreachable(ctx context.Context, i int) (name string, err error) {
+	c := ctl.cluster
 	k := int(c.clientCount.Add(1)) - 1
 	name = fmt.Sprintf("outcast%d", k)
 	addr := netip.AddrFrom4([4]byte{nodeNet, clientHost + 1, byte(k >> 8), byte(k)})

@@ -28,6 +28,10 @@
 // The nodes also share their ownership tables. In clusters of 25 nodes or more, they keep no
 // history of them.
 //
+// The subpackages are unstable. simnet and simtime are the network and the clock. The command
+// meshnode sim reads a file with scenario, injects its faults and checks invariants with runner, and
+// prints the result with report.
+//
 // # Reproducibility
 //
 // Every decision of the network is a hash of the seed, the link and a packet's number. Every node's

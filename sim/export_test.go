@@ -13,7 +13,7 @@ func (c *Cluster) Leaks(grace time.Duration) []string { return c.leaks(grace) }
 func (c *Cluster) Divergence() string                 { return c.divergence() }
 
 func (c *Cluster) StartDuplicate(ctx context.Context, i int) error {
-	return controller{c}.StartDuplicate(ctx, i)
+	return Control{c}.StartDuplicate(ctx, i)
 }
 
 // Exited returns how many processes have exited.
@@ -25,5 +25,5 @@ func (c *Cluster) Exited() int {
 
 func (m *Member) Addr() string             { return hostPort(m.host.Addr()) }
 func (m *Member) Alive() bool              { return m.cluster.Node(m.Index) != nil }
-func (m *Member) Ready() (bool, time.Time) { return controller{m.cluster}.Ready(m.Index) }
-func (m *Member) Reaches(to *Member) bool  { return controller{m.cluster}.Reaches(m.Index, to.Index) }
+func (m *Member) Ready() (bool, time.Time) { return Control{m.cluster}.Ready(m.Index) }
+func (m *Member) Reaches(to *Member) bool  { return Control{m.cluster}.Reaches(m.Index, to.Index) }

@@ -173,12 +173,14 @@ func (c *Conn) read(f *frameReader) {
 	ended = true
 }
 
+// Peer returns the identity of the other side.
 func (c *Conn) Peer() Identity { return c.peer }
 
 // MaxBody returns the maximum length, in bytes, of a request on the connection and of a message of
 // a stream.
 func (c *Conn) MaxBody() int { return c.maxBody }
 
+// RemoteAddr returns the address of the other side.
 func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 
 // usable reports whether the connection is open, has seen no goaway, and is not unresponsive.

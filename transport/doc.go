@@ -1,9 +1,28 @@
-// Package transport implements the mesh protocol: calls and streams, multiplexed in both directions over
-// framed connections. docs/reference/protocol.md specifies the wire format.
+// Package transport carries calls and streams between processes, multiplexed in both directions
+// over TCP connections, with flow control and optional mutual TLS. Bodies are opaque bytes. Package
+// node builds on it, and it is usable alone:
 //
-// An Endpoint owns all connections of a process. It performs handshakes, passes inbound calls to a
-// Handler, and drains on shutdown. A Peer maintains one lazily dialled Conn to another process.
-// With TLS, a peer's certificate must contain the name in its hello.
+//	server, err := transport.NewEndpoint(transport.Config{Name: "server", Handler: handler})
+//	addr, err := server.Listen(ctx, "127.0.0.1:0")
+//
+//	client, err := transport.NewEndpoint(transport.Config{})
+//	conn, err := client.Dial(ctx, addr.String(), "server")
+//	reply, err := conn.Call(ctx, &transport.Request{Method: "greet", Body: []byte("alice")})
+//
+// An [Endpoint] owns all connections of a process, and passes inbound calls to its [Handler]. A
+// [Conn] makes calls and opens a [Stream]. A [Peer] keeps one Conn to another process, and dials
+// again when it breaks.
+//
+// Names whose comment says "Unstable" serve package node, and any minor version may change them.
+//
+// # TLS
+//
+// Give each side a [TLS], here from files that may be replaced while the process runs. A peer's
+// certificate must contain the name in its Config. node.Config takes the same value.
+//
+//	security, err := transport.NewTLS(transport.TLSConfig{
+//		Load: transport.CredentialFiles("node.crt", "node.key", "ca.crt"),
+//	})
 //
 // # Concurrency
 //
@@ -18,4 +37,11 @@
 // ambiguous if the connection broke after the write. If ctx is done first, the call returns
 // ctx.Err() and sends the peer a cancel frame. A protocol violation closes only the connection on
 // which it occurred, and is counted in Endpoint.Stats.
+//
+// # Where things are
+//
+// docs/reference/protocol.md specifies the bytes, and package wire encodes and parses them. A frame
+// is queued in call.go or reply.go, written to the socket in writer.go, and read in read.go.
+// flow.go has the flow control, and handshake.go opens a connection. Package portmux shares one
+// port between this protocol, gossip and MessagePack-RPC.
 package transport

@@ -19,19 +19,34 @@ import (
 	"github.com/meshnode/meshnode/transport/connlimit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mtls"
+	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Config configures an Endpoint. Zero limits use their defaults. A nil Handler rejects every call.
+// Config configures an Endpoint. The zero value is a client without TLS.
 type Config struct {
-	Network Network
-	Name    string // empty: a client, which other nodes never call
-	Cluster string // empty: matches any cluster
-	Boot    uint64 // distinguishes successive processes with the same name
-	// KeyIDs identifies the current gossip keys, the primary first. Nil: there are none.
-	KeyIDs  func() []uint64
+	// Name is the name by which peers know this process: 1 to 128 printable ASCII characters
+	// without spaces. A client has none.
+	Name string
+	// Cluster makes the endpoint reject peers that name another cluster. Empty matches any.
+	Cluster string
+	// Handler serves inbound calls. If it is nil, they are rejected.
 	Handler Handler
-	TLS     *TLS // nil: plaintext
+	// TLS requires mutual TLS on every connection. If it is nil, they are plaintext.
+	TLS *TLS
+	// Network opens the sockets. The default is System.
+	Network Network
+	// Logger reports rejected connections and failed handlers. The zero value logs nothing.
+	Logger zerolog.Logger
+
+	Limits
+
+	// Unstable: the remaining fields serve packages membership and node.
+
+	// Boot distinguishes successive processes with the same name.
+	Boot uint64
+	// KeyIDs identifies the current gossip keys, the primary first. Nil: there are none.
+	KeyIDs func() []uint64
 	// IsMember reports whether an address belongs to a cluster member. Part of each connection
 	// limit is reserved for members. It must not block, and may be nil.
 	IsMember func(netip.Addr) bool
@@ -39,12 +54,11 @@ type Config struct {
 	// certificate has expired, because the caller has other proof of the peer's identity. It must
 	// not block. If it is nil or returns false, the peer is sent a goaway.
 	AllowExpired func(Identity) bool
-	Logger       zerolog.Logger
-
-	Limits
-	Liveness Liveness
-	Budget   *connlimit.Budget // limits inbound connections across a node's listeners; may be nil
-	RandSeed uint64            // seeds the jitter of the dial backoff
+	Liveness     Liveness
+	// Budget limits inbound connections across a node's listeners. It may be nil.
+	Budget *connlimit.Budget
+	// RandSeed seeds the jitter of the dial backoff.
+	RandSeed uint64
 }
 
 func (c *Config) setDefaults() error {
@@ -81,7 +95,8 @@ type Endpoint struct {
 	cfg Config
 	loggers
 	stats   stats
-	inliner Inliner // the handler, if it implements Inliner
+	panics  atomic.Uint64 // of the handler; not in stats, because a node counts its own
+	inliner Inliner       // the handler, if it implements Inliner
 
 	handshaking *connlimit.Limiter // inbound connections that have not sent a valid hello yet
 	inbound     *connlimit.Limiter // inbound connections
@@ -95,6 +110,7 @@ type Endpoint struct {
 	mu          sync.Mutex
 	conns       map[*Conn]struct{}
 	peers       map[*Peer]struct{}
+	ports       []*portmux.Port // opened by Listen
 	state       endpointState
 	peerSeq     uint64         // number of Peers created; seeds each one's jitter
 	active      sync.WaitGroup // handshakes, dials, connections, and maintain
@@ -131,6 +147,8 @@ const (
 	stateClosed
 )
 
+// NewEndpoint returns an endpoint that can dial at once, and accepts connections after Listen. It
+// fails if a name or a limit is invalid. The caller must call Close.
 func NewEndpoint(cfg Config) (*Endpoint, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
@@ -156,13 +174,23 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 	return ep, nil
 }
 
-func (ep *Endpoint) Stats() map[string]uint64 { return ep.stats.snapshot() }
+// Stats returns the endpoint's counters by name, such as "calls_received". Once the Handler has
+// panicked, they include "handlers_panicked".
+func (ep *Endpoint) Stats() map[string]uint64 {
+	all := ep.stats.snapshot()
+	if n := ep.panics.Load(); n > 0 {
+		all["handlers_panicked"] = n
+	}
+	return all
+}
 
 // Limits returns the limits in effect, including defaults.
 func (ep *Endpoint) Limits() Limits { return ep.cfg.Limits }
 
 // ServeConn performs the server side of the handshake on nc and serves the connection until it
 // closes. It takes ownership of nc.
+//
+// Unstable: it serves package node.
 func (ep *Endpoint) ServeConn(nc net.Conn) {
 	if !ep.acquire() {
 		_ = nc.Close()
@@ -190,7 +218,7 @@ func (ep *Endpoint) ServeConn(nc net.Conn) {
 }
 
 // Dial opens a connection to addr ("ip:port"). If want is not empty, the peer must have that name.
-// It returns a network, context or handshake error (see package transport), or ErrClosed.
+// It returns a network, context or handshake error, such as ErrWrongPeer, or ErrClosed.
 func (ep *Endpoint) Dial(ctx context.Context, addr, want string) (*Conn, error) {
 	if !ep.acquire() {
 		return nil, ErrClosed
@@ -273,9 +301,12 @@ func (ep *Endpoint) remove(c *Conn) {
 	delete(ep.conns, c)
 }
 
+// Conns returns the number of open connections, inbound and outbound.
 func (ep *Endpoint) Conns() int { return len(ep.openConns()) }
 
 // Serving returns the number of calls being served over all connections, except inline ones.
+//
+// Unstable: it serves package node.
 func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
 
 // Drain rejects new connections, sends a goaway on each open one, and waits until the peers have
@@ -305,11 +336,18 @@ func (ep *Endpoint) Close() {
 		}
 		ep.handshaking.Close()
 		ep.mu.Lock()
-		peers, maintaining := ep.peers, ep.maintaining
+		peers := ep.peers
+		ports := ep.ports
+		maintaining := ep.maintaining
 		ep.peers = nil
 		ep.mu.Unlock()
 		for p := range peers {
 			p.Close()
+		}
+		for _, port := range ports {
+			if err := port.Close(); err != nil {
+				ep.log.Warn().Err(err).Msg("closing the port")
+			}
 		}
 		if maintaining != nil {
 			close(maintaining)

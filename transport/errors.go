@@ -63,12 +63,14 @@ var (
 	ErrBodyTooLarge = errors.New("transport: body too large")
 	// ErrStreamEnded means that the stream has completed or was closed.
 	ErrStreamEnded = errors.New("transport: stream closed")
-	ErrSendClosed  = errors.New("transport: no more can be sent on this stream")
+	// ErrSendClosed means that Send was called after CloseSend.
+	ErrSendClosed = errors.New("transport: no more can be sent on this stream")
 	// ErrStalled means that the other side accepted no data for StallTimeout.
 	ErrStalled = errors.New("transport: stream stalled: the peer is not reading")
 	// ErrUnresponsive means that the peer did not answer a liveness probe.
 	ErrUnresponsive = errors.New("transport: peer is unresponsive")
-	ErrKeepalive    = errors.New("transport: no answer to a keepalive ping")
+	// ErrKeepalive means that the peer did not answer a ping within KeepaliveTimeout.
+	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
 	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
 	// errWrongSide means that a call's ID has the parity that its receiver uses.

@@ -1,51 +1,77 @@
 package transport_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log"
 
 	"github.com/meshnode/meshnode/transport"
-	"github.com/meshnode/meshnode/transport/portmux"
 )
 
-// greeter answers calls of greeter.Hello.
-type greeter struct{}
-
-func (greeter) ServeCall(in *transport.Incoming) {
-	_ = in.Reply(transport.CodeOK, nil, fmt.Appendf(nil, "hello %s, this is b", in.Body))
+// serve answers a call with a greeting, and each message of a stream with that message in capitals.
+func serve(in *transport.Incoming) {
+	stream := in.Stream()
+	if stream == nil {
+		_ = in.Reply(transport.CodeOK, nil, fmt.Appendf(nil, "hello, %s", in.Body))
+		return
+	}
+	stream.Accept()
+	for {
+		message, err := stream.Recv()
+		if err != nil { // io.EOF after the caller's last message
+			break
+		}
+		if stream.Send(bytes.ToUpper(message)) != nil {
+			break
+		}
+	}
+	_ = in.Reply(transport.CodeOK, nil, nil)
 }
 
-// This example runs both processes in one: b listens, and a calls it.
+// A client calls a server, and then streams to it. Both run in one process here.
 func Example() {
 	ctx := context.Background()
-	b, err := transport.NewEndpoint(transport.Config{Name: "b", Cluster: "example", Handler: greeter{}})
-	if err != nil {
-		panic(err)
-	}
-	port, err := portmux.Open(ctx, transport.System(), "127.0.0.1:0")
-	if err != nil {
-		panic(err)
-	}
-	go func() { _ = port.Serve(portmux.Handlers{Mesh: b.ServeConn}) }()
-	defer func() {
-		b.Close()
-		_ = port.Close()
-	}()
 
-	a, err := transport.NewEndpoint(transport.Config{Name: "a", Cluster: "example"})
-	if err != nil {
-		panic(err)
+	server, err := transport.NewEndpoint(transport.Config{Name: "server", Handler: transport.HandlerFunc(serve)})
+	check(err)
+	defer server.Close()
+	addr, err := server.Listen(ctx, "127.0.0.1:0")
+	check(err)
+
+	client, err := transport.NewEndpoint(transport.Config{})
+	check(err)
+	defer client.Close()
+	conn, err := client.Dial(ctx, addr.String(), "server")
+	check(err)
+
+	reply, err := conn.Call(ctx, &transport.Request{Method: "greet", Body: []byte("alice")})
+	check(err)
+	fmt.Printf("%s\n", reply.Body)
+	reply.Release()
+
+	stream, rejection, err := conn.Open(ctx, &transport.Request{Method: "shout"})
+	check(err)
+	if stream == nil {
+		log.Fatalf("the server rejected the stream with code %d", rejection.Code)
 	}
-	defer a.Close()
-	conn, err := a.Peer("b", port.Addr().String()).Conn(ctx)
-	if err != nil {
-		panic(err)
+	defer stream.Close()
+	for _, word := range []string{"one", "two"} {
+		check(stream.Send([]byte(word)))
+		answer, err := stream.Recv()
+		check(err)
+		fmt.Printf("%s\n", answer)
 	}
-	reply, err := conn.Call(ctx, &transport.Request{Method: "greeter.Hello", Body: []byte("alice")})
+	check(stream.CloseSend())
+
+	// Output:
+	// hello, alice
+	// ONE
+	// TWO
+}
+
+func check(err error) {
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
-	defer reply.Release()
-	fmt.Println(string(reply.Body))
-	// Output: hello alice, this is b
 }

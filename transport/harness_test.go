@@ -102,7 +102,7 @@ func (l *harness) host(cfg Config, more ...func(*portmux.Handlers)) *host {
 	h.Endpoint = l.endpoint(cfg)
 	streams := portmux.Handlers{Mesh: h.ServeConn, TLS: h.cfg.TLS, Refused: func(r portmux.Refusal) {
 		h.refused.Add(1)
-		h.Refused(r)
+		h.Endpoint.refused(r)
 	}}
 	for _, change := range more {
 		change(&streams)

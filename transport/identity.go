@@ -65,6 +65,8 @@ func identityOf(nc net.Conn, h *wire.Hello) Identity {
 
 // CertificateIdentity returns a Verified Identity with the Subject and Role in the certificate of
 // nc's peer. nc may come from a portmux.Port. Without TLS it returns the zero Identity.
+//
+// Unstable: it serves package node.
 func CertificateIdentity(nc net.Conn) Identity {
 	s, ok := unwrap(nc).(*mtls.Conn)
 	if !ok {
@@ -85,6 +87,8 @@ func (c *Conn) Certificates() []*x509.Certificate {
 
 // CertificateExpiry returns when the client certificate chain of a connection from a portmux.Port
 // expires. It returns the zero time without TLS.
+//
+// Unstable: it serves package node.
 func CertificateExpiry(nc net.Conn) (end time.Time) {
 	s, ok := unwrap(nc).(*mtls.Conn)
 	if !ok {
@@ -99,6 +103,8 @@ func CertificateExpiry(nc net.Conn) (end time.Time) {
 }
 
 // ChainExpiry returns the earliest NotAfter in chain.
+//
+// Unstable: it serves package node.
 func ChainExpiry(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }

@@ -58,8 +58,8 @@ func (c *Conn) touchLimiter() {
 	}
 }
 
-// Refused counts and logs a connection that the port rejected. Use it as portmux.Handlers.Refused.
-func (ep *Endpoint) Refused(r portmux.Refusal) {
+// refused counts and logs a connection that the port rejected.
+func (ep *Endpoint) refused(r portmux.Refusal) {
 	ep.stats.add(streamsRefused, 1)
 	switch {
 	case errors.Is(r.Err, connlimit.ErrEvicted):

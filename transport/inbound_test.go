@@ -163,7 +163,7 @@ func TestHandshakeFloodEvictsOnlyItself(t *testing.T) {
 		_, head, _ := slow.next()
 		same(t, "response to the oldest handshake", head.Kind, wire.KindHello)
 		call(t, l.dial(l.endpoint(Config{Name: "a"}), h), "echo", nil)
-		h.Refused(portmux.Refusal{Err: connlimit.ErrEvicted})
+		h.Endpoint.refused(portmux.Refusal{Err: connlimit.ErrEvicted})
 		counts(t, h.Endpoint, unauthenticatedEvicted, flood+1-unreserved+1)
 		same(t, "log lines", strings.Count(log.String(), "too many unauthenticated connections"), 1)
 	})

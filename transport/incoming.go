@@ -15,11 +15,22 @@ type Handler interface {
 	// ServeCall answers in by calling in.Reply at most once. It runs on its own goroutine and may
 	// block, unless an Inliner has chosen to run it inline. in and everything obtained from it are
 	// invalid once ServeCall returns, unless it called in.Detach.
+	//
+	// If ServeCall panics, or returns without a reply, the caller gets the code 13 (rpc.Internal).
 	ServeCall(in *Incoming)
 }
 
+// HandlerFunc is a Handler that is a function.
+type HandlerFunc func(in *Incoming)
+
+// ServeCall calls f.
+func (f HandlerFunc) ServeCall(in *Incoming) { f(in) }
+
 // Inliner is a Handler that knows which calls never block. Unless the write queue is congested,
 // such single-frame calls run on the connection's reader, which reads no other frame meanwhile.
+// It recovers the panics of application code itself.
+//
+// Unstable: it serves package node.
 type Inliner interface {
 	Handler
 	// Inline reports whether serving in will never block. It runs on the reader before ServeCall,
@@ -35,8 +46,8 @@ type Incoming struct {
 	Deadline time.Time  // the caller's deadline; zero: none
 	// Arrived is when the call's first frame was read.
 	Arrived time.Time
-	Found   any // the Handler's cache; may be left over from an earlier call
-	// Scratch lets the Handler reuse a value across the inline calls of a connection. It may be
+	Found   any // Unstable: an Inliner's cache; may be left over from an earlier call
+	// Unstable: Scratch lets an Inliner reuse a value across the inline calls of a connection. It may be
 	// reset to nil between calls.
 	Scratch any
 
@@ -77,6 +88,8 @@ func (in *Incoming) Context() context.Context {
 
 // Bind sets the call's context to ctx, which must be new. It lets a Handler embed the context in a
 // larger allocation. For an inline call, the Handler must call ctx.Reset afterwards.
+//
+// Unstable: it serves package node.
 func (in *Incoming) Bind(ctx *callctx.Context) {
 	ctx.SetDeadline(in.Deadline)
 	if in.replied { // the call is unregistered, so nothing else would cancel ctx
@@ -89,14 +102,21 @@ func (in *Incoming) Bind(ctx *callctx.Context) {
 
 // Detach lets the call outlive ServeCall, so that an idle stream needs no goroutine. The Handler
 // must call Finish once, after Reply and its last use of in. Inline calls cannot be detached.
+//
+// Unstable: it serves package node.
 func (in *Incoming) Detach() { in.refs.Store(2) }
 
 // Finish releases a detached call.
+//
+// Unstable: it serves package node.
 func (in *Incoming) Finish() { in.conn.finishCall(in) }
 
 // Inline reports whether the call runs on the connection's reader.
+//
+// Unstable: it serves package node.
 func (in *Incoming) Inline() bool { return in.inline }
 
+// OneWay reports whether the caller used Conn.Notify, and so gets no reply.
 func (in *Incoming) OneWay() bool { return in.oneWay }
 
 // Stream returns the stream that this call opened, or nil for a unary call. Reply closes the
@@ -105,11 +125,16 @@ func (in *Incoming) Stream() *Stream { return in.stream }
 
 // ConnValue returns storage for the Handler that all calls of the connection share, for example to
 // cache facts about the peer.
+//
+// Unstable: it serves package node.
 func (in *Incoming) ConnValue() *atomic.Value { return &in.conn.value }
 
 // PeerName returns Peer().Name without copying the Identity.
+//
+// Unstable: it serves package node.
 func (in *Incoming) PeerName() string { return in.conn.peer.Name }
 
+// Peer returns the identity of the caller.
 func (in *Incoming) Peer() Identity { return in.conn.peer }
 
 // Reply answers the call; later calls do nothing. meta may be nil. Unless the call is inline, Reply
@@ -143,6 +168,8 @@ func (in *Incoming) Reply(code uint64, meta *wire.Meta, body []byte) error {
 
 // ReplyMeta returns an empty meta for Reply without allocating. It belongs to the call and is valid
 // until ServeCall returns.
+//
+// Unstable: it serves package node.
 func (in *Incoming) ReplyMeta() *wire.Meta {
 	in.meta = wire.Meta{Partition: wire.NoPartition}
 	return &in.meta

@@ -14,6 +14,8 @@ import (
 // that leaves calls unanswered is therefore pinged; its reader responds however slow its handlers
 // are. Without a response, Peer stops handing out the connection until a frame arrives on it, and
 // Yielding calls fail with ErrUnresponsive and an unknown outcome if Yield allows it.
+//
+// Unstable: it serves package node.
 type Liveness struct {
 	// After is how long a peer may send nothing while watched calls are pending before it is
 	// pinged. It is also the timeout of that ping. 0 disables detection.
@@ -24,6 +26,8 @@ type Liveness struct {
 }
 
 // Watch selects how a call reacts to an unresponsive peer.
+//
+// Unstable: it serves package node.
 type Watch uint8
 
 const (
@@ -133,6 +137,8 @@ func (c *Conn) applyProbe(v probeAction) {
 }
 
 // LastActivity returns an opaque value that increases whenever frames arrive from the peer.
+//
+// Unstable: it serves package node.
 func (c *Conn) LastActivity() int64 { return c.activity.lastRead.Load() }
 
 // MarkUnresponsive stops Peer from handing out the connection until a frame arrives on it; Call
@@ -141,6 +147,8 @@ func (c *Conn) LastActivity() int64 { return c.activity.lastRead.Load() }
 //
 // It also marks the other connections to the same process that have been silent for Liveness.After.
 // Otherwise each of them would lose a call to find out.
+//
+// Unstable: it serves package node.
 func (c *Conn) MarkUnresponsive(lastRead int64) {
 	if c.LastActivity() != lastRead || c.activity.unresponsiveAt.Swap(lastRead+1) == lastRead+1 {
 		return

@@ -10,6 +10,8 @@ import (
 
 // Orderer is a Handler with methods whose calls must not overtake earlier one-way calls; see
 // Sequencer. Inline calls are not ordered.
+//
+// Unstable: it serves package node.
 type Orderer interface {
 	Handler
 	// Ordered reports whether in must wait for the earlier one-way calls of its connection with the
@@ -19,6 +21,8 @@ type Orderer interface {
 
 // Place returns the call's position among the calls to its key, or nil if it is not ordered. It is
 // released when ServeCall returns, if the Handler has not released it before.
+//
+// Unstable: it serves package node.
 func (in *Incoming) Place() *sequencer.Place { return in.place }
 
 // sequence assigns an admitted call its Place, if its method is ordered.
@@ -46,6 +50,8 @@ func (c *Conn) awaitPlace(in *Incoming) bool {
 
 // DropOneWay counts and logs a one-way call that will not be executed. Its sender gets no reply, so
 // this is the only trace of it. The method may be empty if it is unknown.
+//
+// Unstable: it serves package node.
 func (ep *Endpoint) DropOneWay(method, reason string) {
 	if method == wire.RaftMethod {
 		return

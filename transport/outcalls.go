@@ -40,6 +40,8 @@ func (r *Reply) Release() { r.conn.ep.putReply(r) }
 
 // TakeBody returns the body. If taken is true, the caller owns it, and it stays valid after
 // Release.
+//
+// Unstable: it serves package node.
 func (r *Reply) TakeBody() (body []byte, taken bool) {
 	return r.Body, r.parts != nil || r.into != nil
 }

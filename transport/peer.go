@@ -62,6 +62,8 @@ func (p *Peer) Name() string { return p.name }
 
 // Failing returns the error of the last dial, or nil if there is a usable connection or no dial has
 // failed. It never dials or blocks.
+//
+// Unstable: it serves package node.
 func (p *Peer) Failing() error {
 	if p.Current() != nil {
 		return nil
@@ -72,6 +74,8 @@ func (p *Peer) Failing() error {
 }
 
 // Current returns the connection if it accepts new calls, else nil. It never dials or waits.
+//
+// Unstable: it serves package node.
 func (p *Peer) Current() *Conn {
 	if c := p.conn.Load(); c != nil && c.usable() {
 		return c
@@ -111,6 +115,8 @@ func (p *Peer) Conn(ctx context.Context) (*Conn, error) {
 // Probe returns a connection that accepts new calls, like Conn. But if there is none, it always
 // dials: it ignores the backoff and does not wait for a dial already in flight. Use it to test
 // liveness, not for ordinary calls.
+//
+// Unstable: it serves package node.
 func (p *Peer) Probe(ctx context.Context) (*Conn, error) {
 	if c := p.Current(); c != nil {
 		return c, nil

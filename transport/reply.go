@@ -128,6 +128,8 @@ func codeOf(err error) uint64 {
 
 // ReplyTooLong returns the error message for a reply or an error detail that exceeds the caller's
 // limit. Both lengths are in bytes.
+//
+// Unstable: it serves package node.
 func ReplyTooLong(length, limit int) string {
 	return fmt.Sprintf("the reply (%d bytes) exceeds the caller's limit of %d bytes", length, limit)
 }

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"runtime/debug"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -217,7 +219,23 @@ func (c *Conn) serve(in *Incoming) {
 		_ = in.Reply(codeDeadlineExceeded, refusalMeta(fmt.Sprintf("no answer to %.128s within the deadline: it passed before the call could start", in.Method)), nil)
 		return
 	}
+	if c.ep.inliner == nil {
+		defer c.recoverHandler(in)
+	}
 	c.ep.cfg.Handler.ServeCall(in)
+}
+
+// recoverHandler turns a panic of the Handler into an error reply. It must be deferred.
+func (c *Conn) recoverHandler(in *Incoming) {
+	value := recover()
+	if value == nil {
+		return
+	}
+	c.ep.panics.Add(1)
+	cause := panics.Error{Value: value}
+	c.ep.log.Error().Bytes("method", in.Method).Str("panic", cause.Text()).Bytes("stack", debug.Stack()).
+		Msg("the transport's handler panicked")
+	_ = in.Reply(codeInternal, errorMeta("the handler panicked"), nil)
 }
 
 // finishCall cleans up after serve. A detached call gets here twice, from serve and from

@@ -75,6 +75,8 @@ var counters = [counterCount]struct{ name, help string }{
 }
 
 // CounterHelp returns the help text of each counter in Endpoint.Stats and transport.TLS.Stats.
+//
+// Unstable: it serves package node.
 func CounterHelp() map[string]string {
 	all := mtls.CounterHelp()
 	for _, c := range counters {

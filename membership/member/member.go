@@ -1,5 +1,8 @@
-// Package member defines what members tell each other: their metadata and its encoding, their health, and
-// the messages of a join. It has no state and does no I/O. Package membership has the part that apps see.
+// Package member defines what members tell each other: their metadata and its encoding, their
+// health, and the messages of a join. It has no state and does no I/O.
+//
+// Package membership has aliases of Info, Snapshot, State, KnownPeer and the common errors. Apart
+// from those, it serves package node. This package is unstable: any minor version may change it.
 package member
 
 import (
@@ -41,19 +44,22 @@ type Info struct {
 	Weight float64
 	State  State  // as published by the member
 	Boot   uint64 // a different boot id under the same name means a different process
-	// Health is always HealthAlive in a Snapshot, even for a suspect member. membership.Cluster.Members
-	// reports the exact value.
+	// AppUnhealthy is shown to operators. It does not affect ownership.
+	AppUnhealthy bool
+
+	// Unstable: the remaining fields serve package node.
+
+	// Health is always HealthAlive in a Snapshot, even for a suspect member.
+	// membership.Cluster.Members reports the exact value.
 	Health Health
 	// Incarnation counts the refutations and updates of this process. It is 0 in a Snapshot.
 	Incarnation uint32
 	Protocol    uint16
 	Params      TableParams
 	// Services are the member's registered services, excluding the built-in ones.
-	Services Services
-	// AppUnhealthy is shown to operators. It does not affect ownership.
-	AppUnhealthy bool
-	Storage      Storage
-	Placement    Placement
+	Services  Services
+	Storage   Storage
+	Placement Placement
 	// Since is when this node first saw the process or, for a member that is dead or left, when it
 	// learned of the departure. It is zero if unknown.
 	Since time.Time
@@ -81,6 +87,7 @@ type Snapshot struct {
 	Digest uint64
 }
 
+// Find returns the member with this name, and whether there is one.
 func (s *Snapshot) Find(name string) (Info, bool) {
 	i, ok := slices.BinarySearchFunc(s.Members, name, func(m Info, name string) int {
 		return strings.Compare(m.Name, name)
@@ -149,4 +156,11 @@ func (m *Info) Classes() iter.Seq2[uint64, byte] {
 			classes = classes[1:]
 		}
 	}
+}
+
+// GossipStats are the counters of one member's gossip since its start.
+type GossipStats struct {
+	PacketsSent, PacketsReceived uint64
+	BytesSent, BytesReceived     uint64
+	HealthScore                  int // 0 is healthy; the probe interval is multiplied by HealthScore+1
 }

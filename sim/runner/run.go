@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim"
-	"github.com/meshnode/meshnode/sim/internal/control"
 	"github.com/meshnode/meshnode/sim/scenario"
 	"github.com/meshnode/meshnode/sim/simtime"
 )
@@ -61,7 +60,7 @@ type run struct {
 	opts     *Options
 	plan     scenario.Plan
 	cluster  *sim.Cluster
-	control  control.Cluster
+	control  sim.Control
 	began    time.Time // start of the run
 	start    time.Time // start of the script, when the nodes had joined
 	truth    *groundTruth
@@ -100,7 +99,7 @@ func execute(s *scenario.Scenario, plan scenario.Plan, opts *Options) (*scenario
 		return nil, err
 	}
 	r.cluster = cluster
-	r.control = control.Attach(cluster, control.Options{OnView: r.tables.onView})
+	r.control = sim.NewControl(cluster, r.tables.onView)
 	r.sampler = newSampler(r)
 	if err := r.play(ctx); err != nil {
 		r.cluster.Close()

@@ -1,8 +1,9 @@
 // Package mtls implements mutual TLS between nodes: it loads and reloads credentials, performs both
 // sides of the handshake, and checks node names in certificates.
 //
-// Package transport exports the type TLS and therefore its methods. Operations that only the
-// transport needs are functions.
+// Package transport has aliases of TLS, Config and Credentials, and the functions that create
+// them. All other names are unstable: they serve the transport, and any minor version may change
+// them.
 package mtls
 
 import (
@@ -29,6 +30,7 @@ type Credentials struct {
 	CAs         *x509.CertPool  // trusted to sign the certificates of peers
 }
 
+// Config configures New.
 type Config struct {
 	// Load returns the current credentials, and the same pointer as before if they have not
 	// changed. New calls it, and then Own does, at most once per Recheck and never concurrently.

@@ -149,3 +149,10 @@ func (a api) format(typ types.Type) string {
 		return p.Name()
 	})
 }
+
+// Such an alias hides the type's documentation.
+func TestNoPublicTypeIsAnAliasOfAnInternalOne(t *testing.T) {
+	for _, line := range regexp.MustCompile(`(?m)^\S+ type .* = .*\binternal/.*`).FindAllString(apiListing(t), -1) {
+		t.Error(line)
+	}
+}

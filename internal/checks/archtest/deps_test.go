@@ -48,3 +48,11 @@ func TestNodeKnowsNothingOfEntities(t *testing.T) {
 		}
 	}
 }
+
+func TestMembershipAndTransportAreUsableAlone(t *testing.T) {
+	for _, p := range goList(t, "-deps", "./membership", "./transport") {
+		if name := strings.TrimPrefix(p.ImportPath, module); slices.Contains([]string{"node", "rpc", "router"}, name) {
+			t.Errorf("they depend on %s", name)
+		}
+	}
+}

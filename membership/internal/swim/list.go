@@ -200,15 +200,9 @@ func (l *List) MuteLog() { l.log.muted.Store(true) }
 
 func (l *List) stopped() bool { return l.transport.ctx.Err() != nil }
 
-type Stats struct {
-	PacketsSent, PacketsReceived uint64
-	BytesSent, BytesReceived     uint64
-	HealthScore                  int // 0 is healthy; the probe interval is multiplied by HealthScore+1
-}
-
-func (l *List) Stats() Stats {
+func (l *List) Stats() member.GossipStats {
 	t := l.transport
-	return Stats{
+	return member.GossipStats{
 		PacketsSent: t.sent.Load(), PacketsReceived: t.received.Load(),
 		BytesSent: t.sentBytes.Load(), BytesReceived: t.receivedBytes.Load(),
 		HealthScore: l.ml.GetHealthScore(),

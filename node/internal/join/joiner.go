@@ -51,7 +51,7 @@ func New(ctx context.Context, rt *routing.Router, a *announce.Announcer, caller 
 // Start starts gossip, after adding the node's identity and callbacks to cfg. storeName is the
 // location of the peer store, for messages. cfg.Events.OnChange, if set, is called until
 // the node begins to stop.
-func (j *Joiner) Start(cfg membership.Config, storeName string) (*membership.Cluster, error) {
+func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membership.Cluster, error) {
 	observe := cfg.Events.OnChange
 	onChange := func(s *member.Snapshot) {
 		if observe != nil && !j.router.Stopping() { // members that leave together must find each other again
@@ -64,13 +64,14 @@ func (j *Joiner) Start(cfg membership.Config, storeName string) (*membership.Clu
 	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = j.cfg.Name, j.cfg.Profile, j.cfg.Log, j.cfg.Seed
 	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = j.cfg.Boot, j.cfg.Zone, j.cfg.Weight, membership.StateJoining
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
-	cfg.Identify, cfg.Reach = j.identify, j.askReach
+	cfg.Identify = membership.IdentifyThrough(j.router.Endpoint)
+	cfg.Reach = j.askReach
 	cfg.Events = membership.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
 	cfg.Events.OnRefute = j.events.OnRefute
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)
 	}
-	cluster, err := membership.New(cfg)
+	cluster, err := membership.Embed(cfg)
 	if err != nil {
 		return nil, err
 	}

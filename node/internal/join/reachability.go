@@ -2,8 +2,6 @@ package join
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -14,31 +12,6 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
-
-// identify performs a handshake with the process at addr and returns its identity. Handshake
-// rejections are wrapped in the matching errors of package membership.
-func (j *Joiner) identify(ctx context.Context, addr netip.AddrPort) (member.Identity, error) {
-	conn, err := j.router.Endpoint.Dial(ctx, addr.String(), "")
-	if err != nil {
-		return member.Identity{}, membershipError(err)
-	}
-	defer conn.Close()
-	who := conn.Peer()
-	return member.Identity{Name: who.Name, Boot: who.Boot}, nil
-}
-
-func membershipError(err error) error {
-	for _, pair := range [][2]error{
-		{transport.ErrCluster, membership.ErrClusterMismatch},
-		{transport.ErrGossipKey, membership.ErrGossipKeyMismatch},
-		{transport.ErrVersion, membership.ErrProtocolMismatch},
-	} {
-		if errors.Is(err, pair[0]) {
-			return fmt.Errorf("%w: %w", pair[1], err)
-		}
-	}
-	return err
-}
 
 // Reach asks a node to test whether the caller is reachable at its advertised address. A joining
 // node calls it before it is admitted. Only nodes may call it, and only about themselves or a
@@ -113,9 +86,9 @@ func holdDownOf(millis uint64) time.Duration {
 
 // askReach calls Reach on the node at addr. Membership calls it before joining through that node.
 func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.ReachRequest) (member.ReachReply, error) {
-	conn, err := j.router.Endpoint.Dial(ctx, addr.String(), ask.To)
+	conn, err := membership.Dial(ctx, j.router.Endpoint, addr, ask.To)
 	if err != nil {
-		return member.ReachReply{}, membershipError(err)
+		return member.ReachReply{}, err
 	}
 	defer conn.Close()
 	req := ReachRequest{Node: ask.Name, Boot: ask.Boot, WaitMillis: uint64(ask.Wait.Milliseconds()), Probe: ask.Probe}

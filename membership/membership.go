@@ -1,0 +1,183 @@
+package membership
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/portmux"
+)
+
+// Config configures a member for Join. Only Name is required.
+type Config struct {
+	// Name is unique in the cluster: 1 to 128 bytes of printable ASCII without spaces and slashes.
+	Name string
+	// Cluster is the cluster's name. Members with different names reject each other. The default is
+	// "meshnode".
+	Cluster string
+	// Zone is shown to the other members: at most 128 bytes of printable UTF-8.
+	Zone string
+
+	// Bind is the "ip:port" at which the member listens, in TCP and UDP. The default is
+	// "127.0.0.1:0", a free port that only this machine can reach.
+	Bind string
+	// Advertise is the address at which the other members reach this one. The default is the bound
+	// address, so it is required if Bind is on all interfaces, as "0.0.0.0:7946" is.
+	Advertise netip.AddrPort
+	// Seeds are the "ip:port" or "host:port" of some members. All members can have the same list,
+	// because each skips its own address. A member without other seeds starts a new cluster.
+	Seeds []string
+
+	// Profile selects the timings. All members should have the same one. The default is LAN.
+	Profile Profile
+	// GossipKey encrypts and authenticates gossip; see GenerateKey. All members must have the same
+	// one. Without it, anyone who can reach the port can join.
+	GossipKey []byte
+
+	// OnChange is called with each new snapshot, serially and in order, and already before Join
+	// returns. Intermediate snapshots may be skipped, but never the latest. It must not call Leave
+	// or Stop, and may be nil.
+	OnChange func(*Snapshot)
+	// Network opens the sockets. The default is transport.System.
+	Network transport.Network
+	// Logger reports joins, failures and rejected peers. The zero value logs nothing.
+	Logger zerolog.Logger
+}
+
+// Join listens, and returns once a seed has admitted this member or it has started a new cluster.
+// It retries seeds that do not answer until ctx is done. ctx does not limit how long the member
+// runs: the caller must call Stop, after Leave for a graceful exit.
+//
+// The error wraps ErrConfig for an invalid cfg. It wraps ErrNameTaken, ErrClusterMismatch or
+// ErrGossipKeyMismatch if the cluster rejects this member, and ErrProtocolMismatch if the seeds are
+// nodes of package node, which admit only other nodes.
+func Join(ctx context.Context, cfg Config) (*Cluster, error) {
+	cfg.Cluster = cmp.Or(cfg.Cluster, "meshnode")
+	cfg.Bind = cmp.Or(cfg.Bind, "127.0.0.1:0")
+	if cfg.Network == nil {
+		cfg.Network = transport.System()
+	}
+	if err := errors.Join(member.CheckNames(cfg.Name, cfg.Cluster), member.CheckZone(cfg.Zone)); err != nil {
+		return nil, err
+	}
+
+	seed := uint64(time.Now().UnixNano())
+	boot := member.NewBootID(time.Now(), rand.New(rand.NewPCG(seed, 0)))
+	l, err := openListener(ctx, &cfg, boot)
+	if err != nil {
+		return nil, err
+	}
+	c, err := embedIn(l, &cfg, boot, seed)
+	if err != nil {
+		l.close()
+		return nil, err
+	}
+	c.listener = l
+
+	if err = c.Start(); err == nil {
+		l.serve(c.ServeStream)
+		err = c.Join(ctx)
+	}
+	if err != nil {
+		c.Stop()
+		return nil, err
+	}
+	return c, nil
+}
+
+// embedIn returns the Cluster that gossips on the port of l. Its errors wrap ErrConfig.
+func embedIn(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
+	advertise := cmp.Or(cfg.Advertise, l.port.Addr())
+	if advertise.Addr().IsUnspecified() {
+		return nil, fmt.Errorf("%w: other members cannot reach %v; set Advertise to an address of this host", ErrConfig, advertise)
+	}
+	freePort := strings.HasSuffix(cfg.Bind, ":0") && !cfg.Advertise.IsValid()
+	c, err := Embed(EmbedConfig{
+		Name:      cfg.Name,
+		Cluster:   cfg.Cluster,
+		Meta:      member.Meta{Boot: boot, Zone: cfg.Zone},
+		Network:   cfg.Network,
+		Packets:   l.port.Packets(),
+		Advertise: advertise,
+		Join:      member.JoinConfig{Seeds: cfg.Seeds, FreePort: freePort},
+		Identify:  IdentifyThrough(l.endpoint),
+		Profile:   cfg.Profile,
+		GossipKey: bytes.Clone(cfg.GossipKey),
+		Events:    Events{OnChange: cfg.OnChange},
+		Logger:    cfg.Logger,
+		RandSeed:  seed,
+	})
+	if err != nil && !errors.Is(err, ErrConfig) {
+		err = fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	return c, err
+}
+
+// Addr returns the address that this member advertises. Others can use it as a seed.
+func (c *Cluster) Addr() netip.AddrPort { return c.cfg.Advertise }
+
+// listener is the port of a member that runs without a node. Its endpoint serves no methods: it
+// only performs the handshakes by which members identify each other.
+//
+// Invariant: after close, no socket is open and none of its goroutines runs.
+type listener struct {
+	port     *portmux.Port
+	endpoint *transport.Endpoint
+	log      zerolog.Logger
+	serving  sync.WaitGroup
+}
+
+func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, error) {
+	var keyIDs []uint64
+	if len(cfg.GossipKey) > 0 {
+		keyIDs = append(keyIDs, member.KeyID(cfg.GossipKey))
+	}
+	endpoint, err := transport.NewEndpoint(transport.Config{
+		Name:    cfg.Name,
+		Cluster: cfg.Cluster,
+		Network: cfg.Network,
+		Logger:  cfg.Logger,
+		Boot:    boot,
+		KeyIDs:  func() []uint64 { return keyIDs },
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	port, err := portmux.Open(ctx, cfg.Network, cfg.Bind)
+	if err != nil {
+		endpoint.Close()
+		return nil, fmt.Errorf("membership: %w", err)
+	}
+	return &listener{port: port, endpoint: endpoint, log: cfg.Logger}, nil
+}
+
+// serve accepts connections until close, and passes those of gossip to serveGossip.
+func (l *listener) serve(serveGossip func(net.Conn)) {
+	handlers := l.endpoint.PortHandlers()
+	handlers.Gossip = serveGossip
+	l.serving.Go(func() {
+		if err := l.port.Serve(handlers); err != nil {
+			l.log.Error().Err(err).Msg("listener failed")
+		}
+	})
+}
+
+func (l *listener) close() {
+	l.endpoint.Close() // first, because the port waits for the endpoint's connections
+	if err := l.port.Close(); err != nil {
+		l.log.Warn().Err(err).Msg("closing the port")
+	}
+	l.serving.Wait()
+}

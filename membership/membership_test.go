@@ -1,0 +1,125 @@
+package membership_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/sim/simnet"
+	"github.com/meshnode/meshnode/sim/simtime"
+)
+
+const seed = "10.0.0.1:7946"
+
+// onHost returns the configuration of a member on a new host at 10.0.0.number, with the first host as its seed.
+func onHost(network *simnet.Net, number byte, name string) (membership.Config, *simnet.Host) {
+	addr := netip.AddrFrom4([4]byte{10, 0, 0, number})
+	host := network.Host(fmt.Sprint("host", number), addr)
+	return membership.Config{Name: name, Bind: addr.String() + ":7946", Seeds: []string{seed}, Network: host.Boot()}, host
+}
+
+// simulate runs test in virtual time, and then waits for the probes that memberlist leaves running.
+func simulate(t *testing.T, test func(t *testing.T, network *simnet.Net)) {
+	simtime.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		test(t, simnet.New(simnet.Config{Seed: 1}))
+	})
+}
+
+func mustJoin(t *testing.T, cfg membership.Config) *membership.Cluster {
+	t.Helper()
+	c, err := membership.Join(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Stop)
+	return c
+}
+
+func awaitNames(t *testing.T, timeout time.Duration, c *membership.Cluster, names ...string) {
+	t.Helper()
+	testkit.Eventually(t, timeout, fmt.Sprint(c.Snapshot().Self, " sees ", names), func() bool {
+		return slices.Equal(c.Snapshot().Names(), names)
+	})
+}
+
+func TestMembersWithoutNodeNoticeCrashAndLeave(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Net) {
+		key := membership.GenerateKey()
+		var members []*membership.Cluster
+		var hosts []*simnet.Host
+		for i, name := range []string{"a", "b", "c"} {
+			cfg, host := onHost(network, byte(i+1), name)
+			cfg.GossipKey = key
+			members = append(members, mustJoin(t, cfg))
+			hosts = append(hosts, host)
+		}
+		for _, c := range members {
+			awaitNames(t, 5*time.Second, c, "a", "b", "c")
+		}
+
+		hosts[2].PowerOff()
+		for _, c := range members[:2] {
+			awaitNames(t, membership.LAN.DetectionTime(3), c, "a", "b")
+		}
+		if err := members[1].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		awaitNames(t, time.Second, members[0], "a")
+	})
+}
+
+// Each failed Join must free the port, or the next one could not bind it.
+func TestJoinSaysWhyItFailed(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Net) {
+		first, _ := onHost(network, 1, "a")
+		mustJoin(t, first)
+		valid, _ := onHost(network, 2, "b")
+
+		embedded, _ := onHost(network, 3, "node")
+		n, err := node.New(node.Config{Name: embedded.Name, Bind: embedded.Bind, Network: embedded.Network})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, tt := range []struct {
+			name string
+			edit func(*membership.Config)
+			want error
+		}{
+			{"no name", func(c *membership.Config) { c.Name = "" }, membership.ErrConfig},
+			{"seed without port", func(c *membership.Config) { c.Seeds = []string{"10.0.0.1"} }, membership.ErrConfig},
+			{"short key", func(c *membership.Config) { c.GossipKey = []byte("short") }, membership.ErrConfig},
+			{"all interfaces", func(c *membership.Config) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7946") }, membership.ErrConfig},
+			{"name taken", func(c *membership.Config) { c.Name = "a" }, membership.ErrNameTaken},
+			{"other cluster", func(c *membership.Config) { c.Cluster = "other" }, membership.ErrClusterMismatch},
+			{"other key", func(c *membership.Config) { c.GossipKey = membership.GenerateKey() }, membership.ErrGossipKeyMismatch},
+			{"seed is a node", func(c *membership.Config) { c.Seeds = []string{embedded.Bind} }, membership.ErrProtocolMismatch},
+			{"silent seed", func(c *membership.Config) { c.Seeds = []string{"10.0.0.9:7946"} }, context.DeadlineExceeded},
+		} {
+			cfg := valid
+			tt.edit(&cfg)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			c, err := membership.Join(ctx, cfg)
+			cancel()
+			if !errors.Is(err, tt.want) {
+				t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
+			}
+			if c != nil {
+				c.Stop()
+			}
+		}
+		awaitNames(t, time.Second, mustJoin(t, valid), "a", "b")
+	})
+}
