@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
@@ -74,7 +74,7 @@ func (s *sequence) fill(n int) {
 	var txn store.Txn
 	for i := 1; i <= n; i++ {
 		body, _ := rpc.Encode(nil, &i)
-		m, _ := delivery.NewMessage(rpcstate.Message{ID: strconv.Itoa(i), Method: s.next.Name(), Key: "k", Body: body}, delivery.Header{Retention: time.Hour})
+		m, _ := delivery.NewMessage(messages.Message{ID: strconv.Itoa(i), Method: s.next.Name(), Key: "k", Body: body}, delivery.Header{Retention: time.Hour})
 		txn.Send = append(txn.Send, m)
 	}
 	if out, err := s.Commit(s.t.Context(), []store.Txn{txn}); err != nil || out[0].Err != nil {

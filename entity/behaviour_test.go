@@ -219,7 +219,6 @@ func TestOptionsThatDoNotApplyPanic(t *testing.T) {
 		"negative":                  func() { entity.New[int]("a", entity.Expire(-1)) },
 		"NewQuery":                  func() { entity.NewMethod[int, int](durable, "M", entity.CachedRead()) },
 		"not to b.Q":                func() { entity.NewQuery[int, int](inMemory, "Q", entity.CachedRead()) },
-		"not to plain.M":            func() { rpc.NewMethod[int, int]("plain.M", entity.CachedRead()) },
 		"MessageRetries":            func() { entity.NewQuery[int, int](durable, "Q", rpc.MessageRetries(1, 0)) },
 		"inline":                    func() { entity.NewMethod[int, int](durable, "M", rpc.Inline()) },
 		"reserved":                  func() { entity.NewMethod[int, int](durable, "ListStates") },

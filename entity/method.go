@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -17,30 +17,36 @@ import (
 
 // Method is a typed method of a Kind: it may change its entity. It is immutable.
 type Method[S, Req, Reply any] struct {
-	kind *kind
-	rpc  rpc.Method[Req, Reply]
+	kind    *kind
+	rpc     rpc.Method[Req, Reply]
+	options *methodOptions
 }
 
 // NewMethod declares a method of a kind. Its full name is KIND.name, and any client can call it with the
 // entity's key. Options and panics are those of rpc.NewMethod, except that rpc.Inline does not apply. The
 // names DeleteState, DeleteTimer, FindStates, IndexState, InspectRows, InspectState, ListStates and WatchEvents are reserved.
-func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Method[S, Req, Reply] {
-	m := declare[Req, Reply](k, name, opts)
+func NewMethod[Req, Reply, S any](k Kind[S], name string, opts ...MethodOption) Method[S, Req, Reply] {
+	m := declare[Req, Reply](k, name, opts, outbound.ToMailbox())
 	k.kind.require(name != entityrpc.AuthorizeName, "Authorize guards subscriptions; declare it with NewQuery, or rename the method")
-	rpcstate.OfSpec(m.rpc.Spec()).EntityMethod = true
-	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).CachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
+	k.kind.require(!m.options.cachedRead, "CachedRead does not apply to the method %s; declare it with NewQuery", name)
 	return m
 }
 
-func declare[Req, Reply, S any](k Kind[S], name string, opts []rpc.MethodOption) Method[S, Req, Reply] {
+// declare declares a method or a query. implied is the option that tells the two apart.
+func declare[Req, Reply, S any](k Kind[S], name string, opts []MethodOption, implied rpc.MethodOption) Method[S, Req, Reply] {
 	k.kind.require(name != "" && !strings.Contains(name, ".") && !entityrpc.Reserved(name), "the name %q is empty, has a dot, or is reserved", name)
 	if name == entityrpc.AuthorizeName || name == entityrpc.PresenceChangedName {
 		k.kind.require(reflect.TypeFor[Req]() == reflect.TypeFor[struct{}](), "the node calls %s, so its request must be struct{}", name)
 	}
-	ofKind := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = k.kind.cfg.Durable }
-	m := Method[S, Req, Reply]{k.kind, rpc.NewMethod[Req, Reply](k.Name()+"."+name, append([]rpc.MethodOption{ofKind}, opts...)...)}
-	k.kind.require(!rpcstate.OfSpec(m.rpc.Spec()).Inline, "%s cannot be inline, because its calls may wait", name)
-	k.kind.checkParticipants(m.rpc.Spec(), reflect.TypeFor[Req]())
+	fullName := k.Name() + "." + name
+	own, plain := k.kind.splitOptions(fullName, opts)
+	plain = append(plain, implied)
+	if k.kind.cfg.Durable {
+		plain = append(plain, outbound.Deduplicated())
+	}
+	m := Method[S, Req, Reply]{kind: k.kind, rpc: rpc.NewMethod[Req, Reply](fullName, plain...), options: own}
+	k.kind.require(!m.rpc.Spec().Inline(), "%s cannot be inline, because its calls may wait", name)
+	k.kind.checkParticipants(fullName, own, reflect.TypeFor[Req]())
 	return m
 }
 
@@ -120,8 +126,14 @@ func (m Method[S, Req, Reply]) untyped(fn func(*Context, *S, *Req) (*Reply, erro
 		}
 		return reply, m.kind.save(r, state, before)
 	}
-	spec := m.rpc.Spec()
-	return &runtime.Method{Spec: spec, NewReply: func() any { return new(Reply) }, Handle: handle, Participants: rpcstate.OfSpec(spec).Participants, KeysOf: keysOf}
+	return &runtime.Method{
+		Spec:         m.rpc.Spec(),
+		NewReply:     func() any { return new(Reply) },
+		Handle:       handle,
+		CachedRead:   m.options.cachedRead,
+		Participants: m.options.participants,
+		KeysOf:       keysOf,
+	}
 }
 
 // save adds the state that a handler has left to the effects, if it differs from before.
@@ -153,25 +165,12 @@ type Query[S, Req, Reply any] struct{ method Method[S, Req, Reply] }
 //
 // A query named Authorize, from struct{} to bool, guards the subscriptions of callers with rpc.RoleUser. It runs with the
 // subscriber as its caller, when the subscription opens and then every minute. Only the reply true admits.
-func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) Query[S, Req, Reply] {
-	m := declare[Req, Reply](k, name, append(slices.Clip(opts), rpc.Idempotent()))
-	spec := rpcstate.OfSpec(m.rpc.Spec())
+func NewQuery[Req, Reply, S any](k Kind[S], name string, opts ...MethodOption) Query[S, Req, Reply] {
+	m := declare[Req, Reply](k, name, opts, rpc.Idempotent())
+	attempts, backoff := m.rpc.Spec().MessageRetries()
 	k.kind.require(name != entityrpc.AuthorizeName || reflect.TypeFor[Reply]() == reflect.TypeFor[bool](), "the reply of Authorize must be bool")
-	k.kind.require(spec.Attempts == 0 && spec.Backoff == 0, "rpc.MessageRetries does not apply to the query %s", name)
+	k.kind.require(attempts == 0 && backoff == 0, "rpc.MessageRetries does not apply to the query %s", name)
 	return Query[S, Req, Reply]{m}
-}
-
-// CachedRead lets a query of a durable kind read the state in its owner's memory, so that it keeps
-// working while the store is down. It sees all changes made through the same node. It may miss changes made
-// through other nodes for a second, or for as long as the store is down or takes more than 100 ms
-// to respond. Rows that are not cached still need the store. Any other declaration with this option panics.
-func CachedRead() rpc.MethodOption {
-	return func(s *rpc.Spec) {
-		rpcstate.OfSpec(s).CachedRead = true
-		if !rpcstate.OfSpec(s).Durable {
-			panic("entity: CachedRead applies to the queries of durable kinds, not to " + s.Name())
-		}
-	}
 }
 
 // Name returns the full name of the query, such as "cart.Show".

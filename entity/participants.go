@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -23,30 +23,29 @@ import (
 // A call fails with InvalidArgument if a key is empty or longer than 1,024 bytes, if there are more than 100
 // participants, or if a method names its own entity. A repeated key is one participant. All effects together have at most
 // 16 MiB. NewMethod and NewQuery panic if the field or a kind does not qualify.
-func Participants[S any](k Kind[S], field string) rpc.MethodOption {
-	return func(s *rpc.Spec) {
-		spec := rpcstate.OfSpec(s)
-		k.kind.require(k.kind.cfg.Durable && spec.Durable, "%s and its participants must belong to durable kinds", s.Name())
+func Participants[S any](k Kind[S], field string) MethodOption {
+	return entityOption(func(o *methodOptions, own *kind, method string) {
+		k.kind.require(k.kind.cfg.Durable && own.cfg.Durable, "%s and its participants must belong to durable kinds", method)
 		name, optional := strings.CutSuffix(field, "?")
-		spec.Participants = append(spec.Participants, rpcstate.Participant{Field: name, Kind: k.Name(), Optional: optional})
-	}
+		o.participants = append(o.participants, entityrpc.Participant{Field: name, Kind: k.Name(), Optional: optional})
+	})
 }
 
 // checkParticipants panics unless keysOf can read the fields that a method names.
-func (k *kind) checkParticipants(s *rpc.Spec, request reflect.Type) {
-	for _, p := range rpcstate.OfSpec(s).Participants {
-		k.require(!rpcstate.OfSpec(s).CachedRead, "%s has participants, so CachedRead does not apply", s.Name())
-		k.require(request.Kind() == reflect.Struct, "%s has participants, so its request must be a struct", s.Name())
+func (k *kind) checkParticipants(method string, o *methodOptions, request reflect.Type) {
+	for _, p := range o.participants {
+		k.require(!o.cachedRead, "%s has participants, so CachedRead does not apply", method)
+		k.require(request.Kind() == reflect.Struct, "%s has participants, so its request must be a struct", method)
 		field, ok := request.FieldByName(p.Field)
 		if ok && field.Type.Kind() == reflect.Slice {
 			field.Type = field.Type.Elem()
 		}
-		k.require(ok && field.IsExported() && field.Type.Kind() == reflect.String, "%s: %v needs an exported field %s of type string or []string", s.Name(), request, p.Field)
+		k.require(ok && field.IsExported() && field.Type.Kind() == reflect.String, "%s: %v needs an exported field %s of type string or []string", method, request, p.Field)
 	}
 }
 
 // keysOf implements runtime.Method.KeysOf.
-func keysOf(req any, p rpcstate.Participant) (keys []string, ok bool) {
+func keysOf(req any, p entityrpc.Participant) (keys []string, ok bool) {
 	request := reflect.ValueOf(req).Elem()
 	declared, _ := request.Type().FieldByName(p.Field)
 	field, err := request.FieldByIndexErr(declared.Index)
@@ -66,20 +65,20 @@ func keysOf(req any, p rpcstate.Participant) (keys []string, ok bool) {
 
 // callParticipant is Call within the transaction of r. The request and the reply pass through their encodings.
 func (m Method[S, Req, Reply]) callParticipant(ctx context.Context, r *runtime.Run, key string, req *Req, opts []rpc.CallOption) (*Reply, error) {
-	method, codecs := r.MethodOf(m.Name()), rpcstate.OfSpec(m.rpc.Spec())
+	method := r.MethodOf(m.Name())
 	if len(opts) > 0 {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s: a call to a participant is part of the transaction, so it takes no options", m.Name())
 	} else if method == nil {
 		return nil, rpc.Errorf(rpc.Unimplemented, "%s has no handler on the node that runs %s", m.Name(), r.Info().Method)
 	}
-	data, err := codecs.Request.Encode(nil, cmp.Or(req, new(Req)), 0)
+	data, err := m.rpc.Spec().Request().Encode(nil, cmp.Or(req, new(Req)), 0)
 	if err == nil {
 		data, err = r.CallParticipant(ctx, method, key, data)
 	}
 	if err != nil {
 		return nil, err
 	}
-	reply, err := codecs.Reply.Decode(data)
+	reply, err := m.rpc.Spec().Reply().Decode(data)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", m.Name(), err)
 	}

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 type branch struct {
@@ -65,7 +65,7 @@ var treeChanges = map[string]struct {
 }{
 	"parent pointer": {func(s *tree) { s.Root = &branch{}; s.Root.Kids = []*branch{{Parent: s.Root}} }, "contains itself, at Root.Kids[0].Parent.Kids[0]"},
 	"deep nesting": {func(s *tree) {
-		for range rpcstate.MaxDepth {
+		for range wire.MaxBodyDepth {
 			s.Root = &branch{Parent: s.Root}
 		}
 	}, "at Root.Parent.Parent"},

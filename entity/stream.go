@@ -12,7 +12,7 @@ import (
 type StreamingMethod[S, Req, Chunk, Reply any] struct{ Method[S, Req, Reply] }
 
 // NewStreamingMethod declares a method like NewMethod. It also panics if Chunk cannot be encoded.
-func NewStreamingMethod[Req, Chunk, Reply, S any](k Kind[S], name string, opts ...rpc.MethodOption) StreamingMethod[S, Req, Chunk, Reply] {
+func NewStreamingMethod[Req, Chunk, Reply, S any](k Kind[S], name string, opts ...MethodOption) StreamingMethod[S, Req, Chunk, Reply] {
 	rpc.NewMethod[Req, Chunk](k.Name() + "." + name) // checks the type
 	return StreamingMethod[S, Req, Chunk, Reply]{NewMethod[Req, Reply](k, name, opts...)}
 }

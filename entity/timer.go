@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
@@ -58,7 +57,7 @@ func (m Method[S, Req, Reply]) SetTimer(ctx *Context, name string, s Schedule, r
 	} else if s.err != nil {
 		return rpc.Errorf(rpc.InvalidArgument, "timer %q: %v", name, s.err)
 	}
-	body, err := rpcstate.OfSpec(m.rpc.Spec()).Request.Encode(nil, cmp.Or(req, new(Req)), 0)
+	body, err := m.rpc.Spec().Request().Encode(nil, cmp.Or(req, new(Req)), 0)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -56,7 +57,7 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 		if key != nil && params.id == "" {
 			params.id = key.ID.Token
 		}
-		return g.send(w, r, params, out, rpcstate.Message{Method: spec.Name(), Body: req})
+		return g.send(w, r, params, out, messages.Message{Method: spec.Name(), Body: req})
 	}
 	call, err := g.prepare(r.Context(), identityOf(r), params, spec, req, key)
 	if err != nil {
@@ -79,9 +80,10 @@ func (g *Gateway) call(w http.ResponseWriter, r *http.Request, q url.Values) err
 // prepare builds the call of an HTTP request or of a socket. key is the idempotency key, or nil.
 func (g *Gateway) prepare(ctx context.Context, who rpc.Identity, params *callParams, spec *rpc.Spec, req []byte, key *callid.Assigned) (*rpc.Call, error) {
 	call := params.newCall(who, spec)
-	call.Req, rpcstate.OfCall(call).ID = &req, key
+	call.Req = &req
+	outbound.SetID(call, key)
 	if params.fromHandler {
-		call.SetMetadata(rpcstate.FromHandlerKey, "")
+		call.SetMetadata(callid.FromHandlerKey, "")
 	}
 	return call, g.applyKind(ctx, params, call)
 }
@@ -108,7 +110,7 @@ func (g *Gateway) invoke(ctx context.Context, call *rpc.Call) error {
 // storeTime returns the store's time if a client's call id had to be replaced, or "". Without it, the retries of
 // its next calls could not be deduplicated.
 func (g *Gateway) storeTime(call *rpc.Call, sent callid.ID) string {
-	if id := rpcstate.OfCall(call).ID; id.Sent() && sent.Token != "" && !id.ID.Explicit() && !id.ID.Expires.Equal(sent.Expires) {
+	if id := outbound.ID(call); id.Sent() && sent.Token != "" && !id.ID.Explicit() && !id.ID.Expires.Equal(sent.Expires) {
 		now := id.ID.Expires.Add(-callid.Margin - cmp.Or(call.Timeout, extension.Of(g.node).Timeout))
 		return strconv.FormatInt(now.Unix(), 10)
 	}
@@ -129,7 +131,7 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 	}
 	n := extension.Of(g.node)
 	if params.timeout == 0 { // a joining node does not know the kind's timeout yet
-		if err := n.AwaitRoutable(ctx, rpcstate.OfSpec(call.Spec).ServiceID, n.Timeout); err != nil {
+		if err := n.AwaitRoutable(ctx, call.Spec.ServiceID(), n.Timeout); err != nil {
 			return &callError{dispatch.MarkNotExecuted(rpc.AsError(err), true)}
 		}
 	}
@@ -141,16 +143,16 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 	}
 	id, timeout := params.callID, cmp.Or(call.Timeout, n.Timeout)
 	switch {
-	case id.Token == "" || rpcstate.OfCall(call).ID != nil:
+	case id.Token == "" || outbound.ID(call) != nil:
 	case params.retry: // the call must fail if the id cannot be used
 		id.Retry = true
-		rpcstate.OfCall(call).ID = &callid.Assigned{ID: id, Origin: callid.Chosen}
+		outbound.SetID(call, &callid.Assigned{ID: id, Origin: callid.Chosen})
 	case kind != nil && kind.Durable && params.timeout == 0 && expiresDuring(id, timeout):
 		// The handler could not commit. Only the client can replace the id, because it repeats it in retries.
 		return &httpError{status: http.StatusPreconditionRequired, text: fmt.Sprintf(
 			"%s may run for %v, and the call id expires earlier; send a new id with a later expiry, or a timeout", call.Spec.Name(), timeout)}
 	case kind == nil || kind.Durable: // an in-memory kind would only refuse it
-		rpcstate.OfCall(call).ID = &callid.Assigned{ID: id, Origin: callid.Generated}
+		outbound.SetID(call, &callid.Assigned{ID: id, Origin: callid.Generated})
 	}
 	return nil
 }
@@ -180,7 +182,7 @@ func (g *Gateway) setRouteHeaders(h http.Header, call *rpc.Call) {
 		h.Set("Mesh-Node", call.Peer)
 	}
 	if call.Dest.Kind == rpc.ToKey {
-		table := extension.Of(g.node).TableOf(rpcstate.OfSpec(call.Spec).ServiceID)
+		table := extension.Of(g.node).TableOf(call.Spec.ServiceID())
 		setHeaders(h, "Mesh-Partition", strconv.FormatUint(uint64(table.Partition(call.Dest.Key)), 10), "Mesh-Fingerprint", table.Fingerprint().String())
 	}
 }
@@ -201,7 +203,7 @@ func writeReply(w http.ResponseWriter, out format, reply []byte) {
 
 // send stores a message and waits for its result. It responds with 202 instead
 // if the timeout expires, the call is delayed, or the client sent "Prefer: respond-async".
-func (g *Gateway) send(w http.ResponseWriter, r *http.Request, params *callParams, out format, m rpcstate.Message) error {
+func (g *Gateway) send(w http.ResponseWriter, r *http.Request, params *callParams, out format, m messages.Message) error {
 	caller := g.callerFor(r)
 	if who := identityOf(r); who.Role == rpc.RoleRead { // for a user, the policy decides
 		return requireRole(who, rpc.RoleCall, "a message")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -28,7 +28,7 @@ func TestIdempotencyKey(t *testing.T) {
 				return new(info.Metadata[callid.Metadata]), nil
 			},
 		}
-		rpcstate.OfHandler(h).StoreClock = time.Now
+		inbound.Deduplicate(h, time.Now)
 		err := l.nodes[1].Register(h)
 		if err != nil {
 			t.Fatal(err)

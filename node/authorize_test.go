@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
@@ -38,7 +37,7 @@ func TestBuiltinRoles(t *testing.T) {
 		}
 	}
 	for _, name := range n.server.Methods() {
-		got[name] = rpc.Role(rpcstate.OfSpec(n.server.Spec(name)).Role)
+		got[name] = n.server.Spec(name).Role()
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("built-in methods require %v, want %v", got, want)
@@ -113,7 +112,7 @@ func (l *callerHarness) entryPoints(t *testing.T, role rpc.Role) map[string]func
 	delete(all, "client, forwarded, stream") // mesh.Forward carries no streams
 	all["client, forwarded twice"] = func(m guardedMethods, id string) error {
 		inner := forward.Request{Method: m.plain.Name(), Body: mustMarshal(t, whoRequest{ID: id}), Peer: "c"}
-		body, err := rpcstate.OfSpec(forward.Method.Spec()).Request.Encode(nil, &inner, 0)
+		body, err := forward.Method.Spec().Request().Encode(nil, &inner, 0)
 		if err != nil {
 			return err
 		}

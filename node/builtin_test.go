@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership/member"
@@ -188,7 +187,7 @@ func TestStats(t *testing.T) {
 // forwarded asks a to carry a call.
 func forwarded(t *testing.T, a *Node, req *forward.Request) ([]forward.Answer, error) {
 	t.Helper()
-	body, err := rpcstate.OfSpec(work.Spec()).Request.Encode(nil, &job{Key: "forwarded"}, 0)
+	body, err := work.Spec().Request().Encode(nil, &job{Key: "forwarded"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,7 +235,7 @@ func TestForward(t *testing.T) {
 				if got.Code != rpc.OK || c.req.OneWay {
 					continue
 				}
-				reply, err := rpcstate.OfSpec(work.Spec()).Reply.Decode(got.Body)
+				reply, err := work.Spec().Reply().Decode(got.Body)
 				if err != nil || reply.(*report).Node != c.nodes[i] {
 					t.Errorf("%s: answer %d has the reply %+v, %v", what, i, reply, err)
 				}

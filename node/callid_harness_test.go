@@ -111,7 +111,7 @@ func (l *idHarness) callerAt(t *testing.T, kind string, n *Node) rpc.Caller {
 		if _, err := work.Call(t.Context(), c, &job{Key: "warm-up"}, rpc.Key("warm-up")); err != nil {
 			return err
 		}
-		if got := extension.Of(c).TableOf(rpcstate.OfSpec(work.Spec()).ServiceID).Len(); got != n.ClusterTable().Len() {
+		if got := extension.Of(c).TableOf(work.Spec().ServiceID()).Len(); got != n.ClusterTable().Len() {
 			return fmt.Errorf("%d members", got)
 		}
 		return nil

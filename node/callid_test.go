@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
@@ -272,7 +273,7 @@ func TestCallIDMetadata(t *testing.T) {
 					t.Errorf("%v may have been executed", err)
 				}
 			}
-			_, err := deposit.Call(t.Context(), c, &job{Key: "message"}, dest, rpc.WithMetadata(rpcstate.ReceiptKey, "receipt"))
+			_, err := deposit.Call(t.Context(), c, &job{Key: "message"}, dest, rpc.WithMetadata(messages.ReceiptKey, "receipt"))
 			if (err == nil) != (kind == "node") || err != nil && !rpc.NotExecuted(err) {
 				t.Errorf("a call with a receipt: %v", err)
 			}

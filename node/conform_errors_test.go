@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -68,16 +67,16 @@ func limits() []behaviour {
 			name: "too many pairs", make: metadata(wire.MaxPairs+1, 3),
 			want: `InvalidArgument, message "M: 129 pairs of metadata; want at most 128", detail [], retry after 0s`,
 		},
-		{name: "most metadata", want: "1", make: metadata(1, rpcstate.MaxMetadataBytes)},
+		{name: "most metadata", want: "1", make: metadata(1, wire.MaxMetadataBytes)},
 		{
-			name: "too much metadata", make: metadata(2, rpcstate.MaxMetadataBytes/2+1),
+			name: "too much metadata", make: metadata(2, wire.MaxMetadataBytes/2+1),
 			want: fmt.Sprintf(tooLong, "the metadata of M (53250 bytes) exceed the limit of 53248 bytes for a call"),
 		},
 		{name: "too deep", make: func(c *conform) observe {
 			serves(c, func(_ context.Context, req *any) (*any, error) { return req, nil })
 			raw := rpc.NewMethod[[]byte, []byte](c.name)
 			return func(from *Node, to rpc.CallOption) string {
-				deep := []byte(strings.Repeat("\x91", rpcstate.MaxDepth+1) + "\xc0")
+				deep := []byte(strings.Repeat("\x91", wire.MaxBodyDepth+1) + "\xc0")
 				_, err := raw.Call(c.t.Context(), from, &deep, to)
 				return describeError(err)
 			}

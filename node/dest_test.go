@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
@@ -193,9 +192,9 @@ func TestGatherAll(t *testing.T) {
 		}
 		_, err := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToPeer, Peer: "a"})
 		wantCode(t, err, rpc.InvalidArgument)
-		_, err = nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpcstate.ToOwners, Key: "k"})
+		_, err = nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToOwners, Key: "k"})
 		wantCode(t, err, rpc.InvalidArgument)
-		wantCode(t, nodes[0].Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpcstate.ToAll}}), rpc.InvalidArgument)
+		wantCode(t, nodes[0].Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -57,7 +56,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			{"such a node, for itself", named, meta(wire.Meta{}), rpc.OK, x},
 		} {
 			id := fmt.Sprint(c.what, i)
-			body, err := rpcstate.OfSpec(who.Spec()).Request.Encode(nil, &whoRequest{ID: id}, 0)
+			body, err := who.Spec().Request().Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

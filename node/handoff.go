@@ -117,7 +117,7 @@ func (n *Node) OnHandoff(service string, h Handoff) error {
 type whileSenderLives struct{ node *Node }
 
 func (w whileSenderLives) Register(h *rpc.Handler) error {
-	if serve := h.Serve; rpcstate.OfSpec(h.Spec).Stream {
+	if serve := h.Serve; h.Spec.IsStream() {
 		h.Serve = func(ctx context.Context, stream any) (any, error) {
 			if info, _ := rpc.InfoFrom(ctx); info.Caller.Member {
 				go func() { // ctx is done when the handler returns

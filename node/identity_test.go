@@ -10,7 +10,6 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -227,7 +226,7 @@ func TestCallerMembershipFollowsView(t *testing.T) {
 		} {
 			l.a.router.InjectPeer("x", c.boot, c.verified)
 			id := fmt.Sprint(i)
-			body, err := rpcstate.OfSpec(who.Spec()).Request.Encode(nil, &whoRequest{ID: id}, 0)
+			body, err := who.Spec().Request().Encode(nil, &whoRequest{ID: id}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

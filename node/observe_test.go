@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +21,7 @@ type attemptLog struct {
 	panic bool
 }
 
-func (l *attemptLog) Attempted(a rpcstate.Attempt) {
+func (l *attemptLog) Attempted(a calltrace.Attempt) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = append(l.all, fmt.Sprintf("%s %s %s", a.Outcome, a.Node, a.Owner))

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
@@ -109,7 +108,7 @@ func pinnedRecords() []placement.Record {
 // methodFacts describes the built-in methods, and the messages that members send each other.
 func methodFacts(n *Node) (facts []string) {
 	for _, name := range n.server.Methods() {
-		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, rpcstate.OfSpec(n.server.Spec(name)).Stream))
+		facts = append(facts, fmt.Sprintf("method %s stream=%v", name, n.server.Spec(name).IsStream()))
 	}
 	var describe func(path string, typ reflect.Type)
 	describe = func(path string, typ reflect.Type) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -40,7 +39,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			{"no address but a complaint", "x", join.ReachRequest{Node: "x", Boot: 7, Yours: b}, rpc.OK, member.ReachNoAnswer},
 		} {
 			conn := l.rawPeer(t, c.caller, 7, l.b)
-			body, err := rpcstate.OfSpec(join.Reach.Spec()).Request.Encode(nil, &c.req, 0)
+			body, err := join.Reach.Spec().Request().Encode(nil, &c.req, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -53,7 +52,7 @@ func TestReachabilityCheckIsRestricted(t *testing.T) {
 			if rpc.Code(reply.Code) != c.code {
 				t.Errorf("%s: code %v, %s; want %v", c.name, rpc.Code(reply.Code), reply.Meta.Message, c.code)
 			} else if c.code == rpc.OK {
-				got, err := rpcstate.OfSpec(join.Reach.Spec()).Reply.Decode(reply.Body)
+				got, err := join.Reach.Spec().Reply().Decode(reply.Body)
 				if err != nil || *got.(*join.ReachReply) != (join.ReachReply{Reached: c.reached}) {
 					t.Errorf("%s: %+v, %v; want %v", c.name, got, err, c.reached)
 				}

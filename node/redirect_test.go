@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
@@ -243,7 +242,7 @@ func ask(t *testing.T, from *Node, to string, partition int64) (code rpc.Code, o
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := rpcstate.OfSpec(work.Spec()).Request.Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
+	body, err := work.Spec().Request().Encode(nil, &job{Key: fmt.Sprint("partition ", partition)}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,7 +313,7 @@ func TestKeyMustMatchPartition(t *testing.T) {
 			"another, as a takeover": {Partition: partition, Key: []byte(other), Takeover: wire.ForFailover},
 			"another, as a spill":    {Partition: partition, Key: []byte(other), Takeover: wire.ForSpill},
 		} {
-			body, err := rpcstate.OfSpec(work.Spec()).Request.Encode(nil, &job{Key: what}, 0)
+			body, err := work.Spec().Request().Encode(nil, &job{Key: what}, 0)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
@@ -202,7 +201,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				calls.Wait()
 				_, err := work.Call(t.Context(), nodes[0], &job{}, rpc.Peer("c"))
 				wantCode(t, err, rpc.Unavailable)
-				if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpcstate.ToAll}); fmt.Sprint(names) != "[a b]" {
+				if names, _ := nodes[0].Targets(t.Context(), rpc.Dest{Kind: rpc.ToAll}); fmt.Sprint(names) != "[a b]" {
 					t.Errorf("all are %v", names)
 				}
 				if nodes[0].Stats()["identities_refused"] == 0 {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
@@ -19,13 +18,13 @@ import (
 type lossyWatch struct{ rpc.RawStream }
 
 func (f lossyWatch) Send(msg []byte) error {
-	event, err := rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Decode(msg)
+	event, err := adminrpc.Watch.Spec().Reply().Decode(msg)
 	if err != nil {
 		return err
 	}
 	if e := event.(*adminrpc.WatchEvent); !e.All {
 		e.Changed, e.Gone = nil, nil
-		if msg, err = rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
+		if msg, err = adminrpc.Watch.Spec().Reply().Encode(nil, e, 0); err != nil {
 			return err
 		}
 	}

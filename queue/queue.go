@@ -12,7 +12,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -39,12 +39,12 @@ func (m *Message) Reason() string {
 	case m.Code != rpc.OK:
 		return (&rpc.Error{Code: m.Code, Message: m.Error}).Error()
 	}
-	return rpcstate.PendingReason(m.Blocked, m.Attempts, m.Due)
+	return messages.PendingReason(m.Blocked, m.Attempts, m.Due)
 }
 
 // Show returns a message with its request and reply. It needs rpc.RoleRead.
 func (q *Queue) Show(ctx context.Context, id string) (*Message, error) {
-	return methods.Show.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
+	return methods.Show.Call(ctx, q.caller, &messages.Ref{ID: id})
 }
 
 // List returns a page of messages and timers. It needs rpc.RoleRead.
@@ -90,19 +90,19 @@ func (q *Queue) Status(ctx context.Context) (*Status, error) {
 //
 // A message with a ReplyTo is deleted instead, and its sender gets the error Canceled.
 func (q *Queue) Cancel(ctx context.Context, id string) (*Message, error) {
-	return methods.Cancel.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
+	return methods.Cancel.Call(ctx, q.caller, &messages.Ref{ID: id})
 }
 
 // Retry sends a dead letter again, behind the pending messages to its key and with a new timeout.
 // It needs rpc.RoleAdmin, and fails with FailedPrecondition if the message is not a dead letter.
 func (q *Queue) Retry(ctx context.Context, id string) error {
-	_, err := methods.Retry.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
+	_, err := methods.Retry.Call(ctx, q.caller, &messages.Ref{ID: id})
 	return err
 }
 
 // Drop deletes a dead letter, or cancels and deletes a pending message. Its id can then be used again.
 // Drop needs rpc.RoleAdmin, and fails with FailedPrecondition if the message is done.
 func (q *Queue) Drop(ctx context.Context, id string) error {
-	_, err := methods.Drop.Call(ctx, q.caller, &rpcstate.MessageRef{ID: id})
+	_, err := methods.Drop.Call(ctx, q.caller, &messages.Ref{ID: id})
 	return err
 }

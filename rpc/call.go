@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
@@ -80,11 +81,14 @@ var calls = sync.Pool{New: func() any { return new(Call) }}
 // DestKind says how the target nodes of a call are selected.
 type DestKind uint8
 
-// The kinds of destinations of a Call. Gather passes others to Caller.Targets.
+// The kinds of destinations. A Call has one of the first three. Gather passes the others to
+// Caller.Targets, and then makes one Call to each peer.
 const (
-	ToAny  DestKind = iota // any node
-	ToKey                  // the owner of a key
-	ToPeer                 // one node by name
+	ToAny    DestKind = iota // any node
+	ToKey                    // the owner of a key
+	ToPeer                   // one node by name
+	ToAll                    // all members
+	ToOwners                 // the first N owners of a key
 )
 
 // Dest is the destination of a call.
@@ -108,8 +112,8 @@ func (c *Call) SetMetadata(key, value string) {
 
 // errNoCaller returns the error for a nil Caller, which suits only the calls to participants.
 func (c *Call) errNoCaller(ctx context.Context) error {
-	if rpcstate.OfSpec(c.Spec).EntityMethod && rpcstate.OfCall(c).FromHandler(ctx) {
-		return reject(FailedPrecondition, rpcstate.OnlyQueries, c.Spec.name)
+	if rpcstate.OfSpec(c.Spec).Mailbox && rpcstate.OfCall(c).FromHandler(ctx) {
+		return reject(FailedPrecondition, callid.OnlyQueries, c.Spec.name)
 	}
 	return reject(FailedPrecondition, "%s: the caller is nil; pass a node or a client, or in an entity's handler, declare the key %.128q as a participant", c.Spec.name, c.Dest.Key)
 }

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -153,7 +152,7 @@ func TestGather(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (Dest{Kind: rpcstate.ToOwners, Key: "k", N: 3, Service: wire.ServiceOf(h.Name())}); asked != want {
+	if want := (Dest{Kind: ToOwners, Key: "k", N: 3, Service: wire.ServiceOf(h.Name())}); asked != want {
 		t.Errorf("asked for the targets of %+v, want %+v", asked, want)
 	}
 	for i, want := range []struct {
@@ -168,7 +167,7 @@ func TestGather(t *testing.T) {
 			t.Errorf("the answer of %q stands at %q", r.Reply.Text, r.Peer)
 		}
 	}
-	if _, err := h.Gather(t.Context(), m, &greeting{}); err != nil || asked.Kind != rpcstate.ToAll {
+	if _, err := h.Gather(t.Context(), m, &greeting{}); err != nil || asked.Kind != ToAll {
 		t.Errorf("without a destination it asks for %+v (%v)", asked, err)
 	}
 	m.targets = func(Dest) ([]string, error) { return nil, errors.New("no table yet") }

@@ -6,7 +6,6 @@ import (
 	"reflect"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -30,13 +29,13 @@ func panicText(p any) string { return (&panics.Error{Value: p}).Text() }
 // ResourceExhausted if v is too large, and InvalidArgument otherwise.
 func encodeError(v any, b pack.Bounds, err error) error {
 	if p, ok := err.(*pack.PathError); ok && p.Err == wire.ErrTooDeep {
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), rpcstate.MaxDepth, p.Path())
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself, at %.120s", typeName(v), wire.MaxBodyDepth, p.Path())
 	}
 	switch err { // not errors.Is, which would call methods of a custom marshaller's error
 	case wire.ErrTooLarge:
 		return Errorf(ResourceExhausted, "%s takes more than %d bytes", typeName(v), b.Size).After(NeverRetry)
 	case wire.ErrTooDeep:
-		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), rpcstate.MaxDepth)
+		return Errorf(InvalidArgument, "%s nests deeper than %d levels, or contains itself", typeName(v), wire.MaxBodyDepth)
 	}
 	return Errorf(InvalidArgument, "%s cannot be encoded: %v", typeName(v), sanitize(err))
 }
@@ -79,7 +78,7 @@ func typeName(v any) string {
 // decodeError returns the error for a failure to decode b. Malformed msgpack takes precedence over
 // err.
 func decodeError(b []byte, err error) error {
-	if err := wire.Scan(b, rpcstate.MaxDepth); err != nil {
+	if err := wire.Scan(b, wire.MaxBodyDepth); err != nil {
 		return fmt.Errorf("body is not valid msgpack: %w", err)
 	}
 	return sanitize(err)
@@ -87,17 +86,17 @@ func decodeError(b []byte, err error) error {
 
 // codecFor returns the codec of *T. It sends []byte unchanged. A decoded []byte is a copy, because
 // the transport reuses its buffers.
-func codecFor[T any]() rpcstate.Codec {
+func codecFor[T any]() Codec {
 	if _, ok := any((*T)(nil)).(*[]byte); ok {
 		return rawCodec()
 	}
 	return typedCodec[T]()
 }
 
-func rawCodec() rpcstate.Codec {
-	return rpcstate.Codec{
-		Raw: true, Custom: func() bool { return false },
-		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
+func rawCodec() Codec {
+	return Codec{
+		raw: true, custom: func() bool { return false },
+		append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			switch p := v.(type) {
 			case *[]byte:
 				if p != nil && len(*p) > b.Size {
@@ -112,7 +111,7 @@ func rawCodec() rpcstate.Codec {
 			}
 			return dst, nil
 		},
-		Decode: func(b []byte) (any, error) { return copyOf(b), nil },
+		decode: func(b []byte) (any, error) { return copyOf(b), nil },
 	}
 }
 
@@ -145,7 +144,7 @@ func copyOf(b []byte) *[]byte {
 // Errors are *Error: InvalidArgument if v cannot be encoded or nests deeper than 64 levels, and
 // ResourceExhausted if it exceeds 1 GiB.
 func Encode(dst []byte, v any) ([]byte, error) {
-	return encode(dst, v, pack.Bounds{Size: rpcstate.MaxBody, Sorted: true})
+	return encode(dst, v, pack.Bounds{Size: wire.MaxBody, Sorted: true})
 }
 
 // Decode decodes one value written by Encode into v, which must be a pointer. It is safe for

@@ -11,8 +11,6 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 	"pgregory.net/rapid"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 type (
@@ -157,12 +155,12 @@ func TestRawPassesThrough(t *testing.T) {
 	spec := NewMethod[[]byte, []byte]("raw").Spec()
 	for _, size := range []int{0, 1, 63, 64, 65, 487, 488, 489, 512, 4096, 1 << 20} {
 		in := bytes.Repeat([]byte{0xc1}, size) // no msgpack at all
-		b, err := rpcstate.OfSpec(spec).Request.Encode([]byte{7}, &in, 0)
+		b, err := spec.request.Encode([]byte{7}, &in, 0)
 		if err != nil || len(b) != size+1 || !bytes.Equal(b[1:], in) {
 			t.Fatalf("%d bytes are encoded as %d: %v", size, len(b), err)
 		}
 		frame := bytes.Clone(in)
-		v, err := rpcstate.OfSpec(spec).Reply.Decode(frame)
+		v, err := spec.reply.Decode(frame)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,12 +182,12 @@ func TestRawOfOtherTypes(t *testing.T) {
 	t.Parallel()
 	spec := NewMethod[[]byte, []byte]("raw").Spec()
 	for _, v := range []any{nil, (*[]byte)(nil), new([]byte)} {
-		if b, err := rpcstate.OfSpec(spec).Reply.Encode([]byte("x"), v, 0); err != nil || string(b) != "x" {
+		if b, err := spec.reply.Encode([]byte("x"), v, 0); err != nil || string(b) != "x" {
 			t.Errorf("%T is encoded as %q, %v; want nothing", v, b, err)
 		}
 	}
 	for _, v := range []any{"text", []byte("no pointer"), &untagged{}, new(string)} {
-		if b, err := rpcstate.OfSpec(spec).Reply.Encode([]byte("x"), v, 0); err == nil || string(b) != "x" {
+		if b, err := spec.reply.Encode([]byte("x"), v, 0); err == nil || string(b) != "x" {
 			t.Errorf("%T is encoded as %q, %v; want an error", v, b, err)
 		}
 	}
@@ -253,7 +251,7 @@ func TestPanicsHaveAPath(t *testing.T) {
 	body := []byte("\x81\xa5Moods\x92\xc0\x81\xa3Why\xa1x")
 	for _, decode := range []func() error{
 		func() error { return Decode(body, new(shelf)) },
-		func() error { _, err := rpcstate.OfSpec(spec).Request.Decode(body); return err },
+		func() error { _, err := spec.request.Decode(body); return err },
 	} {
 		if err := decode(); err == nil || !strings.HasSuffix(err.Error(), "Moods[1]: its own code panicked: unmarshaller") {
 			t.Errorf("decoding: %v", err)
@@ -264,7 +262,7 @@ func TestPanicsHaveAPath(t *testing.T) {
 		`Items[0].Mood["k"]: its own code panicked: marshaller`: {Items: []struct{ Mood map[string]any }{{map[string]any{"k": panicking{}}}}},
 		"Err: its own code panicked: boom":                      {Err: &odd{Fail: "boom"}},
 	} {
-		_, err := rpcstate.OfSpec(spec).Request.Encode(nil, v, 0)
+		_, err := spec.request.Encode(nil, v, 0)
 		if e := wantCode(t, err, InvalidArgument); !strings.HasSuffix(e.Message, "cannot be encoded: "+want) {
 			t.Errorf("encoding: %v, want %s", err, want)
 		}

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 type (
@@ -65,7 +63,7 @@ func TestEncodingErrors(t *testing.T) {
 		{many, ResourceExhausted, false, "rpc.cartReq takes more than 9999 bytes"},
 		{odd, InvalidArgument, true, "rpc.cartReq cannot be encoded: Any: chan cannot travel"},
 	} {
-		b, err := rpcstate.OfSpec(spec).Request.Encode([]byte("x"), c.v, 9999)
+		b, err := spec.request.Encode([]byte("x"), c.v, 9999)
 		e, ok := err.(*Error)
 		if !ok || e.Code != c.code || e.Message != "request of cart.Add: "+c.message || string(b) != "x" || (e.RetryAfter == NeverRetry) == c.again {
 			t.Errorf("%q, %+v, want %v %s", b, err, c.code, c.message)
@@ -74,15 +72,15 @@ func TestEncodingErrors(t *testing.T) {
 		if code == InvalidArgument {
 			code = Internal
 		}
-		_, err = rpcstate.OfSpec(spec).Reply.Encode(nil, c.v, 9999)
+		_, err = spec.reply.Encode(nil, c.v, 9999)
 		if e, ok := err.(*Error); !ok || e.Code != code || e.Message != "reply of cart.Add: "+c.message {
 			t.Errorf("reply: %v, want %v %s", err, code, c.message)
 		}
 	}
-	if _, err := rpcstate.OfSpec(NewMethod[[]byte, string]("cart.Raw").Spec()).Request.Encode(nil, &[]byte{1, 2, 3}, 2); !errors.Is(err, ResourceExhausted) {
+	if _, err := NewMethod[[]byte, string]("cart.Raw").Spec().request.Encode(nil, &[]byte{1, 2, 3}, 2); !errors.Is(err, ResourceExhausted) {
 		t.Errorf("bytes that are too many: %v", err)
 	}
-	if _, err := rpcstate.OfSpec(spec).Request.Encode(nil, many, 0); err != nil {
+	if _, err := spec.request.Encode(nil, many, 0); err != nil {
 		t.Errorf("without a limit: %v", err)
 	}
 }
@@ -96,7 +94,7 @@ func TestDecodingErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "Items[3].Count: 300 does not fit uint8"
-	if _, err := rpcstate.OfSpec(NewMethod[cartReq, string]("cart.Add").Spec()).Request.Decode(b); err == nil || err.Error() != want {
+	if _, err := NewMethod[cartReq, string]("cart.Add").Spec().request.Decode(b); err == nil || err.Error() != want {
 		t.Errorf("%v, want %q", err, want)
 	}
 	if err := Decode(b, new(cartReq)); err == nil || err.Error() != want {

@@ -78,7 +78,7 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resum
 // timeout, as opposed to the handler returning that code. It allows for the server's clock running
 // slightly faster.
 func (c *Call) timedOut(elapsed time.Duration) bool {
-	timeout := cmp.Or(c.Timeout, rpcstate.OfSpec(c.Spec).Policy.Timeout)
+	timeout := cmp.Or(c.Timeout, c.Spec.policy.Timeout)
 	return timeout > 0 && elapsed >= timeout-timeout/10
 }
 

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -126,7 +125,7 @@ func TestTruncated(t *testing.T) {
 
 func TestDepth(t *testing.T) {
 	t.Parallel()
-	for depth, want := range map[int]error{1: nil, rpcstate.MaxDepth: nil, rpcstate.MaxDepth + 1: wire.ErrTooDeep, 10 * rpcstate.MaxDepth: wire.ErrTooDeep} {
+	for depth, want := range map[int]error{1: nil, wire.MaxBodyDepth: nil, wire.MaxBodyDepth + 1: wire.ErrTooDeep, 10 * wire.MaxBodyDepth: wire.ErrTooDeep} {
 		body := append(bytes.Repeat([]byte{0x91}, depth), 0xc0)
 		var v any
 		if err := Decode(body, &v); !errors.Is(err, want) {
@@ -191,7 +190,7 @@ func TestExtensionOffsets(t *testing.T) {
 func FuzzExtensions(f *testing.F) {
 	f.Add([]byte{0x93, 0xd6, 0xff, 0, 0, 0, 1, 0xc7, 1, 5, 9, 0xa1, 'x'})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if wire.Scan(b, rpcstate.MaxDepth) != nil {
+		if wire.Scan(b, wire.MaxBodyDepth) != nil {
 			return
 		}
 		for _, at := range extensions(nil, b) {

@@ -3,8 +3,6 @@ package rpc
 import (
 	"encoding/json"
 	"fmt"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // Identity identifies the caller of a call to the serving node.
@@ -99,5 +97,5 @@ func Requires(role Role) MethodOption {
 	if role < RoleRead || role > RoleAdmin {
 		panic(fmt.Sprintf("rpc: undefined role %d", role))
 	}
-	return func(s *Spec) { rpcstate.OfSpec(s).Role = uint8(role) }
+	return func(s *Spec) { s.role = role }
 }

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 type (
@@ -78,7 +76,7 @@ func TestBoundsOfTheLibrary(t *testing.T) {
 		{&stubborn{1 << 20}, InvalidArgument, "nests deeper than 64 levels"},
 		{map[string]any{"a": ringed{make(chan int)}}, InvalidArgument, `["a"]: msgpack: Encode(unsupported chan int)`},
 	} {
-		b, err := encode([]byte("head"), c.v, rpcstate.Bounds(64<<10))
+		b, err := encode([]byte("head"), c.v, boundsOf(64<<10))
 		var e *Error
 		if !errors.As(err, &e) || e.Code != c.code || !strings.Contains(e.Message, c.text) || string(b) != "head" {
 			t.Errorf("%T: %q, %v; want %v with %q", c.v, b, err, c.code, c.text)
@@ -123,7 +121,7 @@ func TestExtensions(t *testing.T) {
 	}
 	m := NewMethod[all, all]("test.Extensions") // sealed can be sent since it is registered
 	in := all{C: coded{1}, P: &coded{2}, S: []sealed{{}}, T: spelled{5}, X: proxied{9}, Any: &coded{3}, Time: time.Unix(9, 0)}
-	b, err := rpcstate.OfSpec(m.Spec()).Request.Encode(nil, &in, 0)
+	b, err := m.Spec().request.Encode(nil, &in, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +129,7 @@ func TestExtensions(t *testing.T) {
 	if string(b) != want {
 		t.Errorf("encoded as\n% x, want\n% x", b, want)
 	}
-	got, err := rpcstate.OfSpec(m.Spec()).Request.Decode(b)
+	got, err := m.Spec().request.Decode(b)
 	if err != nil || !reflect.DeepEqual(*got.(*all), in) {
 		t.Errorf("%+v, %v; want %+v", got, err, in)
 	}

@@ -56,11 +56,11 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if h == nil {
 		return Errorf(Unimplemented, "no %s", call.Spec.Name())
 	}
-	body, err := rpcstate.OfSpec(call.Spec).Request.Encode(nil, call.Req, 0)
+	body, err := call.Spec.request.Encode(nil, call.Req, 0)
 	if err != nil {
 		return err
 	}
-	req, err := rpcstate.OfSpec(h.Spec).Request.Decode(body)
+	req, err := h.Spec.request.Decode(body)
 	if err != nil {
 		return err
 	}
@@ -69,10 +69,10 @@ func (m *mesh) Invoke(ctx context.Context, call *Call) error {
 	if err != nil || call.OneWay {
 		return err
 	}
-	if body, err = rpcstate.OfSpec(h.Spec).Reply.Encode(nil, reply, 0); err != nil {
+	if body, err = h.Spec.reply.Encode(nil, reply, 0); err != nil {
 		return err
 	}
-	call.Reply, err = rpcstate.OfSpec(call.Spec).Reply.Decode(body)
+	call.Reply, err = call.Spec.reply.Decode(body)
 	return err
 }
 

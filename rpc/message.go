@@ -9,13 +9,14 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // The methods behind Send and Await. Package delivery serves them.
 var (
-	addMessage  = NewMethod[rpcstate.Message, struct{}](rpcstate.QueueService+".Add", Idempotent())
-	showMessage = NewMethod[rpcstate.MessageRef, progress](rpcstate.QueueService+".Show", Idempotent())
+	addMessage  = NewMethod[messages.Message, struct{}](messages.Service+".Add", Idempotent())
+	showMessage = NewMethod[messages.Ref, progress](messages.Service+".Show", Idempotent())
 )
 
 // progress has the fields of queue.Message that Await needs.
@@ -32,7 +33,7 @@ type progress struct {
 
 // transaction is the running call of an entity, which its handler's context carries.
 type transaction interface {
-	SendMessage(m rpcstate.Message, caller *Identity, spec *Spec, replyTo string) (id string, err error)
+	SendMessage(m messages.Message, caller *Identity, spec *Spec, replyTo string) (id string, err error)
 }
 
 // After delays a message by d, if that is positive. The message does not block other messages to its
@@ -68,11 +69,11 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 		return "", reject(InvalidArgument, "%s: a message goes to the owner of a key; give it rpc.Key", m.spec.name)
 	}
 	// Sort map keys, because a duplicate is recognized by its body.
-	body, err := rpcstate.OfSpec(m.spec).Request.EncodeSorted(nil, orZero(req), rpcstate.MaxMessage)
+	body, err := m.spec.request.EncodeSorted(nil, orZero(req), messages.MaxSize)
 	if err != nil {
 		return "", err
 	}
-	msg := rpcstate.Message{Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
+	msg := messages.Message{Method: m.spec.name, Key: call.Dest.Key, Body: body, Timeout: call.Timeout, Metadata: call.Metadata}
 	replyTo := ""
 	for i := range opts {
 		switch opts[i].kind {
@@ -98,7 +99,7 @@ func (m Method[Req, Reply]) Send(ctx context.Context, c Caller, req *Req, opts .
 	return id, nil
 }
 
-func storeMessage(ctx context.Context, c Caller, msg rpcstate.Message, sender *Identity) (id string, err error) {
+func storeMessage(ctx context.Context, c Caller, msg messages.Message, sender *Identity) (id string, err error) {
 	if c == nil {
 		return "", reject(InvalidArgument, "%s: Send needs a node or a client, unless it joins the transaction of an entity's handler", msg.Method)
 	}
@@ -131,7 +132,7 @@ func (m Method[Req, Reply]) Await(ctx context.Context, c Caller, id string) (*Re
 	if err != nil {
 		return nil, err
 	}
-	reply, err := rpcstate.OfSpec(m.spec).Reply.Decode(body)
+	reply, err := m.spec.reply.Decode(body)
 	if err != nil {
 		return nil, Errorf(Internal, "%s: the reply: %v", m.spec.name, err)
 	}
@@ -141,7 +142,7 @@ func (m Method[Req, Reply]) Await(ctx context.Context, c Caller, id string) (*Re
 func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err error) {
 	reason, reached := "", false
 	for delay := minPoll; ; delay = min(delay*3/2, maxPoll) {
-		p, err := showMessage.Call(ctx, c, &rpcstate.MessageRef{ID: id, OmitRequest: true})
+		p, err := showMessage.Call(ctx, c, &messages.Ref{ID: id, OmitRequest: true})
 		switch e := AsError(err); {
 		case e == nil && p.State == "done":
 			return p.Reply, nil
@@ -152,7 +153,7 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 		case e == nil && p.Code != OK:
 			reason, reached = (&Error{Code: p.Code, Message: p.Error}).Error(), true
 		case e == nil:
-			reason, reached = rpcstate.PendingReason(p.Blocked, p.Attempts, p.Due), true
+			reason, reached = messages.PendingReason(p.Blocked, p.Attempts, p.Due), true
 		case ctx.Err() != nil:
 		case e.transient(), reached && e.Code == Unimplemented: // the nodes with a store may return
 			reason = cmp.Or(reason, e.Error())
@@ -165,10 +166,10 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 	}
 }
 
-// invokeQueue makes a call to rpcstate.QueueService on a node that has a store, preferably c itself.
+// invokeQueue makes a call to messages.Service on a node that has a store, preferably c itself.
 func invokeQueue(ctx context.Context, c Caller, call *Call) error {
 	mayHaveRun := false
-	if self, ok := rpcstate.StoreNode(c); ok {
+	if self, ok := messages.StoreNode(c); ok {
 		local := Call{Spec: call.Spec, Req: call.Req, For: call.For, Dest: Dest{Kind: ToPeer, Peer: self}}
 		err := c.Invoke(ctx, &local)
 		mayHaveRun = !NotExecuted(err)

@@ -4,26 +4,15 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// Spec describes a method without its Go types. Specs are immutable.
-type Spec struct {
-	specState
-
-	name       string
-	idempotent bool
-}
-
-// Name returns the method's name, such as "greeter.Hello".
-func (s *Spec) Name() string { return s.name }
-
-// Idempotent reports whether it is safe to execute a call twice.
-func (s *Spec) Idempotent() bool { return s.idempotent }
-
 // MethodOption configures a Method or Stream.
 type MethodOption func(*Spec)
+
+// IsMethodOption does nothing. It makes a MethodOption an entity.MethodOption too.
+func (MethodOption) IsMethodOption() {}
 
 // Idempotent declares that it is safe to execute a call twice, including all calls that its handler
 // makes. Such a call may be retried when its outcome is unknown.
@@ -33,11 +22,11 @@ func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 // file or another call. A remote call then runs on the connection's read goroutine, which saves two
 // goroutine switches, unless this node serves it as a fallback owner. Nothing else is read from the
 // connection until the handler returns, and its context is valid only until then.
-func Inline() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Inline = true } }
+func Inline() MethodOption { return func(s *Spec) { s.inline = true } }
 
 // Unlimited exempts the method from the node's concurrency limit (node.Admission). Use it for calls
 // that mostly wait, such as long polls.
-func Unlimited() MethodOption { return func(s *Spec) { rpcstate.OfSpec(s).Unlimited = true } }
+func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
 
 // Method is a typed method. Declare it once as a value, and use it for callers and handlers alike.
 type Method[Req, Reply any] struct{ spec *Spec }
@@ -56,24 +45,24 @@ func NewMethod[Req, Reply any](name string, opts ...MethodOption) Method[Req, Re
 // typedSpec returns the Spec of a Method or Stream. It panics on an invalid name, type or option.
 func typedSpec[Req, Reply any](name string, stream bool, opts []MethodOption) *Spec {
 	if !wire.ValidName(name) {
-		panic(fmt.Sprintf("rpc: "+rpcstate.BadName, name))
+		panic(fmt.Sprintf("rpc: "+wire.BadMethodName, name))
 	}
 	mustBeEncodable[Req](name, "request")
 	mustBeEncodable[Reply](name, "reply")
 	s := newSpec(name, codecFor[Req](), codecFor[Reply](), opts)
-	rpcstate.OfSpec(s).Stream = stream
+	s.stream = stream
 	if problem := s.checkOptions(); problem != "" {
 		panic(fmt.Sprintf("rpc: %s: %s", name, problem))
 	}
 	return s
 }
 
-func newSpec(name string, request, reply rpcstate.Codec, opts []MethodOption) *Spec {
-	request.Annotate = func(err error) error {
+func newSpec(name string, request, reply Codec, opts []MethodOption) *Spec {
+	request.annotate = func(err error) error {
 		e := AsError(err)
 		return reject(e.Code, "request of %s: %s", name, e.Message).After(e.RetryAfter)
 	}
-	reply.Annotate = func(err error) error {
+	reply.annotate = func(err error) error {
 		e := AsError(err)
 		code := e.Code
 		if code == InvalidArgument { // the handler is at fault, not the caller
@@ -82,9 +71,13 @@ func newSpec(name string, request, reply rpcstate.Codec, opts []MethodOption) *S
 		return Errorf(code, "reply of %s: %s", name, e.Message).After(e.RetryAfter)
 	}
 	service := wire.ServiceOf(name)
-	s := &Spec{name: name}
-	*rpcstate.OfSpec(s) = rpcstate.Descriptor{
-		Service: service, ServiceID: wire.ServiceID(service), Role: uint8(RoleCall), Request: request, Reply: reply,
+	s := &Spec{
+		name:      name,
+		service:   service,
+		serviceID: wire.ServiceID(service),
+		role:      RoleCall,
+		request:   request,
+		reply:     reply,
 	}
 	for _, o := range opts {
 		o(s)
@@ -144,7 +137,7 @@ func (m Method[Req, Reply]) Call(ctx context.Context, c Caller, req *Req, opts .
 		return nil, call.errNoCaller(ctx)
 	}
 	var err error
-	if call.Dest.Kind == ToAny && rpcstate.OfSpec(m.spec).Service == rpcstate.QueueService {
+	if call.Dest.Kind == ToAny && m.spec.service == messages.Service {
 		err = invokeQueue(ctx, c, call)
 	} else {
 		err = c.Invoke(ctx, call)
@@ -216,11 +209,11 @@ type Result[Reply any] struct {
 //
 // Gather starts 64 calls at once, and each further one when another completes or after 2 ms.
 func (m Method[Req, Reply]) Gather(ctx context.Context, c Caller, req *Req, opts ...CallOption) ([]Result[Reply], error) {
-	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: rpcstate.ToAll}}
+	call := Call{Spec: m.spec, Req: orZero(req), Dest: Dest{Kind: ToAll}}
 	if err := call.apply(opGather, opts); err != nil {
 		return nil, err
 	}
-	call.Dest.Service = rpcstate.OfSpec(m.spec).Service
+	call.Dest.Service = m.spec.service
 	peers, err := c.Targets(ctx, call.Dest)
 	if err != nil { // only the lookup failed; no call was sent
 		return nil, AsError(err).withNotExecuted(true)

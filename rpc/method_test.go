@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 type (
@@ -57,11 +55,11 @@ func TestMethodNames(t *testing.T) {
 func TestMethodOptions(t *testing.T) {
 	t.Parallel()
 	plain, full := hello().Spec(), hello(Idempotent(), MethodTimeout(time.Minute)).Spec()
-	if plain.Idempotent() || rpcstate.OfSpec(plain).Policy.Timeout != 0 {
-		t.Errorf("defaults are %v, %v", plain.Idempotent(), rpcstate.OfSpec(plain).Policy.Timeout)
+	if plain.Idempotent() || plain.policy.Timeout != 0 {
+		t.Errorf("defaults are %v, %v", plain.Idempotent(), plain.policy.Timeout)
 	}
-	if !full.Idempotent() || rpcstate.OfSpec(full).Policy.Timeout != time.Minute {
-		t.Errorf("options give %v, %v", full.Idempotent(), rpcstate.OfSpec(full).Policy.Timeout)
+	if !full.Idempotent() || full.policy.Timeout != time.Minute {
+		t.Errorf("options give %v, %v", full.Idempotent(), full.policy.Timeout)
 	}
 }
 

@@ -101,7 +101,7 @@ func Any(b Balancer) CallOption {
 
 // Owners sends the call to the key's owner and its first n-1 fallback owners. Use it with Gather.
 func Owners(key string, n int) CallOption {
-	return CallOption{kind: optOwners, dest: Dest{Kind: rpcstate.ToOwners, Key: key, N: n}}
+	return CallOption{kind: optOwners, dest: Dest{Kind: ToOwners, Key: key, N: n}}
 }
 
 // WithMetadata adds a key and its value to the call's metadata. Both may contain any bytes. The limits
@@ -164,7 +164,7 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 		case optAnswered:
 			rpcstate.OfCall(c).PeerOut = o.peer
 		case optInto:
-			if !rpcstate.OfSpec(c.Spec).Reply.Raw {
+			if !c.Spec.reply.raw {
 				return reject(InvalidArgument, "%s: rpc.Into does not apply to %v unless the reply is []byte", c.Spec.name, op)
 			}
 			c.Into = o.into
@@ -191,18 +191,17 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 
 // checkOptions describes a method option that does not apply to s, or returns "".
 func (s *Spec) checkOptions() string {
-	d := rpcstate.OfSpec(s)
-	hedges := d.Policy.Hedge != 0 && d.Policy.Hedge != Off
+	hedges := s.policy.Hedge != 0 && s.policy.Hedge != Off
 	switch {
-	case d.Stream && d.Inline:
+	case s.stream && s.inline:
 		return "rpc.Inline does not apply to a stream"
-	case d.Stream && (d.Attempts != 0 || d.Backoff != 0):
+	case s.stream && (s.messageAttempts != 0 || s.messageBackoff != 0):
 		return "rpc.MessageRetries does not apply to a stream"
-	case d.Stream && hedges:
+	case s.stream && hedges:
 		return "CallPolicy.Hedge does not apply to a stream"
 	case hedges && !s.idempotent:
 		return "CallPolicy.Hedge does not apply without rpc.Idempotent"
-	case d.Policy.Spill > 0 && !s.idempotent:
+	case s.policy.Spill > 0 && !s.idempotent:
 		return "CallPolicy.Spill does not apply without rpc.Idempotent"
 	}
 	return ""

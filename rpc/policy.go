@@ -1,9 +1,8 @@
 package rpc
 
 import (
+	"cmp"
 	"time"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // CallPolicy configures timeouts, retries, hedging and spilling. A zero field in a method's policy
@@ -37,6 +36,18 @@ type CallPolicy struct {
 	Spill float64
 }
 
+// Or returns p with its zero fields replaced by those of defaults.
+func (p CallPolicy) Or(defaults CallPolicy) CallPolicy {
+	return CallPolicy{
+		Timeout:    cmp.Or(p.Timeout, defaults.Timeout),
+		Retries:    cmp.Or(p.Retries, defaults.Retries),
+		Backoff:    cmp.Or(p.Backoff, defaults.Backoff),
+		MaxBackoff: cmp.Or(p.MaxBackoff, defaults.MaxBackoff),
+		Hedge:      cmp.Or(p.Hedge, defaults.Hedge),
+		Spill:      cmp.Or(p.Spill, defaults.Spill),
+	}
+}
+
 // Special values for the fields of CallPolicy and for Error.RetryAfter.
 const (
 	Off                      = -1 // CallPolicy.Retries, Hedge or Spill: disabled
@@ -46,7 +57,7 @@ const (
 
 // MethodTimeout sets the timeout of calls with neither a context deadline nor a Timeout option.
 func MethodTimeout(d time.Duration) MethodOption {
-	return func(s *Spec) { rpcstate.OfSpec(s).Policy.Timeout = d }
+	return func(s *Spec) { s.policy.Timeout = d }
 }
 
 // MessageRetries sets how messages and timers of the method are retried after its handler has failed
@@ -56,18 +67,19 @@ func MethodTimeout(d time.Duration) MethodOption {
 // that fails for 24 hours is given up regardless. Zero selects a default. Declare it where the method is served.
 func MessageRetries(attempts int, backoff time.Duration) MethodOption {
 	return func(s *Spec) {
-		rpcstate.OfSpec(s).Attempts, rpcstate.OfSpec(s).Backoff = max(attempts, 0), max(backoff, 0)
+		s.messageAttempts = max(attempts, 0)
+		s.messageBackoff = max(backoff, 0)
 	}
 }
 
 // MethodPolicy sets the method's CallPolicy. Zero fields do not override earlier options.
 func MethodPolicy(p CallPolicy) MethodOption {
-	return func(s *Spec) { rpcstate.OfSpec(s).Policy = rpcstate.Policy(p).Or(rpcstate.OfSpec(s).Policy) }
+	return func(s *Spec) { s.policy = p.Or(s.policy) }
 }
 
 // MethodPriority sets the priority of the method's calls.
 func MethodPriority(p Priority) MethodOption {
-	return func(s *Spec) { rpcstate.OfSpec(s).Priority = uint8(p) }
+	return func(s *Spec) { s.priority = p }
 }
 
 // Priority determines which calls an overloaded node rejects first. Calls made by a handler inherit

@@ -4,18 +4,16 @@ import (
 	"context"
 	"testing"
 	"time"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 func TestCallPolicyOr(t *testing.T) {
 	t.Parallel()
-	base := rpcstate.Policy{Timeout: time.Second, Retries: 2, Backoff: 1, MaxBackoff: 2, Hedge: Off, Spill: Off}
-	if got := (rpcstate.Policy{}).Or(base); got != base {
+	base := CallPolicy{Timeout: time.Second, Retries: 2, Backoff: 1, MaxBackoff: 2, Hedge: Off, Spill: Off}
+	if got := (CallPolicy{}).Or(base); got != base {
 		t.Errorf("nothing said: %+v", got)
 	}
-	own := rpcstate.Policy{Timeout: time.Hour, Retries: Off, Hedge: HedgeP95, Spill: 1.5}
-	want := rpcstate.Policy{Timeout: time.Hour, Retries: Off, Backoff: 1, MaxBackoff: 2, Hedge: HedgeP95, Spill: 1.5}
+	own := CallPolicy{Timeout: time.Hour, Retries: Off, Hedge: HedgeP95, Spill: 1.5}
+	want := CallPolicy{Timeout: time.Hour, Retries: Off, Backoff: 1, MaxBackoff: 2, Hedge: HedgeP95, Spill: 1.5}
 	if got := own.Or(base); got != want {
 		t.Errorf("some said: %+v", got)
 	}
@@ -25,11 +23,11 @@ func TestPolicyOptions(t *testing.T) {
 	t.Parallel()
 	s := NewMethod[[]byte, []byte]("t.Policy", MethodTimeout(time.Second), Idempotent(), MethodPolicy(CallPolicy{Hedge: time.Millisecond}),
 		MethodPolicy(CallPolicy{Retries: 5, Timeout: 2 * time.Second}), MethodPriority(Critical), Unlimited()).Spec()
-	if want := (rpcstate.Policy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); rpcstate.OfSpec(s).Policy != want {
-		t.Errorf("the policy is %+v, want %+v", rpcstate.OfSpec(s).Policy, want)
+	if want := (CallPolicy{Timeout: 2 * time.Second, Retries: 5, Hedge: time.Millisecond}); s.policy != want {
+		t.Errorf("the policy is %+v, want %+v", s.policy, want)
 	}
-	if Priority(rpcstate.OfSpec(s).Priority) != Critical || !rpcstate.OfSpec(s).Unlimited || rpcstate.OfSpec(s).Policy.Timeout != 2*time.Second {
-		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(rpcstate.OfSpec(s).Priority), rpcstate.OfSpec(s).Unlimited, rpcstate.OfSpec(s).Policy.Timeout)
+	if Priority(s.priority) != Critical || !s.unlimited || s.policy.Timeout != 2*time.Second {
+		t.Errorf("priority %v, unlimited %v, timeout %v", Priority(s.priority), s.unlimited, s.policy.Timeout)
 	}
 	for p, name := range map[Priority]string{0: "default", Critical: "critical", Sheddable: "sheddable", 9: "default"} {
 		if p.String() != name {

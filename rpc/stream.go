@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io"
 	"iter"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // RawStream carries the encoded messages of one stream. One goroutine may send while another
@@ -50,7 +48,7 @@ func (m Stream[In, Out]) Spec() *Spec { return m.spec }
 func (m Stream[In, Out]) Handle(r Registrar, fn func(ctx context.Context, s *ServerStream[In, Out]) error) {
 	err := r.Register(&Handler{Spec: m.spec, Serve: func(ctx context.Context, req any) (any, error) {
 		raw := req.(RawStream)
-		return nil, fn(ctx, &ServerStream[In, Out]{StreamSide[Out, In]{raw: raw, out: &rpcstate.OfSpec(m.spec).Reply, in: &rpcstate.OfSpec(m.spec).Request, name: m.spec.name}})
+		return nil, fn(ctx, &ServerStream[In, Out]{StreamSide[Out, In]{raw: raw, out: &m.spec.reply, in: &m.spec.request, name: m.spec.name}})
 	}})
 	if err != nil {
 		panic(err)
@@ -70,7 +68,7 @@ func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption)
 		return nil, AsError(err)
 	}
 	return &ClientStream[In, Out]{
-		StreamSide[In, Out]{raw: call.Stream, out: &rpcstate.OfSpec(m.spec).Request, in: &rpcstate.OfSpec(m.spec).Reply, name: m.spec.name},
+		StreamSide[In, Out]{raw: call.Stream, out: &m.spec.request, in: &m.spec.reply, name: m.spec.name},
 	}, nil
 }
 
@@ -78,7 +76,7 @@ func (m Stream[In, Out]) Open(ctx context.Context, c Caller, opts ...CallOption)
 // another receives.
 type StreamSide[Send, Recv any] struct {
 	raw     RawStream
-	out, in *rpcstate.Codec
+	out, in *Codec
 	name    string
 	buf     []byte // used by the sending goroutine
 	slab    slab   // used by the receiving goroutine
@@ -93,7 +91,7 @@ func (m *StreamSide[Send, Recv]) Send(msg *Send) error {
 		b = *orZero(raw)
 	} else {
 		var err error
-		if b, err = m.out.Append(m.buf[:0], orZero(msg), rpcstate.Bounds(messageLimit(m.raw))); err != nil {
+		if b, err = m.out.append(m.buf[:0], orZero(msg), boundsOf(messageLimit(m.raw))); err != nil {
 			e := AsError(err)
 			if e.Code == ResourceExhausted {
 				return Errorf(e.Code, "a message exceeds what one of the nodes accepts")
@@ -126,7 +124,7 @@ func (m *StreamSide[Send, Recv]) Recv() (*Recv, error) {
 	if err != nil {
 		return nil, streamError(err)
 	}
-	if m.in.Raw {
+	if m.in.raw {
 		return any(m.slab.copy(b)).(*Recv), nil
 	}
 	v, err := m.in.Decode(b)

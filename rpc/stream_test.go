@@ -6,8 +6,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // scripted is a RawStream that receives the given messages, and then fails with last.
@@ -174,7 +172,7 @@ func TestStreamHandle(t *testing.T) {
 	if reply, err := h.Serve(t.Context(), raw); reply != nil || err != nil || len(raw.sent) != 1 || raw.sent[0] != "\x03" {
 		t.Errorf("%v, %v, sent %q", reply, err, raw.sent)
 	}
-	if h.Spec != numbers.Spec() || !rpcstate.OfSpec(h.Spec).Stream {
+	if h.Spec != numbers.Spec() || !h.Spec.stream {
 		t.Error("the spec is not that of the stream")
 	}
 	if panicOf(t, func() { numbers.Handle(m, sum) }) == nil {

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/pack"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // types caches the compiled encoders and decoders of all types.
 var types = sync.OnceValue(func() *pack.Types {
-	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: rpcstate.MaxDepth, Library: library{}})
+	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: wire.MaxBodyDepth, Library: library{}})
 })
 
 // lazyCodec compiles the codec of T on first use.
@@ -29,12 +29,12 @@ func (t *lazyCodec[T]) codec() (*pack.Codec[T], error) {
 	return c, err
 }
 
-func typedCodec[T any]() rpcstate.Codec {
+func typedCodec[T any]() Codec {
 	t := new(lazyCodec[T])
-	return rpcstate.Codec{
-		Custom: func() bool { c, err := t.codec(); return err != nil || !c.Plain() },
-		Schema: func() (map[string]any, error) { return types().Schema(reflect.TypeFor[T]()) },
-		Append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
+	return Codec{
+		custom: func() bool { c, err := t.codec(); return err != nil || !c.Plain() },
+		schema: func() (map[string]any, error) { return types().Schema(reflect.TypeFor[T]()) },
+		append: func(dst []byte, v any, b pack.Bounds) ([]byte, error) {
 			c, err := t.codec()
 			p, _ := v.(*T) // an interceptor may have stored a value of another type
 			if p == nil || err != nil {
@@ -46,7 +46,7 @@ func typedCodec[T any]() rpcstate.Codec {
 			}
 			return out, nil
 		},
-		Decode: func(b []byte) (any, error) {
+		decode: func(b []byte) (any, error) {
 			if len(b) == 0 { // absent
 				return new(T), nil
 			}

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
-
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 )
 
 // plain qualifies for the fast codec.
@@ -36,7 +34,7 @@ func both[T any](t *testing.T, b []byte) {
 	if len(b) > 0 { // an absent body is the zero value
 		wantErr = Decode(b, want)
 	}
-	got, err := codecFor[T]().Decode(bytes.Clone(b))
+	got, err := codecFor[T]().decode(bytes.Clone(b))
 	switch {
 	case (err == nil) != (wantErr == nil), err != nil && err.Error() != wantErr.Error():
 		t.Fatalf("%T: %x: %v, by Decode %v", want, b, err, wantErr)
@@ -89,7 +87,7 @@ func TestTyped(t *testing.T) {
 	}
 	c := codecFor[plain]()
 	for _, v := range []*plain{samplePlain(), {}, nil} {
-		got, err := c.Append([]byte("head"), v, rpcstate.Bounds(0))
+		got, err := c.append([]byte("head"), v, boundsOf(0))
 		want, wantErr := Encode([]byte("head"), v)
 		if err != nil || wantErr != nil || !bytes.Equal(got, want) {
 			t.Errorf("%+v is encoded as\n%x, %v; by the library as\n%x, %v", v, got, err, want, wantErr)
@@ -99,7 +97,7 @@ func TestTyped(t *testing.T) {
 			all(t, got[4:4+n])
 		}
 	}
-	if got, err := c.Append(nil, "something else", rpcstate.Bounds(0)); err != nil || string(got) != "\xaesomething else" {
+	if got, err := c.append(nil, "something else", boundsOf(0)); err != nil || string(got) != "\xaesomething else" {
 		t.Errorf("what an interceptor left is encoded as %q, %v", got, err)
 	}
 }
@@ -121,7 +119,7 @@ func TestRegistered(t *testing.T) {
 		v.Field(0).SetInt(int64(len(s)))
 		return err
 	})
-	b, err := c.Append(nil, &holder{[]registered{{3}}}, rpcstate.Bounds(0))
+	b, err := c.append(nil, &holder{[]registered{{3}}}, boundsOf(0))
 	if err != nil || !bytes.Contains(b, []byte("\xa3***")) {
 		t.Errorf("encoded as %q, %v", b, err)
 	}

@@ -9,7 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -229,8 +230,8 @@ func TestCallsThatAreNotPoison(t *testing.T) {
 			Spec: poison.Spec(), Dest: rpc.Dest{Kind: rpc.ToKey, Key: keyOfOthers(c)}, Req: &poisonRequest{}, Timeout: time.Minute,
 		}
 		for tries := 1; ; tries++ { // each attempt crashes the process that serves it
-			var loss rpcstate.Loss
-			rpcstate.OfCall(&call).Loss = &loss
+			var loss calltrace.Loss
+			outbound.ReportLoss(&call, &loss)
 			err := c.Node(0).Invoke(t.Context(), &call)
 			if err == nil && tries == 4 {
 				break

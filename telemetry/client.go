@@ -8,8 +8,9 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/dedup"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -18,8 +19,8 @@ func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) e
 	if baggage.FromContext(ctx).Len() > 0 {
 		call.Metadata = withBaggage(ctx, call.Metadata)
 	}
-	if rpcstate.OfCall(call).Attempts == rpcstate.AttemptObserver(sampledMarker{}) {
-		rpcstate.OfCall(call).Attempts = nil
+	if outbound.Observer(call) == calltrace.Observer(sampledMarker{}) {
+		outbound.Observe(call, nil)
 	} else if !t.shouldSample(ctx, call) {
 		return next(ctx, call)
 	}
@@ -31,19 +32,19 @@ func (t *Tracer) Client(ctx context.Context, call *rpc.Call, next rpc.Invoker) e
 // cheaper.
 func (t *Tracer) Skip(ctx context.Context, call *rpc.Call) bool {
 	if t.shouldSample(ctx, call) {
-		if rpcstate.OfCall(call).Attempts == nil {
-			rpcstate.OfCall(call).Attempts = sampledMarker{} // Client must not sample again
+		if outbound.Observer(call) == nil {
+			outbound.Observe(call, sampledMarker{}) // Client must not sample again
 		}
 		return false
 	}
 	return baggage.FromContext(ctx).Len() == 0
 }
 
-// sampledMarker is stored in CallState.Attempts to pass Skip's sampling decision to Client.
+// sampledMarker is made the observer of a call to pass Skip's sampling decision to Client.
 type sampledMarker struct{}
 
-// Attempted implements rpcstate.AttemptObserver.
-func (sampledMarker) Attempted(rpcstate.Attempt) {}
+// Attempted implements calltrace.Observer.
+func (sampledMarker) Attempted(calltrace.Attempt) {}
 
 // shouldSample reports whether a call belongs to a sampled trace or is selected to start one.
 func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
@@ -58,7 +59,7 @@ func (t *Tracer) shouldSample(ctx context.Context, call *rpc.Call) bool {
 			return true
 		}
 	}
-	if rpcstate.OfSpec(call.Spec).Stream || !t.sampleRoot(call.Spec.Name()) {
+	if call.Spec.IsStream() || !t.sampleRoot(call.Spec.Name()) {
 		return false
 	}
 	_, inHandler := rpc.InfoFrom(ctx) // inside the handler of an unsampled call
@@ -75,10 +76,10 @@ func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker
 		return next(ctx, call)
 	}
 	call.Metadata = withSpan(ctx, call.Metadata)
-	before := rpcstate.OfCall(call).Attempts
-	rpcstate.OfCall(call).Attempts = &attemptTracer{tracer: t.tracer, ctx: ctx, next: before}
+	before := outbound.Observer(call)
+	outbound.Observe(call, &attemptTracer{tracer: t.tracer, ctx: ctx, next: before})
 	err := next(ctx, call)
-	rpcstate.OfCall(call).Attempts = before
+	outbound.Observe(call, before)
 	if call.Peer != "" {
 		span.SetAttributes(nodeKey.String(call.Peer))
 	}
@@ -93,21 +94,21 @@ func (t *Tracer) traceCall(ctx context.Context, call *rpc.Call, next rpc.Invoker
 type attemptTracer struct {
 	tracer   trace.Tracer
 	ctx      context.Context
-	recorded atomic.Bool              // a child span has been recorded
-	next     rpcstate.AttemptObserver // the call's previous observer; may be nil
+	recorded atomic.Bool        // a child span has been recorded
+	next     calltrace.Observer // the call's previous observer; may be nil
 }
 
-// Attempted implements rpcstate.AttemptObserver.
-func (a *attemptTracer) Attempted(at rpcstate.Attempt) {
+// Attempted implements calltrace.Observer.
+func (a *attemptTracer) Attempted(at calltrace.Attempt) {
 	if a.next != nil {
 		a.next.Attempted(at)
 	}
-	if at.Outcome == rpcstate.AttemptAnswered && !at.Hedge && !a.recorded.Load() {
+	if at.Outcome == calltrace.Answered && !at.Hedge && !a.recorded.Load() {
 		return
 	}
 	a.recorded.Store(true)
 	name := "attempt"
-	if at.Outcome == rpcstate.AttemptWaited {
+	if at.Outcome == calltrace.Waited {
 		name = "wait"
 	}
 	_, span := a.tracer.Start(a.ctx, name, trace.WithTimestamp(at.Began), trace.WithAttributes(outcomeKey.String(at.Outcome)))

@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/entities/txntrace"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -59,21 +59,21 @@ func (t *Tracer) serve(ctx context.Context, info *rpc.Info, req any, next rpc.Se
 	}
 	// A handler that forwards the metadata to an app thereby propagates this span.
 	info.Metadata = withSpan(ctx, info.Metadata)
-	rpcstate.OfInfo(info).Traced = true
-	reply, err := next(ctx, req)
-	if s := rpcstate.OfInfo(info).Transaction; s != (rpcstate.TransactionStats{}) {
-		span.SetAttributes(runsKey.Int(int(s.Runs)), deduplicatedKey.Bool(s.Deduplicated),
-			loadKey.Float64(s.LoadWait.Seconds()*1000), commitKey.Float64(s.CommitWait.Seconds()*1000))
-		if s.Steps != nil {
-			span.SetAttributes(participantsKey.Int(int(s.Participants)))
-			t.recordSteps(ctx, s.Steps.All())
+	handlerCtx, txn := txntrace.With(ctx)
+	reply, err := next(handlerCtx, req)
+	if *txn != (txntrace.Trace{}) {
+		span.SetAttributes(runsKey.Int(txn.Runs), deduplicatedKey.Bool(txn.Deduplicated),
+			loadKey.Float64(txn.LoadWait.Seconds()*1000), commitKey.Float64(txn.CommitWait.Seconds()*1000))
+		if steps := txn.Steps(); steps != nil {
+			span.SetAttributes(participantsKey.Int(txn.Participants))
+			t.recordSteps(ctx, steps.All())
 		}
 	}
 	recordError(span, err, true)
 	return reply, err
 }
 
-func (t *Tracer) recordSteps(ctx context.Context, steps []rpcstate.Step) {
+func (t *Tracer) recordSteps(ctx context.Context, steps []txntrace.Step) {
 	for _, s := range steps {
 		_, span := t.tracer.Start(ctx, s.Name, trace.WithTimestamp(s.Began))
 		if s.Conflict {

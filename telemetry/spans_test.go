@@ -11,7 +11,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -27,22 +28,22 @@ func recorded() (*Tracer, *tracetest.SpanRecorder) {
 func TestAttemptsAreSpans(t *testing.T) {
 	t.Parallel()
 	began := time.Now().Add(-time.Minute)
-	answered := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptAnswered, Node: "c"}
-	redirected := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptRedirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
-	waited := rpcstate.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: rpcstate.AttemptWaited}
+	answered := calltrace.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: calltrace.Answered, Node: "c"}
+	redirected := calltrace.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: calltrace.Redirected, Node: "b", Owner: "c", Err: errors.New("not mine")}
+	waited := calltrace.Attempt{Began: began, Ended: began.Add(time.Second), Outcome: calltrace.Waited}
 	hedge := answered
 	hedge.Hedge = true
 	for name, c := range map[string]struct {
-		attempts []rpcstate.Attempt
+		attempts []calltrace.Attempt
 		want     [][]attribute.KeyValue // of each span
 	}{
-		"answered at once": {[]rpcstate.Attempt{answered}, nil},
-		"redirected": {[]rpcstate.Attempt{redirected, answered}, [][]attribute.KeyValue{
+		"answered at once": {[]calltrace.Attempt{answered}, nil},
+		"redirected": {[]calltrace.Attempt{redirected, answered}, [][]attribute.KeyValue{
 			{outcomeKey.String("redirected"), nodeKey.String("b"), ownerKey.String("c"), reasonKey.String("not mine")},
 			{outcomeKey.String("answered"), nodeKey.String("c")},
 		}},
-		"waited": {[]rpcstate.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
-		"hedged": {[]rpcstate.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
+		"waited": {[]calltrace.Attempt{waited}, [][]attribute.KeyValue{{outcomeKey.String("waited")}}},
+		"hedged": {[]calltrace.Attempt{hedge}, [][]attribute.KeyValue{{outcomeKey.String("answered"), nodeKey.String("c"), hedgeKey.Bool(true)}}},
 	} {
 		tracer, spans := recorded()
 		call := &rpc.Call{Spec: inner.Spec()}
@@ -51,13 +52,13 @@ func TestAttemptsAreSpans(t *testing.T) {
 		}
 		_ = tracer.Client(t.Context(), call, func(_ context.Context, call *rpc.Call) error {
 			for _, a := range c.attempts {
-				rpcstate.OfCall(call).Attempts.Attempted(a)
+				outbound.Observer(call).Attempted(a)
 			}
 			return nil
 		})
 		got := spans.Ended()
-		if len(got) != len(c.want)+1 || rpcstate.OfCall(call).Attempts != nil {
-			t.Errorf("%s: %d spans, and the observer %v is left", name, len(got), rpcstate.OfCall(call).Attempts)
+		if len(got) != len(c.want)+1 || outbound.Observer(call) != nil {
+			t.Errorf("%s: %d spans, and the observer %v is left", name, len(got), outbound.Observer(call))
 			continue
 		}
 		for i, want := range c.want {

@@ -16,7 +16,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -190,7 +191,7 @@ func TestIDRefusalFailsNoSpan(t *testing.T) {
 	l := newHarness(t, 1)
 	m := rpc.NewMethod[text, text]("test.Deduplicates")
 	h := &rpc.Handler{Spec: m.Spec(), Serve: func(_ context.Context, req any) (any, error) { return req, nil }}
-	rpcstate.OfHandler(h).StoreClock = time.Now
+	inbound.Deduplicate(h, time.Now)
 	err := l.b.Register(h)
 	if err != nil {
 		t.Fatal(err)
@@ -262,7 +263,7 @@ func TestRatio(t *testing.T) {
 		began := 0
 		for range 100_000 {
 			call := &rpc.Call{Spec: inner.Spec()}
-			if !tracer.Skip(t.Context(), call) && rpcstate.OfCall(call).Attempts != nil {
+			if !tracer.Skip(t.Context(), call) && outbound.Observer(call) != nil {
 				began++
 			}
 		}

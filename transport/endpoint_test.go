@@ -121,7 +121,7 @@ func TestEndpointClose(t *testing.T) {
 func TestConfig(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"MaxBody":      {Limits: Limits{MaxBody: 1023}},
-		"MaxBody ":     {Limits: Limits{MaxBody: maxBodyLimit + 1}},
+		"MaxBody ":     {Limits: Limits{MaxBody: wire.MaxBody + 1}},
 		"MaxBody  ":    {Limits: Limits{MaxBody: -1}},
 		"MaxCalls":     {Limits: Limits{MaxCalls: -1}},
 		"node name":    {Name: "a b"},

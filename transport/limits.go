@@ -49,8 +49,6 @@ const (
 	defaultWriteTimeout     = 10 * time.Second // per write
 	defaultHandshakeTimeout = 5 * time.Second
 	defaultDialTimeout      = 3 * time.Second // connect and handshake
-	// maxBodyLimit is the largest MaxBody that Config accepts, in bytes.
-	maxBodyLimit = 1 << 30
 )
 
 // setDefaultLimits replaces the zero fields of l with their defaults, and validates the others.
@@ -92,7 +90,7 @@ func setDefaultLimits(l *Limits) error {
 		}
 	}
 	switch {
-	case l.MaxBody > maxBodyLimit:
+	case l.MaxBody > wire.MaxBody:
 		return errors.New("transport: MaxBody must be at most 1 GiB")
 	case int64(l.Window) > maxCredit || int64(l.ConnWindow) > maxCredit:
 		return errors.New("transport: a window must be at most 2 GiB")

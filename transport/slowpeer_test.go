@@ -121,10 +121,10 @@ func TestStalledRequestBody(t *testing.T) {
 // allocated as bytes arrive.
 func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	l := &harness{t, memnet.New(100_000)}
-	h := l.host(Config{Name: "b", Limits: Limits{MaxBody: maxBodyLimit, MaxIncomplete: maxBodyLimit}})
+	h := l.host(Config{Name: "b", Limits: Limits{MaxBody: wire.MaxBody, MaxIncomplete: wire.MaxBody}})
 	r := l.rawClient(h)
 	grown := allocated(func() {
-		r.write(partsCall(1, maxBodyLimit))
+		r.write(partsCall(1, wire.MaxBody))
 		eventually(t, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 	})
 	if grown > 64<<10 {
@@ -139,7 +139,7 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	if grown > 2*firstSegment+100<<10 {
 		t.Errorf("a KiB of a declared GiB cost %d bytes", grown)
 	}
-	r.write(partsCall(3, maxBodyLimit+1))
+	r.write(partsCall(3, wire.MaxBody+1))
 	same(t, "more than the limit", r.skipTo(wire.KindReply).Code, codeResourceExhausted)
 	counts(t, h.Endpoint, bodiesTooLarge, 1)
 	_ = r.nc.Close()

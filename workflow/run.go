@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/engine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -110,7 +109,7 @@ func Step[T any](run *Run, name string, fn func(ctx *Attempt) (T, error), opts .
 // Call calls an entity's method or query, and records the reply. It is a message with a reply, so a durable entity applies
 // it exactly once, or never if it fails; see rpc.ReplyTo. Req must not be []byte.
 func Call[Req, Reply any](run *Run, name string, method interface{ RPC() rpc.Method[Req, Reply] }, key string, req *Req, opts ...OpOption) (Reply, error) {
-	if rpcstate.OfSpec(method.RPC().Spec()).Request.Raw {
+	if method.RPC().Spec().Request().Raw() {
 		run.in.exitInvalid("the call %q has a request of raw bytes; wrap them in a struct", name)
 	}
 	return call[Reply](run, name, &wf.Target{Method: method.RPC().Name(), Key: key}, cmp.Or(req, new(Req)), opts)

@@ -29,7 +29,6 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/engine"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -105,8 +104,8 @@ func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (O
 			return fn(run, in)
 		})
 	}}
-	types := rpcstate.OfSpec(rpc.NewMethod[In, Out](w.methods.Start.Name()).Spec())
-	cfg.InputSchema, cfg.ResultSchema = entityrpc.SchemaOf(types.Request), entityrpc.SchemaOf(types.Reply)
+	types := rpc.NewMethod[In, Out](w.methods.Start.Name()).Spec()
+	cfg.InputSchema, cfg.ResultSchema = entityrpc.SchemaOf(types.Request()), entityrpc.SchemaOf(types.Reply())
 	var err error
 	for _, o := range opts {
 		err = cmp.Or(err, o(&cfg))

@@ -172,7 +172,7 @@ func (c *Client) Invoke(ctx context.Context, call *rpc.Call) error {
 
 // dispatch makes a call or opens a stream after the interceptors have run.
 func (c *Client) dispatch(ctx context.Context, call *rpc.Call) error {
-	if rpcstate.OfSpec(call.Spec).Stream {
+	if call.Spec.IsStream() {
 		return clientError(call, c.open(ctx, call))
 	}
 	return clientError(call, c.invoke(ctx, call))
@@ -199,7 +199,7 @@ func (c *Client) invoke(ctx context.Context, call *rpc.Call) error {
 	}
 	switch call.Dest.Kind {
 	case rpc.ToAny:
-		if rpcstate.OfSpec(call.Spec).ServiceID != routing.MeshService() { // built-in methods alone do not start the watch
+		if call.Spec.ServiceID() != routing.MeshService() { // built-in methods alone do not start the watch
 			c.startWatch()
 		}
 		deadline := c.deadline(ctx, call)

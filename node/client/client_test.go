@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/node/client"
@@ -106,7 +105,7 @@ func TestClientErrors(t *testing.T) {
 		wantCode(t, err, rpc.InvalidArgument)
 		_, err = c.Targets(t.Context(), rpc.Dest{Kind: rpc.ToKey})
 		wantCode(t, err, rpc.InvalidArgument)
-		wantCode(t, c.Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpcstate.ToAll}}), rpc.InvalidArgument)
+		wantCode(t, c.Invoke(t.Context(), &rpc.Call{Spec: work.Spec(), Req: &job{}, Dest: rpc.Dest{Kind: rpc.ToAll}}), rpc.InvalidArgument)
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
@@ -21,7 +20,7 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time
 	if err != nil || call.OneWay {
 		return err
 	}
-	if call.Reply, err = rpcstate.OfSpec(call.Spec).Reply.Decode(a.Body); err != nil {
+	if call.Reply, err = call.Spec.Reply().Decode(a.Body); err != nil {
 		return rpc.Errorf(rpc.Internal, "reply of %s: %v", call.Spec.Name(), err)
 	}
 	return nil
@@ -30,9 +29,9 @@ func (c *Client) forward(ctx context.Context, call *rpc.Call, deadline time.Time
 // Targets implements [rpc.Caller]. It asks the contact node for the names of the nodes that Gather calls.
 func (c *Client) Targets(ctx context.Context, dest rpc.Dest) ([]string, error) {
 	switch dest.Kind {
-	case rpcstate.ToAll:
+	case rpc.ToAll:
 		return c.liveMembers(ctx)
-	case rpcstate.ToOwners:
+	case rpc.ToOwners:
 		reply, err := adminrpc.Owner.Call(ctx, c, &adminrpc.OwnerRequest{Keys: []string{dest.Key}, N: dest.N, Service: dest.Service})
 		if errors.Is(err, rpc.NotFound) { // no member currently serves the service
 			return nil, rpc.Errorf(rpc.Unavailable, "%s", rpc.AsError(err).Message)

@@ -11,10 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Codec converts the states of one kind. Values are pointers to Type. Its errors continue the sentence "the
@@ -25,7 +24,7 @@ type Codec struct {
 	Migrate func(from uint32, state []byte) (any, error) // may be nil
 
 	kind   string
-	codec  *rpcstate.Codec
+	codec  *rpc.Codec
 	exact  bool     // every small value of Type survives its encoding
 	shapes sync.Map // reflect.Type → *shape
 }
@@ -40,12 +39,7 @@ const (
 // cannot be encoded at all.
 func New[S any](kind string) (*Codec, error) {
 	c := &Codec{Type: reflect.TypeFor[S](), Schema: 1, kind: kind}
-	if c.codec = &rpcstate.OfSpec(rpc.NewMethod[S, S](kind + ".State").Spec()).Request; c.codec.Raw { // a stored []byte is MessagePack too
-		c.codec = &rpcstate.Codec{
-			Append: func(dst []byte, v any, _ pack.Bounds) ([]byte, error) { return rpc.Encode(dst, v) },
-			Decode: func(b []byte) (any, error) { v := new(S); return v, rpc.Decode(b, v) },
-		}
-	}
+	c.codec = rpc.NewCodec[S](kind, "state")
 	c.exact = isExact(c.Type, nil)
 	return c, stateCheck{}.check(c.Type, kind)
 }
@@ -148,7 +142,7 @@ func (c *Codec) decode(data []byte) (any, error) {
 
 // encode is deterministic. size estimates the result's.
 func (c *Codec) encode(value any, size int) (backend.State, *rpc.Error) {
-	data, err := c.codec.Append(make([]byte, 0, size+size/8+8), value, pack.Bounds{Size: rpcstate.MaxBody, Sorted: true})
+	data, err := c.codec.EncodeSorted(make([]byte, 0, size+size/8+8), value, wire.MaxBody)
 	if err != nil {
 		return backend.State{}, errLossy(rpc.AsError(err).Message)
 	}

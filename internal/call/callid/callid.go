@@ -124,3 +124,12 @@ type Parent interface {
 	// Returned reports whether the handler has returned. The calls of a goroutine that outlives it are independent.
 	Returned() bool
 }
+
+// FromHandlerKey is the metadata key that marks a call that a running Parent makes without
+// rpc.Independent. A handler with mailboxes refuses such a call.
+const FromHandlerKey = "mesh-from-handler"
+
+// OnlyQueries is the format of that refusal, for the method's name.
+const OnlyQueries = "%s is a method, and a handler may only query other entities: declare the entity as a participant, " +
+	"send it a message (with replyTo if you need the reply), or call a query; " +
+	"to make a call that is not rolled back, pass the option independent (in Go, rpc.Independent)"

@@ -60,7 +60,7 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 // mayRepeat reports whether a call without an id may go through another contact node after e. A call to
 // rpc.Any may not, because it is meant for the contact node.
 func mayRepeat(call *rpc.Call, e *rpc.Error) bool {
-	return rpcstate.OfError(e).Interrupted && call.Dest.Kind == rpc.ToKey && call.Spec.Idempotent() && rpcstate.OfSpec(call.Spec).Policy.Retries != rpc.Off
+	return rpcstate.OfError(e).Interrupted && call.Dest.Kind == rpc.ToKey && call.Spec.Idempotent() && call.Spec.Policy().Retries != rpc.Off
 }
 
 // jittered returns a duration from half of backoff to backoff. The call's deadline seeds it.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -40,7 +41,7 @@ func Check(h *rpc.Handler, oneWay bool, metadata func(key string) (string, bool)
 		if rpcstate.OfHandler(h).StoreClock == nil || oneWay {
 			return nil
 		}
-		if _, message := metadata(rpcstate.ReceiptKey); message {
+		if _, message := metadata(messages.ReceiptKey); message {
 			return nil
 		}
 		return refusal(h, "%s deduplicates calls, and this one has no id")
@@ -96,7 +97,7 @@ func (c clock) now() time.Time { return c.store.Add(time.Since(c.local)) }
 // Assign gives the call an id if it has none and its method is known to deduplicate. Until a refusal says
 // otherwise, that is assumed if the method is declared so, or if durableService is set.
 func (m *Methods) Assign(call *rpc.Call, deadline time.Time, durableService bool) error {
-	if m.clocks.Load() == nil && !rpcstate.OfSpec(call.Spec).Durable && !durableService {
+	if m.clocks.Load() == nil && !rpcstate.OfSpec(call.Spec).Deduplicated && !durableService {
 		return nil
 	}
 	return m.assign(call, deadline, durableService)
@@ -109,7 +110,7 @@ func (m *Methods) assign(call *rpc.Call, deadline time.Time, durableService bool
 		c, known = (*clocks)[call.Spec.Name()]
 	}
 	// An idempotent call can fail over without an id, and is not refused for having one then.
-	if c.local.IsZero() && (rpcstate.OfSpec(call.Spec).Durable || !known && durableService && !call.Spec.Idempotent()) {
+	if c.local.IsZero() && (rpcstate.OfSpec(call.Spec).Deduplicated || !known && durableService && !call.Spec.Idempotent()) {
 		now := time.Now() // trust the local clock until a refusal corrects it
 		c = clock{now, now}
 	}
@@ -128,9 +129,9 @@ func (m *Methods) assign(call *rpc.Call, deadline time.Time, durableService bool
 // needsID reports whether the caller provides the id of a call to a method that deduplicates. A
 // one-way call gets none, because its sender would not learn of a refusal.
 func needsID(call *rpc.Call) bool {
-	_, message := call.Metadata[rpcstate.ReceiptKey]
+	_, message := call.Metadata[messages.ReceiptKey]
 	_, identified := call.Metadata[callid.Metadata]
-	return !message && !identified && !call.OneWay && !rpcstate.OfSpec(call.Spec).Stream
+	return !message && !identified && !call.OneWay && !call.Spec.IsStream()
 }
 
 func newID(call *rpc.Call, c clock, deadline time.Time) (*callid.Assigned, error) {
@@ -209,9 +210,9 @@ func AwaitCommits(ctx context.Context, deadline time.Time) error {
 // requests have equal bytes.
 func Encode(dst []byte, call *rpc.Call, limit int) ([]byte, error) {
 	if rpcstate.OfCall(call).ID.Sent() {
-		return rpcstate.OfSpec(call.Spec).Request.EncodeSorted(dst, call.Req, limit)
+		return call.Spec.Request().EncodeSorted(dst, call.Req, limit)
 	}
-	return rpcstate.OfSpec(call.Spec).Request.Encode(dst, call.Req, limit)
+	return call.Spec.Request().Encode(dst, call.Req, limit)
 }
 
 // Unknown returns the error of a call with an id that may have been executed, and that failed with

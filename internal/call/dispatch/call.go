@@ -50,22 +50,25 @@ const Bounded rpc.Balancer = "bounded"
 // encoded (*[]byte). Unlike rpc.NewMethod it never panics, so name and opts may come from a client.
 func Untyped(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
 	if !wire.ValidName(name) {
-		return nil, rpc.Errorf(rpc.InvalidArgument, rpcstate.BadName, name)
+		return nil, rpc.Errorf(rpc.InvalidArgument, wire.BadMethodName, name)
 	}
-	s := rpc.NewMethod[[]byte, []byte](name).Spec()
-	for _, o := range opts {
-		o(s)
-	}
-	return s, nil
+	return withUncheckedOptions(rpc.NewMethod[[]byte, []byte](name).Spec(), opts), nil
 }
 
 // UntypedStream is Untyped for a stream.
 func UntypedStream(name string, opts ...rpc.MethodOption) (*rpc.Spec, error) {
-	s, err := Untyped(name, opts...)
-	if err == nil {
-		rpcstate.OfSpec(s).Stream = true
+	if !wire.ValidName(name) {
+		return nil, rpc.Errorf(rpc.InvalidArgument, wire.BadMethodName, name)
 	}
-	return s, err
+	return withUncheckedOptions(rpc.NewStream[[]byte, []byte](name).Spec(), opts), nil
+}
+
+// withUncheckedOptions applies opts to a new spec, even those that a declaration would reject.
+func withUncheckedOptions(s *rpc.Spec, opts []rpc.MethodOption) *rpc.Spec {
+	for _, o := range opts {
+		o(s)
+	}
+	return s
 }
 
 func Policies() []rpc.Balancer {

@@ -51,7 +51,7 @@ type Request struct {
 
 // NewRequest returns the request that forwards call, whose encoded request is body.
 func NewRequest(call *rpc.Call, body []byte, priority rpc.Priority) *Request {
-	policy := rpcstate.OfSpec(call.Spec).Policy
+	policy := call.Spec.Policy()
 	req := &Request{
 		Method: call.Spec.Name(), Body: body, Idempotent: call.Spec.Idempotent(),
 		OneWay: call.OneWay, Metadata: call.Metadata,
@@ -121,13 +121,13 @@ func (r *Request) dest() (rpc.Dest, error) {
 	}
 	switch {
 	case r.Keyed && r.Owners > 0:
-		return rpc.Dest{Kind: rpcstate.ToOwners, Key: r.Key, N: r.Owners}, nil
+		return rpc.Dest{Kind: rpc.ToOwners, Key: r.Key, N: r.Owners}, nil
 	case r.Keyed:
 		return rpc.Dest{Kind: rpc.ToKey, Key: r.Key, Balancer: r.Policy}, nil
 	case r.Peer != "":
 		return rpc.Dest{Kind: rpc.ToPeer, Peer: r.Peer}, nil
 	case r.All:
-		return rpc.Dest{Kind: rpcstate.ToAll}, nil
+		return rpc.Dest{Kind: rpc.ToAll}, nil
 	}
 	return rpc.Dest{Kind: rpc.ToAny, Balancer: r.Policy}, nil
 }
@@ -186,7 +186,7 @@ func Serve(ctx context.Context, n rpc.Caller, self rpc.Identity, req *Request) (
 	if about, ok := rpc.InfoFrom(ctx); ok && about.Caller != self {
 		call.For = &about.Caller
 	}
-	if call.Dest.Kind == rpcstate.ToAll || call.Dest.Kind == rpcstate.ToOwners {
+	if call.Dest.Kind == rpc.ToAll || call.Dest.Kind == rpc.ToOwners {
 		return forwardMany(ctx, n, call), nil
 	}
 	return &Reply{Answers: []Answer{Invoke(ctx, n, call)}}, nil
@@ -203,7 +203,7 @@ const ownMetadata = "mesh-"
 
 func (r *Request) checkMetadata() error {
 	for k := range r.Metadata {
-		if strings.HasPrefix(k, ownMetadata) && k != rpcstate.FromHandlerKey { // that one grants nothing
+		if strings.HasPrefix(k, ownMetadata) && k != callid.FromHandlerKey { // that one grants nothing
 			return rpc.Errorf(rpc.InvalidArgument, "the metadata %.64q: the prefix %s is reserved", k, ownMetadata)
 		}
 	}

@@ -11,10 +11,6 @@ type InfoKey struct{}
 // CallKey is the context key of the call's root context, beneath any that interceptors derived.
 type CallKey struct{}
 
-// ReceiptKey is the metadata key of the receipt with which a call delivers a stored message. Only
-// members may send it.
-const ReceiptKey = "mesh-message"
-
 // ServerContext is the context of a handler; I is rpc.Info. Unlike context.WithValue, it can be
 // allocated together with its parent, and it exposes the parent's AfterFunc.
 type ServerContext[I any] struct {

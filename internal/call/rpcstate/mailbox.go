@@ -22,12 +22,3 @@ type Queued interface {
 	// Executed reports that the call has an outcome. A one-way call that fails without one counts as dropped.
 	Executed()
 }
-
-// FromHandlerKey is the metadata key that marks a call for which CallState.FromHandler is true. A handler with
-// mailboxes refuses such a call.
-const FromHandlerKey = "mesh-from-handler"
-
-// OnlyQueries is the format of that refusal, for the method's name.
-const OnlyQueries = "%s is a method, and a handler may only query other entities: declare the entity as a participant, " +
-	"send it a message (with replyTo if you need the reply), or call a query; " +
-	"to make a call that is not rolled back, pass the option independent (in Go, rpc.Independent)"

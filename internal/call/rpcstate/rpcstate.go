@@ -1,6 +1,6 @@
-// Package rpcstate is the unexported state of rpc.Spec, rpc.Call, rpc.Error, rpc.Info and rpc.Handler. Nodes and
-// clients need it, and other modules must not reach it. It is below package rpc; helpers that need
-// rpc's types are in package dispatch.
+// Package rpcstate is the unexported state of rpc.Call, rpc.Error, rpc.Info, rpc.Handler and
+// rpc.Spec. Only rpc, node and the packages under internal/call may import it. All others use the
+// operations of packages inbound, outbound and httpstatus.
 //
 // Each of those types embeds a holder from this package under an unexported name. The holder's only
 // method is unexported too, so only the functions below can call it. They compile to a field access.
@@ -8,14 +8,14 @@ package rpcstate
 
 // The holders that the types of package rpc embed.
 type (
-	SpecHolder    struct{ state Descriptor }
+	SpecHolder    struct{ state SpecState }
 	CallHolder    struct{ state CallState }
 	ErrorHolder   struct{ state ErrorState }
 	InfoHolder    struct{ state InfoState }
 	HandlerHolder struct{ state HandlerState }
 )
 
-func (h *SpecHolder) ofSpec() *Descriptor         { return &h.state }
+func (h *SpecHolder) ofSpec() *SpecState          { return &h.state }
 func (h *CallHolder) ofCall() *CallState          { return &h.state }
 func (h *ErrorHolder) ofError() *ErrorState       { return &h.state }
 func (h *HandlerHolder) ofHandler() *HandlerState { return &h.state }
@@ -23,7 +23,7 @@ func (h *InfoHolder) ofInfo() *InfoState          { return &h.state }
 
 func OfHandler(h interface{ ofHandler() *HandlerState }) *HandlerState { return h.ofHandler() }
 
-func OfSpec(spec interface{ ofSpec() *Descriptor }) *Descriptor { return spec.ofSpec() }
+func OfSpec(spec interface{ ofSpec() *SpecState }) *SpecState { return spec.ofSpec() }
 
 func OfCall(call interface{ ofCall() *CallState }) *CallState { return call.ofCall() }
 

@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 )
 
 // CallState is the client-side state of an rpc.Call. It records whether the call may have been
@@ -21,22 +22,16 @@ type CallState struct {
 	Independent bool
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
-	Loss *Loss
+	Loss *calltrace.Loss
 	// RelayedPeer is set if the node calls itself to serve Dest.Key for that key's owner (package relay). It is the
 	// handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
 	RelayedPeer *string
 	// Attempts, if not nil, observes each attempt. Package telemetry sets it.
-	Attempts AttemptObserver
+	Attempts calltrace.Observer
 
 	reached    bool   // an attempt with this copy may have been executed
 	generation uint64 // identifies this use of the pooled call; 0 if copies are not tracked
 	shared     *sharedState
-}
-
-// Loss reports what happened to the node that served a failed call. Copies of the call share it.
-type Loss struct {
-	Disconnected atomic.Bool // the connection broke with the call in flight
-	Exited       atomic.Bool // and the node's process has exited
 }
 
 // sharedState is shared by a CallState and its copies.
@@ -85,42 +80,6 @@ func (c *CallState) Recycled() CallState {
 	return CallState{shared: c.shared}
 }
 
-// AttemptObserver observes the attempts of a call, for example to trace them.
-type AttemptObserver interface {
-	// Attempted is called after each attempt and each backoff, from any goroutine, and always
-	// before the call returns. It must not block.
-	Attempted(a Attempt)
-}
-
-// Attempt describes one attempt of a call, or the backoff between two attempts.
-type Attempt struct {
-	Began, Ended time.Time
-	Outcome      string
-	Node         string // the node that the attempt was sent to; empty for a backoff
-	Owner        string // the owner named in a redirect; may be empty
-	Hedge        bool   // the attempt is a hedge, sent while a slow attempt was still in flight
-	Err          error  // nil if there is a reply, and for a backoff
-}
-
-// The values of Attempt.Outcome.
-const (
-	AttemptAnswered   = "answered"   // the handler returned a reply or an error
-	AttemptRedirected = "redirected" // the node does not own the key
-	AttemptRefused    = "refused"    // the node rejected the call, for example because it is overloaded
-	AttemptUnsent     = "unsent"     // the node was unreachable
-	AttemptUnknown    = "unknown"    // the call may or may not have been executed
-	AttemptTakenOver  = "taken over" // a fallback owner answered because the owner is down
-	AttemptRelayed    = "relayed"    // the owner answered through a fallback owner, which could reach it
-	AttemptSpilled    = "spilled"    // a fallback owner answered because the owner is overloaded
-	AttemptWaited     = "waited"     // not an attempt, but the backoff before the next one
-)
-
-// The values of rpc.DestKind for several nodes. They reach Caller.Targets, but no interceptor.
-const (
-	ToAll    = 3 // all members
-	ToOwners = 4 // the first N owners of a key
-)
-
 // ErrorState holds the unexported fields of an rpc.Error. A handler passes on only HTTPStatus to its caller.
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
@@ -136,31 +95,18 @@ type ErrorState struct {
 
 // InfoState is the server-side state of a call, stored in its rpc.Info.
 type InfoState struct {
-	Transaction TransactionStats
-	Queued      Queued // nil unless the call holds an admission slot or a place in its sender's order
+	Queued Queued // nil unless the call holds an admission slot or a place in its sender's order
 	// Waited is how long the handler has waited for its key's turn, which is not load on the node.
 	Waited time.Duration
 	// Counted means that the handler itself adds the call to the hot keys.
 	Counted bool
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
-	Traced   bool // the call has a server span
 	Relayed  bool // see CallState.RelayedPeer
 
 	refused     bool
 	keyBorrowed bool // key points into a buffer that is reused after the call
 	key         string
-}
-
-// TransactionStats describes a call to a durable entity, for traces. It is zero for other calls.
-// Only the call's goroutine writes it, so an interceptor can read it once the handler has returned.
-type TransactionStats struct {
-	LoadWait     time.Duration // for reads from the store, including their retries
-	CommitWait   time.Duration // for commits, including the backoff after a failed one
-	Steps        *Steps        // nil unless the call is traced and has participants
-	Runs         int32         // of the handler
-	Participants uint8         // set with Steps
-	Deduplicated bool          // the store showed that the call had been applied
 }
 
 // Key returns the call's key. It copies a borrowed key.

@@ -15,7 +15,6 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -23,7 +22,7 @@ import (
 // ToJSON converts the one msgpack value in b to compact JSON. b may be untrusted. It fails if b is
 // invalid, or if an array or map used as a map key contains another such key.
 func ToJSON(b []byte) (json.RawMessage, error) {
-	if err := wire.Scan(b, rpcstate.MaxDepth); err != nil {
+	if err := wire.Scan(b, wire.MaxBodyDepth); err != nil {
 		return nil, cmp.Or(rpc.Decode(b, new(msgpack.RawMessage)), err) // it words the error
 	}
 	r := reader{dec: msgpack.GetDecoder()}

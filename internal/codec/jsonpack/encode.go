@@ -11,7 +11,6 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -82,8 +81,8 @@ func appendValue(dst []byte, in *jsonscan.Decoder, depth int) ([]byte, error) {
 	case '0':
 		return appendNumber(dst, token.String())
 	}
-	if depth == rpcstate.MaxDepth {
-		return nil, fmt.Errorf("it nests deeper than %d levels", rpcstate.MaxDepth)
+	if depth == wire.MaxBodyDepth {
+		return nil, fmt.Errorf("it nests deeper than %d levels", wire.MaxBodyDepth)
 	}
 	if token.Kind() == '[' {
 		return appendArray(dst, in, depth+1)

@@ -16,7 +16,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
@@ -120,8 +121,10 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	k.host.mu.Lock() // waits for Serve to set k.Kind
 	defer k.host.mu.Unlock()
 	declared := k.find(spec.Name())
-	// Admission control would mistake slow methods for overload.
-	rpcstate.OfSpec(spec).Unlimited = declared.Timeout > node.DefaultCallTimeout
+	// Admission control would mistake a slow method for overload.
+	if declared.Timeout > node.DefaultCallTimeout {
+		spec, _ = dispatch.Untyped(spec.Name(), rpc.Unlimited()) // the name is valid
+	}
 	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
 	if err := appproto.CheckMethod(k.name, spec.Name()[len(k.name)+1:]); err != nil {
 		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
@@ -217,7 +220,7 @@ func (k *kind) report(req *appproto.Request, fault *appproto.Fault) error {
 		return rpc.Errorf(rpc.DeadlineExceeded, "the app timed out in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
 	case appproto.Crash:
 		err := rpc.Errorf(rpc.Internal, "the app crashes in %s for key %.128q: %s", req.Method, req.Key, fault.Message)
-		if _, message := req.Metadata[rpcstate.ReceiptKey]; message && req.CallID != fault.Culprit {
+		if _, message := req.Metadata[messages.ReceiptKey]; message && req.CallID != fault.Culprit {
 			err.RetryAfter = fault.Left // so that it uses up no attempt
 		}
 		return err

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -111,7 +111,7 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 			return "reply_to", err
 		}
 	}
-	_, err = r.Send(rpcstate.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender, replyTo)
+	_, err = r.Send(messages.Message{Method: m.Method, Key: m.Key, Body: m.Request, Delay: m.After}, sender, replyTo)
 	switch rpc.CodeOf(err) {
 	case rpc.ResourceExhausted:
 		member = "request"

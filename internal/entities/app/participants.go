@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/codec/jsonscan"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
@@ -19,7 +19,7 @@ import (
 const maxKeysText = 256 << 10
 
 // keysOf implements runtime.Method.KeysOf. It reads the same JSON text as the app.
-func keysOf(request any, p rpcstate.Participant) (keys []string, ok bool) {
+func keysOf(request any, p entityrpc.Participant) (keys []string, ok bool) {
 	packed := *request.(*[]byte)
 	if len(packed) == 0 { // no request
 		return nil, p.Optional

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
@@ -133,7 +132,7 @@ func ParseManifest(text []byte) (kinds []Kind, err error) {
 			method := entityrpc.Method{Name: m.text("name", true), Timeout: m.duration("timeout"), Attempts: m.count("attempts"), Backoff: m.duration("backoff")}
 			method.Query, method.RequestSchema, method.ReplySchema = m.flag("query"), m.schema("request_schema"), m.schema("reply_schema")
 			for x := range m.objects("participants") {
-				participant := rpcstate.Participant{Field: x.text("field", true), Kind: x.text("kind", true), Optional: x.flag("optional")}
+				participant := entityrpc.Participant{Field: x.text("field", true), Kind: x.text("kind", true), Optional: x.flag("optional")}
 				if method.Participants = append(method.Participants, participant); k.Memory {
 					m.fail("participants", "only a durable kind has participants")
 				}

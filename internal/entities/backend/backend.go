@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
+	"github.com/meshnode/meshnode/internal/entities/txntrace"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -94,6 +95,7 @@ type Call struct {
 	Info   *rpc.Info
 	Key    string
 	Ticket mailbox.Ticket
+	Trace  *txntrace.Trace // nil unless the call is traced and its kind is durable
 	// Streamed means that the handler cannot run again, so it must not begin on a stale state.
 	Streamed bool
 	// RelayAttempted means that the call has met a state of a newer schema, and has left its turn for a member that can read it.

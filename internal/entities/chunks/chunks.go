@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -69,7 +69,7 @@ func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 		return s
 	})
 	// A failover would abort the reply whenever the owner stalls briefly.
-	_, owner := n.TableOf(rpcstate.OfSpec(call.Spec).Service).Lookup(call.Dest.Key)
+	_, owner := n.TableOf(call.Spec.Service()).Lookup(call.Dest.Key)
 	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner, probeTimeoutOf(ctx, call))
 	ctx, cancel := context.WithCancel(ctx)
 	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
@@ -103,7 +103,7 @@ func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 
 // probeTimeoutOf leaves a call with a short timeout half of it for a failover.
 func probeTimeoutOf(ctx context.Context, call *rpc.Call) time.Duration {
-	left := cmp.Or(call.Timeout, rpcstate.OfSpec(call.Spec).Policy.Timeout, 2*probeTimeout)
+	left := cmp.Or(call.Timeout, call.Spec.Policy().Timeout, 2*probeTimeout)
 	if deadline, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(deadline))
 	}
@@ -124,7 +124,7 @@ func (s *sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []by
 	if k.state.Load() != unused {
 		return k.rejectRerun()
 	}
-	defer context.AfterFunc(k.ctx, func() { rpcstate.CancelCall(ctx) })() // the handler's node may be frozen
+	defer context.AfterFunc(k.ctx, func() { inbound.Cancel(ctx) })() // the handler's node may be frozen
 	if err := stream.Send(nil); err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
@@ -59,18 +59,18 @@ func (c Caller) invokeThroughHost(ctx context.Context, call *rpc.Call) error {
 	if call.For != nil {
 		return dispatch.MarkNotExecuted(rpc.Errorf(rpc.InvalidArgument, "%s: only a *node.Node can stream with rpc.OnBehalf", call.Spec.Name()), true)
 	}
-	spec := rpcstate.OfSpec(call.Spec)
+	spec := call.Spec
 	deadline, bounded := ctx.Deadline()
-	timeout := cmp.Or(call.Timeout, spec.Policy.Timeout)
+	timeout := cmp.Or(call.Timeout, spec.Policy().Timeout)
 	if client, ok := c.Caller.(extension.Extensible); ok {
 		timeout = cmp.Or(timeout, extension.Of(client).Timeout)
 	}
 	if !bounded || call.Timeout > 0 {
 		deadline = time.Now().Add(cmp.Or(timeout, node.DefaultCallTimeout))
 	}
-	answer, err := forward.Sender{Caller: (*forwarder)(&c), IDs: new(dedup.Methods)}.Send(ctx, call, cmp.Or(call.Priority, rpc.Priority(spec.Priority)), deadline)
+	answer, err := forward.Sender{Caller: (*forwarder)(&c), IDs: new(dedup.Methods)}.Send(ctx, call, cmp.Or(call.Priority, rpc.Priority(spec.Priority())), deadline)
 	if err == nil {
-		call.Reply, err = spec.Reply.Decode(answer.Body)
+		call.Reply, err = spec.Reply().Decode(answer.Body)
 	}
 	return err
 }
@@ -100,7 +100,6 @@ func (f *forwarder) Invoke(ctx context.Context, call *rpc.Call) error {
 			return rpc.Errorf(rpc.Canceled, "%v", err)
 		}
 	}
-	e := *rpc.AsError(err)
-	rpcstate.OfError(&e).Interrupted = e.Code == rpc.Unavailable
-	return &e
+	e := rpc.AsError(err)
+	return outbound.MarkInterrupted(e, e.Code == rpc.Unavailable)
 }

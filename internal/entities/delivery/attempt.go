@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/rpc"
@@ -46,7 +48,7 @@ type attempt struct {
 	upSince time.Time // see failure.upSince
 
 	crashes int // the stored Crashes, including this attempt's
-	loss    rpcstate.Loss
+	loss    calltrace.Loss
 	batchPlace
 }
 
@@ -120,8 +122,8 @@ func (a *attempt) deliver(header *Header) {
 		Spec: spec, Dest: rpc.Dest{Kind: rpc.ToKey, Key: m.Target.Key}, Req: &m.Body, Timeout: max(policy.Timeout, attemptTimeout),
 		Metadata: maps.Clone(header.Metadata), For: header.Caller,
 	}
-	rpcstate.OfCall(call).Loss = &a.loss
-	call.SetMetadata(rpcstate.ReceiptKey, receipt.Encode())
+	outbound.ReportLoss(call, &a.loss)
+	call.SetMetadata(messages.ReceiptKey, receipt.Encode())
 	if a.previous != nil {
 		call.Timeout += queuerpc.BatchWait
 	}
@@ -140,11 +142,11 @@ func (a *attempt) deliver(header *Header) {
 	}
 	if err != nil {
 		answered := call.Peer != "" && !rpc.NotExecuted(err)
-		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && rpcstate.OfCall(call).Reached() && !a.loss.Disconnected.Load()
+		ran := answered || errors.Is(err, rpc.DeadlineExceeded) && outbound.Reached(call) && !a.loss.Disconnected.Load()
 		a.fail(&failure{message: m, header: header, policy: policy, err: rpc.AsError(err), ran: ran && known, now: a.store.Now(), upSince: a.upSince}, answered)
 		return
 	}
-	if rpcstate.OfCall(call).Consumed {
+	if outbound.Consumed(call) {
 		a.stats.outcomes[outcomeDelivered].Add(1)
 		return
 	}

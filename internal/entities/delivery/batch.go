@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -146,7 +146,7 @@ func (a *attempt) link(followers []*attempt) {
 // settle passes the result of the attempt's call on to its batch. It reports whether the call has failed
 // before it was the message's turn.
 func (a *attempt) settle(call *rpc.Call, err error) (bystander bool) {
-	a.consumed = err == nil && rpcstate.OfCall(call).Consumed
+	a.consumed = err == nil && outbound.Consumed(call)
 	if a.next != nil {
 		defer close(a.settled)
 		if !a.consumed { // the entity may not have seen this call, and would let the next one wait

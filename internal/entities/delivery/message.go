@@ -13,7 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -41,7 +41,7 @@ const sentBy = "mesh-enqueued-by"
 
 // NewMessage returns the stored form of msg, with a random id unless it has one. It completes header, in which
 // Caller, Retention and ReplyTo may be set. It fails if msg or its outcome can never be delivered.
-func NewMessage(msg rpcstate.Message, header Header) (store.Message, error) {
+func NewMessage(msg messages.Message, header Header) (store.Message, error) {
 	if err := validate(&msg, header.Caller); err != nil {
 		return store.Message{}, err
 	}
@@ -56,7 +56,7 @@ func NewMessage(msg rpcstate.Message, header Header) (store.Message, error) {
 	return m, outcomeOf(&m, header.ReplyTo).checkRoom()
 }
 
-func storedForm(msg *rpcstate.Message, header Header) store.Message {
+func storedForm(msg *messages.Message, header Header) store.Message {
 	header.Metadata, header.Timeout, header.Size = msg.Metadata, max(msg.Timeout, 0), 1+len(msg.Body)
 	return store.Message{
 		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
@@ -64,7 +64,7 @@ func storedForm(msg *rpcstate.Message, header Header) store.Message {
 	}
 }
 
-func validate(msg *rpcstate.Message, sender *rpc.Identity) error {
+func validate(msg *messages.Message, sender *rpc.Identity) error {
 	if _, err := dispatch.Untyped(msg.Method); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func fits(metadata map[string]string) bool {
 // comes from its own metadata, or else from parent, the metadata of the call that sends
 // it. A delayed message only links to that trace. If the metadata would become too large, msg
 // stays unchanged.
-func ContinueTrace(msg *rpcstate.Message, parent map[string]string) {
+func ContinueTrace(msg *messages.Message, parent map[string]string) {
 	traced := map[string]string{}
 	for _, key := range []string{"traceparent", "tracestate", "baggage"} {
 		if value := parent[key]; value != "" {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -34,8 +34,8 @@ func outcomeOf(m *store.Message, to *queuerpc.ReplyTo) *Outcome {
 // Message returns the message that delivers o, in the trace of the given metadata. Like a timer, it comes from a member,
 // so the access policy cannot deny it. Its id is random, or a client could suppress it by using the id first.
 func (o *Outcome) Message(metadata map[string]string) store.Message {
-	msg := rpcstate.Message{ID: rand.Text(), Method: o.To.Method, Key: o.To.Key, Body: o.encode(false)}
-	if len(msg.Body) > o.To.Limit || wire.Scan(msg.Body, rpcstate.MaxDepth) != nil {
+	msg := messages.Message{ID: rand.Text(), Method: o.To.Method, Key: o.To.Key, Body: o.encode(false)}
+	if len(msg.Body) > o.To.Limit || wire.Scan(msg.Body, wire.MaxBodyDepth) != nil {
 		msg.Body = o.encode(true)
 	}
 	ContinueTrace(&msg, metadata)
@@ -48,8 +48,8 @@ func (o *Outcome) checkRoom() error {
 	if excess := len(body) + errorRoom - o.To.Limit; excess > 0 {
 		return rpc.Errorf(rpc.ResourceExhausted, "a request of %d bytes does not fit into its outcome; want at most %d",
 			len(o.Request), max(len(o.Request)-excess, 0)).After(rpc.NeverRetry)
-	} else if wire.Scan(body, rpcstate.MaxDepth) != nil {
-		return rpc.Errorf(rpc.InvalidArgument, "the request nests too deeply to fit into its outcome; want at most %d levels", rpcstate.MaxDepth-1)
+	} else if wire.Scan(body, wire.MaxBodyDepth) != nil {
+		return rpc.Errorf(rpc.InvalidArgument, "the request nests too deeply to fit into its outcome; want at most %d levels", wire.MaxBodyDepth-1)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func (b object) text(name, value string) object { return wire.AppendStr(b.member
 func (b object) body(name string, value []byte, raw bool) object {
 	if len(value) == 0 {
 		return b
-	} else if err := wire.Scan(value, rpcstate.MaxDepth); raw || err != nil && !errors.Is(err, wire.ErrTooDeep) {
+	} else if err := wire.Scan(value, wire.MaxBodyDepth); raw || err != nil && !errors.Is(err, wire.ErrTooDeep) {
 		return wire.AppendBin(b.member(name), value)
 	}
 	return append(b.member(name), value...)
@@ -115,7 +115,7 @@ func replaceDeadLetter(m *store.Message, u *store.Update) []store.Message {
 	o := outcomeOf(m, header.ReplyTo)
 	text, status := cutStatus(u.Error)
 	o.Err = &rpc.Error{Code: rpc.Code(u.Code), Message: text, Detail: u.Reply}
-	rpcstate.OfError(o.Err).HTTPStatus = uint16(status)
+	httpstatus.Restore(o.Err, uint16(status))
 	u.To, u.Delay, u.Reply = store.Done, 0, nil
 	return []store.Message{o.Message(header.Metadata)}
 }

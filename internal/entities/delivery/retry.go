@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -78,7 +79,7 @@ func (f *failure) update() store.Update {
 		return u
 	}
 	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, panics.Truncate(u.Error), f.err.Detail
-	if status := rpcstate.OfError(f.err).HTTPStatus; status != 0 {
+	if status := httpstatus.Exact(f.err); status != 0 {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}
 	return u
@@ -125,7 +126,7 @@ func isPermanent(err *rpc.Error) bool {
 	case rpc.FailedPrecondition: // a node that is starting or stopping rejects calls with it
 		return !rpc.NotExecuted(err)
 	}
-	return dispatch.TooLarge(err) || err.RetryAfter == rpc.NeverRetry && !rpcstate.OfError(err).Unanswered
+	return dispatch.TooLarge(err) || err.RetryAfter == rpc.NeverRetry && !outbound.IsUnanswered(err)
 }
 
 // backoff returns the delay after the given number of attempts: 50 to 100 % of a limit that starts at first,

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -77,12 +77,12 @@ func TestUpdateAfterFailure(t *testing.T) {
 func TestContinueTrace(t *testing.T) {
 	parent := map[string]string{"traceparent": "p", "tracestate": "s", "secret": "x"}
 	for _, c := range []struct {
-		call rpcstate.Message
+		call messages.Message
 		want map[string]string
 	}{
-		{rpcstate.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", sentBy: "p"}},
-		{rpcstate.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", sentBy: "own"}},
-		{rpcstate.Message{Delay: time.Second}, map[string]string{sentBy: "p"}},
+		{messages.Message{}, map[string]string{"traceparent": "p", "tracestate": "s", sentBy: "p"}},
+		{messages.Message{Metadata: map[string]string{"traceparent": "own"}}, map[string]string{"traceparent": "own", "tracestate": "s", sentBy: "own"}},
+		{messages.Message{Delay: time.Second}, map[string]string{sentBy: "p"}},
 	} {
 		if ContinueTrace(&c.call, parent); !maps.Equal(c.call.Metadata, c.want) {
 			t.Errorf("got %v, want %v", c.call.Metadata, c.want)

@@ -13,8 +13,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
@@ -71,7 +71,7 @@ func storeError(err error) error {
 	return rpc.Errorf(code, "%v", err)
 }
 
-func (s *service) add(ctx context.Context, req *rpcstate.Message) (*struct{}, error) {
+func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, error) {
 	if req.ID == "" {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "a message needs an id")
 	}
@@ -167,7 +167,7 @@ func (s *service) describe(m *store.Message) *queue.Message {
 	return call
 }
 
-func (s *service) show(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
+func (s *service) show(ctx context.Context, req *messages.Ref) (*queue.Message, error) {
 	m, err := s.load(ctx, store.EntityID{}, storedID(ctx, req.ID))
 	if err != nil {
 		return nil, err
@@ -234,8 +234,8 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 
 // updater returns a handler that applies change to a message, unless it is done or already has the
 // status change.To.
-func (s *service) updater(change store.Update) func(context.Context, *rpcstate.MessageRef) (*queue.Message, error) {
-	return func(ctx context.Context, req *rpcstate.MessageRef) (*queue.Message, error) {
+func (s *service) updater(change store.Update) func(context.Context, *messages.Ref) (*queue.Message, error) {
+	return func(ctx context.Context, req *messages.Ref) (*queue.Message, error) {
 		for {
 			m, err := s.load(ctx, store.EntityID{}, req.ID)
 			if err != nil {

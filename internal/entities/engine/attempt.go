@@ -11,7 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
@@ -152,8 +152,7 @@ func (x *execution) step(ctx context.Context, a *attempt, finish func(*Outcome, 
 		finish(a.instance.Step(ctx, &a.Attempt))
 		return
 	}
-	info := &rpc.Info{Method: x.w.name + "/" + a.Op.Name(), Peer: x.w.node.Name(), Metadata: maps.Clone(a.Trace), Attempt: a.Attempt.Attempt - 1}
-	rpcstate.OfInfo(info).SetKey(x.key)
+	info := inbound.Describe(rpc.Info{Method: x.w.name + "/" + a.Op.Name(), Peer: x.w.node.Name(), Metadata: maps.Clone(a.Trace), Attempt: a.Attempt.Attempt - 1}, x.key)
 	dispatch.GuardTo(func() (any, error) {
 		return intercept(ctx, info, nil, func(ctx context.Context, _ any) (any, error) {
 			a.Trace = info.Metadata // now names the attempt's span

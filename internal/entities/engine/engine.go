@@ -21,7 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -119,10 +119,10 @@ func (w *Workflow) Configure(cfg Config) {
 	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
 		{Name: "Cancel"},
 		{Name: "Journal", Query: true},
-		{Name: "Result", Query: true, Timeout: rpcstate.OfSpec(w.methods.Result.Spec()).Policy.Timeout, ReplySchema: cfg.ResultSchema},
+		{Name: "Result", Query: true, Timeout: w.methods.Result.Spec().Policy().Timeout, ReplySchema: cfg.ResultSchema},
 		{Name: "Retry"},
 		{Name: "Signal"},
-		{Name: "Start", RequestSchema: cfg.InputSchema, ReplySchema: entityrpc.SchemaOf(rpcstate.OfSpec(w.methods.Start.Spec()).Reply)},
+		{Name: "Start", RequestSchema: cfg.InputSchema, ReplySchema: entityrpc.SchemaOf(w.methods.Start.Spec().Reply())},
 		{Name: "Status", Query: true},
 	}})
 }
@@ -256,7 +256,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 	info, _ := rpc.InfoFrom(ctx)
 	ended, expired := make(chan *wf.Entry, 1), time.After(runtime.TimeLeft(ctx))
 	defer w.addWaiter(info.Key(), ended)()
-	defer func(began time.Time) { rpcstate.OfInfo(info).Waited = time.Since(began) }(time.Now()) // no load to balance
+	defer func(began time.Time) { inbound.Of(info).SetWaited(time.Since(began)) }(time.Now()) // no load to balance
 	t := &txn{w: w, ended: w.awaitLocalEnd(ctx, info.Key(), ended)}
 	serve = t.afterStart(ctx, true, serve)
 	for t.ended == nil {

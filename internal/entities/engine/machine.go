@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/store"
@@ -91,7 +90,7 @@ func sizeOf(value wf.Value, f *wf.Failure) int {
 func checkValue(v wf.Value) error {
 	if len(v) > maxValue {
 		return fmt.Errorf("has %d bytes, and the limit is %d; keep it elsewhere, and pass a reference", len(v), maxValue)
-	} else if err := wire.Scan(v, rpcstate.MaxDepth-8); len(v) > 0 && err != nil {
+	} else if err := wire.Scan(v, wire.MaxBodyDepth-8); len(v) > 0 && err != nil {
 		return fmt.Errorf("cannot be stored: %w", err)
 	} else if _, err := jsonpack.ToJSON(v); len(v) > 0 && err != nil { // no app could replay it
 		return fmt.Errorf("has no JSON form: %w", err)

@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -114,7 +114,7 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 			return cmp.Or(reply, new(Reply)), cmp.Or(t.err, err)
 		})
 		if t.run != nil && !method.Query {
-			w.afterCall(t, err == nil && !rpcstate.OfInfo(t.run.Info()).Transaction.Deduplicated)
+			w.afterCall(t, err == nil && !t.run.Deduplicated())
 		}
 		return reply, err
 	})
@@ -316,7 +316,7 @@ func (t *txn) schedule(*struct{}) (*struct{}, error) {
 
 func (t *txn) tick(id *string) (*struct{}, error) {
 	if t.Cron == t.w.cfg.Load().Cron.Periodic {
-		t.check(t.send(rpcstate.Message{Method: t.w.methods.Start.Name(), Key: *id}, nil, nil))
+		t.check(t.send(messages.Message{Method: t.w.methods.Start.Name(), Key: *id}, nil, nil))
 	}
 	t.Cron = ""
 	return t.schedule(nil)

@@ -8,7 +8,8 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -36,9 +37,10 @@ func (t *txn) afterStart(ctx context.Context, query bool, serve runtime.Serve) r
 // It reports whether a Start may still be pending, so that a missing run is Unavailable instead of NotFound.
 func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	info, _ := rpc.InfoFrom(ctx)
-	key, call := info.Key(), rpcstate.OfInfo(info)
+	key := info.Key()
+	call := inbound.Of(info)
 	switch {
-	case info.Metadata[rpcstate.ReceiptKey] != "": // a message, behind which the Start may be queued
+	case info.Metadata[messages.ReceiptKey] != "": // a message, behind which the Start may be queued
 		return false
 	case !query && info.Metadata[callid.Metadata] == "": // a one-way call, which would lose its order by waiting
 		return false
@@ -49,7 +51,7 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(runtime.TimeLeft(ctx)*3/4, maxStartWait))
 	defer cancel()
-	defer func(began time.Time) { call.Waited += time.Since(began) }(time.Now())
+	defer func(began time.Time) { call.AddWaited(time.Since(began)) }(time.Now())
 	for delay := 5 * time.Millisecond; ; delay = min(2*delay, 250*time.Millisecond) {
 		pending, err := w.kind.PendingMessages(ctx, key, maxListed)
 		if !slices.ContainsFunc(pending, w.startsNow) {
@@ -58,9 +60,7 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 		if w.hasRun(ctx, key) {
 			return false
 		}
-		if call.Queued != nil {
-			call.Queued.Waiting() // frees its admission slot, which the Start may need
-		}
+		call.Waiting() // frees its admission slot, which the Start may need
 		if !pause.For(ctx, delay) {
 			return true
 		}

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -178,13 +178,13 @@ func (t *txn) apply(c change) {
 			t.receive(item{ID: c.ID, Error: wf.FailureOf(err)})
 		}
 	case c.Target != nil:
-		_ = t.send(rpcstate.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, t.w.cfg.Load().Caller, nil) // fails only if sending the call has failed too
+		_ = t.send(messages.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, t.w.cfg.Load().Caller, nil) // fails only if sending the call has failed too
 	case c.Op.Type() == wf.OpSignal && len(c.Value) > 0:
 		t.Signals, t.Buffered = t.Signals-1, t.Buffered-signalSize(c.Value)
 	}
 }
 
-func (t *txn) send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) error {
+func (t *txn) send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) error {
 	m.Metadata = t.Trace
 	_, err := t.run.Send(m, sender, replyTo)
 	return err
@@ -192,7 +192,7 @@ func (t *txn) send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.R
 
 // call sends the message of a call. Its outcome, or for a child workflow its end, comes to the inbox.
 func (t *txn) call(e *wf.Entry) error {
-	m, sender := rpcstate.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}, t.w.cfg.Load().Caller
+	m, sender := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}, t.w.cfg.Load().Caller
 	if sender != nil {
 		for _, ofChild := range []string{".Start", ".Result"} {
 			if denied := extension.Of(t.w.node).Policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
@@ -235,7 +235,7 @@ func (t *txn) answerParents(e *wf.Entry) {
 			detail := fmt.Sprintf("the child is %s, but its outcome exceeds the %d bytes of a message", t.Status.Status, limit)
 			body = t.encode(&callOutcome{ID: p.ID, Error: &wf.Failure{Status: 500, Detail: detail}})
 		}
-		t.check(t.send(rpcstate.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body}, nil, nil))
+		t.check(t.send(messages.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body}, nil, nil))
 	}
 	t.Parents = nil
 }

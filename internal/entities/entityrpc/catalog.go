@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -42,7 +41,7 @@ type Method struct {
 	Timeout time.Duration `json:"timeout_ns,omitempty"` // 0 if it declares none
 	Query   bool          `json:"query,omitempty"`
 	// Participants make it a transaction over several entities.
-	Participants []rpcstate.Participant `json:"participants,omitempty"`
+	Participants []Participant `json:"participants,omitempty"`
 	// Attempts and Backoff are its retry policy for messages; see rpc.MessageRetries.
 	Attempts int           `json:"attempts,omitempty"`
 	Backoff  time.Duration `json:"backoff_ns,omitempty"`
@@ -123,17 +122,17 @@ func (c *Catalog) Add(name string, describe func() Kind) (err error) {
 // AddSchemas makes Kinds report the schemas of a Go method. They are derived on first use.
 func (c *Catalog) AddSchemas(spec *rpc.Spec) {
 	c.schemas.Store(spec.Name(), sync.OnceValues(func() (request, reply json.RawMessage) {
-		return SchemaOf(rpcstate.OfSpec(spec).Request), SchemaOf(rpcstate.OfSpec(spec).Reply)
+		return SchemaOf(spec.Request()), SchemaOf(spec.Reply())
 	}))
 }
 
 // SchemaOf returns the JSON Schema of a request or reply, or nil if it has none.
-func SchemaOf(codec rpcstate.Codec) (text json.RawMessage) {
-	if codec.Schema != nil {
-		if schema, err := codec.Schema(); err == nil {
-			text, _ = json.Marshal(schema) // it can be encoded
-		}
+func SchemaOf(codec *rpc.Codec) json.RawMessage {
+	schema, err := codec.Schema()
+	if err != nil || schema == nil {
+		return nil
 	}
+	text, _ := json.Marshal(schema) // it can be encoded
 	return text
 }
 
@@ -258,4 +257,12 @@ func mergeIndexes(a, b []Index) []Index {
 			cmp.Compare(y.Missing, x.Missing), cmp.Compare(y.Error, x.Error), cmp.Compare(y.Filled, x.Filled))
 	})
 	return slices.CompactFunc(all, func(x, y Index) bool { return x.Name == y.Name })
+}
+
+// Participant declares that a field of a method's request holds one or more keys of a kind.
+type Participant struct {
+	Field string `json:"field"`
+	Kind  string `json:"kind"`
+	// Optional lets the field be absent, null or the empty string. It then names no participant.
+	Optional bool `json:"optional,omitempty"`
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/rows"
+	"github.com/meshnode/meshnode/internal/entities/txntrace"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -38,7 +38,7 @@ type Txn struct {
 func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, maxQueued int) (_ *Txn, err error) {
 	defer func(began time.Time) {
 		s.stats.wait.Observe(time.Since(began))
-		rpcstate.OfInfo(c.Info).Transaction.Steps.Add(rpcstate.Step{Name: rpcstate.StepBorrow, Began: began, Err: err})
+		c.Trace.Steps().Add(txntrace.Step{Name: txntrace.StepBorrow, Began: began, Err: err})
 	}(time.Now())
 	for retries := 0; ; retries++ {
 		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, deadline: mailbox.Deadline(c), begun: make(chan error), ended: make(chan struct{})}

@@ -7,12 +7,12 @@ import (
 	"errors"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // Service is served by the nodes that have a store.
-const Service = rpcstate.QueueService
+const Service = messages.Service
 
 // UpdateAll applies update, such as queue.Queue.Drop, to each id in order. It skips messages that have changed
 // meanwhile, and returns the number of the others.
@@ -30,8 +30,8 @@ func UpdateAll(ctx context.Context, ids []string, update func(context.Context, s
 // Methods holds the methods of Service. The type parameters are the types of package queue with
 // the same names, which this package cannot import.
 type Methods[Message, Query, Page, Status any] struct {
-	Add                       rpc.Method[rpcstate.Message, struct{}]
-	Show, Cancel, Retry, Drop rpc.Method[rpcstate.MessageRef, Message]
+	Add                       rpc.Method[messages.Message, struct{}]
+	Show, Cancel, Retry, Drop rpc.Method[messages.Ref, Message]
 	List                      rpc.Method[Query, Page]
 	Status                    rpc.Method[struct{}, Status]
 }
@@ -40,18 +40,18 @@ type Methods[Message, Query, Page, Status any] struct {
 func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, Status] {
 	read, admin := rpc.Requires(rpc.RoleRead), rpc.Requires(rpc.RoleAdmin)
 	return Methods[Message, Query, Page, Status]{
-		Add:    rpc.NewMethod[rpcstate.Message, struct{}](Service+".Add", rpc.Idempotent()),
-		Show:   rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Show", rpc.Idempotent(), read),
+		Add:    rpc.NewMethod[messages.Message, struct{}](Service+".Add", rpc.Idempotent()),
+		Show:   rpc.NewMethod[messages.Ref, Message](Service+".Show", rpc.Idempotent(), read),
 		List:   rpc.NewMethod[Query, Page](Service+".List", rpc.Idempotent(), read),
 		Status: rpc.NewMethod[struct{}, Status](Service+".Status", rpc.Idempotent(), read),
-		Cancel: rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Cancel", admin),
-		Retry:  rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Retry", admin),
-		Drop:   rpc.NewMethod[rpcstate.MessageRef, Message](Service+".Drop", admin),
+		Cancel: rpc.NewMethod[messages.Ref, Message](Service+".Cancel", admin),
+		Retry:  rpc.NewMethod[messages.Ref, Message](Service+".Retry", admin),
+		Drop:   rpc.NewMethod[messages.Ref, Message](Service+".Drop", admin),
 	}
 }
 
 // Send is rpc.Method.Send for a method that is known only by name.
-func Send(ctx context.Context, c rpc.Caller, m rpcstate.Message) (id string, err error) {
+func Send(ctx context.Context, c rpc.Caller, m messages.Message) (id string, err error) {
 	if _, err := dispatch.Untyped(m.Method); err != nil {
 		return "", dispatch.MarkNotExecuted(rpc.AsError(err), true)
 	}

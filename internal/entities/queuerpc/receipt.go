@@ -4,13 +4,13 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 // Receipt accompanies the call that delivers a message. A durable entity uses it to consume the
-// message in the transaction that applies it, and then sets rpcstate.InfoState.Consumed.
+// message in the transaction that applies it, and then calls inbound.Call.SetConsumed.
 type Receipt struct {
 	ID        string        `msgpack:"i"`
 	Seq       uint64        `msgpack:"q"`
@@ -45,7 +45,7 @@ type ReplyTo struct {
 // BatchWait is how long a message of a batch waits at its entity for the earlier ones.
 const BatchWait = time.Second
 
-// Encode returns the value for rpcstate.ReceiptKey.
+// Encode returns the value for messages.ReceiptKey.
 func (r *Receipt) Encode() string {
 	b, _ := rpc.Encode(nil, r) // all its fields can be encoded
 	return string(b)
@@ -53,13 +53,13 @@ func (r *Receipt) Encode() string {
 
 // ReceiptOf returns the receipt in a call's metadata, or nil if the call delivers no message.
 func ReceiptOf(metadata map[string]string) (*Receipt, error) {
-	text, ok := metadata[rpcstate.ReceiptKey]
+	text, ok := metadata[messages.ReceiptKey]
 	if !ok {
 		return nil, nil
 	}
 	r := new(Receipt)
 	if err := rpc.Decode([]byte(text), r); err != nil {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "malformed metadata %s: %v", rpcstate.ReceiptKey, err)
+		return nil, rpc.Errorf(rpc.InvalidArgument, "malformed metadata %s: %v", messages.ReceiptKey, err)
 	}
 	return r, nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -43,7 +43,7 @@ type Request struct {
 // Reply is the outcome of a call at a reader.
 type Reply struct {
 	Answer   forward.Answer `msgpack:"a"`
-	Consumed bool           `msgpack:"c"` // see rpcstate.InfoState
+	Consumed bool           `msgpack:"c"` // see outbound.Consumed
 }
 
 // The errors after which another reader may get the call.
@@ -81,9 +81,9 @@ func (s *Service) serve(ctx context.Context, req *Request) (*Reply, error) {
 		Spec: spec, Req: &req.Body, Metadata: req.Metadata, For: &req.Caller, Timeout: time.Until(mailbox.Deadline(ctx)),
 		Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: s.node.Name(), Key: req.Key},
 	}
-	rpcstate.OfCall(call).RelayedPeer = &req.Peer
+	outbound.Relay(call, req.Peer)
 	answer := forward.Invoke(ctx, s.node, call)
-	return &Reply{answer, rpcstate.OfCall(call).Consumed}, nil
+	return &Reply{answer, outbound.Consumed(call)}, nil
 }
 
 // Send relays a call to a reader. It probes the reader meanwhile, to tell a slow handler from a silent node.

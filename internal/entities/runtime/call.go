@@ -7,16 +7,18 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/entities/txntrace"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // call is one call to an entity, and the driver of its machine. Only its own goroutine changes it.
@@ -30,6 +32,7 @@ type call struct {
 	run          *Run           // the latest one
 	finishStream func()         // see chunks.Running.Begin; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
+	deduplicated bool           // the store has shown that the call had been applied
 	batch        batchPlace
 	first        Run // saves an allocation
 }
@@ -68,12 +71,15 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 		return rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", k.cfg.Name)
 	}
 	c.Context, c.Info, c.Key, c.Streamed = ctx, info, info.Key(), chunks.Wanted(info)
+	if k.cfg.Durable {
+		c.Trace = txntrace.From(ctx)
+	}
 	switch why := extension.Of(k.node).Storage.Refusal(k.cfg.Name); {
 	case why != "":
 		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", k.node.Name(), why)
 	case k.cfg.Durable && len(c.Key) > store.MaxKey:
 		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", len(c.Key), store.MaxKey)
-	case rpcstate.OfInfo(info).Refused(): // an interceptor calls again, but the new owner will run the call
+	case inbound.Of(info).Refused(): // an interceptor calls again, but the new owner will run the call
 		return k.redirect(c)
 	}
 	return nil
@@ -102,7 +108,7 @@ func (c *call) identify() (err error) {
 	default:
 		c.machine = machine{oneWay: true}
 	}
-	c.Request, err = rpcstate.OfSpec(c.method.Spec).Request.EncodeSorted(nil, c.req, rpcstate.MaxBody)
+	c.Request, err = c.method.Spec.Request().EncodeSorted(nil, c.req, wire.MaxBody)
 	if err == nil && c.Receipt != nil && c.Receipt.ReplyTo != nil && !c.method.Query {
 		return c.loadOriginalRequest(c.Receipt.ReplyTo)
 	}
@@ -130,24 +136,21 @@ func (c *call) transact() (_ any, err error) {
 	if err != nil {
 		return nil, c.failure(err)
 	}
-	state := rpcstate.OfInfo(c.Info)
-	if state.Queued != nil {
-		state.Queued.Executed()
-	}
+	inbound.Of(c.Info).Executed()
 	if out.Err != nil {
 		return nil, out.Err
 	}
 	relayed := c.RelayAttempted && c.run.call == nil
 	if !relayed {
-		state.Consumed = c.machine.message
+		inbound.Of(c.Info).SetConsumed(c.machine.message)
 	}
 	switch {
 	case out.Reply == nil:
 		return c.method.NewReply(), nil
-	case !relayed && !state.Transaction.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
+	case !relayed && !c.deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
-	reply, err := rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
+	reply, err := c.method.Spec.Reply().Decode(out.Reply)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%s was applied, but its reply cannot be decoded: %v", c.Info.Method, err).After(rpc.NeverRetry)
 	}
@@ -193,7 +196,8 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 
 func (c *call) lookUp() (*backend.Outcome, error) {
 	stored, err := c.kind.backend.LookUp(&c.Call)
-	rpcstate.OfInfo(c.Info).Transaction.Deduplicated = stored != nil
+	c.deduplicated = stored != nil
+	c.Trace.SetDeduplicated(c.deduplicated)
 	if stored != nil {
 		c.kind.stats.deduplicated.Add(1)
 	}
@@ -204,7 +208,7 @@ func (c *call) lookUp() (*backend.Outcome, error) {
 // instead, it returns the outcome.
 func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	err := c.begin()
-	state, r := rpcstate.OfInfo(c.Info), c.run
+	r := c.run
 	if err == backend.ErrTimerGone {
 		return reply, nil, nil
 	} else if err != nil {
@@ -222,7 +226,7 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 		return c.machine.relayed(out != nil), out, err
 	}
 	result := r.execute()
-	if state.Refused() {
+	if inbound.Of(c.Info).Refused() {
 		return 0, nil, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}
 	return c.machine.ran(result), nil, nil
@@ -241,8 +245,8 @@ func (c *call) begin() (err error) {
 	if err != nil {
 		return err
 	}
-	if queued := c.queued(); queued != nil {
-		queued.Running()
+	if c.reportsProgress() {
+		inbound.Of(c.Info).Running()
 	}
 	if r := c.run; r.txn != nil {
 		r.input, err = r.txn.Snapshot(c.entityID(), &c.Call)
@@ -285,25 +289,20 @@ func (c *call) awaitTurn() error {
 	c.reportWaiting()
 	began := time.Now()
 	err := c.entity.Mailbox().Wait(&c.Ticket)
-	rpcstate.OfInfo(c.Info).Waited += time.Since(began)
+	inbound.Of(c.Info).AddWaited(time.Since(began))
 	if err != nil && err == c.Err() && !time.Now().Before(mailbox.Deadline(c)) {
 		_ = c.overloaded(mailbox.ErrShed) // counts and logs it; the caller gets its timeout
 	}
 	return err
 }
 
-// queued returns where the call reports its progress, or nil. A one-way transaction reports none: it has no place
-// in a mailbox, so its sender's next call must wait for its end.
-func (c *call) queued() rpcstate.Queued {
-	if c.machine.oneWay && c.borrows() {
-		return nil
-	}
-	return rpcstate.OfInfo(c.Info).Queued
-}
+// reportsProgress is false for a one-way transaction: it has no place in a mailbox, so its sender's next call must
+// wait for its end.
+func (c *call) reportsProgress() bool { return !c.machine.oneWay || !c.borrows() }
 
 func (c *call) reportWaiting() {
-	if queued := c.queued(); queued != nil {
-		queued.Waiting()
+	if c.reportsProgress() {
+		inbound.Of(c.Info).Waiting()
 	}
 }
 
@@ -377,9 +376,7 @@ func (c *call) leave(err *error) {
 	if c.machine.rollbacks > 0 {
 		k.stats.rollbacks.Add(uint64(c.machine.rollbacks))
 	}
-	if k.cfg.Durable {
-		rpcstate.OfInfo(c.Info).Transaction.Runs += c.machine.runs
-	}
+	c.Trace.AddRuns(int(c.machine.runs))
 	if !c.machine.mayBeApplied() {
 		return
 	}

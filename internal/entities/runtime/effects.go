@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/feed"
@@ -123,7 +123,7 @@ func named(name string) func(backend.Timer) bool {
 }
 
 // Send adds a message, and returns its id. sender and replyTo may be nil.
-func (r *Run) Send(m rpcstate.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) (id string, err error) {
+func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.ReplyTo) (id string, err error) {
 	k := r.call.kind
 	switch {
 	case len(m.Body) > k.maxBody:

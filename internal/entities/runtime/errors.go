@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
@@ -22,7 +22,7 @@ func (c *call) failure(err error) error {
 	switch {
 	case err == mailbox.ErrInterrupted, err == chunks.ErrMoved:
 		return k.redirect(&c.Call)
-	case rpcstate.OfInfo(c.Info).Refused():
+	case inbound.Of(c.Info).Refused():
 		return err
 	case err == mailbox.ErrFull, err == mailbox.ErrShed, err == backend.ErrTooManyEntities:
 		err = c.overloaded(err)
@@ -56,7 +56,7 @@ func (c *call) overloaded(cause error) *rpc.Error {
 
 // redirect makes the caller retry at the key's owner.
 func (k *Kind) redirect(c *backend.Call) *rpc.Error {
-	rpcstate.OfInfo(c.Info).SetRefused()
+	c.Info.SetRefused()
 	return rpc.Errorf(rpc.Unavailable, "%s %.128q has moved while the call waited", k.cfg.Name, c.Key)
 }
 
@@ -64,7 +64,7 @@ func (k *Kind) redirect(c *backend.Call) *rpc.Error {
 // earlier run may have committed.
 func (r *Run) Refuse(err *rpc.Error) error {
 	if r.call.machine.unknown == 0 {
-		rpcstate.OfInfo(r.Info()).SetRefused()
+		r.Info().SetRefused()
 	}
 	return err
 }

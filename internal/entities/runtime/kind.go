@@ -13,7 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
@@ -70,10 +70,12 @@ type Method struct {
 	// Handle takes a pointer to the request, and returns one to the reply. If it fails or panics, the
 	// run has no effects.
 	Handle func(r *Run, req any) (reply any, err error)
+	// CachedRead lets a query of a durable kind read the state in memory; see entity.CachedRead.
+	CachedRead bool
 	// Participants is empty unless the kind is durable. KeysOf returns the keys in one of their fields, or false
 	// if that has another type, or is missing and not optional.
-	Participants []rpcstate.Participant
-	KeysOf       func(req any, p rpcstate.Participant) (keys []string, ok bool)
+	Participants []entityrpc.Participant
+	KeysOf       func(req any, p entityrpc.Participant) (keys []string, ok bool)
 }
 
 // Kind serves the entities of one kind on one node. It is safe for concurrent use.
@@ -146,10 +148,11 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 
 // Handle serves a method, and adds it to the declaration. Do not call it concurrently.
 func (k *Kind) Handle(m *Method) error {
-	d, spec := *k.declared.Load(), rpcstate.OfSpec(m.Spec)
+	d := *k.declared.Load()
+	attempts, backoff := m.Spec.MessageRetries()
 	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
 		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Participants: m.Participants,
-		Timeout: spec.Policy.Timeout, Attempts: spec.Attempts, Backoff: spec.Backoff,
+		Timeout: m.Spec.Policy().Timeout, Attempts: attempts, Backoff: backoff,
 	})
 	slices.SortFunc(d.Methods, func(a, b entityrpc.Method) int { return strings.Compare(a.Name, b.Name) })
 	k.Declare(d)
@@ -160,9 +163,11 @@ func (k *Kind) Handle(m *Method) error {
 // handler accepts ids for the queries of a durable kind too, so that all its calls are retried alike.
 func (k *Kind) handler(m *Method) *rpc.Handler {
 	h := &rpc.Handler{Spec: m.Spec, Serve: func(ctx context.Context, req any) (any, error) { return k.serve(ctx, m, req) }}
-	rpcstate.OfHandler(h).Mailbox = !m.Query
+	if !m.Query {
+		inbound.UseMailboxes(h)
+	}
 	if k.cfg.Durable {
-		rpcstate.OfHandler(h).StoreClock = k.backend.Now
+		inbound.Deduplicate(h, k.backend.Now)
 	}
 	return h
 }

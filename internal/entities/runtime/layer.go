@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/node"
@@ -45,6 +45,10 @@ func (k *Kind) Emit(key string, event []byte) error {
 	return nil
 }
 
+// Deduplicated reports whether the run's call was answered with the stored outcome of an earlier
+// attempt, so that the run has had no effect. Call it after the call has been served.
+func (r *Run) Deduplicated() bool { return r.call.deduplicated }
+
 // Serve serves a call with the given handler.
 type Serve func(handle func(*Run, any) (any, error)) (any, error)
 
@@ -67,10 +71,9 @@ func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve)
 func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*Run) error) (err error) {
 	c := &call{kind: k, req: new(struct{}), machine: machine{repeatable: true}}
 	c.run, c.Context, c.Key, c.Dedup = &c.first, ctx, key, &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
-	c.Info = &rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}
+	c.Info = inbound.Describe(rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}, key)
 	c.method = &Method{Spec: k.builtin.Delete.Spec(), Query: query, NewReply: func() any { return nil }} // only for its empty types
 	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }
-	rpcstate.OfInfo(c.Info).SetKey(key)
 	if query {
 		_, err = c.query()
 	} else {

@@ -9,10 +9,10 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/loan"
+	"github.com/meshnode/meshnode/internal/entities/txntrace"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -81,7 +81,7 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: %s cannot be its own participant; name another key", c.Info.Method, c)
 		}
 	}
-	c.traceParticipants(len(ids))
+	c.Trace.SetParticipants(len(ids))
 	return &transaction{participants: ids, turn: make(chan struct{}, 1), calls: make([]int, len(ids))}, all, nil
 }
 
@@ -146,7 +146,7 @@ func (c *call) awaitDuplicates() (finish func(), _ error) {
 // readWithParticipants is Backend.Read for a query with participants. If commits keep overtaking it, it borrows them,
 // unless a handler has made it: that one's entity may be among them.
 func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) error {
-	_, fromHandler := c.Info.Metadata[rpcstate.FromHandlerKey]
+	_, fromHandler := c.Info.Metadata[callid.FromHandlerKey]
 	for tries := 0; ; tries++ {
 		t, all, err := c.newTransaction()
 		if err != nil {
@@ -160,9 +160,9 @@ func (c *call) readWithParticipants(use func(backend.Snapshot, *transaction)) er
 		}
 		switch {
 		case tries < optimisticReads || fromHandler && tries < handlerReads:
-			began := c.steps().Now()
+			began := c.Trace.Steps().Now()
 			err = c.kind.host.loans.Read(&c.Call, all, run)
-			c.steps().Add(rpcstate.Step{Name: rpcstate.StepSnapshot, Began: began, Conflict: err == backend.ErrRolledBack})
+			c.Trace.Steps().Add(txntrace.Step{Name: txntrace.StepSnapshot, Began: began, Conflict: err == backend.ErrRolledBack})
 		case fromHandler:
 			return rpc.Errorf(rpc.Aborted, "the participants of %s keep changing while it reads them; make them participants of the calling method", c.Info.Method)
 		default:
@@ -218,7 +218,7 @@ func (r *Run) MethodOf(name string) *Method {
 // call fails. Concurrent calls run one at a time. ctx must derive from r.
 func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, request []byte) ([]byte, error) {
 	name, t := m.Spec.Name(), r.txn
-	id := store.EntityID{Kind: rpcstate.OfSpec(m.Spec).Service, Key: key}
+	id := store.EntityID{Kind: m.Spec.Service(), Key: key}
 	switch {
 	case !r.HasParticipant(id):
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s %.128q is not a participant of %s; declare it, or send it a message", id.Kind, key, r.Info().Method)
@@ -241,10 +241,10 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 	c, i := r.participantCall(ctx, m, id, request), slices.Index(t.participants, id)
 	t.calls[i]++
 	c.run.txn = &transaction{Txn: t.Txn, parent: r, number: t.calls[i]}
-	steps := r.call.steps()
+	steps := r.call.Trace.Steps()
 	began := steps.Now()
 	err := c.run.participate()
-	steps.Add(rpcstate.Step{Name: name, Began: began, Conflict: err == backend.ErrStale, Err: err})
+	steps.Add(txntrace.Step{Name: name, Began: began, Conflict: err == backend.ErrStale, Err: err})
 	if invalid, ok := err.(backend.InvalidEffects); ok {
 		c.kind.stats.rejected.Add(1)
 		return nil, invalid.Err

@@ -3,7 +3,6 @@ package runtime
 import (
 	"context"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/relay"
 	"github.com/meshnode/meshnode/rpc"
@@ -33,7 +32,7 @@ func (c *call) query() (reply any, err error) {
 	if c.borrows() {
 		failure = c.readWithParticipants(use)
 	} else {
-		failure = c.kind.backend.Read(&c.Call, rpcstate.OfSpec(c.method.Spec).CachedRead, func(s backend.Snapshot) { use(s, nil) })
+		failure = c.kind.backend.Read(&c.Call, c.method.CachedRead, func(s backend.Snapshot) { use(s, nil) })
 	}
 	switch {
 	case failure != nil:

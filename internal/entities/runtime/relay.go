@@ -7,7 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/relay"
@@ -34,7 +34,7 @@ func (h *Host) schemas() relay.Schemas {
 }
 
 // servesAsReader reports whether this node serves the call as a reader.
-func (c *call) servesAsReader() bool { return rpcstate.OfInfo(c.Info).Relayed }
+func (c *call) servesAsReader() bool { return inbound.Of(c.Info).Relayed() }
 
 // newerSchemas returns the schemas of the run's entity and participants that this node does not know, or nil. It also
 // returns nil once the call has found no reader: the handler then reports the state.
@@ -140,7 +140,7 @@ func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
 		close(committed.Done)
 		c.notifySuccessor(committed)
 	}
-	rpcstate.OfInfo(c.Info).Consumed = reply.Consumed
+	inbound.Of(c.Info).SetConsumed(reply.Consumed)
 	return &backend.Outcome{Reply: reply.Answer.Body}
 }
 
@@ -155,6 +155,6 @@ func (c *call) relayQuery(needed relay.Schemas) (any, error) {
 	case out.Err != nil:
 		return nil, out.Err
 	default:
-		return rpcstate.OfSpec(c.method.Spec).Reply.Decode(out.Reply)
+		return c.method.Spec.Reply().Decode(out.Reply)
 	}
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -27,7 +27,7 @@ func (r *Run) ReplyTo(method string) (*queuerpc.ReplyTo, error) {
 }
 
 // SendMessage is Send for rpc.Method.Send, which passes its own spec, and the name given to rpc.ReplyTo or "".
-func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity, spec *rpc.Spec, replyTo string) (id string, err error) {
+func (r *Run) SendMessage(m messages.Message, sender *rpc.Identity, spec *rpc.Spec, replyTo string) (id string, err error) {
 	if m.ID != "" { // the store would drop the message if any other had that id
 		return "", rpc.Errorf(rpc.InvalidArgument, "a handler's message takes no rpc.IdempotencyKey; it is sent once without one")
 	} else if replyTo == "" {
@@ -37,19 +37,22 @@ func (r *Run) SendMessage(m rpcstate.Message, sender *rpc.Identity, spec *rpc.Sp
 	if err != nil {
 		return "", err
 	}
-	receiver, target := r.MethodOf(replyTo), rpcstate.OfSpec(spec)
+	receiver := r.MethodOf(replyTo)
 	if receiver == nil {
 		return "", rpc.Errorf(rpc.InvalidArgument, "%s has no handler on this node, so it cannot get a reply", replyTo)
 	}
-	outcome, request, reply := typeOf(&rpcstate.OfSpec(receiver.Spec).Request), typeOf(&target.Request), typeOf(&target.Reply)
+	outcome := typeOf(receiver.Spec.Request())
+	request := typeOf(spec.Request())
+	reply := typeOf(spec.Reply())
 	if !hasField(outcome, "Request", request) || !hasField(outcome, "Reply", reply) {
 		return "", rpc.Errorf(rpc.InvalidArgument, "%s takes %v; for a reply from %s, it must take entity.Outcome[%v, %v]", replyTo, outcome, m.Method, request, reply)
 	}
-	to.RawRequest, to.RawReply = target.Request.Raw, target.Reply.Raw
+	to.RawRequest = spec.Request().Raw()
+	to.RawReply = spec.Reply().Raw()
 	return r.Send(m, sender, to)
 }
 
-func typeOf(c *rpcstate.Codec) reflect.Type {
+func typeOf(c *rpc.Codec) reflect.Type {
 	zero, _ := c.Decode(nil) // never fails
 	return reflect.TypeOf(zero).Elem()
 }

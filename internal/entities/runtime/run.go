@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
@@ -143,7 +142,7 @@ func (r *Run) fail(err error) result {
 }
 
 func (r *Run) handle() (err error) {
-	c, codecs := r.call, rpcstate.OfSpec(r.call.method.Spec)
+	c := r.call
 	if c.Streamed {
 		err = r.invokeStreamed()
 	} else {
@@ -153,7 +152,7 @@ func (r *Run) handle() (err error) {
 		return err
 	}
 	// Encode the reply now, because the call must not fail after its commit.
-	if r.effects.Reply, err = codecs.Reply.Encode(r.replyBuffer[:0], r.reply, c.kind.maxBody); err != nil {
+	if r.effects.Reply, err = c.method.Spec.Reply().Encode(r.replyBuffer[:0], r.reply, c.kind.maxBody); err != nil {
 		return err
 	}
 	return r.complete()
@@ -170,7 +169,7 @@ func (r *Run) commit() (*backend.Pending, error) {
 // request returns the request for the next run.
 func (c *call) request() (_ any, err error) {
 	if c.req == nil {
-		if c.req, err = rpcstate.OfSpec(c.method.Spec).Request.Decode(c.Request); err != nil {
+		if c.req, err = c.method.Spec.Request().Decode(c.Request); err != nil {
 			return nil, rpc.Errorf(rpc.Internal, "the request of %s does not survive encoding: %v", c.Info.Method, err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -46,8 +46,8 @@ type Methods struct {
 // Of returns the methods of a workflow, whose name must pass entityrpc.CheckKind.
 func Of(name string) Methods {
 	name += "."
-	durable := func(s *rpc.Spec) { rpcstate.OfSpec(s).Durable = true }
-	method := func(s *rpc.Spec) { rpcstate.OfSpec(s).EntityMethod = true }
+	durable := outbound.Deduplicated()
+	method := outbound.ToMailbox()
 	query, admin := rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin)
 	// The queries are unlimited, because they may wait for a Start, which would need their admission slots.
 	return Methods{

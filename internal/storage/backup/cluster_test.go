@@ -15,7 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/entity"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/backup"
@@ -67,7 +67,7 @@ func TestNodesWaitForCompleteRestore(t *testing.T) {
 		want := []string{"first"}
 		for i := range 3 {
 			want = append(want, fmt.Sprint(i))
-			_, err := queuerpc.Send(ctx, old, rpcstate.Message{
+			_, err := queuerpc.Send(ctx, old, messages.Message{
 				ID: fmt.Sprint(i), Method: "list.Push", Key: "k", Body: []byte{0xa1, '0' + byte(i)}, Delay: time.Duration(i+1) * time.Minute,
 			})
 			must(t, err)

@@ -12,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/keyring"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -73,7 +72,8 @@ func Register(ctx context.Context, cfg Config) {
 	keyring.Method.Handle(srv, s.stepKeyring)
 	adminrpc.Methods.Handle(srv, func(_ context.Context, req *adminrpc.MethodsRequest) (*adminrpc.MethodsReply, error) {
 		if spec := srv.Spec(req.Describe); spec != nil {
-			return &adminrpc.MethodsReply{Node: cfg.Name, Timeout: rpcstate.OfSpec(spec).Policy.Timeout, Attempts: rpcstate.OfSpec(spec).Attempts, Backoff: rpcstate.OfSpec(spec).Backoff}, nil
+			attempts, backoff := spec.MessageRetries()
+			return &adminrpc.MethodsReply{Node: cfg.Name, Timeout: spec.Policy().Timeout, Attempts: attempts, Backoff: backoff}, nil
 		}
 		return &adminrpc.MethodsReply{Node: cfg.Name, Methods: srv.Methods()}, nil
 	})

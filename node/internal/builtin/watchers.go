@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/server"
@@ -140,7 +139,7 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 	var event []byte
 	if e.All || len(e.Changed)+len(e.Gone)+len(e.Records) > 0 {
 		var err error
-		if event, err = rpcstate.OfSpec(adminrpc.Watch.Spec()).Reply.Encode(nil, e, 0); err != nil {
+		if event, err = adminrpc.Watch.Spec().Reply().Encode(nil, e, 0); err != nil {
 			return nil, err
 		}
 	}

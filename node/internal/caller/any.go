@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -112,9 +111,9 @@ func (c *Caller) candidates(v *routing.View, policy rpc.Balancer, spec *rpc.Spec
 	if balancer == nil || policy == dispatch.Bounded {
 		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "no policy for calls to any node is called %q; there are %v", policy, dispatch.Policies())
 	}
-	set := v.Of(rpcstate.OfSpec(spec).ServiceID).Set
+	set := v.Of(spec.ServiceID()).Set
 	if len(set.Nodes) == 0 {
-		if err := v.CheckServed(rpcstate.OfSpec(spec).ServiceID); err != nil {
+		if err := v.CheckServed(spec.ServiceID()); err != nil {
 			return nil, nil, err
 		}
 		if c.servesItself(spec) {
@@ -202,5 +201,5 @@ func (c *Caller) servesItself(spec *rpc.Spec) bool {
 	if c.server == nil {
 		return false
 	}
-	return rpcstate.OfSpec(spec).Service == routing.MeshName || c.cfg.CanServe(rpcstate.OfSpec(spec).Service) && c.server.Spec(spec.Name()) != nil
+	return spec.Service() == routing.MeshName || c.cfg.CanServe(spec.Service()) && c.server.Spec(spec.Name()) != nil
 }

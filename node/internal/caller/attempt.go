@@ -39,7 +39,7 @@ func (cc *clientCall) send(ctx context.Context, t attempt) (f outcome, owner str
 	if t.counted = cc.caller.trackLoads.Load(); t.counted {
 		t.peer.Load.Begin()
 	}
-	if !rpcstate.OfSpec(cc.call.Spec).Stream {
+	if !cc.call.Spec.IsStream() {
 		if err := cc.encode(); err != nil {
 			if t.counted {
 				t.peer.Load.Done()
@@ -100,7 +100,7 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 	cc.limit = conn.MaxBody()
 	cc.writeMeta(&req.Meta, t)
 	switch {
-	case rpcstate.OfSpec(cc.call.Spec).Stream:
+	case cc.call.Spec.IsStream():
 		return cc.openStream(ctx, conn, t.name, &req)
 	case cc.call.OneWay:
 		cc.limit = min(cc.limit, transport.MaxOneWay)

@@ -71,10 +71,10 @@ type Caller struct {
 
 // New returns a caller. Its waiting calls fail when ctx is done.
 func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
-	cfg.Calls = rpc.CallPolicy(rpcstate.Policy(cfg.Calls).Or(rpcstate.Policy{
+	cfg.Calls = cfg.Calls.Or(rpc.CallPolicy{
 		Timeout: DefaultTimeout, Retries: 2, Backoff: 10 * time.Millisecond, MaxBackoff: time.Second,
 		Hedge: rpc.Off, Spill: rpc.Off,
-	}))
+	})
 	c := &Caller{
 		cfg: cfg, ctx: ctx, router: router, server: cfg.Server, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
 		calls: inflight.New(), budget: budget.New(),
@@ -154,7 +154,7 @@ func (c *Caller) invokeIntercepted(ctx context.Context, call *rpc.Call) (err err
 		}
 	}()
 	failed = c.invoker(ctx, call)
-	if failed == nil && rpcstate.OfSpec(call.Spec).Stream && call.Stream == nil {
+	if failed == nil && call.Spec.IsStream() && call.Stream == nil {
 		failed = rpc.Errorf(rpc.Internal, "%s: a client interceptor returned neither a stream nor an error", call.Spec.Name())
 	}
 	if failed != nil {
@@ -193,16 +193,16 @@ func (c *Caller) failed(call *rpc.Call, e *rpc.Error) error {
 	return e
 }
 
-// Targets returns the names of the nodes in a multi-node destination: rpcstate.ToAll or rpcstate.ToOwners.
+// Targets returns the names of the nodes in a multi-node destination: rpc.ToAll or rpc.ToOwners.
 func (c *Caller) Targets(dest rpc.Dest) ([]string, error) {
 	if !c.started.Load() || c.calls.IsClosed() {
 		return nil, c.notRunning()
 	}
 	v := c.router.View()
 	switch dest.Kind {
-	case rpcstate.ToAll:
+	case rpc.ToAll:
 		return v.VerifiedNames(), nil
-	case rpcstate.ToOwners:
+	case rpc.ToOwners:
 		if dest.N < 1 {
 			return nil, rpc.Errorf(rpc.InvalidArgument, "%d owners asked for; want 1 or more", dest.N)
 		}

@@ -69,7 +69,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	cc.priority = rpcwire.PriorityOf(call, served)
 	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
-	cc.unbounded = rpcstate.OfSpec(call.Spec).Stream && !bounded && call.Timeout == 0 && rpcstate.OfSpec(call.Spec).Policy.Timeout == 0
+	cc.unbounded = call.Spec.IsStream() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
 	defer cc.release()
 	if ctx.Err() != nil {
 		return cc.contextError(ctx)
@@ -87,7 +87,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.remaining = 0 // stale after the wait
 		call.Metadata = marked
 	}
-	if err := c.ids.Assign(call, cc.deadline, c.router.View().IsDurable(rpcstate.OfSpec(call.Spec).ServiceID)); err != nil {
+	if err := c.ids.Assign(call, cc.deadline, c.router.View().IsDurable(call.Spec.ServiceID())); err != nil {
 		return err
 	}
 	if err := rpcwire.CheckMetadata(call); err != nil {
@@ -112,13 +112,13 @@ func (cc *clientCall) run(ctx context.Context) error {
 	return err
 }
 
-func (cc *clientCall) policy() rpcstate.Policy {
-	return rpcstate.OfSpec(cc.call.Spec).Policy.Or(rpcstate.Policy(cc.caller.cfg.Calls))
+func (cc *clientCall) policy() rpc.CallPolicy {
+	return cc.call.Spec.Policy().Or(cc.caller.cfg.Calls)
 }
 
 // retries is policy().Retries, without the cost of the other fields.
 func (cc *clientCall) retries() int {
-	return cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Retries, cc.caller.cfg.Calls.Retries)
+	return cmp.Or(cc.call.Spec.Policy().Retries, cc.caller.cfg.Calls.Retries)
 }
 
 // idText returns the id to send with the next attempt, or "" if the call has none.
@@ -164,7 +164,7 @@ func (cc *clientCall) encode() error {
 	if cc.encoded {
 		return nil
 	}
-	if rpcstate.OfSpec(cc.call.Spec).Request.Raw {
+	if cc.call.Spec.Request().Raw() {
 		if b, ok := cc.call.Req.(*[]byte); ok && b != nil {
 			cc.body, cc.encoded = *b, true
 			return nil

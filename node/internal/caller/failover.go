@@ -15,13 +15,13 @@ import (
 
 // mayFailOver reports whether the call may be sent to a fallback owner.
 func (cc *clientCall) mayFailOver(v *routing.View) bool {
-	return !cc.call.OwnerOnly && cc.caller.cfg.ProbeTimeout > 0 && v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table.Len() > 1
+	return !cc.call.OwnerOnly && cc.caller.cfg.ProbeTimeout > 0 && v.Of(cc.call.Spec.ServiceID()).Table.Len() > 1
 }
 
 // toFallback makes one attempt at the route's current fallback owner, which may take over from the
 // bypassed owners.
 func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition uint32) (outcome, string, error) {
-	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
+	placement := v.Of(cc.call.Spec.ServiceID())
 	owners, n := placement.Owners(partition, routing.MaxOwners), cc.route.bypassed
 	if n >= len(owners) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no owner of the key could be reached")
@@ -81,7 +81,7 @@ func (cc *clientCall) takeover(ctx context.Context, v *routing.View, partition u
 			return unsent, "", rpc.Errorf(rpc.Unavailable, "no other node has confirmed that owner %s is down: %v", name, cc.lastErr)
 		}
 	}
-	if !cc.caller.server.MayTakeOver(rpcstate.OfSpec(cc.call.Spec).ServiceID) {
+	if !cc.caller.server.MayTakeOver(cc.call.Spec.ServiceID()) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "%s", server.NoTakeover(before[0]))
 	}
 	cc.caller.stats.Add(stats.Failovers)

@@ -44,8 +44,8 @@ const (
 // hedgeDelay returns how long to wait for a reply before sending a second attempt, or 0 if the call
 // is not hedged.
 func (cc *clientCall) hedgeDelay() time.Duration {
-	after := cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Hedge, cc.caller.cfg.Calls.Hedge)
-	if after == rpc.Off || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || rpcstate.OfSpec(cc.call.Spec).Stream {
+	after := cmp.Or(cc.call.Spec.Policy().Hedge, cc.caller.cfg.Calls.Hedge)
+	if after == rpc.Off || after == 0 || cc.nested || cc.call.OneWay || !cc.call.Spec.Idempotent() || cc.call.Spec.IsStream() {
 		return 0
 	}
 	if cc.hedge != nil && cc.hedge.first == cc { // this is the first of the two attempts
@@ -207,7 +207,7 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 	if !v.Ready || !cc.mayFailOver(v) {
 		return errNoAlternative
 	}
-	table := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table
+	table := v.Of(cc.call.Spec.ServiceID()).Table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := v.Peers[table.Owner(partition)]
 	if owner == nil { // this node itself, or a member that is gone

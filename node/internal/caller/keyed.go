@@ -61,25 +61,25 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 	self, w := cc.caller.cfg.Name, &cc.route
 	cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
 	if !v.Ready {
-		if err := v.CheckServed(rpcstate.OfSpec(cc.call.Spec).ServiceID); err != nil {
+		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", self, cc.caller.router.WhyNotReady(v))
 	}
-	table := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table
+	table := v.Of(cc.call.Spec.ServiceID()).Table
 	partition := table.Partition(cc.call.Dest.Key)
 	owner := table.Owner(partition)
 	if owner == self {
 		key := server.Key{Keyed: true, Partition: partition}
-		again := cc.caller.server.EnterPartition(rpcstate.OfSpec(cc.call.Spec).ServiceID, &key)
-		if again != nil && !cc.caller.server.EnterNested(ctx, v, rpcstate.OfSpec(cc.call.Spec).ServiceID, &key) {
+		again := cc.caller.server.EnterPartition(cc.call.Spec.ServiceID(), &key)
+		if again != nil && !cc.caller.server.EnterNested(ctx, v, cc.call.Spec.ServiceID(), &key) {
 			return cc.awaitPartition(ctx, v, again)
 		}
 		// The local table decides what this node executes, even if a redirect disagrees.
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
-	if key := (server.Key{Keyed: true, Partition: partition}); cc.caller.server != nil && cc.caller.server.EnterNested(ctx, v, rpcstate.OfSpec(cc.call.Spec).ServiceID, &key) {
+	if key := (server.Key{Keyed: true, Partition: partition}); cc.caller.server != nil && cc.caller.server.EnterNested(ctx, v, cc.call.Spec.ServiceID(), &key) {
 		f, err := cc.local(ctx, key)
 		return f, "", err
 	}
@@ -88,7 +88,7 @@ func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, st
 	}
 	p := v.Peers[owner]
 	if p == nil {
-		if err := v.CheckServed(rpcstate.OfSpec(cc.call.Spec).ServiceID); err != nil {
+		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err
 		}
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no live node owns the key")

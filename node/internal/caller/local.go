@@ -23,7 +23,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
 	}
-	if !rpcstate.OfSpec(cc.call.Spec).Stream {
+	if !cc.call.Spec.IsStream() {
 		if err := cc.encodeLocal(); err != nil {
 			return done, err
 		}
@@ -43,7 +43,7 @@ func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error
 		return done, cc.localReply(&result)
 	case server.Accepted:
 		cc.reached = true
-		if rpcstate.OfSpec(cc.call.Spec).Stream {
+		if cc.call.Spec.IsStream() {
 			dispatch.SetPeer(cc.call, c.cfg.Name)
 		}
 		return done, nil
@@ -76,7 +76,7 @@ func (cc *clientCall) localReply(result *server.LocalResult) error {
 // decodeLocalReply decodes a local handler's reply and takes ownership of body. A raw reply that is
 // too large for the pool is returned without copying.
 func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
-	if rpcstate.OfSpec(cc.call.Spec).Reply.Raw {
+	if cc.call.Spec.Reply().Raw() {
 		if into := cc.call.Into; into != nil {
 			*into = append((*into)[:0], *body...)
 			cc.caller.codec.Recycle(body)
@@ -87,7 +87,7 @@ func (cc *clientCall) decodeLocalReply(body *[]byte) (any, error) {
 		}
 	}
 	defer cc.caller.codec.Recycle(body)
-	return rpcstate.OfSpec(cc.call.Spec).Reply.Decode(*body)
+	return cc.call.Spec.Reply().Decode(*body)
 }
 
 // encodeLocal encodes the request of a local call. It enforces the same size limits as a remote

@@ -3,6 +3,7 @@ package caller
 import (
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -12,7 +13,7 @@ import (
 // observe reports a completed remote attempt to the call's observer. start is relative to the
 // node's start.
 func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner string, err error) {
-	cc.notifyObserver(rpcstate.Attempt{
+	cc.notifyObserver(calltrace.Attempt{
 		Began: cc.caller.router.Started.Add(start), Ended: time.Now(), Node: t.name, Owner: owner, Hedge: cc.isHedge,
 		Outcome: cc.attemptOutcome(o, err), Err: err,
 	})
@@ -21,23 +22,23 @@ func (cc *clientCall) observe(t *attempt, start time.Duration, o outcome, owner 
 func (cc *clientCall) attemptOutcome(o outcome, err error) string {
 	switch {
 	case o == redirect:
-		return rpcstate.AttemptRedirected
+		return calltrace.Redirected
 	case o == unsent:
-		return rpcstate.AttemptUnsent
+		return calltrace.Unsent
 	case err != nil && err != error(cc.answer):
-		return rpcstate.AttemptUnknown
+		return calltrace.Unknown
 	case err != nil && cc.refused:
-		return rpcstate.AttemptRefused
+		return calltrace.Refused
 	}
 	switch cc.served {
 	case wire.ServedByFallback:
-		return rpcstate.AttemptTakenOver
+		return calltrace.TakenOver
 	case wire.Relayed:
-		return rpcstate.AttemptRelayed
+		return calltrace.Relayed
 	case wire.Spilled:
-		return rpcstate.AttemptSpilled
+		return calltrace.Spilled
 	}
-	return rpcstate.AttemptAnswered
+	return calltrace.Answered
 }
 
 // beginWait returns the start time to pass to endWait, or zero if the call has no observer.
@@ -52,12 +53,12 @@ func (cc *clientCall) beginWait() (began time.Time) {
 // instead, because that would move every clientCall to the heap.
 func (cc *clientCall) endWait(began time.Time) {
 	if !began.IsZero() {
-		cc.notifyObserver(rpcstate.Attempt{Began: began, Ended: time.Now(), Outcome: rpcstate.AttemptWaited, Hedge: cc.isHedge})
+		cc.notifyObserver(calltrace.Attempt{Began: began, Ended: time.Now(), Outcome: calltrace.Waited, Hedge: cc.isHedge})
 	}
 }
 
 // notifyObserver calls the observer, which is user code, and recovers its panics.
-func (cc *clientCall) notifyObserver(a rpcstate.Attempt) {
+func (cc *clientCall) notifyObserver(a calltrace.Attempt) {
 	dispatch.GuardTo(func() (any, error) {
 		rpcstate.OfCall(cc.call).Attempts.Attempted(a)
 		return nil, nil

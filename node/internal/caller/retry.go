@@ -63,7 +63,7 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 		e.owner = owner
 	}
 	if cc.call.Dest.Kind == rpc.ToKey && cc.mayFailOver(v) {
-		e.owners = v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID).Table.Len()
+		e.owners = v.Of(cc.call.Spec.ServiceID()).Table.Len()
 	}
 	if o != ambiguous {
 		do, _ := cc.route.next(e)
@@ -127,7 +127,7 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 	policy := cc.policy()
 	for err != nil {
 		answer, ok := err.(*rpc.Error)
-		if !ok || answer != cc.answer || rpcstate.OfSpec(cc.call.Spec).Stream && !dedup.IsRefusal(answer) {
+		if !ok || answer != cc.answer || cc.call.Spec.IsStream() && !dedup.IsRefusal(answer) {
 			return err
 		}
 		if dedup.IsRefusal(answer) {

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -24,7 +23,7 @@ func (cc *clientCall) spillFactor() float64 {
 	if cc.call.Dest.Balancer == dispatch.Bounded {
 		return balance.DefaultFactor
 	}
-	return max(cmp.Or(rpcstate.OfSpec(cc.call.Spec).Policy.Spill, cc.caller.cfg.Calls.Spill), 0)
+	return max(cmp.Or(cc.call.Spec.Policy().Spill, cc.caller.cfg.Calls.Spill), 0)
 }
 
 // trySpill makes one attempt at a fallback owner if the owner's load exceeds the spill factor. If
@@ -34,7 +33,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 	if factor == 0 {
 		return 0, false, nil
 	}
-	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
+	placement := v.Of(cc.call.Spec.ServiceID())
 	names := placement.Owners(partition, routing.MaxOwners)
 	set := &balance.Set{Of: placement.Set, Nodes: make([]*balance.Node, 0, routing.MaxOwners)}
 	for _, name := range names {
@@ -63,7 +62,7 @@ func (cc *clientCall) trySpill(ctx context.Context, v *routing.View, partition u
 // spillTo makes one attempt at the owner of rank at, where 0 is the overloaded primary. It returns
 // errNoAlternative if there is no final result, although that node may have executed the call.
 func (cc *clientCall) spillTo(ctx context.Context, v *routing.View, partition uint32, at int) error {
-	placement := v.Of(rpcstate.OfSpec(cc.call.Spec).ServiceID)
+	placement := v.Of(cc.call.Spec.ServiceID())
 	names := placement.Owners(partition, at+1)
 	if len(names) <= at {
 		return errNoAlternative

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -103,7 +102,7 @@ func (j *Joiner) askReach(ctx context.Context, addr netip.AddrPort, ask member.R
 
 // callReach calls Reach on a connection, which may lead to a node that is not a member yet.
 func (j *Joiner) callReach(ctx context.Context, conn *transport.Conn, req *ReachRequest) (member.ReachReply, error) {
-	body, err := rpcstate.OfSpec(Reach.Spec()).Request.Encode(nil, req, 0)
+	body, err := Reach.Spec().Request().Encode(nil, req, 0)
 	if err != nil {
 		return member.ReachReply{}, err
 	}
@@ -125,7 +124,7 @@ func (j *Joiner) callReach(ctx context.Context, conn *transport.Conn, req *Reach
 		}
 		return member.ReachReply{}, err
 	}
-	decoded, err := rpcstate.OfSpec(Reach.Spec()).Reply.Decode(reply.Body)
+	decoded, err := Reach.Spec().Reply().Decode(reply.Body)
 	if err != nil {
 		return member.ReachReply{}, err
 	}

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -55,8 +54,8 @@ func TestDestinations(t *testing.T) {
 			t.Errorf("%s: to %+v in %v, want %+v in %v", one.name, got.Dest, got.Timeout, one.dest, one.timeout)
 		}
 		local := got.Spec.Name() == typed.Name()
-		if got.Spec.Idempotent() != local || local != (rpcstate.OfSpec(got.Spec).Policy.Timeout == time.Minute) {
-			t.Errorf("%s: the call promises idempotent %v, timeout %v", one.name, got.Spec.Idempotent(), rpcstate.OfSpec(got.Spec).Policy.Timeout)
+		if got.Spec.Idempotent() != local || local != (got.Spec.Policy().Timeout == time.Minute) {
+			t.Errorf("%s: the call promises idempotent %v, timeout %v", one.name, got.Spec.Idempotent(), got.Spec.Policy().Timeout)
 		}
 	}
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"go.uber.org/goleak"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -74,7 +73,7 @@ func (l *harness) invoke(ctx context.Context, call *rpc.Call) error {
 	l.calls = append(l.calls, *call)
 	do := l.do[call.Spec.Name()]
 	l.mu.Unlock()
-	body, err := rpcstate.OfSpec(call.Spec).Request.Encode(nil, call.Req, 0)
+	body, err := call.Spec.Request().Encode(nil, call.Req, 0)
 	if err == nil && do != nil {
 		body, err = do(ctx, call)
 	}

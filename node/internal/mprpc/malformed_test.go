@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simtime"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Malformed input closes the connection and is counted. A valid request before it is still served.
@@ -33,7 +33,7 @@ func TestMalformed(t *testing.T) {
 		"id a string":         {"\x94\x00\xa1x\xa1x\x90", malformed},
 		"id negative":         {"\x94\x00\xff\xa1x\x90", malformed},
 		"unused byte":         {"\x94\x00\x01\xc1", malformed},
-		"too deep":            {strings.Repeat("\x91", rpcstate.MaxDepth+3), malformed},
+		"too deep":            {strings.Repeat("\x91", wire.MaxBodyDepth+3), malformed},
 		"bin of 2 GiB":        {"\x94\x00\x01\xa1x\x91\xc6\x7f\xff\xff\xff", tooLarge},
 		"array of 100 Mi":     {"\xdd\x06\x00\x00\x00", tooLarge},
 		"map of 100 Mi":       {"\x94\x00\x01\xa1x\x91\xdf\x06\x00\x00\x00", tooLarge},

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -46,7 +45,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 	served := g.cfg.Served(method)
 	var methodOpts []rpc.MethodOption
 	if served != nil {
-		methodOpts = append(methodOpts, rpc.MethodTimeout(rpcstate.OfSpec(served).Policy.Timeout), rpc.MethodPriority(rpc.Priority(rpcstate.OfSpec(served).Priority)))
+		methodOpts = append(methodOpts, rpc.MethodTimeout(served.Policy().Timeout), rpc.MethodPriority(served.Priority()))
 		if served.Idempotent() {
 			methodOpts = append(methodOpts, rpc.Idempotent())
 		}
@@ -60,7 +59,7 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 	if opts.dest.Kind == rpc.ToAny && served != nil {
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
 	}
-	if served != nil && rpcstate.OfSpec(served).Request.Raw && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
+	if served != nil && served.Request().Raw() && g.cfg.Untyped != nil && g.cfg.Untyped(method) {
 		served = nil // infer the encoding from the request, as for a remote method
 	}
 	var rawRequest bool
@@ -94,7 +93,7 @@ func (o *options) raw(served *rpc.Spec, arg []byte) (request, reply bool) {
 	case o.rawOption != nil:
 		return *o.rawOption, *o.rawOption
 	case served != nil:
-		return rpcstate.OfSpec(served).Request.Raw, rpcstate.OfSpec(served).Reply.Raw
+		return served.Request().Raw(), served.Reply().Raw()
 	}
 	bin := wire.IsBin(arg)
 	return bin, bin

@@ -3,7 +3,6 @@ package mprpc
 import (
 	"io"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -33,7 +32,7 @@ type messageReader struct {
 
 func newMessageReader(src io.Reader, limit int, hold func(int) bool) *messageReader {
 	in := &messageReader{src: src, limit: limit, hold: hold, buf: make([]byte, initialReadBuffer)}
-	in.scan.Reset(limit, rpcstate.MaxDepth+envelopeDepth)
+	in.scan.Reset(limit, wire.MaxBodyDepth+envelopeDepth)
 	return in
 }
 
@@ -46,7 +45,7 @@ func (in *messageReader) next() ([]byte, error) {
 	}
 	msg := in.buf[in.from : in.from+n : in.from+n]
 	in.from += n
-	in.scan.Reset(in.limit, rpcstate.MaxDepth+envelopeDepth)
+	in.scan.Reset(in.limit, wire.MaxBodyDepth+envelopeDepth)
 	return msg, nil
 }
 

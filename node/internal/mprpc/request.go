@@ -5,7 +5,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/sequencer"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -29,7 +28,7 @@ func (r *request) sequence() {
 		return
 	}
 	if p, err := r.c.g.parseCall(r.method, r.params); err == nil && p.call.Dest.Kind == rpc.ToKey {
-		r.place = r.c.order.Join(rpcstate.OfSpec(p.call.Spec).Service, p.call.Dest.Key, r.notify)
+		r.place = r.c.order.Join(p.call.Spec.Service(), p.call.Dest.Key, r.notify)
 	}
 }
 

@@ -5,9 +5,9 @@ package rpcwire
 import (
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // MaxPooled is the largest encoding buffer kept for reuse, in bytes.
@@ -37,7 +37,7 @@ type Codec struct {
 // EncodeLimit returns the size in bytes at which encoding a value is aborted, since the value may
 // be cyclic. It exceeds Limit so that a slightly oversized body is rejected later, where the error
 // can name both sizes and the peer.
-func (c *Codec) EncodeLimit() int { return min(2*c.Limit, rpcstate.MaxBody) }
+func (c *Codec) EncodeLimit() int { return min(2*c.Limit, wire.MaxBody) }
 
 // UnsupportedEncoding returns the error for a body whose frame claims an encoding. Version 0.1 could
 // compress bodies.
@@ -52,7 +52,7 @@ func DecodeReply(call *rpc.Call, reply *transport.Reply) (any, error) {
 	if encoding := reply.Meta.Encoding; encoding != 0 {
 		return nil, UnsupportedEncoding(encoding)
 	}
-	if rpcstate.OfSpec(spec).Reply.Raw {
+	if spec.Reply().Raw() {
 		if call.Into != nil {
 			return call.Into, nil
 		}
@@ -61,5 +61,5 @@ func DecodeReply(call *rpc.Call, reply *transport.Reply) (any, error) {
 			return &kept, nil
 		}
 	}
-	return rpcstate.OfSpec(spec).Reply.Decode(reply.Body)
+	return spec.Reply().Decode(reply.Body)
 }

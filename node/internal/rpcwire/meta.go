@@ -18,7 +18,7 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 	if call.HasPriority {
 		return call.Priority
 	}
-	if p := rpc.Priority(rpcstate.OfSpec(call.Spec).Priority); p != dispatch.NormalPriority || parent == nil {
+	if p := call.Spec.Priority(); p != dispatch.NormalPriority || parent == nil {
 		return p
 	}
 	return parent.Priority
@@ -44,9 +44,9 @@ func CheckMetadata(call *rpc.Call) error {
 	for k, v := range call.Metadata {
 		size += len(k) + len(v)
 	}
-	if size > rpcstate.MaxMetadataBytes {
+	if size > wire.MaxMetadataBytes {
 		return rpc.Errorf(rpc.ResourceExhausted, "the metadata of %s (%d bytes) exceed the limit of %d bytes for a call",
-			call.Spec.Name(), size, rpcstate.MaxMetadataBytes).After(rpc.NeverRetry)
+			call.Spec.Name(), size, wire.MaxMetadataBytes).After(rpc.NeverRetry)
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 	deadline, hasDeadline := ctx.Deadline()
 	timeout := call.Timeout
 	if timeout == 0 && !hasDeadline {
-		if timeout = rpcstate.OfSpec(call.Spec).Policy.Timeout; timeout == 0 {
+		if timeout = call.Spec.Policy().Timeout; timeout == 0 {
 			timeout = fallback
 		}
 	}

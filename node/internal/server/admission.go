@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
@@ -40,7 +39,7 @@ type limiters struct {
 // admission control.
 func (s *Server) admissionClass(spec *rpc.Spec) *admission.Class {
 	service := wire.ServiceOf(spec.Name())
-	if s.cfg.Admission == nil || rpcstate.OfSpec(spec).Inline || rpcstate.OfSpec(spec).Stream || rpcstate.OfSpec(spec).Unlimited || service == "mesh" {
+	if s.cfg.Admission == nil || spec.Inline() || spec.IsStream() || spec.Unlimited() || service == "mesh" {
 		return nil
 	}
 	s.limiters.mu.Lock()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -47,7 +46,7 @@ func denialMessage(method string, required rpc.Role, caller rpc.Identity) string
 // authorizeRemote authorizes a call that arrived on a connection. If it returns false, it has
 // already sent the error reply.
 func (s *Server) authorizeRemote(in *transport.Incoming, spec *rpc.Spec) bool {
-	required := rpc.Role(rpcstate.OfSpec(spec).Role)
+	required := spec.Role()
 	roleSuffices := required < rpc.RoleAdmin && !s.Policy.Enabled() || required == rpc.RoleRead
 	if in.Meta.Caller != 0 {
 		if roleSuffices && forwardedRole(in.Meta.Caller) >= required { // avoids copying the name
@@ -78,7 +77,7 @@ func (s *Server) authorizeNode(in *transport.Incoming, spec *rpc.Spec) bool {
 	s.awaitMember(in)
 	caller := s.peerIdentity(in)
 	if caller.Role == rpc.RoleAdmin { // it has become a member, or its certificate has the admin role
-		_ = s.authorize(spec.Name(), "", rpc.Role(rpcstate.OfSpec(spec).Role), caller) // only for the audit log
+		_ = s.authorize(spec.Name(), "", spec.Role(), caller) // only for the audit log
 		return true
 	}
 	s.stats.Add(stats.CallsDenied)

@@ -12,8 +12,8 @@ import (
 // checkMetadata returns the refusal of a call that lacks the right id, or that an entity's handler must not make, or nil.
 func (h *handler) checkMetadata(oneWay bool, metadata func(key string) (string, bool)) *rpc.Error {
 	if h.Mailbox {
-		if _, marked := metadata(rpcstate.FromHandlerKey); marked {
-			return rpc.Errorf(rpc.FailedPrecondition, rpcstate.OnlyQueries, h.Spec.Name())
+		if _, marked := metadata(callid.FromHandlerKey); marked {
+			return rpc.Errorf(rpc.FailedPrecondition, callid.OnlyQueries, h.Spec.Name())
 		}
 	}
 	return dedup.Check(h.Handler, oneWay, metadata)

@@ -39,9 +39,9 @@ type handler struct {
 
 func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
-	wrapped.hotKeys = s.stats.HotKeys.Of(rpcstate.OfSpec(h.Spec).Service)
+	wrapped.hotKeys = s.stats.HotKeys.Of(h.Spec.Service())
 	// Streams are excluded: their handler may block in Recv until the call completes.
-	if len(s.cfg.Interceptors) > 0 && !rpcstate.OfSpec(h.Spec).Stream {
+	if len(s.cfg.Interceptors) > 0 && !h.Spec.IsStream() {
 		wrapped.Handler, wrapped.intercepted = dispatch.BindToCall(h), true
 	}
 	return wrapped
@@ -158,7 +158,7 @@ func (s *Server) Register(h *rpc.Handler) error {
 	if err := s.handlers.add(s.newHandler(h)); err != nil {
 		return err
 	}
-	return s.cfg.Announce(rpcstate.OfSpec(h.Spec).Service)
+	return s.cfg.Announce(h.Spec.Service())
 }
 
 // Methods returns the sorted names of the served methods. "cart.*" means all methods of cart.

@@ -40,7 +40,7 @@ func (s *Server) DrainHandlers() <-chan struct{} { return s.running.Swap(infligh
 
 // handle runs a handler through the server interceptors. It must be called under Guard.Protect.
 func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
-	if s.Policy.Enabled() && rpc.Role(rpcstate.OfSpec(h.Spec).Role) == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
+	if s.Policy.Enabled() && h.Spec.Role() == rpc.RoleCall && s.Policy.Restricts(ctx.Info.Caller) {
 		s.Policy.Audit(&ctx.Info)
 	}
 	if h.intercepted {
@@ -138,12 +138,12 @@ func (c *inboundCall) execute() (any, error) {
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}
-	if body, ok := reply.(*[]byte); ok && body != nil && rpcstate.OfSpec(c.h.Spec).Reply.Raw {
+	if body, ok := reply.(*[]byte); ok && body != nil && c.h.Spec.Reply().Raw() {
 		c.body = *body
 		return nil, nil
 	}
 	c.buffer = c.server.codec.Buffer()
-	if c.body, err = rpcstate.OfSpec(c.h.Spec).Reply.Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
+	if c.body, err = c.h.Spec.Reply().Encode((*c.buffer)[:0], reply, c.server.codec.EncodeLimit()); err != nil {
 		return nil, c.server.encodeFailure(c.h, err)
 	}
 	*c.buffer = c.body
@@ -203,7 +203,7 @@ type handlerTimer struct {
 
 func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 	t.server, t.h, t.info = s, h, info
-	if !rpcstate.OfSpec(h.Spec).Inline {
+	if !h.Spec.Inline() {
 		t.start, t.trace = s.router.Now(), stats.TraceOf(info.Metadata)
 	}
 }
@@ -211,7 +211,7 @@ func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 // stop records the latency and counts the call by status code and by key.
 func (t *handlerTimer) stop(e *rpc.Error) {
 	var elapsed time.Duration
-	if !rpcstate.OfSpec(t.h.Spec).Inline {
+	if !t.h.Spec.Inline() {
 		elapsed = t.server.router.Now() - t.start
 		t.h.stats.Running.Observe(elapsed)
 		if t.trace != "" {
@@ -223,7 +223,7 @@ func (t *handlerTimer) stop(e *rpc.Error) {
 		code = e.Code
 	}
 	if count := t.h.stats.Served.Add(code); t.info.Keyed && t.h.hotKeys.Sampled(count) && !rpcstate.OfInfo(t.info).Counted {
-		if rpcstate.OfSpec(t.h.Spec).Stream { // a stream is mostly idle, so its duration is not load
+		if t.h.Spec.IsStream() { // a stream is mostly idle, so its duration is not load
 			elapsed = 0
 		}
 		call := hotkeys.Call{Partition: t.info.Partition, Took: elapsed, Load: max(elapsed-rpcstate.OfInfo(t.info).Waited, 0)}

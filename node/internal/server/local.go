@@ -60,7 +60,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 	switch {
 	case h == nil:
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s", s.unservedMessage(call.Spec.Name(), req.Key))}
-	case rpcstate.OfSpec(h.Spec).Stream != rpcstate.OfSpec(call.Spec).Stream:
+	case h.Spec.IsStream() != call.Spec.IsStream():
 		return LocalResult{Outcome: Unserved, Err: rpc.Errorf(rpc.Unimplemented, "%s is %s", h.Spec.Name(), describeKind(h.Spec))}
 	}
 	if call.For != nil && rpcstate.OfCall(call).RelayedPeer == nil { // the node's own calls have the admin role, and the owner has authorized a relayed one
@@ -68,7 +68,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		if req.Key.Keyed {
 			key = call.Dest.Key
 		}
-		if denied := s.authorize(h.Spec.Name(), key, rpc.Role(rpcstate.OfSpec(h.Spec).Role), s.localCaller(call)); denied != nil {
+		if denied := s.authorize(h.Spec.Name(), key, h.Spec.Role(), s.localCaller(call)); denied != nil {
 			return LocalResult{Outcome: Refused, Err: denied}
 		}
 	}
@@ -77,7 +77,7 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 			return LocalResult{Outcome: Refused, Err: refused}
 		}
 	}
-	if rpcstate.OfSpec(h.Spec).Stream {
+	if h.Spec.IsStream() {
 		return s.openLocal(ctx, req, h)
 	}
 	place, ok := s.awaitPlace(ctx, req, h)

@@ -39,8 +39,8 @@ type localCall struct {
 // decodes it, because application code may call runtime.Goexit. On failure, decode releases the
 // call's admission ticket.
 func (c *localCall) decode(body []byte) (refused *rpc.Error) {
-	raw := rpcstate.OfSpec(c.h.Spec).Request.Raw
-	if raw || rpcstate.OfSpec(c.h.Spec).Request.Custom() {
+	raw := c.h.Spec.Request().Raw()
+	if raw || c.h.Spec.Request().Custom() {
 		c.buffer = c.server.codec.Buffer()
 		*c.buffer = append((*c.buffer)[:0], body...)
 		if !raw {
@@ -50,7 +50,7 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 		c.req = &c.raw
 		return nil
 	}
-	c.server.guard.Protect(&c.Info, func() (any, error) { return rpcstate.OfSpec(c.h.Spec).Request.Decode(body) }, func(req any, e *rpc.Error) {
+	c.server.guard.Protect(&c.Info, func() (any, error) { return c.h.Spec.Request().Decode(body) }, func(req any, e *rpc.Error) {
 		if c.req = req; e != nil {
 			refused = rpc.Errorf(rpc.InvalidArgument, "request of %s: %s", c.h.Spec.Name(), e.Message)
 			c.server.release(&c.callContext, c.ticket, refused)
@@ -70,7 +70,7 @@ func (c *localCall) run() {
 	var body *[]byte
 	s.guard.Protect(&c.Info, func() (_ any, err error) {
 		if !decoded {
-			if c.req, err = rpcstate.OfSpec(c.h.Spec).Request.Decode(*c.buffer); err != nil {
+			if c.req, err = c.h.Spec.Request().Decode(*c.buffer); err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 			}
 			decoded = true
@@ -123,7 +123,7 @@ func (c *localCall) finish() {
 // encodeLocalReply encodes a handler's reply into a pooled buffer for a local caller.
 func (s *Server) encodeLocalReply(h *handler, reply any) (*[]byte, error) {
 	buf := s.codec.Buffer()
-	b, err := rpcstate.OfSpec(h.Spec).Reply.Encode((*buf)[:0], reply, s.codec.EncodeLimit())
+	b, err := h.Spec.Reply().Encode((*buf)[:0], reply, s.codec.EncodeLimit())
 	switch {
 	case err != nil:
 		err = s.encodeFailure(h, err)

@@ -88,7 +88,7 @@ func (s *Server) awaitPlace(ctx context.Context, req *LocalRequest, h *handler) 
 			return nil, true // called from a server interceptor, which could deadlock on its own place
 		}
 	}
-	place := s.localOrder.Join(rpcstate.OfSpec(call.Spec).Service, call.Dest.Key, call.OneWay)
+	place := s.localOrder.Join(call.Spec.Service(), call.Dest.Key, call.OneWay)
 	if place.Ready() {
 		return place, true
 	}

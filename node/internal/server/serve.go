@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -21,7 +20,7 @@ import (
 func (s *Server) Inline(in *transport.Incoming) bool {
 	h := s.handlerOf(in)
 	// A fallback owner must probe the owner before it serves the call, which blocks.
-	return h != nil && rpcstate.OfSpec(h.Spec).Inline && in.Meta.Takeover == wire.ServedByOwner
+	return h != nil && h.Spec.Inline() && in.Meta.Takeover == wire.ServedByOwner
 }
 
 // handlerOf returns the handler of a call's method, or nil. It first tries the handler cached in
@@ -44,7 +43,7 @@ func (s *Server) ServeCall(in *transport.Incoming) {
 		s.refuseUnserved(in)
 		return
 	}
-	if rpcstate.OfSpec(h.Spec).Stream != (in.Stream() != nil) {
+	if h.Spec.IsStream() != (in.Stream() != nil) {
 		refusal := s.refusal(s.router.View(), "%s is %s", h.Spec.Name(), describeKind(h.Spec))
 		_ = in.Reply(uint64(rpc.Unimplemented), refusal, nil)
 		return
@@ -58,7 +57,7 @@ func (s *Server) ServeCall(in *transport.Incoming) {
 		call.key.Release()
 		return
 	}
-	if rpcstate.OfSpec(h.Spec).Stream {
+	if h.Spec.IsStream() {
 		s.serveStream(in, h, call.key)
 		return
 	}
@@ -82,7 +81,7 @@ func (s *Server) ServeCall(in *transport.Incoming) {
 }
 
 func describeKind(spec *rpc.Spec) string {
-	if rpcstate.OfSpec(spec).Stream {
+	if spec.IsStream() {
 		return "a streaming method; open a stream instead of calling it"
 	}
 	return "a unary method; call it instead of opening a stream"
@@ -94,10 +93,10 @@ func (s *Server) decodeRequest(spec *rpc.Spec, in *transport.Incoming) (any, err
 	if in.Meta.Encoding != 0 {
 		return nil, rpcwire.UnsupportedEncoding(in.Meta.Encoding)
 	}
-	if rpcstate.OfSpec(spec).Request.Raw {
+	if spec.Request().Raw() {
 		return &in.Body, nil
 	}
-	req, err := rpcstate.OfSpec(spec).Request.Decode(in.Body)
+	req, err := spec.Request().Decode(in.Body)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%v", err)
 	}
@@ -172,11 +171,11 @@ func (s *Server) admitOwned(in *transport.Incoming, h *handler, key *Key) bool {
 	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited
 	for {
 		v := s.router.View()
-		if refusal := s.checkOwner(v, rpcstate.OfSpec(h.Spec).ServiceID, in.Meta); refusal != nil {
+		if refusal := s.checkOwner(v, h.Spec.ServiceID(), in.Meta); refusal != nil {
 			_ = in.Reply(uint64(rpc.NotOwner), refusal, nil)
 			return false
 		}
-		opened := s.EnterPartition(rpcstate.OfSpec(h.Spec).ServiceID, key)
+		opened := s.EnterPartition(h.Spec.ServiceID(), key)
 		if opened == nil {
 			if waitStart != 0 {
 				key.Waited = s.router.Now() - waitStart

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/rpc"
@@ -93,7 +92,7 @@ func (s *Server) serveStream(in *transport.Incoming, h *handler, key Key) {
 // policy no longer allows it.
 func (s *Server) onAbort(h *handler, key *Key, info *rpc.Info, abort func(*rpc.Error)) (unregister func()) {
 	unregisterMove := key.permit.OnClose(func() { abort(errStreamMoved(h.Spec.Name(), key.Partition)) })
-	if rpc.Role(rpcstate.OfSpec(h.Spec).Role) != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
+	if h.Spec.Role() != rpc.RoleCall || !s.Policy.Restricts(info.Caller) {
 		return unregisterMove
 	}
 	stopWatch := s.Policy.Watch(info.Caller, info.Method, info.Key(), abort)

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -54,7 +53,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, nil, refusal
 	}
 	partition := uint32(m.Partition)
-	placement := v.Of(rpcstate.OfSpec(spec).ServiceID)
+	placement := v.Of(spec.ServiceID())
 	owners := placement.Owners(partition, routing.MaxOwners)
 	rank := slices.Index(owners, s.cfg.Name)
 	key = Key{Keyed: true, Partition: partition}
@@ -89,7 +88,7 @@ func (s *Server) admitTakeover(ctx context.Context, spec *rpc.Spec, m *wire.Meta
 		return Key{}, p, nil
 	}
 	s.router.Links.MarkDown(v, owners[:rank])
-	if !s.MayTakeOver(rpcstate.OfSpec(spec).ServiceID) {
+	if !s.MayTakeOver(spec.ServiceID()) {
 		return Key{}, nil, s.refusal(v, "%s", NoTakeover(owners[0]))
 	}
 	s.stats.Add(stats.FailoversServed)
@@ -108,7 +107,7 @@ func NoTakeover(owner string) string {
 // idempotent and its service hands off no state. A handler may rely on running on the owner, so
 // this node must opt in too, through the method's policy or the node's default.
 func (s *Server) allowsSpill(spec *rpc.Spec) bool {
-	return spec.Idempotent() && cmp.Or(rpcstate.OfSpec(spec).Policy.Spill, s.cfg.Spill) > 0 && s.cfg.Handoffs.Of(rpcstate.OfSpec(spec).ServiceID) == nil
+	return spec.Idempotent() && cmp.Or(spec.Policy().Spill, s.cfg.Spill) > 0 && s.cfg.Handoffs.Of(spec.ServiceID()) == nil
 }
 
 // relay forwards a call to an owner that this node can reach but the caller cannot, and passes the

@@ -10,7 +10,6 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -24,7 +23,7 @@ const (
 	// codeCount is the size of ByCode: one counter per known code, indexed by the code, and one for
 	// all others.
 	codeCount = int(rpc.NotOwner) + 2
-	destKinds = int(rpcstate.ToOwners) + 1
+	destKinds = int(rpc.ToOwners) + 1
 )
 
 // ByCode counts calls by status code.

@@ -24,7 +24,8 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dedup"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -238,7 +239,7 @@ func send(ctx context.Context, a *cli.App, req *forward.Request, f *callFlags) e
 	if len(f.id) > callid.MaxLength {
 		return cli.Usagef("--id has %d bytes; want at most %d", len(f.id), callid.MaxLength)
 	}
-	m := rpcstate.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after}
+	m := messages.Message{ID: f.id, Method: req.Method, Key: req.Key, Body: req.Body, Metadata: req.Metadata, Timeout: f.expire, Delay: f.after}
 	return queuecmd.Send(ctx, a, m, !f.noWait && f.after == 0, f.timeout)
 }
 
@@ -251,7 +252,7 @@ func declaredTimeout(ctx context.Context, c rpc.Caller, req *forward.Request) ti
 	}
 	ctx, cancel := context.WithTimeout(ctx, cli.PollTimeout)
 	defer cancel()
-	owners, err := c.Targets(ctx, rpc.Dest{Kind: rpcstate.ToOwners, Key: req.Key, N: 1, Service: service})
+	owners, err := c.Targets(ctx, rpc.Dest{Kind: rpc.ToOwners, Key: req.Key, N: 1, Service: service})
 	if err != nil {
 		return 0
 	}
@@ -290,7 +291,7 @@ func runCall(ctx context.Context, a *cli.App, req *forward.Request, timeout time
 	}
 	answer, err := forward.Sender{Caller: c, IDs: new(dedup.Methods)}.Send(ctx, call, req.Priority, time.Now().Add(timeout))
 	if err != nil {
-		return cli.CallFailure(err, !rpcstate.OfCall(call).Reached())
+		return cli.CallFailure(err, !outbound.Reached(call))
 	}
 	return printAnswer(a, toJSON(answer))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
 	"github.com/meshnode/meshnode/internal/call/callid"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -46,7 +46,7 @@ func serveTestMethods(nodes []*node.Node) {
 				return new(info.Metadata[callid.Metadata]), nil
 			},
 		}
-		rpcstate.OfHandler(h).StoreClock = time.Now
+		inbound.Deduplicate(h, time.Now)
 		_ = n.Register(h)
 		rpc.NewMethod[any, []byte]("test.Raw").Handle(n, func(context.Context, *any) (*[]byte, error) {
 			return &[]byte{0xc1, 0xff}, nil

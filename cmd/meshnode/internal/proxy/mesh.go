@@ -15,7 +15,8 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -53,7 +54,8 @@ func (p *Proxy) forwardCall(ctx context.Context, x *exchange, dest rpc.Dest) err
 	x.encode(&x.req)
 	call := &rpc.Call{Spec: p.methods.call.Spec(), Dest: dest, Req: &x.scratch.out, Into: &x.scratch.reply}
 	if x.attempts.executed < p.retries(x) {
-		call.Spec, rpcstate.OfCall(call).Attempts = p.methods.retryable.Spec(), &x.attempts
+		call.Spec = p.methods.retryable.Spec()
+		outbound.Observe(call, &x.attempts)
 	}
 	err := p.cfg.Node.Invoke(ctx, call)
 	if x.node = call.Peer; err != nil {
@@ -165,7 +167,7 @@ func (remoteDrop) Unwrap() error   { return errDropped }
 func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func()) error {
 	table, self, err := p.table(), p.cfg.Node.Name(), sidecar.ErrNotRunning
 	if info, _ := rpc.InfoFrom(ctx); info.Keyed {
-		rpcstate.OfInfo(info).Counted = true
+		inbound.Of(info).Counted()
 		err = p.callAppForKey(ctx, x, info.Partition, connected)
 	} else if key := unescape(x.req.Fields.Get("Mesh-Key")); key != "" { // a retry
 		if partition, owner := table.Lookup(key); owner == self {

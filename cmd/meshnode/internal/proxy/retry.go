@@ -13,7 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -40,9 +40,9 @@ type attempts struct {
 	unpinned  bool      // the session's node has left the service's table
 }
 
-// Attempted implements rpcstate.AttemptObserver. It counts the node's attempts with an unknown outcome.
-func (a *attempts) Attempted(at rpcstate.Attempt) {
-	if at.Outcome == rpcstate.AttemptUnknown {
+// Attempted implements calltrace.Observer. It counts the node's attempts with an unknown outcome.
+func (a *attempts) Attempted(at calltrace.Attempt) {
+	if at.Outcome == calltrace.Unknown {
 		a.executed++
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -16,7 +17,7 @@ import (
 
 // Send stores a message through the node at --addr. If wait is set, it waits up to timeout
 // for the reply and prints it; otherwise it prints the message's id.
-func Send(ctx context.Context, a *cli.App, m rpcstate.Message, wait bool, timeout time.Duration) error {
+func Send(ctx context.Context, a *cli.App, m messages.Message, wait bool, timeout time.Duration) error {
 	c, err := a.Dial(ctx)
 	if err != nil {
 		return cli.CallFailure(err, true)
@@ -36,7 +37,7 @@ func Send(ctx context.Context, a *cli.App, m rpcstate.Message, wait bool, timeou
 	defer cancel()
 	body, err := queuerpc.Await(ctx, c, id)
 	switch {
-	case err != nil && rpcstate.OfError(rpc.AsError(err)).DeadLetter:
+	case err != nil && outbound.IsDeadLetter(rpc.AsError(err)):
 		return cli.Failf(rpc.CodeOf(err), "%s is a dead letter: %v", id, err)
 	case errors.Is(err, rpc.DeadlineExceeded):
 		return cli.Failf(rpc.DeadlineExceeded, "%s; it stays pending: 'meshnode queue show %s'", rpc.AsError(err).Message, id)

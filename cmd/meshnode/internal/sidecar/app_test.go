@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
@@ -292,10 +292,10 @@ func TestMessageHasItsIDAndNoInternalMetadata(t *testing.T) {
 	got := make(chan http.Header, 1)
 	n, _, _ := startWithApp(t, func(_ http.ResponseWriter, r *http.Request) { got <- r.Header })
 	receipt := queuerpc.Receipt{ID: "order-17"}
-	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(rpcstate.ReceiptKey, receipt.Encode())); err != nil {
+	if _, err := add.Call(t.Context(), n, nil, rpc.Key("k"), rpc.Timeout(testTimeout), rpc.WithMetadata(messages.ReceiptKey, receipt.Encode())); err != nil {
 		t.Fatal(err)
 	}
-	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+rpcstate.ReceiptKey) != "" {
+	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+messages.ReceiptKey) != "" {
 		t.Errorf("got the headers %v", h)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -33,9 +33,9 @@ func (w *worker) injectBug(cfg *node.Config) error {
 	case "", earlyReceipt:
 	case noDedup:
 		cfg.Interceptors.Server = append(cfg.Interceptors.Server, func(ctx context.Context, info *rpc.Info, req any, next rpc.ServerHandler) (any, error) {
-			if _, ok := info.Metadata[rpcstate.ReceiptKey]; ok {
+			if _, ok := info.Metadata[messages.ReceiptKey]; ok {
 				info.Metadata = maps.Clone(info.Metadata)
-				delete(info.Metadata, rpcstate.ReceiptKey)
+				delete(info.Metadata, messages.ReceiptKey)
 				defer pause.For(ctx, bugWindow)
 			}
 			return next(ctx, req)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -38,7 +37,7 @@ func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
 }
 
 func addLoadWait(c *backend.Call, since time.Time) {
-	rpcstate.OfInfo(c.Info).Transaction.LoadWait += time.Since(since)
+	c.Trace.AddLoadWait(since)
 }
 
 func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -155,7 +155,7 @@ func encodeResult(c *backend.Call, out backend.Outcome) []byte {
 	if out.Err == nil {
 		return append(append(b, resultReply), out.Reply...)
 	}
-	b, _ = rpc.Encode(append(b, resultError), &storedError{out.Err.Code, out.Err.Message, out.Err.Detail, rpcstate.OfError(out.Err).HTTPStatus}) // it can be encoded
+	b, _ = rpc.Encode(append(b, resultError), &storedError{out.Err.Code, out.Err.Message, out.Err.Detail, httpstatus.Exact(out.Err)}) // it can be encoded
 	return b
 }
 
@@ -176,7 +176,7 @@ func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
 		return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition, "the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 	case result[8] == resultError:
 		err := &rpc.Error{Code: e.Code, Message: e.Message, Detail: e.Detail}
-		rpcstate.OfError(err).HTTPStatus = e.HTTPStatus
+		httpstatus.Restore(err, e.HTTPStatus)
 		return backend.Outcome{Err: err}
 	}
 	return backend.Outcome{Reply: result[9:]}

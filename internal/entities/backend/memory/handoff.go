@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/rows"
@@ -73,7 +73,7 @@ func (b *Backend) interrupt(partition uint32) {
 		}
 	}
 	for _, call := range running {
-		rpcstate.CancelCall(call)
+		inbound.Cancel(call)
 	}
 }
 

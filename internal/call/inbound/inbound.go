@@ -1,0 +1,82 @@
+// Package inbound lets the handlers of this module tell the node what an application's handlers
+// cannot: that they queue calls by key or deduplicate them, and how a call is progressing.
+package inbound
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// UseMailboxes declares that h queues calls by key. The node then delivers each sender's one-way
+// calls to a key in order, and refuses calls that an entity's handler makes. Call it before h is
+// registered.
+func UseMailboxes(h *rpc.Handler) { rpcstate.OfHandler(h).Mailbox = true }
+
+// Deduplicate declares that h deduplicates calls by their id, so that callers may retry them. Ids
+// expire on storeClock. Call it before h is registered.
+func Deduplicate(h *rpc.Handler, storeClock func() time.Time) {
+	rpcstate.OfHandler(h).StoreClock = storeClock
+}
+
+// Describe returns the Info of work that no caller has sent, such as a workflow's step. key is the
+// result of Info.Key.
+func Describe(info rpc.Info, key string) *rpc.Info {
+	rpcstate.OfInfo(&info).SetKey(key)
+	return &info
+}
+
+// Cancel cancels the call that ctx belongs to, as if its caller had. It does nothing if ctx is not
+// derived from a handler's context.
+func Cancel(ctx context.Context) { rpcstate.CancelCall(ctx) }
+
+// Call is an inbound call, as its handler reports on it. Only the call's goroutine may use it.
+type Call struct{ state *rpcstate.InfoState }
+
+// Of returns the call that info describes.
+func Of(info *rpc.Info) Call { return Call{rpcstate.OfInfo(info)} }
+
+// Refused reports whether Info.SetRefused was called.
+func (c Call) Refused() bool { return c.state.Refused() }
+
+// Relayed reports whether this node serves the call for its key's owner; see outbound.Relay.
+func (c Call) Relayed() bool { return c.state.Relayed }
+
+// Waiting reports that the call waits behind others. The sender's next call may proceed, and this
+// one no longer counts for adaptive admission.
+func (c Call) Waiting() {
+	if q := c.state.Queued; q != nil {
+		q.Waiting()
+	}
+}
+
+// Running reports that the call has acquired its key, with or without waiting. The sender's next
+// call may proceed.
+func (c Call) Running() {
+	if q := c.state.Queued; q != nil {
+		q.Running()
+	}
+}
+
+// Executed reports that the call has an outcome. A one-way call that fails without one counts as
+// dropped.
+func (c Call) Executed() {
+	if q := c.state.Queued; q != nil {
+		q.Executed()
+	}
+}
+
+// AddWaited reports that the handler has been idle for d, which is therefore not load on the node.
+func (c Call) AddWaited(d time.Duration) { c.state.Waited += d }
+
+// SetWaited is AddWaited for the whole of the call's idle time. It replaces earlier reports.
+func (c Call) SetWaited(d time.Duration) { c.state.Waited = d }
+
+// Counted reports that the handler itself adds the call to the hot keys.
+func (c Call) Counted() { c.state.Counted = true }
+
+// SetConsumed reports whether the handler has completed the stored message that the call delivers.
+// The sender reads it with outbound.Consumed.
+func (c Call) SetConsumed(consumed bool) { c.state.Consumed = consumed }

@@ -1,0 +1,63 @@
+// Package outbound lets the callers in this module ask for what an application's callers cannot: to
+// choose a call's id, to observe its attempts, and to learn more about its outcome.
+package outbound
+
+import (
+	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/calltrace"
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Deduplicated declares that the method's handlers deduplicate calls; see inbound.Deduplicate. Its
+// first call then carries an id, and is not refused for lacking one.
+func Deduplicated() rpc.MethodOption {
+	return func(s *rpc.Spec) { rpcstate.OfSpec(s).Deduplicated = true }
+}
+
+// ToMailbox declares that the method's handlers queue calls by key; see inbound.UseMailboxes. A call
+// from an entity's handler then fails before it is sent.
+func ToMailbox() rpc.MethodOption {
+	return func(s *rpc.Spec) { rpcstate.OfSpec(s).Mailbox = true }
+}
+
+// SetID chooses the id of a call that has not been invoked. With nil, the node assigns one.
+func SetID(call *rpc.Call, id *callid.Assigned) { rpcstate.OfCall(call).ID = id }
+
+// ID returns the id of a call, or nil. The node may have assigned or corrected it.
+func ID(call *rpc.Call) *callid.Assigned { return rpcstate.OfCall(call).ID }
+
+// Observe makes o the observer of the call's attempts. With nil, the call has none.
+func Observe(call *rpc.Call, o calltrace.Observer) { rpcstate.OfCall(call).Attempts = o }
+
+// Observer returns the observer of the call's attempts, or nil.
+func Observer(call *rpc.Call) calltrace.Observer { return rpcstate.OfCall(call).Attempts }
+
+// ReportLoss makes the call record in loss whether its connection broke and its server exited. The
+// call is then not retried after that, even if its method is idempotent.
+func ReportLoss(call *rpc.Call, loss *calltrace.Loss) { rpcstate.OfCall(call).Loss = loss }
+
+// Relay marks a call that this node makes to itself, to serve Dest.Key for that key's owner. peer
+// is the handler's Info.Peer. The call skips the client interceptors, which have run at its origin.
+func Relay(call *rpc.Call, peer string) { rpcstate.OfCall(call).RelayedPeer = &peer }
+
+// Reached reports whether an attempt of the call may have been executed.
+func Reached(call *rpc.Call) bool { return rpcstate.OfCall(call).Reached() }
+
+// Consumed reports whether the handler of a successful call has completed the stored message that
+// the call delivers.
+func Consumed(call *rpc.Call) bool { return rpcstate.OfCall(call).Consumed }
+
+// IsDeadLetter reports whether Await has returned the error of its message, and not its own.
+func IsDeadLetter(e *rpc.Error) bool { return rpcstate.OfError(e).DeadLetter }
+
+// IsUnanswered reports whether e forbids a retry only because the call's outcome is unknown.
+func IsUnanswered(e *rpc.Error) bool { return rpcstate.OfError(e).Unanswered }
+
+// MarkInterrupted returns a copy of e that says whether the call has lost its node. A client retries
+// an interrupted call if it has an id.
+func MarkInterrupted(e *rpc.Error, interrupted bool) *rpc.Error {
+	marked := *e
+	rpcstate.OfError(&marked).Interrupted = interrupted
+	return &marked
+}
