@@ -177,6 +177,28 @@ linters:
           deny:
             - {pkg: github.com/meshnode/meshnode/rpc, desc: the transport carries opaque frames}
             - {pkg: github.com/meshnode/meshnode/router, desc: the transport carries opaque frames}
+        # Only these constructors reach inside a node. All other code gets arguments from them.
+        node-internals:
+          files:
+            - $all
+            - "!${base-path}/node/**"
+            - "!${base-path}/entity/node.go"
+            - "!${base-path}/gateway/gateway.go"
+            - "!${base-path}/prom/*.go"
+            - "!${base-path}/sim/control.go"
+            - "!${base-path}/store/builtin/builtin.go"
+            - "!${base-path}/cmd/meshnode/internal/runcmd/wiring.go"
+            - "!$test"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/node/extension, desc: take what you need from the node as an argument}
+        call-state:
+          files:
+            - $all
+            - "!${base-path}/rpc/**"
+            - "!${base-path}/node/**"
+            - "!${base-path}/internal/call/**"
+          deny:
+            - {pkg: github.com/meshnode/meshnode/internal/call/rpcstate, desc: "use the accessors of rpc.Spec, or internal/call/inbound and outbound"}
         memberlist:
           files:
             - $all

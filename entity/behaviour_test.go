@@ -113,7 +113,7 @@ func (scriptedApp) Invoke(_ context.Context, req *appproto.Request) (*appproto.R
 }
 
 func serveScriptsInApp(h *harness, n *node.Node) {
-	host := app.NewHost(n, runtime.NewHost(n, runtime.HostConfig{Store: h.store}))
+	host := app.NewHost(runtime.HostOf(entity.NewHost(n, entity.WithStore(h.store))))
 	if err := host.Serve(appproto.Kind{Name: "account", Memory: h.store == nil, Expire: time.Hour}, scriptedApp{}); err != nil {
 		h.t.Error(err)
 	}

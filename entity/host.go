@@ -57,7 +57,9 @@ func NewHost(n *node.Node, opts ...HostOption) *Host {
 	if h.cfg.Store == nil && h.cfg != (runtime.HostConfig{}) {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
-	h.holder, h.catalog = runtime.NewHost(n, h.cfg).Holder(), entityrpc.CatalogOf(n)
+	env := envOf(n)
+	h.holder = runtime.NewHost(n, env, h.cfg).Holder()
+	h.catalog = env.Catalog
 	return h
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -51,14 +50,14 @@ func (m StreamingMethod[S, Req, Chunk, Reply]) Stream(ctx context.Context, c rpc
 		return m.Call(ctx, nil, key, req, opts...)
 	}
 	var stopped error
-	reply, err := m.Call(ctx, chunks.Caller{Caller: c, Each: func(data []byte) error {
+	reply, err := m.Call(ctx, newChunkCaller(c, func(data []byte) error {
 		chunk := new(Chunk)
 		if err := rpc.Decode(data, chunk); err != nil {
 			return rpc.Errorf(rpc.Internal, "a chunk of %s: %v", m.Name(), err)
 		}
 		stopped = each(chunk)
 		return stopped
-	}}, key, req, opts...)
+	}), key, req, opts...)
 	if stopped != nil {
 		return nil, stopped
 	}

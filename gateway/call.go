@@ -92,7 +92,7 @@ func (g *Gateway) prepare(ctx context.Context, who rpc.Identity, params *callPar
 func (g *Gateway) invoke(ctx context.Context, call *rpc.Call) error {
 	var kind *entityrpc.Kind
 	if strings.HasSuffix(call.Spec.Name(), ".Result") {
-		kind = entityrpc.CatalogOf(g.node).KindOf(ctx, call.Spec.Name())
+		kind = catalogOf(g.node).KindOf(ctx, call.Spec.Name())
 	}
 	if kind == nil || !kind.Workflow {
 		return g.node.Invoke(ctx, call)
@@ -135,7 +135,7 @@ func (g *Gateway) applyKind(ctx context.Context, params *callParams, call *rpc.C
 			return &callError{dispatch.MarkNotExecuted(rpc.AsError(err), true)}
 		}
 	}
-	kind := entityrpc.CatalogOf(g.node).KindOf(ctx, call.Spec.Name())
+	kind := catalogOf(g.node).KindOf(ctx, call.Spec.Name())
 	if m, _ := kind.Find(call.Spec.Name()); call.Timeout == 0 {
 		call.Timeout = m.Timeout
 	} else if kind != nil && call.For.Role == rpc.RoleUser { // a slow reader of chunks holds the entity's turn until then

@@ -45,7 +45,7 @@ func (g *Gateway) callStreamed(w http.ResponseWriter, r *http.Request, call *rpc
 		}
 		return out.write(`{"%s":%s}`+"\n", name, value)
 	}
-	err = chunks.Caller{Caller: g.node, Each: func(chunk []byte) error {
+	err = chunks.Caller{Caller: g.node, Sinks: sinksOf(g.node), Each: func(chunk []byte) error {
 		text, _ := formatJSON.decode(chunk)
 		return send("chunk", text)
 	}}.Invoke(r.Context(), call)

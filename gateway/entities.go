@@ -42,7 +42,7 @@ func checkEntity(kind, key string) error {
 
 func (g *Gateway) requireKind(ctx context.Context, c *principal, kind string) error {
 	// A miss of the cache can also mean that the kind is new, or that its hosts do not answer. Users must not learn which kinds exist.
-	if !c.isUser() && entityrpc.CatalogOf(g.node).KindOf(ctx, kind+".X") == nil {
+	if !c.isUser() && catalogOf(g.node).KindOf(ctx, kind+".X") == nil {
 		if err := entityrpc.RequireKind(ctx, &clientCaller{g.node, c.Identity}, kind); errors.Is(err, rpc.NotFound) {
 			return g.unservedError(rpc.AsError(err))
 		} else if err != nil {

@@ -168,7 +168,7 @@ func TestOnlyAdminsSeeWhichEntityCannotBeIndexed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
 		kind := entityrpc.Kind{Name: "note", Indexes: []entityrpc.Index{{Name: "n", Missing: 1, Error: "secret"}}}
-		if err := entityrpc.CatalogOf(l.nodes[1]).Add("note", func() entityrpc.Kind { return kind }); err != nil {
+		if err := catalogOf(l.nodes[1]).Add("note", func() entityrpc.Kind { return kind }); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)

@@ -14,6 +14,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/console"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
@@ -349,3 +351,11 @@ func (w *responseWriter) extendDeadline(n int) {
 
 // Unwrap gives http.ResponseController access to the underlying writer.
 func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func catalogOf(n *node.Node) *entityrpc.Catalog {
+	return extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) })
+}
+
+func sinksOf(n *node.Node) *chunks.Sinks {
+	return extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) })
+}

@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/entities/delivery"
-	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/store"
@@ -16,7 +15,7 @@ import (
 
 // addStore gives a running node a store, and waits until the other nodes know.
 func addStore(t *testing.T, n *node.Node) {
-	delivery.Start(n, storeclient.New(t.Context(), store.NewMemory(), n.Logger()), time.Hour)
+	entity.NewHost(n, entity.WithStore(store.NewMemory()), entity.Retention(time.Hour))
 	time.Sleep(2 * time.Second)
 }
 

@@ -256,7 +256,7 @@ func (s *socket) call(op *operation, line *callLine, params *callParams, spec *r
 	if !line.Stream {
 		err = s.g.invoke(op.ctx, call)
 	} else if err = op.held.add(s.g.streams.reserve(c, 1)); err == nil {
-		err = chunks.Caller{Caller: s.g.node, Each: func(chunk []byte) error {
+		err = chunks.Caller{Caller: s.g.node, Sinks: sinksOf(s.g.node), Each: func(chunk []byte) error {
 			text, _ := formatJSON.decode(chunk)
 			return s.sendPaced(op, op.line("chunk", text, ""))
 		}}.Invoke(op.ctx, call)
@@ -294,7 +294,7 @@ func (s *socket) leaveLaneLocked(op *operation) {
 // awaitTurn waits for the earlier methods of the lane. Queries join it too, and leave it here, because the
 // reader must not wait for the catalog.
 func (s *socket) awaitTurn(op *operation, method string) error {
-	kind := entityrpc.CatalogOf(s.g.node).KindOf(op.ctx, method)
+	kind := catalogOf(s.g.node).KindOf(op.ctx, method)
 	if m, _ := kind.Find(method); m.Query || kind != nil && kind.Workflow && (method == kind.Name+".Result" || method == kind.Name+".Status") {
 		op.extra = `,"query":true`
 		s.mu.Lock()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -25,7 +24,7 @@ func awaitState(t *testing.T, nodes []*Node, name string, want func(member.Info)
 	t.Helper()
 	eventually(t, "the news of "+name, func() error {
 		for _, n := range nodes {
-			if m, ok := extension.Of(n).Members().Find(name); !ok || !want(m) {
+			if m, ok := n.Members().Find(name); !ok || !want(m) {
 				return fmt.Errorf("%s sees %+v", n.Name(), m)
 			}
 		}
@@ -313,7 +312,7 @@ func TestCallsFailWithoutServers(t *testing.T) {
 		unready := l.build(late)
 		go func() { _ = unready.Start(t.Context()) }()
 		eventually(t, "an observer that is not ready", func() error {
-			if m, _ := extension.Of(unready).Members().Find("late"); m.State != membership.StateObserver {
+			if m, _ := unready.Members().Find("late"); m.State != membership.StateObserver {
 				return fmt.Errorf("it is %v", m.State)
 			}
 			return nil

@@ -13,7 +13,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/router"
@@ -166,7 +165,7 @@ func agree(t testing.TB, nodes ...*Node) {
 	for _, n := range nodes {
 		eventually(t, n.Name()+" announces its services", func() error {
 			services := member.NewServices(n.announcer.Services()...)
-			if m, _ := extension.Of(n).Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
+			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
 			}
 			return nil

@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -19,7 +18,7 @@ import (
 
 // injectMemberB gives n a snapshot in which b is in another state or missing.
 func injectMemberB(n *Node, b func(*member.Info) (stays bool)) {
-	old := extension.Of(n).Members()
+	old := n.Members()
 	next := &member.Snapshot{Version: old.Version + 1, Self: old.Self}
 	for _, m := range old.Members {
 		if m.Name != "b" || b(&m) {

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/membership"
@@ -58,7 +59,14 @@ func run(t *testing.T, serve handler, test func(t *testing.T, c *cluster)) {
 		})
 		c.Setup = func(n *node.Node) {
 			if !strings.HasPrefix(n.Name(), "bare") {
-				delivery.Start(n, storeclient.New(extension.Of(n).Lifetime, c.store, n.Logger()), c.retention)
+				inside := extension.Of(n)
+				delivery.Start(inside.Lifetime, n, delivery.Config{
+					Store:     storeclient.New(inside.Lifetime, c.store, n.Logger()),
+					Retention: c.retention,
+					Catalog:   extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
+					Policy:    inside.Policy,
+					Metrics:   inside.Metrics,
+				})
 			}
 			echo.Handle(n, func(ctx context.Context, req *string) (*string, error) {
 				c.mu.Lock()

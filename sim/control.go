@@ -6,7 +6,9 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/node/simhook"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim/simnet"
@@ -100,3 +102,13 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	c.exited = append(c.exited, newExitedProcess(host.Name(), n))
 	return err
 }
+
+// Placement returns the plans and rollouts that n knows, and a digest of them and of its tables.
+func (Control) Placement(n *node.Node) (records placement.Set, digest uint64) { return placementOf(n) }
+
+func placementOf(n *node.Node) (records placement.Set, digest uint64) {
+	return extension.Of(n).Placement()
+}
+
+// DampedUntil returns when the hold-down of a flapping node expires, or the zero time.
+func (Control) DampedUntil(n *node.Node) time.Time { return extension.Of(n).DampedUntil() }

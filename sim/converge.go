@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
 )
 
@@ -53,9 +52,9 @@ func (c *Cluster) divergence() string {
 		}
 		last = n.ClusterTable()
 		tables[last.Fingerprint()] = append(tables[last.Fingerprint()], m.Name)
-		digest := extension.Of(n).Members().Digest
+		digest := n.Members().Digest
 		digests[digest] = append(digests[digest], m.Name)
-		_, digest = extension.Of(n).Placement()
+		_, digest = placementOf(n)
 		placements[digest] = append(placements[digest], m.Name)
 	}
 	switch {

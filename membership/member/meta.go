@@ -191,3 +191,10 @@ func BootTime(bootID uint64) time.Time {
 
 // FormatBoot formats a boot id as it appears in admin replies.
 func FormatBoot(boot uint64) string { return fmt.Sprintf("%016x", boot) }
+
+// StoreState is what a node knows about its store.
+type StoreState struct {
+	ID      uint64 // of the store that the node is bound to; 0 until it is known, and then constant
+	Down    string // why the node cannot use the store now; empty if it can
+	Refusal string // why it must not use the store until an operator acts
+}

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/scenario"
@@ -47,7 +46,7 @@ func (b *addressBook) sample(i int, n *node.Node) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, m := range extension.Of(n).Members().Members {
+	for _, m := range n.Members().Members {
 		b.known[i][m.Addr.String()] = true
 	}
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -88,7 +87,7 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 			}
 			ready, since := s.run.control.Ready(i)
 			witnessed = witnessed || ready && since.Before(l.since)
-			m, listed := extension.Of(n).Members().Find(name)
+			m, listed := n.Members().Find(name)
 			if successor := listed && m.Boot != l.boot; !n.ClusterTable().Has(name) || successor {
 				s.dropped[[2]int{i, l.index}] = l.since
 				continue

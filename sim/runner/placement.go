@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -71,7 +70,7 @@ func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placemen
 	for k := range 1 + rnd.Uint64N(100) {
 		plan.Overrides = append(plan.Overrides, placement.Override{Partition: n.ClusterTable().Partition(keyName(k)), Member: anyNode(), Reason: placement.ReasonLoad})
 	}
-	known, _ := extension.Of(n).Placement()
+	known, _ := r.control.Placement(n)
 	counter := known.Get(placement.KindPlan, wire.ServiceID(service)).Counter + 1
 	return &placementRecords{[]placement.Record{{Kind: placement.KindPlan, Service: service, Counter: counter, Author: n.Name(), Plan: plan}}}
 }
@@ -79,7 +78,7 @@ func (r *run) randomPlan(n *node.Node, service string, rnd *rand.Rand) *placemen
 // onServicesConverged runs while all live nodes have the tables and records of n. It checks that each table
 // follows from its members, their true versions and the records, and counts the moves that records have caused.
 func (t *tables) onServicesConverged(n *node.Node, live int) {
-	records, digest := extension.Of(n).Placement()
+	records, digest := t.run.control.Placement(n)
 	if digest == t.digest {
 		return
 	}
@@ -89,7 +88,7 @@ func (t *tables) onServicesConverged(n *node.Node, live int) {
 	}
 	for _, s := range t.run.work.services {
 		old, now, id := t.services[s.name], n.TableOf(s.name), wire.ServiceID(s.name)
-		if _, latest := extension.Of(n).Placement(); latest != digest {
+		if _, latest := t.run.control.Placement(n); latest != digest {
 			return // a record has just arrived
 		}
 		if t.services[s.name] = now; records.Digest() == 0 || old == nil {

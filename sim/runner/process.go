@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
@@ -118,7 +117,7 @@ func (r *run) stopNodes(ev *scenario.Event) (undo func()) {
 		if n == nil {
 			continue
 		}
-		self, _ := extension.Of(n).Members().Find(n.Name()) // zero until it has begun to gossip
+		self, _ := n.Members().Find(n.Name()) // zero until it has begun to gossip
 		generation := r.truth.beginLeave(i, self.Boot, r.reachesMajority(i), time.Now())
 		leaving.Go(func() {
 			r.work.entities.stopped(n, began, r.cluster.Stop(i))

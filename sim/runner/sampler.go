@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/sim/scenario"
@@ -92,8 +91,8 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		}
 		l.live++
 		s.run.book.sample(i, n)
-		s.run.damping.extend(extension.Of(n).DampedUntil())
-		members := extension.Of(n).Members().Members
+		s.run.damping.extend(s.run.control.DampedUntil(n))
+		members := n.Members().Members
 		l.seen = append(l.seen, len(members))
 		if m.Paused() || s.run.truth.stopped(i, 0, now) {
 			continue
@@ -104,9 +103,9 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 		}
 		l.ready++
 		l.last, l.lastNode = n.ClusterTable(), n
-		_, digest := extension.Of(n).Placement()
+		_, digest := s.run.control.Placement(n)
 		l.tables[digest^uint64(l.last.Fingerprint())]++
-		l.digests[extension.Of(n).Members().Digest]++
+		l.digests[n.Members().Digest]++
 		if l.last.Len() != owners && l.missing == "" {
 			l.missing = s.run.tableMismatch(m.Name, l.last)
 		}
@@ -195,7 +194,7 @@ func (s *sampler) recordDetections(now time.Time) {
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, 0, now) {
 				continue
 			}
-			if _, ok := extension.Of(n).Members().Find(name); ok {
+			if _, ok := n.Members().Find(name); ok {
 				listed++
 			} else {
 				out++

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -199,8 +198,8 @@ func (r *run) knows(i, j int) bool {
 	if n == nil || other == nil {
 		return false
 	}
-	seen, ok := extension.Of(n).Members().Find(other.Name())
-	own, joined := extension.Of(other).Members().Find(other.Name())
+	seen, ok := n.Members().Find(other.Name())
+	own, joined := other.Members().Find(other.Name())
 	return ok && joined && seen.Addr == own.Addr && seen.Boot == own.Boot
 }
 

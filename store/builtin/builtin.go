@@ -29,7 +29,9 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/state"
@@ -84,6 +86,9 @@ func (c Config) withDefaults() (Config, error) {
 type Store struct {
 	cfg     Config
 	node    *node.Node
+	zone    string // of the node
+	storage monitor.Storage
+	wall    func() time.Time // reads the node's wall clock
 	mesh    mesh
 	log     zerolog.Logger
 	locator *locator
@@ -115,20 +120,28 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if limit := extension.Of(n).MaxBody; limit < minBody {
-		return nil, fmt.Errorf("%w: a MaxBody of %d bytes; the built-in store needs at least %d", node.ErrConfig, limit, minBody)
+	inside := extension.Of(n)
+	if inside.MaxBody < minBody {
+		return nil, fmt.Errorf("%w: a MaxBody of %d bytes; the built-in store needs at least %d", node.ErrConfig, inside.MaxBody, minBody)
 	}
 	s := &Store{
-		cfg: cfg, node: n, log: n.Logger(), wake: make(chan struct{}, 1),
-		mesh: mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: extension.Of(n).MaxBody, timeout: cfg.ElectionTimeout},
+		cfg:     cfg,
+		node:    n,
+		zone:    inside.Zone,
+		storage: inside.Storage,
+		wall:    inside.Hooks.Wall,
+		mesh:    mesh{caller: dispatch.IsolatedCaller{Caller: n}, maxBody: inside.MaxBody, timeout: cfg.ElectionTimeout},
+		log:     n.Logger(),
+		wake:    make(chan struct{}, 1),
+		format:  state.Format,
 	}
-	if s.format = state.Format; extension.Of(n).Hooks != nil {
-		s.format = cmp.Or(extension.Of(n).Hooks.StoreFormat, s.format)
+	if inside.Hooks != nil {
+		s.format = cmp.Or(inside.Hooks.StoreFormat, s.format)
 	}
-	s.ctx, s.cancel = context.WithCancel(extension.Of(n).Lifetime)
+	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
-		if err := s.openDirectory(); err != nil {
+		if err := s.openDirectory(inside.Hooks); err != nil {
 			s.cancel()
 			return nil, fmt.Errorf("opening the store's directory: %w", err)
 		}
@@ -138,20 +151,19 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 		s.Close()
 		return nil, errors.New("the node has a built-in store already")
 	}
-	extension.Of(n).Metrics.Add(s.collect)
+	inside.Metrics.Add(s.collect)
 	s.workers.Go(func() { s.locator.run(s.ctx) })
 	if s.dir != nil {
-		extension.Of(n).OnStop(s.leave)
-		extension.Of(n).OnCordon(s.giveUpCopy)
+		inside.OnStop(s.leave)
+		inside.OnCordon(s.giveUpCopy)
 		s.workers.Go(s.manage)
 	}
 	return s, nil
 }
 
-func (s *Store) openDirectory() error {
-	hooks := extension.Of(s.node).Hooks
+func (s *Store) openDirectory(hooks *simhook.Hooks) error {
 	dir, group, err := openDirectory(&replica.Config{
-		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: extension.Of(s.node).Zone, Network: s.mesh,
+		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
 		Clock: &s.clock, Format: s.format, RealLimits: hooks != nil && hooks.StoreRealLimits, Stats: &s.stats, Log: s.log,
 	})

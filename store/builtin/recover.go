@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin/internal/replica"
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
@@ -76,7 +75,7 @@ func (s *Store) serveRecover(ctx context.Context, req *adminrpc.StoreRecoverRequ
 	source := v.reports[name].Status
 	reply := &adminrpc.StoreRecoverReply{Node: name, Index: source.Last, Lost: []string{}}
 	if now, exact := s.clock.Now(); exact && source.LastWrite != 0 { // only then is its age known
-		reply.LastWrite = time.UnixMicro(extension.Of(s.node).Hooks.Wall().UnixMicro() - (now - source.LastWrite)).UTC()
+		reply.LastWrite = time.UnixMicro(s.wall().UnixMicro() - (now - source.LastWrite)).UTC()
 	}
 	others := v.nodes(func(r *report) bool {
 		return r.Status != nil && r.Status.Store == source.Store && r.Status.ID != source.ID

@@ -50,7 +50,7 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		}
 		reply.Nodes = append(reply.Nodes, spare)
 	}
-	monitor.Describe(ctx, s.node, s, reply, time.Time{})
+	monitor.Describe(ctx, s.node, s.storage, s, reply, time.Time{})
 	return reply, nil
 }
 

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -57,7 +56,7 @@ func (s *Store) isLeaving() bool {
 }
 
 func (s *Store) report() *report {
-	r := &report{Zone: extension.Of(s.node).Zone, Replicas: s.cfg.Replicas, Format: s.format, Wall: extension.Of(s.node).Hooks.Wall().UnixMicro(), Leaving: s.isLeaving()}
+	r := &report{Zone: s.zone, Replicas: s.cfg.Replicas, Format: s.format, Wall: s.wall().UnixMicro(), Leaving: s.isLeaving()}
 	if s.dir != nil {
 		s.dir.describe(r)
 	}
@@ -153,7 +152,7 @@ func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
 // announce as usable, so that it does not follow an old machine to an earlier store.
 func (s *Store) learn(r route) {
 	if known, _ := s.locator.known(); known.Store == 0 {
-		members := extension.Of(s.node).Members().Members
+		members := s.node.Members().Members
 		if i := slices.IndexFunc(members, func(m member.Info) bool { return m.Storage.Usable }); i >= 0 {
 			s.locator.prefer(members[i].Storage.Store)
 		}

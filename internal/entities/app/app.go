@@ -18,6 +18,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
@@ -25,7 +26,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/engine"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
@@ -41,9 +41,13 @@ const (
 
 // Host implements appproto.Host.
 type Host struct {
-	node    *node.Node
-	runtime *runtime.Host
-	log     zerolog.Logger
+	node     *node.Node
+	runtime  *runtime.Host
+	lifetime context.Context // done when the node closes
+	maxBody  int             // of a request or reply, in bytes
+	policy   *policy.Enforcer
+	catalog  *entityrpc.Catalog
+	log      zerolog.Logger
 
 	mu        sync.Mutex
 	kinds     map[string]*kind
@@ -59,10 +63,21 @@ type kind struct {
 	faults map[appproto.Cause]*atomic.Uint64
 }
 
-// NewHost returns a host for the kinds of n's app.
-func NewHost(n *node.Node, rt *runtime.Host) *Host {
-	h := &Host{node: n, runtime: rt, log: ratelog.Limit(n.Logger(), 5), kinds: map[string]*kind{}, workflows: map[string]*engine.Workflow{}}
-	extension.Of(n).Metrics.Add(h.collect)
+// NewHost returns a host for the kinds of the app of rt's node.
+func NewHost(rt *runtime.Host) *Host {
+	env := rt.Env()
+	h := &Host{
+		node:      rt.Node(),
+		runtime:   rt,
+		lifetime:  env.Lifetime,
+		maxBody:   env.MaxBody,
+		policy:    env.Policy,
+		catalog:   env.Catalog,
+		log:       ratelog.Limit(rt.Node().Logger(), 5),
+		kinds:     map[string]*kind{},
+		workflows: map[string]*engine.Workflow{},
+	}
+	env.Metrics.Add(h.collect)
 	return h
 }
 

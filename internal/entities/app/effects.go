@@ -15,14 +15,13 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // apply turns a response into effects. Its error is an *appproto.Fault.
 func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Response) error {
-	if limit := extension.Of(k.host.node).MaxBody; len(resp.Reply) > limit {
+	if limit := k.host.maxBody; len(resp.Reply) > limit {
 		return appproto.Invalidf("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
 	}
 	for _, name := range resp.CancelTimers {
@@ -99,7 +98,7 @@ func (k *kind) send(r *runtime.Run, m *appproto.Message) (member string, err err
 		return "method", err
 	}
 	sender := k.host.identity()
-	if denied := extension.Of(k.host.node).Policy.Check(*sender, m.Method, m.Key); denied != nil {
+	if denied := k.host.policy.Check(*sender, m.Method, m.Key); denied != nil {
 		return "", denied
 	}
 	var replyTo *queuerpc.ReplyTo
@@ -135,7 +134,7 @@ func (h *Host) checkTarget(ctx context.Context, method string) error {
 	case h.node.TableOf(service).Len() == 0:
 		return fmt.Errorf("no member serves %.128q, the service of %.128q", service, method)
 	}
-	return checkDeclared(entityrpc.CatalogOf(h.node).KindOf(ctx, method), method)
+	return checkDeclared(h.catalog.KindOf(ctx, method), method)
 }
 
 // checkMethod returns an error if the kind cannot have the method, or has announced others only.

@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -61,7 +60,7 @@ func (r run) Call(ctx context.Context, call *appproto.Message, process appproto.
 	spec, err := dispatch.Untyped(call.Method)
 	if err != nil || k == nil || k.find(call.Method).Name == "" {
 		return nil, rpc.Errorf(rpc.Unimplemented, "the app on node %s has no method %.128q", h.node.Name(), call.Method)
-	} else if denied := extension.Of(h.node).Policy.Check(*h.identity(), call.Method, call.Key); denied != nil {
+	} else if denied := h.policy.Check(*h.identity(), call.Method, call.Key); denied != nil {
 		return nil, denied
 	}
 	declared := k.find(call.Method)

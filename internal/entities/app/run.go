@@ -5,7 +5,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/rpc"
@@ -23,7 +22,7 @@ func (r run) Query(ctx context.Context, query *appproto.Message) ([]byte, error)
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unimplemented, "%v", err)
 	}
-	kind := entityrpc.CatalogOf(r.host.node).KindOf(ctx, query.Method)
+	kind := r.host.catalog.KindOf(ctx, query.Method)
 	method, _ := kind.Find(query.Method)
 	switch {
 	case kind == nil:

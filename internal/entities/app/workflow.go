@@ -10,7 +10,6 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/engine"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -64,7 +63,7 @@ func (i *instance) Step(ctx context.Context, a *engine.Attempt) (*engine.Outcome
 func (i *instance) Close() {
 	if !i.gone {
 		go func() {
-			ctx, cancel := context.WithTimeout(extension.Of(i.host.node).Lifetime, 10*time.Second)
+			ctx, cancel := context.WithTimeout(i.host.lifetime, 10*time.Second)
 			defer cancel()
 			_ = i.call(ctx, "Close", &appproto.Request{Run: indexRun(0)}, struct{}{}, new(any)) // the app also drops idle instances
 		}()

@@ -163,8 +163,10 @@ type Timer struct {
 
 // Config is what both backends need.
 type Config struct {
-	Node *node.Node
-	Kind string
+	Node     *node.Node
+	Lifetime context.Context // done when the node closes
+	Catalog  *entityrpc.Catalog
+	Kind     string
 	Limits
 	Feeds *feed.Hub // receives the committed events
 	Stats *Stats

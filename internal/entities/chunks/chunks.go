@@ -19,7 +19,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -31,8 +30,17 @@ const metadata = "mesh-chunks"
 // when it accepts the stream.
 var relay = rpc.NewStream[[]byte, []byte]("mesh.Chunks", rpc.Requires(rpc.RoleAdmin))
 
-// sinks holds the sinks of one node's calls, by id.
-type sinks struct{ all sync.Map }
+// Sinks receives the chunks of the calls that one node makes. A node has at most one, because it
+// registers handlers. It is safe for concurrent use.
+type Sinks struct {
+	node         *node.Node
+	all          sync.Map // by id
+	serveRelay   sync.Once
+	serveClients sync.Once
+}
+
+// NewSinks returns the sinks of n.
+func NewSinks(n *node.Node) *Sinks { return &Sinks{node: n} }
 
 // The states of a sink. It goes from unused to streaming, and from there to one of the others.
 const (
@@ -53,21 +61,23 @@ type sink struct {
 // the calling goroutine. If Each fails, the call is canceled.
 type Caller struct {
 	rpc.Caller
+	// Sinks are those of the node that is the Caller. They are nil if it is a client.
+	Sinks *Sinks
+	// Timeout is the client's default for calls. Zero means node.DefaultCallTimeout.
+	Timeout time.Duration
 	Each    func(chunk []byte) error
+
 	resumed bool // another sink has received chunks of this call, so its handler must not run again
 }
 
 // Invoke implements rpc.Caller.
 func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
-	n, ok := c.Caller.(*node.Node)
-	if !ok {
+	s := c.Sinks
+	if s == nil {
 		return c.invokeThroughHost(ctx, call)
 	}
-	s := extension.Attach(n, func() *sinks {
-		s := new(sinks)
-		relay.Handle(n, s.serve)
-		return s
-	})
+	n := s.node
+	s.serveRelay.Do(func() { relay.Handle(n, s.serve) })
 	// A failover would abort the reply whenever the owner stalls briefly.
 	_, owner := n.TableOf(call.Spec.Service()).Lookup(call.Dest.Key)
 	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner, probeTimeoutOf(ctx, call))
@@ -114,7 +124,7 @@ func errAborted(why string) error {
 	return rpc.Errorf(rpc.Aborted, "%s; nothing was committed", why).After(rpc.NeverRetry)
 }
 
-func (s *sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {
+func (s *Sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {
 	info, _ := rpc.InfoFrom(ctx)
 	found, ok := s.all.Load(info.Metadata[metadata])
 	if !ok {

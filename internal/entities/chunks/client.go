@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -31,27 +30,30 @@ type forwardPart struct {
 	Reply *forward.Reply `json:"reply,omitempty"`
 }
 
-// ServeClients makes n forward the streamed calls of clients. Further calls do nothing.
-func ServeClients(n *node.Node) {
-	type served struct{}
-	extension.Attach(n, func() served {
-		forwardStreamed.Handle(n, func(ctx context.Context, s *rpc.ServerStream[forwardRequest, forwardPart]) error {
-			req, err := s.Recv()
-			if err != nil {
-				return err
-			}
-			caller := Caller{n, func(chunk []byte) error { return s.Send(&forwardPart{Chunk: chunk}) }, req.Resumed}
-			if req.Call == nil || !req.Call.Keyed || req.Call.Owners > 0 {
-				return rpc.Errorf(rpc.InvalidArgument, "a streamed call goes to the owner of a key")
-			}
-			reply, err := forward.Serve(ctx, caller, rpc.Identity{}, req.Call)
-			if err != nil {
-				return err
-			}
-			return s.Send(&forwardPart{Reply: reply})
-		})
-		return served{}
-	})
+// ServeClients makes the node forward the streamed calls of clients. Further calls do nothing.
+func (s *Sinks) ServeClients() {
+	s.serveClients.Do(func() { forwardStreamed.Handle(s.node, s.forward) })
+}
+
+func (s *Sinks) forward(ctx context.Context, stream *rpc.ServerStream[forwardRequest, forwardPart]) error {
+	req, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if req.Call == nil || !req.Call.Keyed || req.Call.Owners > 0 {
+		return rpc.Errorf(rpc.InvalidArgument, "a streamed call goes to the owner of a key")
+	}
+	caller := Caller{
+		Caller:  s.node,
+		Sinks:   s,
+		Each:    func(chunk []byte) error { return stream.Send(&forwardPart{Chunk: chunk}) },
+		resumed: req.Resumed,
+	}
+	reply, err := forward.Serve(ctx, caller, rpc.Identity{}, req.Call)
+	if err != nil {
+		return err
+	}
+	return stream.Send(&forwardPart{Reply: reply})
 }
 
 // invokeThroughHost makes a client's call. One with an id is retried if the forwarding node fails.
@@ -61,14 +63,11 @@ func (c Caller) invokeThroughHost(ctx context.Context, call *rpc.Call) error {
 	}
 	spec := call.Spec
 	deadline, bounded := ctx.Deadline()
-	timeout := cmp.Or(call.Timeout, spec.Policy().Timeout)
-	if client, ok := c.Caller.(extension.Extensible); ok {
-		timeout = cmp.Or(timeout, extension.Of(client).Timeout)
-	}
+	timeout := cmp.Or(call.Timeout, spec.Policy().Timeout, c.Timeout, node.DefaultCallTimeout)
 	if !bounded || call.Timeout > 0 {
-		deadline = time.Now().Add(cmp.Or(timeout, node.DefaultCallTimeout))
+		deadline = time.Now().Add(timeout)
 	}
-	answer, err := forward.Sender{Caller: (*forwarder)(&c), IDs: new(dedup.Methods)}.Send(ctx, call, cmp.Or(call.Priority, rpc.Priority(spec.Priority())), deadline)
+	answer, err := forward.Sender{Caller: (*forwarder)(&c), IDs: new(dedup.Methods)}.Send(ctx, call, cmp.Or(call.Priority, spec.Priority()), deadline)
 	if err == nil {
 		call.Reply, err = spec.Reply().Decode(answer.Body)
 	}

@@ -8,9 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -66,8 +64,8 @@ var ErrMoved = errors.New("the key has moved")
 //
 // Invariant: a call is added to the calls map only while this node owns its key.
 type Running struct {
-	members func() *member.Snapshot
-	node    *node.Node
+	lifetime context.Context // done when the node closes
+	node     *node.Node
 
 	mu      sync.Mutex
 	calls   map[serviceKey]*runningKey
@@ -87,8 +85,8 @@ type survey struct {
 }
 
 // NewRunning returns a tracker for n's streamed calls, and registers its RPC handlers on n.
-func NewRunning(n *node.Node, members func() *member.Snapshot) *Running {
-	r := &Running{node: n, members: members, calls: map[serviceKey]*runningKey{}, surveys: map[string]*survey{}}
+func NewRunning(lifetime context.Context, n *node.Node) *Running {
+	r := &Running{node: n, lifetime: lifetime, calls: map[serviceKey]*runningKey{}, surveys: map[string]*survey{}}
 	listMoved.Handle(n, r.listMoved)
 	awaitKey.Handle(n, r.awaitKey)
 	return r
@@ -160,7 +158,7 @@ func (r *Running) surveyOf(service string) *survey {
 	if table := r.node.TableOf(service); s == nil || s.table != table {
 		s = &survey{table: table, done: make(chan struct{})}
 		r.surveys[service] = s
-		ctx, cancel := context.WithCancel(extension.Of(r.node).Lifetime)
+		ctx, cancel := context.WithCancel(r.lifetime)
 		go r.askMembers(ctx, service, s)
 		go func() {
 			defer cancel()
@@ -178,7 +176,7 @@ func (r *Running) surveyOf(service string) *survey {
 func (r *Running) askMembers(ctx context.Context, service string, s *survey) {
 	defer close(s.done)
 	var wg sync.WaitGroup
-	for _, m := range r.members().Members {
+	for _, m := range r.node.Members().Members {
 		if serves, _ := m.Services.Has(wire.ServiceID(service)); !serves || m.Name == r.node.Name() || m.State == membership.StateJoining {
 			continue
 		}

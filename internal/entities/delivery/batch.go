@@ -85,7 +85,7 @@ func isBatchable(m *store.Message, kind *entityrpc.Kind) bool {
 // listFollowers selects up to limit followers, and adds their size to followerBytes.
 func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*attempt, reserved int64) {
 	head := &a.message
-	kind := entityrpc.CatalogOf(a.node).KindOf(ctx, head.Method)
+	kind := a.catalog.KindOf(ctx, head.Method)
 	if !isBatchable(head, kind) {
 		return nil, 0
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -41,6 +41,7 @@ const (
 type dispatcher struct {
 	node     *node.Node
 	store    *storeclient.Client
+	catalog  *entityrpc.Catalog
 	slots    *slots
 	policies *policies
 	stats    stats
@@ -62,9 +63,9 @@ type dispatcher struct {
 	deliveries sync.WaitGroup
 }
 
-func newDispatcher(n *node.Node, c *storeclient.Client) *dispatcher {
+func newDispatcher(ctx context.Context, n *node.Node, c *storeclient.Client, catalog *entityrpc.Catalog) *dispatcher {
 	d := &dispatcher{
-		node: n, store: c, slots: newSlots(), policies: &policies{node: n}, ctx: extension.Of(n).Lifetime,
+		node: n, store: c, slots: newSlots(), catalog: catalog, policies: &policies{node: n, catalog: catalog}, ctx: ctx,
 		log: ratelog.Limit(n.Logger(), 2), deadLog: ratelog.Limit(n.Logger(), 10),
 		unblocked: make(chan struct{}, 1), backlogged: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}

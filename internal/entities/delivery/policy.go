@@ -21,7 +21,8 @@ const (
 
 // policies finds out how a method wants its messages delivered. Only the nodes that serve it know that.
 type policies struct {
-	node *node.Node
+	node    *node.Node
+	catalog *entityrpc.Catalog
 
 	mu    sync.Mutex
 	plain map[string]cachedPolicy // by method
@@ -35,7 +36,7 @@ type cachedPolicy struct {
 // of returns the declaration of a method. Its fields are zero if it has none. known is false if no node has
 // answered yet; a failure must not be judged by the defaults then.
 func (p *policies) of(ctx context.Context, method, key string) (m entityrpc.Method, known bool) {
-	if m, ok := entityrpc.CatalogOf(p.node).KindOf(ctx, method).Find(method); ok {
+	if m, ok := p.catalog.KindOf(ctx, method).Find(method); ok {
 		return m, true
 	}
 	p.mu.Lock()

@@ -1,24 +1,37 @@
 package delivery
 
 import (
+	"context"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 )
 
-// Start serves the methods of package queue on n, and delivers the messages of c's store until n
-// stops. Call it once, before n starts. c must work until n has stopped. A delivered message
-// keeps its id and its reply for retention.
-func Start(n *node.Node, c *storeclient.Client, retention time.Duration) {
-	s := &service{store: c, retention: retention, policy: extension.Of(n).Policy, audit: n.Logger()}
+// Config configures Start.
+type Config struct {
+	// Store must work until the node has stopped.
+	Store *storeclient.Client
+	// Retention is how long a delivered message keeps its id and its reply.
+	Retention time.Duration
+	Catalog   *entityrpc.Catalog
+	Policy    *policy.Enforcer
+	Metrics   *metrics.Registry
+}
+
+// Start serves the methods of package queue on n, and delivers the store's messages until n stops.
+// ctx is done when n closes. Call Start once, before n starts.
+func Start(ctx context.Context, n *node.Node, cfg Config) {
+	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, audit: n.Logger()}
 	s.register(n)
 	serveTurns(n)
-	d := newDispatcher(n, c)
+	d := newDispatcher(ctx, n, cfg.Store, cfg.Catalog)
 	n.OnDrain(d.drain)
-	extension.Of(n).Metrics.Add(s.collect)
-	extension.Of(n).Metrics.Add(d.stats.collect)
-	extension.Of(n).Metrics.Add((&backlogGauges{ctx: d.ctx, store: c}).collect)
+	cfg.Metrics.Add(s.collect)
+	cfg.Metrics.Add(d.stats.collect)
+	cfg.Metrics.Add((&backlogGauges{ctx: ctx, store: cfg.Store}).collect)
 	go d.run()
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -147,7 +146,7 @@ func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Dur
 
 // step runs an attempt inside the node's interceptor, which can observe its outcome but not change it.
 func (x *execution) step(ctx context.Context, a *attempt, finish func(*Outcome, error)) {
-	intercept := extension.Of(x.w.node).InterceptStep
+	intercept := x.w.interceptStep
 	if intercept == nil {
 		finish(a.instance.Step(ctx, &a.Attempt))
 		return

@@ -22,13 +22,13 @@ import (
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
@@ -56,18 +56,22 @@ type Config struct {
 //
 // Invariant: an execution is in executions from before the commit that starts it, until it has returned.
 type Workflow struct {
-	name     string
-	node     *node.Node
-	ctx      context.Context // done when the node closes
-	kind     *runtime.Kind
-	methods  wf.Methods
-	internal internalMethods
-	log      zerolog.Logger           // rate-limited
-	workers  *workerpool.Pool[func()] // saves growing a stack for each execution and step
-	cfg      atomic.Pointer[Config]
-	slots    atomic.Pointer[chan struct{}] // has an element for each running step
-	queued   atomic.Int64                  // steps that wait for a slot
-	draining atomic.Bool
+	name          string
+	node          *node.Node
+	ctx           context.Context // done when the node closes
+	maxBody       int             // of a request or reply, in bytes
+	policy        *policy.Enforcer
+	catalog       *entityrpc.Catalog
+	interceptStep rpc.ServerInterceptor // may be nil
+	kind          *runtime.Kind
+	methods       wf.Methods
+	internal      internalMethods
+	log           zerolog.Logger           // rate-limited
+	workers       *workerpool.Pool[func()] // saves growing a stack for each execution and step
+	cfg           atomic.Pointer[Config]
+	slots         atomic.Pointer[chan struct{}] // has an element for each running step
+	queued        atomic.Int64                  // steps that wait for a slot
+	draining      atomic.Bool
 
 	reached      map[string]*atomic.Uint64 // by status
 	replays      atomic.Uint64
@@ -83,8 +87,10 @@ type Workflow struct {
 // Serve makes a host serve a workflow.
 func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	n := h.Node()
+	env := h.Env()
 	w = &Workflow{
-		name: name, node: n, ctx: extension.Of(n).Lifetime, methods: wf.Of(name), log: ratelog.Limit(n.Logger(), 5),
+		name: name, node: n, ctx: env.Lifetime, methods: wf.Of(name), log: ratelog.Limit(n.Logger(), 5),
+		maxBody: env.MaxBody, policy: env.Policy, catalog: env.Catalog, interceptStep: env.InterceptStep,
 		executions: map[string]*execution{}, active: map[string]bool{}, workers: workerpool.New(func(f func()) { f() }), waiters: map[string][]chan *wf.Entry{},
 		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
@@ -99,7 +105,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	}
 	w.Configure(cfg)
 	context.AfterFunc(w.ctx, w.workers.Close)
-	extension.Of(n).Metrics.Add(w.collect)
+	env.Metrics.Add(w.collect)
 	n.OnDrain(func(ctx context.Context) {
 		w.draining.Store(true)
 		for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {

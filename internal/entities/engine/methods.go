@@ -14,7 +14,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/backend"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
@@ -74,7 +73,7 @@ func (w *Workflow) register() error {
 	}
 	public, own := &w.methods, &w.internal
 	for _, spec := range []*rpc.Spec{public.Signal.Spec(), public.Cancel.Spec(), public.Retry.Spec(), public.Status.Spec(), public.Journal.Spec()} {
-		entityrpc.CatalogOf(w.node).AddSchemas(spec)
+		w.catalog.AddSchemas(spec)
 	}
 	own.probe.Handle(w.node, w.serveProbe)
 	own.emit.Handle(w.node, func(ctx context.Context, event *[]byte) (*struct{}, error) {

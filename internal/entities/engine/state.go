@@ -14,7 +14,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -111,7 +110,7 @@ func readRows[T any](t *txn, read func(*rows.Txn) ([]rows.Row, error)) (values [
 func readPage[T any](t *txn, name, cursor string) (values []T, next string) {
 	values = readRows[T](t, func(all *rows.Txn) (page []rows.Row, err error) {
 		if t.Entries > 0 && (name == journalList || t.Received > 0) { // or the collection does not exist
-			page, next, err = all.Page(name, cursor, entityrpc.PageSize, min(maxValue, extension.Of(t.w.node).MaxBody/2))
+			page, next, err = all.Page(name, cursor, entityrpc.PageSize, min(maxValue, t.w.maxBody/2))
 		}
 		return page, err
 	})
@@ -195,7 +194,7 @@ func (t *txn) call(e *wf.Entry) error {
 	m, sender := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}, t.w.cfg.Load().Caller
 	if sender != nil {
 		for _, ofChild := range []string{".Start", ".Result"} {
-			if denied := extension.Of(t.w.node).Policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
+			if denied := t.w.policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
 				return denied
 			}
 		}
@@ -231,7 +230,7 @@ func (t *txn) answerParents(e *wf.Entry) {
 			}
 		}
 		body := t.encode(&out)
-		if limit := extension.Of(t.w.node).MaxBody; len(body) > limit { // the child must end nevertheless
+		if limit := t.w.maxBody; len(body) > limit { // the child must end nevertheless
 			detail := fmt.Sprintf("the child is %s, but its outcome exceeds the %d bytes of a message", t.Status.Status, limit)
 			body = t.encode(&callOutcome{ID: p.ID, Error: &wf.Failure{Status: 500, Detail: detail}})
 		}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -77,7 +76,6 @@ func (k *Kind) Find(method string) (Method, bool) {
 type Node interface {
 	rpc.Caller
 	rpc.Registrar
-	extension.Extensible
 	TableOf(service string) *router.Table
 }
 
@@ -107,10 +105,8 @@ type lookup struct {
 	kind    *Kind // nil if the service is not a kind
 }
 
-// CatalogOf returns the catalog of n.
-func CatalogOf(n Node) *Catalog {
-	return extension.Attach(n, func() *Catalog { return &Catalog{node: n} })
-}
+// NewCatalog returns an empty catalog for n. The hosts and gateways of a node must share one.
+func NewCatalog(n Node) *Catalog { return &Catalog{node: n} }
 
 // Add adds a kind that the node hosts. The first call makes the node serve Kinds.
 func (c *Catalog) Add(name string, describe func() Kind) (err error) {

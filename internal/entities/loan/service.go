@@ -20,7 +20,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
@@ -35,6 +34,7 @@ type Service struct {
 	node        *node.Node
 	store       *storeclient.Client
 	backendOf   func(kind string) *durable.Backend
+	maxBody     int // of a request or reply, in bytes
 	log         zerolog.Logger
 	workers     *workerpool.Pool[func()]
 	lender      *lender
@@ -50,10 +50,21 @@ type Service struct {
 	queue queue
 }
 
-// Serve registers the lender's methods with n. backendOf returns nil unless n serves the kind as a durable one.
-func Serve(n *node.Node, client *storeclient.Client, backendOf func(kind string) *durable.Backend) *Service {
+// Config configures Serve.
+type Config struct {
+	Store *storeclient.Client
+	// BackendOf returns nil unless the node serves the kind as a durable one.
+	BackendOf func(kind string) *durable.Backend
+	MaxBody   int // of a request or reply, in bytes
+	Metrics   *metrics.Registry
+	// ReportActivity is given the metrics that the node shows in its activity.
+	ReportActivity func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
+}
+
+// Serve registers the lender's methods with n. ctx is done when n closes.
+func Serve(ctx context.Context, n *node.Node, cfg Config) *Service {
 	s := &Service{
-		ctx: extension.Of(n).Lifetime, node: n, store: client, backendOf: backendOf, log: ratelog.Limit(n.Logger(), 1),
+		ctx: ctx, node: n, store: cfg.Store, backendOf: cfg.BackendOf, maxBody: cfg.MaxBody, log: ratelog.Limit(n.Logger(), 1),
 		workers: workerpool.New(func(task func()) { task() }), queue: queue{claims: map[store.EntityID][]*queuedBatch{}},
 	}
 	s.caller = dispatch.IsolatedCaller{Caller: n, Go: s.workers.Submit}
@@ -62,8 +73,8 @@ func Serve(n *node.Node, client *storeclient.Client, backendOf func(kind string)
 	s.lender = &lender{Service: s, grants: map[loanID]*grant{}}
 	handle(s, lendMethod, func(r *lendRequest) string { return r.Loan.Lender }, s.lender.lend)
 	handle(s, settleMethod, func(r *settleRequest) string { return r.Loan.Lender }, s.lender.settle)
-	extension.Of(n).Metrics.Add(s.collect)
-	extension.Of(n).Transactions.Store(&extension.Transactions{Runs: &s.stats.runs, Conflicts: &s.stats.conflicts, Wait: &s.stats.wait})
+	cfg.Metrics.Add(s.collect)
+	cfg.ReportActivity(&s.stats.runs, &s.stats.conflicts, &s.stats.wait)
 	return s
 }
 
@@ -72,7 +83,7 @@ func (s *Service) roomFor(peer string) int {
 	if peer == s.node.Name() {
 		return math.MaxInt
 	}
-	return extension.Of(s.node).MaxBody / 2
+	return s.maxBody / 2
 }
 
 func (s *Service) collect(sink *metrics.Sink) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -62,7 +61,7 @@ func (s Schemas) cover(needed Schemas) bool {
 func (s *Service) currentSurvey(maxAge time.Duration) *survey {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	members := extension.Of(s.node).Members()
+	members := s.node.Members()
 	if v := s.survey; v != nil && v.members == members.Version && time.Since(v.started) < maxAge {
 		return v
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -52,7 +51,7 @@ func pageLimit(requested int) int {
 }
 
 func (k *Kind) list(ctx context.Context, req *entityrpc.ListRequest) (*entityrpc.Page, error) {
-	if err := extension.Of(k.node).Policy.CheckCaller(ctx, k.builtin.List.Name(), req.Prefix); err != nil {
+	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.List.Name(), req.Prefix); err != nil {
 		return nil, err
 	}
 	req.Limit = pageLimit(req.Limit)

@@ -15,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/entities/txntrace"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -74,7 +73,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	if k.cfg.Durable {
 		c.Trace = txntrace.From(ctx)
 	}
-	switch why := extension.Of(k.node).Storage.Refusal(k.cfg.Name); {
+	switch why := k.host.env.Storage.Refusal(k.cfg.Name); {
 	case why != "":
 		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", k.node.Name(), why)
 	case k.cfg.Durable && len(c.Key) > store.MaxKey:

@@ -19,7 +19,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/loan"
 	"github.com/meshnode/meshnode/internal/entities/relay"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/backup"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
@@ -41,6 +40,7 @@ type HostConfig struct {
 // Host runs the kinds of one node. It is safe for concurrent use.
 type Host struct {
 	node      *node.Node
+	env       Env
 	store     *storeclient.Client // nil without a store
 	streams   *chunks.Running     // nil without a store
 	loans     *loan.Service       // nil without a store
@@ -55,19 +55,48 @@ type Host struct {
 
 // NewHost returns a host for n, which must not have started. With a store, n also delivers messages and
 // timers, and serves backups.
-func NewHost(n *node.Node, cfg HostConfig) *Host {
-	h, ext := &Host{node: n, retention: cmp.Or(cfg.Retention, DefaultRetention)}, extension.Of(n)
-	ext.Metrics.Add(h.collect)
+func NewHost(n *node.Node, env Env, cfg HostConfig) *Host {
+	h := &Host{node: n, env: env, retention: cmp.Or(cfg.Retention, DefaultRetention)}
+	env.Metrics.Add(h.collect)
 	if cfg.Store != nil {
-		h.store, h.streams = storeclient.New(ext.Lifetime, cfg.Store, n.Logger()), chunks.NewRunning(n, ext.Members)
-		ext.Metrics.Add(h.store.Collect)
-		monitor.Start(n, h.store, cfg.Store, cfg.IDFile, delivery.Retime)
-		delivery.Start(n, h.store, h.retention)
-		backup.Serve(n, cfg.Store)
-		h.loans = loan.Serve(n, h.store, h.durableBackend)
-		h.relays = relay.Serve(n, h.schemas)
+		h.useStore(cfg.Store, cfg.IDFile)
 	}
 	return h
+}
+
+// useStore starts the services that only a node with a store has.
+func (h *Host) useStore(s store.Store, idFile string) {
+	n := h.node
+	env := &h.env
+	h.store = storeclient.New(env.Lifetime, s, n.Logger())
+	env.Metrics.Add(h.store.Collect)
+	h.streams = chunks.NewRunning(env.Lifetime, n)
+	monitor.Start(env.Lifetime, n, monitor.Config{
+		Client:  h.store,
+		Backend: s,
+		Storage: env.Storage,
+		Metrics: env.Metrics,
+		Disk:    env.Disk,
+		IDFile:  idFile,
+		Wall:    env.Wall,
+		Retime:  delivery.Retime,
+	})
+	delivery.Start(env.Lifetime, n, delivery.Config{
+		Store:     h.store,
+		Retention: h.retention,
+		Catalog:   env.Catalog,
+		Policy:    env.Policy,
+		Metrics:   env.Metrics,
+	})
+	backup.Serve(n, s)
+	h.loans = loan.Serve(env.Lifetime, n, loan.Config{
+		Store:          h.store,
+		BackendOf:      h.durableBackend,
+		MaxBody:        env.MaxBody,
+		Metrics:        env.Metrics,
+		ReportActivity: env.ReportTransactions,
+	})
+	h.relays = relay.Serve(n, h.schemas)
 }
 
 // kindOf returns nil if the host does not serve the kind.

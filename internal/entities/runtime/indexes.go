@@ -8,7 +8,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -43,7 +42,7 @@ func (r *Run) addMissingEntries() {
 }
 
 func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
-	if err := extension.Of(k.node).Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
+	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	} else if !k.cfg.Durable {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is in memory; only durable kinds have indexes", k.cfg.Name)

@@ -17,11 +17,9 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
-	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/index"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -101,17 +99,17 @@ type Kind struct {
 
 // AddKind makes the node serve a kind.
 func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
-	n, ext := h.node, extension.Of(h.node)
+	n := h.node
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.kindOf(cfg.Name) != nil {
 		return nil, fmt.Errorf("two kinds are called %q", cfg.Name)
 	}
-	if err := ext.Storage.DeclareStorage(cfg.Name, cfg.Durable); err != nil {
+	if err := h.env.Storage.DeclareStorage(cfg.Name, cfg.Durable); err != nil {
 		return nil, err
 	}
 	cfg.MaxQueued, cfg.MaxEntities = cmp.Or(cfg.MaxQueued, defaultMaxQueued), cmp.Or(cfg.MaxEntities, defaultMaxEntities)
-	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: ext.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
+	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.backfill = k.newBackfill()
 	k.Declare(cfg.Declaration)
@@ -119,12 +117,12 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	if k.backend, err = k.newBackend(); err != nil {
 		return nil, err
 	}
-	if err := entityrpc.CatalogOf(n).Add(cfg.Name, k.describeWithProgress); err != nil {
+	if err := h.env.Catalog.Add(cfg.Name, k.describeWithProgress); err != nil {
 		return nil, err
 	}
-	chunks.ServeClients(n)
+	h.env.Sinks.ServeClients()
 	if cfg.AnyMethod != nil {
-		if err := ext.HandleService(cfg.Name, func(spec *rpc.Spec) *rpc.Handler { return k.handler(cfg.AnyMethod(spec)) }); err != nil {
+		if err := h.env.HandleService(cfg.Name, func(spec *rpc.Spec) *rpc.Handler { return k.handler(cfg.AnyMethod(spec)) }); err != nil {
 			return nil, err
 		}
 	}
@@ -135,12 +133,20 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 }
 
 func (k *Kind) newBackend() (backend.Backend, error) {
-	cfg := backend.Config{Node: k.node, Kind: k.cfg.Name, Limits: k.cfg.Limits, Feeds: &k.feeds, Stats: &k.stats.Stats}
+	cfg := backend.Config{
+		Node:     k.node,
+		Lifetime: k.host.env.Lifetime,
+		Catalog:  k.host.env.Catalog,
+		Kind:     k.cfg.Name,
+		Limits:   k.cfg.Limits,
+		Feeds:    &k.feeds,
+		Stats:    &k.stats.Stats,
+	}
 	switch {
 	case !k.cfg.Durable:
 		return memory.New(cfg, k.cfg.Memory)
 	case k.host.store == nil:
-		return nil, errors.New(extension.Of(k.node).Storage.Refusal(cfg.Kind))
+		return nil, errors.New(k.host.env.Storage.Refusal(cfg.Kind))
 	}
 	cfg.Idle = cmp.Or(cfg.Idle, defaultIdle)
 	return durable.New(cfg, k.host.store, k.host.retention), nil
@@ -176,10 +182,10 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 func (k *Kind) Declare(d Declaration) {
 	k.declared.Store(&d)
 	if len(d.Indexes) > 0 && k.host.store != nil {
-		k.filling.Do(func() { go k.backfill.Run(extension.Of(k.node).Lifetime) })
+		k.filling.Do(func() { go k.backfill.Run(k.host.env.Lifetime) })
 	}
 	if k.cfg.AnyMethod != nil { // its results depend on the declaration
-		extension.Of(k.node).ResetService(k.cfg.Name)
+		k.host.env.ResetService(k.cfg.Name)
 	}
 }
 

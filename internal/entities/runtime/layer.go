@@ -27,6 +27,9 @@ func HostOf(h interface{ runtimeHost() *Host }) *Host { return h.runtimeHost() }
 
 func (h *Host) Node() *node.Node { return h.node }
 
+// Env returns the argument of NewHost.
+func (h *Host) Env() Env { return h.env }
+
 // Clock returns the clock of the kind's timers.
 func (k *Kind) Clock() schedule.Clock { return k.backend }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/loan"
 	"github.com/meshnode/meshnode/internal/entities/txntrace"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -88,7 +87,7 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 // checkKind returns an error unless this node can run participants of the kind.
 func (c *call) checkKind(name string) error {
 	n := c.kind.node
-	switch k, why := c.kind.host.kindOf(name), extension.Of(n).Storage.Refusal(name); {
+	switch k, why := c.kind.host.kindOf(name), c.kind.host.env.Storage.Refusal(name); {
 	case k == nil:
 		return rpc.Errorf(rpc.Unimplemented, "%s has participants of the kind %s, which node %s does not serve; serve both kinds in one app", c.Info.Method, name, n.Name())
 	case !k.cfg.Durable:

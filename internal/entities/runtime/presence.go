@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -33,7 +32,7 @@ func (k *Kind) hook(name string) (m *Method, req any, timeout time.Duration) {
 	name = k.cfg.Name + "." + name
 	kind := k.Describe()
 	declared, ok := kind.Find(name)
-	timeout = cmp.Or(declared.Timeout, extension.Of(k.node).Timeout)
+	timeout = cmp.Or(declared.Timeout, k.host.env.CallTimeout)
 	if m, ok := k.host.methods.Load(name); ok {
 		return m.(*Method), new(struct{}), timeout
 	}
@@ -46,7 +45,7 @@ func (k *Kind) hook(name string) (m *Method, req any, timeout time.Duration) {
 // presenceChanged implements feed.Rosters.Changed. A previous owner's set only empties, so it reports nothing.
 func (k *Kind) presenceChanged(key string) bool {
 	m, req, timeout := k.hook(entityrpc.PresenceChangedName)
-	lifetime := extension.Of(k.node).Lifetime
+	lifetime := k.host.env.Lifetime
 	if m == nil || len(k.declared.Load().Methods) == 0 || lifetime.Err() != nil {
 		return true
 	} else if !k.Owns(k.node.TableOf(k.cfg.Name).Partition(key)) {

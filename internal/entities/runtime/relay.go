@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/relay"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -26,7 +25,7 @@ const (
 func (h *Host) schemas() relay.Schemas {
 	known := relay.Schemas{}
 	for _, kind := range h.byName.Range {
-		if k := kind.(*Kind); k.cfg.Durable && extension.Of(h.node).Storage.Refusal(k.cfg.Name) == "" {
+		if k := kind.(*Kind); k.cfg.Durable && h.env.Storage.Refusal(k.cfg.Name) == "" {
 			known[k.cfg.Name] = k.declared.Load().Schema
 		}
 	}

@@ -1,10 +1,12 @@
 // Package extension declares the extension points of a node that only this module may use.
+//
+// Only the constructors that attach something to a node may import it; .golangci.yml lists their
+// files. They pass on what the packages below them need, as arguments.
 package extension
 
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/policy"
@@ -13,7 +15,6 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/connlimit"
@@ -60,16 +61,10 @@ type Node struct {
 	CountProxied func(service string) func(code rpc.Code, took time.Duration)
 	// InterceptStep is node.Interceptors.Step, and may be nil.
 	InterceptStep rpc.ServerInterceptor
-	// Transactions is set by a host with a store.
-	Transactions *atomic.Pointer[Transactions]
+	// ReportTransactions adds the metrics of calls with participants to the node's activity.
+	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
 
 	attached sync.Map // (*T)(nil) → func() T
-}
-
-// Transactions points to the metrics of calls with participants that a node reports in its activity.
-type Transactions struct {
-	Runs, Conflicts *metrics.Counter
-	Wait            *metrics.Histogram
 }
 
 // Attach returns the node's one value of type T, and creates it on first use. A higher layer keeps its state
@@ -84,8 +79,6 @@ func Attach[T any](e Extensible, create func() T) T {
 
 // Routing is a node's knowledge of the cluster.
 type Routing interface {
-	// Members returns the live members with all that they announce.
-	Members() *member.Snapshot
 	// TableOf returns a service's table, or an empty one. service is an wire.ServiceID.
 	TableOf(service uint64) *router.Table
 	// Placement returns the plans and rollouts, and a digest of them and of the tables of all services.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
@@ -27,7 +26,7 @@ func (m *monitor) excludeClone(ctx context.Context, clock storeclient.Clock) err
 	if m.shared {
 		return nil
 	}
-	peers := slices.DeleteFunc(slices.Clone(extension.Of(m.node).Members().Members), func(p member.Info) bool {
+	peers := slices.DeleteFunc(slices.Clone(m.node.Members().Members), func(p member.Info) bool {
 		return p.Name == m.node.Name() || !p.Storage.Usable || p.Storage.Store != m.state.ID
 	})
 	if ready, _ := m.node.Ready(); ready && len(peers) == 0 {

@@ -14,10 +14,10 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/store"
 )
@@ -35,17 +35,20 @@ const (
 // Invariant: gateOpen is set only while the latest answer came from the store that the node is bound to, and
 // its clock had been corrected for any downtime.
 type monitor struct {
-	node   *node.Node
-	client *storeclient.Client
-	log    zerolog.Logger
-	idFile string // may be empty
+	node    *node.Node
+	client  *storeclient.Client
+	log     zerolog.Logger
+	storage Storage
+	wall    func() time.Time
+	disk    disk.FS
+	idFile  string // may be empty
 
 	gateOpen atomic.Bool
 	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper's latest step
 	latest   atomic.Pointer[observation] // nil until a check has passed
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
-	state         extension.StoreState
+	state         member.StoreState
 	idSaved       bool      // idFile holds state.ID
 	shared        bool      // a member has confirmed that it uses the same database
 	comparisons   int       // attempts of excludeClone
@@ -59,27 +62,57 @@ type observation struct {
 	serverSkew *time.Duration // of the database server's wall clock; nil if there is none
 }
 
-// Start sets the gate of c, and monitors its store until n closes. It serves admin.StoreStatus and
-// admin.StoreInit, unless the store does. Call it before n starts. idFile, if not empty, is where the node
-// remembers the store's id across restarts. retime is delivery.Retime.
-func Start(n *node.Node, c *storeclient.Client, backend store.Store, idFile string, retime retimeFunc) {
-	m := &monitor{node: n, client: c, log: n.Logger(), idFile: idFile, lock: make(chan struct{}, 1)}
-	c.Gate = m.gate
+// Storage tells the cluster about this node's store, and compares it with those of the other members.
+type Storage interface {
+	// SetStore reports the state of the node's store.
+	SetStore(member.StoreState)
+	// Refusal returns why the node must not serve a kind, or "" if it may. For the kind "" it returns
+	// why the node must not use its store at all.
+	Refusal(kind string) string
+}
+
+// Config configures Start.
+type Config struct {
+	Client  *storeclient.Client
+	Backend store.Store // of Client
+	Storage Storage
+	Metrics *metrics.Registry
+	// IDFile, if not empty, is where on Disk the node remembers the store's id across restarts.
+	IDFile string
+	Disk   disk.FS
+	Wall   func() time.Time // reads the node's wall clock
+	Retime retimeFunc       // delivery.Retime
+}
+
+// Start sets the gate of cfg.Client, and monitors its store until ctx is done. It serves admin.StoreStatus and
+// admin.StoreInit, unless the store does. Call it before n starts.
+func Start(ctx context.Context, n *node.Node, cfg Config) {
+	m := &monitor{
+		node:    n,
+		client:  cfg.Client,
+		log:     n.Logger(),
+		storage: cfg.Storage,
+		wall:    cfg.Wall,
+		disk:    cfg.Disk,
+		idFile:  cfg.IDFile,
+		lock:    make(chan struct{}, 1),
+	}
+	m.client.Gate = m.gate
 	m.state.Down = "it has not answered yet"
 	m.loadID()
-	extension.Of(n).Storage.SetStore(m.state)
-	extension.Of(n).Metrics.Add(m.collect)
-	serveAdmin(n, c, backend)
+	m.storage.SetStore(m.state)
+	cfg.Metrics.Add(m.collect)
+	serveAdmin(n, m.storage, m.client, cfg.Backend)
 	readClockVersion.Handle(n, m.serveClockVersion)
-	go m.run(extension.Of(n).Lifetime)
-	go (&timekeeper{monitor: m, retime: retime}).run(extension.Of(n).Lifetime)
+	go m.run(ctx)
+	go (&timekeeper{monitor: m, retime: cfg.Retime}).run(ctx)
 }
 
 func (m *monitor) loadID() {
 	if m.idFile == "" {
 		return
 	}
-	text, err := disk.ReadFile(extension.Of(m.node).Hooks.FileSystem(), m.idFile)
+	text, err := disk.ReadFile(m.disk, m.idFile)
 	if err == nil {
 		m.state.ID, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
 	}
@@ -119,7 +152,7 @@ func (m *monitor) gate(ctx context.Context) (err error) {
 	if !m.gateOpen.Load() {
 		err = m.check(ctx)
 	}
-	if refusal := extension.Of(m.node).Storage.Refusal(""); refusal != "" {
+	if refusal := m.storage.Refusal(""); refusal != "" {
 		return errRefused(refusal)
 	}
 	return err
@@ -161,7 +194,7 @@ func (m *monitor) check(ctx context.Context) error {
 	}
 	m.setDown(down)
 	if m.state != before {
-		extension.Of(m.node).Storage.SetStore(m.state)
+		m.storage.SetStore(m.state)
 	}
 	if err == nil {
 		m.gateOpen.Store(true)
@@ -186,11 +219,11 @@ func (m *monitor) bind(id uint64) {
 
 // saveID writes idFile once the members have accepted this node's store.
 func (m *monitor) saveID() {
-	self, _ := extension.Of(m.node).Members().Find(m.node.Name())
+	self, _ := m.node.Members().Find(m.node.Name())
 	if m.idFile == "" || m.idSaved || !self.Storage.Usable {
 		return
 	}
-	err := disk.WriteFile(extension.Of(m.node).Hooks.FileSystem(), m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
+	err := disk.WriteFile(m.disk, m.idFile, fmt.Appendf(nil, "%016x\n", m.state.ID))
 	if m.idSaved = err == nil; err != nil {
 		m.log.Warn().Err(err).Msg("cannot save the id of the store")
 	}
@@ -219,7 +252,7 @@ func (m *monitor) setDown(down string) {
 }
 
 func (m *monitor) collect(s *metrics.Sink) {
-	self, _ := extension.Of(m.node).Members().Find(m.node.Name())
+	self, _ := m.node.Members().Find(m.node.Name())
 	s.Family("meshnode_store_usable", "1 if this node can use its store. Otherwise it gives up its durable keys to the members that can.")
 	if self.Storage.Usable {
 		s.Gauge(1)
@@ -234,7 +267,7 @@ func (m *monitor) collect(s *metrics.Sink) {
 	}
 	s.Family("meshnode_clock_skew_seconds", "How far the wall clock of this node, or of its database, is ahead of the majority's. Stored data is not affected. Alert on more than a few seconds in either direction.", "clock")
 	if o := m.latest.Load(); o != nil {
-		s.Gauge(extension.Of(m.node).Hooks.Wall().Sub(m.client.Wall()).Seconds(), "node")
+		s.Gauge(m.wall().Sub(m.client.Wall()).Seconds(), "node")
 		if o.serverSkew != nil {
 			s.Gauge(o.serverSkew.Seconds(), "database")
 		}

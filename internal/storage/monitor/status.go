@@ -11,7 +11,6 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -20,7 +19,7 @@ import (
 
 // Describe completes the status of a store with what the members report: their problems and their clocks.
 // database is the reading of the database server's wall clock, or zero.
-func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.StoreStatusReply, database time.Time) {
+func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store, status *admin.StoreStatusReply, database time.Time) {
 	if status.Problem == "" && isRestoring(ctx, s) {
 		status.Problem = "a restore is in progress; if it was interrupted, run it again"
 	}
@@ -33,8 +32,8 @@ func Describe(ctx context.Context, n *node.Node, s store.Store, status *admin.St
 			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
 		}
 	}
-	if self, _ := extension.Of(n).Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
-		status.Problem = extension.Of(n).Storage.Refusal("")
+	if self, _ := n.Members().Find(n.Name()); status.Problem == "" && (self.Storage.Store != 0 || firstUsable(n) == "") {
+		status.Problem = storage.Refusal("")
 	}
 	median, _, ok := r.bounds(0)
 	if !database.IsZero() {
@@ -69,7 +68,7 @@ func isRestoring(ctx context.Context, s store.Store) bool {
 
 // firstUsable returns the name of the first member that can use the store, or "".
 func firstUsable(n *node.Node) string {
-	for _, m := range extension.Of(n).Members().Members {
+	for _, m := range n.Members().Members {
 		if m.Storage.Usable {
 			return m.Name
 		}
@@ -80,7 +79,7 @@ func firstUsable(n *node.Node) string {
 // CheckUnbound fails if a member is bound to a store, so that a new one would hide its data.
 func CheckUnbound(ctx context.Context, n *node.Node) error {
 	replies := ping(ctx, n)
-	for _, m := range extension.Of(n).Members().Members { // a member that does not answer may have announced its store
+	for _, m := range n.Members().Members { // a member that does not answer may have announced its store
 		if m.Storage.Store != 0 {
 			replies = append(replies, &adminrpc.PingReply{Node: m.Name, Store: fmt.Sprintf("%016x", m.Storage.Store)})
 		}
@@ -98,7 +97,7 @@ type initializer interface {
 }
 
 // serveAdmin serves admin.StoreStatus and admin.StoreInit, unless n has handlers for them.
-func serveAdmin(n *node.Node, c *storeclient.Client, backend store.Store) {
+func serveAdmin(n *node.Node, storage Storage, c *storeclient.Client, backend store.Store) {
 	status := func(ctx context.Context, _ *struct{}) (*admin.StoreStatusReply, error) {
 		reply := &admin.StoreStatusReply{Nodes: []admin.StoreNode{}}
 		limited, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -110,7 +109,7 @@ func serveAdmin(n *node.Node, c *storeclient.Client, backend store.Store) {
 		if info.ID != 0 {
 			reply.ID = fmt.Sprintf("%016x", info.ID)
 		}
-		Describe(ctx, n, backend, reply, info.Wall)
+		Describe(ctx, n, storage, backend, reply, info.Wall)
 		reply.Warnings = append(reply.Warnings, losses(ctx, n)...)
 		return reply, nil
 	}

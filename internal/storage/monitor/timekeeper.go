@@ -8,7 +8,6 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -45,7 +44,7 @@ func (m *monitor) poll(ctx context.Context) (r readings, now time.Time, members 
 	for _, reply := range ping(ctx, m.node) {
 		r = append(r, time.UnixMicro(reply.Time).Sub(now))
 	}
-	return r, now, len(extension.Of(m.node).Members().Members)
+	return r, now, len(m.node.Members().Members)
 }
 
 // resume advances the clock of a store that has resumed by its downtime. The node must not write before:

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/agreement"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -24,8 +23,8 @@ const storeGrace = 3 * time.Second
 // storage is where this node keeps state, and how that compares to the other members. Announcer.mu
 // guards it.
 type storage struct {
-	joined bool                  // it has seen the members, so it may announce its values
-	state  *extension.StoreState // nil without a store
+	joined bool               // it has seen the members, so it may announce its values
+	state  *member.StoreState // nil without a store
 	store  agreement.Setting
 	kinds  map[uint64]*storedService // by wire.ServiceID
 
@@ -69,7 +68,7 @@ func (an *Announcer) DeclareStorage(service string, durable bool) error {
 	})
 }
 
-func (an *Announcer) SetStore(state extension.StoreState) {
+func (an *Announcer) SetStore(state member.StoreState) {
 	_ = an.publish(func(*announcement) { an.storage.state = &state }) // fails only after the node has left
 }
 

@@ -4,7 +4,6 @@ package stats
 import (
 	"sync/atomic"
 
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 )
 
@@ -102,7 +101,7 @@ type Stats struct {
 	HotKeys      hotkeys.Set
 	proxied      atomic.Pointer[Method] // nil without a proxy
 	Methods      Methods
-	Transactions atomic.Pointer[extension.Transactions]
+	transactions atomic.Pointer[transactionMetrics]
 	counts       [counterCount]atomic.Uint64
 }
 

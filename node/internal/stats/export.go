@@ -84,9 +84,20 @@ func (s *Stats) ProxiedActivity() adminrpc.MethodActivity {
 	return adminrpc.MethodActivity{}
 }
 
+// transactionMetrics belong to the node's entity host.
+type transactionMetrics struct {
+	Runs, Conflicts *metrics.Counter
+	Wait            *metrics.Histogram
+}
+
+// ReportTransactions makes TransactionActivity read these metrics.
+func (s *Stats) ReportTransactions(runs, conflicts *metrics.Counter, wait *metrics.Histogram) {
+	s.transactions.Store(&transactionMetrics{Runs: runs, Conflicts: conflicts, Wait: wait})
+}
+
 // TransactionActivity returns adminrpc.ActivityReply.Transactions.
 func (s *Stats) TransactionActivity() adminrpc.CallCounts {
-	t := s.Transactions.Load()
+	t := s.transactions.Load()
 	if t == nil {
 		return adminrpc.CallCounts{}
 	}

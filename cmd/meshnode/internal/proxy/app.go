@@ -18,7 +18,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/socket"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/rpc"
@@ -56,7 +55,7 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 	} else if x.resp.Status >= http.StatusInternalServerError {
 		code = rpc.Internal
 	}
-	p.countApp(code, time.Since(began))
+	p.env.CountRequest(code, time.Since(began))
 	p.recordServed(x)
 	x.resp.Fields = slices.DeleteFunc(x.resp.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
 	x.resp.Close, x.resp.HTTP10 = false, false
@@ -68,7 +67,7 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 func (p *Proxy) callAppForKey(ctx context.Context, x *exchange, partition uint32, connected func()) error {
 	p.setEpoch(x, partition)
 	began := time.Now()
-	if !p.hotKeys.Sampled(uint64(began.UnixNano())) {
+	if !p.env.HotKeys.Sampled(uint64(began.UnixNano())) {
 		return p.callApp(ctx, x, connected)
 	}
 	err := p.callApp(ctx, x, connected)
@@ -77,7 +76,7 @@ func (p *Proxy) callAppForKey(ctx context.Context, x *exchange, partition uint32
 	if err != nil || x.resp.Status == http.StatusTooManyRequests || x.resp.Status == http.StatusServiceUnavailable {
 		call.Load = rebalance.Shed
 	}
-	p.hotKeys.Add(extension.Of(p.cfg.Node).Now(), unescape(x.req.Fields.Get("Mesh-Key")), call)
+	p.env.HotKeys.Add(p.env.Now(), unescape(x.req.Fields.Get("Mesh-Key")), call)
 	return err
 }
 

@@ -5,7 +5,7 @@ import "github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 // setEpoch adds the ownership epoch to a keyed request that the local app is about to receive.
 func (p *Proxy) setEpoch(x *exchange, partition uint32) {
 	x.req.Fields.Del(sidecar.EpochHeader) // that of an earlier attempt, possibly on another node
-	x.req.Fields.Add(sidecar.EpochHeader, p.epochs.Current(partition))
+	x.req.Fields.Add(sidecar.EpochHeader, p.env.Epochs.Current(partition))
 	x.hasEpoch, x.partition = true, partition
 }
 
@@ -13,6 +13,6 @@ func (p *Proxy) setEpoch(x *exchange, partition uint32) {
 // begins, and again when a streamed response ends.
 func (p *Proxy) recordServed(x *exchange) {
 	if x.hasEpoch {
-		p.epochs.Served(x.partition)
+		p.env.Epochs.Served(x.partition)
 	}
 }

@@ -12,9 +12,11 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // epochCluster has the nodes a to d. Their apps answer with their name and the request's epoch.
@@ -56,11 +58,12 @@ func (c *epochCluster) addApp(n *node.Node) {
 	}
 	l := c.Listen(n.Name() + "-app")
 	go func() { _ = server.Serve(l) }()
+	epochsOf := func(service string) sidecar.Epochs { return extension.Of(n).Epochs(wire.ServiceID(service)) }
 	app, err := sidecar.New(sidecar.Config{URL: scheme + l.Addr().String(), Services: []string{"cart"}, Network: c.Network("client")})
-	if err != nil || app.Register(n) != nil {
+	if err != nil || app.Register(n, epochsOf) != nil {
 		c.t.Fatal("cannot register the app", err)
 	}
-	p := New(Config{Node: n, App: app, Service: "web", Routes: routes(c.t, "header:X-User"), Retries: 1, slowPath: c.mode == "slow"})
+	p := newProxy(Config{Node: n, App: app, Service: "web", Routes: routes(c.t, "header:X-User"), Retries: 1, slowPath: c.mode == "slow"})
 	front := c.Listen(n.Name() + "-app")
 	p.Start(front)
 	c.clients[n.Name()] = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -24,6 +24,7 @@ import (
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -135,7 +136,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 		return ctx
 	}
 	l := fixedPort(t)
-	s.p, s.url = New(cfg), "http://"+l.Addr().String()
+	s.p, s.url = newProxy(cfg), "http://"+l.Addr().String()
 	s.p.Start(l)
 	s.node.OnDrain(func(ctx context.Context) { s.p.Drain(ctx); app.AwaitIdle(ctx) })
 	t.Cleanup(s.p.Close)
@@ -150,7 +151,7 @@ func join(t testing.TB, all []*testNode, cfg Config, scheme string, handler func
 	all = append(all, s)
 	testkit.Eventually(t, testTimeout, "all share the keys", func() bool {
 		return !slices.ContainsFunc(all, func(s *testNode) bool {
-			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(extension.Of(s.node).Members().Members, func(m member.Info) bool {
+			return s.node.TableOf("web").Len() != len(all) || slices.ContainsFunc(s.node.Members().Members, func(m member.Info) bool {
 				_, healthy := m.Services.Has(wire.ServiceID("web"))
 				return !healthy
 			})
@@ -229,4 +230,19 @@ func (s *testNode) request(t *testing.T, method, path, user string, body io.Read
 		t.Fatalf("%s %s: %v", method, path, err)
 	}
 	return response{resp, string(text)}
+}
+
+// newProxy connects a proxy to its node, as the daemon does.
+func newProxy(cfg Config) *Proxy {
+	inside := extension.Of(cfg.Node)
+	service := wire.ServiceID(cfg.Service)
+	return New(cfg, Env{
+		Table:        func() *router.Table { return inside.TableOf(service) },
+		Epochs:       inside.Epochs(service),
+		HotKeys:      inside.HotKeys.Of(cfg.Service),
+		Now:          inside.Now,
+		CountRequest: inside.CountProxied(cfg.Service),
+		Budget:       inside.Budget,
+		Metrics:      inside.Metrics,
+	})
 }

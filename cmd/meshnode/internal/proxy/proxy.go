@@ -19,11 +19,12 @@ import (
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/http1"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/connlimit"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -65,16 +66,25 @@ type Config struct {
 	grpcGrace time.Duration // zero means defaultGRPCGrace
 }
 
+// Env is what a proxy needs from its node beyond the public API, for Config.Service.
+type Env struct {
+	Table   func() *router.Table // like Node.TableOf, without hashing the name each time
+	Epochs  sidecar.Epochs
+	HotKeys *hotkeys.Sketch
+	Now     func() time.Duration // the clock of HotKeys
+	// CountRequest counts a request that the app has served in the node's activity.
+	CountRequest func(code rpc.Code, took time.Duration)
+	Budget       *connlimit.Budget
+	Metrics      *metrics.Registry
+}
+
 // Proxy serves HTTP clients, and the requests that other nodes forward. All methods are safe for
 // concurrent use.
 type Proxy struct {
 	cfg       Config
-	service   uint64   // id of cfg.Service
 	routed    []string // the headers that the routes and the affinity read
 	methods   methods
-	epochs    extension.Epochs
-	hotKeys   *hotkeys.Sketch
-	countApp  func(rpc.Code, time.Duration)
+	env       Env
 	exchanges sync.Pool
 
 	server    server
@@ -88,17 +98,15 @@ type Proxy struct {
 
 // New returns a proxy and registers its methods with the node. It panics if the node already has a
 // proxy for the service.
-func New(cfg Config) *Proxy {
+func New(cfg Config, env Env) *Proxy {
 	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
 	cfg.IdleTimeout, cfg.grpcGrace = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout), cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
-	p := &Proxy{cfg: cfg, service: wire.ServiceID(cfg.Service), methods: methodsOf(cfg.Service)}
-	p.epochs, p.hotKeys = extension.Of(cfg.Node).Epochs(p.service), extension.Of(cfg.Node).HotKeys.Of(cfg.Service)
-	p.countApp = extension.Of(cfg.Node).CountProxied(cfg.Service)
+	p := &Proxy{cfg: cfg, env: env, methods: methodsOf(cfg.Service)}
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
 	for _, route := range cfg.Routes {
 		if p.routed = append(p.routed, route.header); route.secret { // a forwarded request does not name its route
-			p.hotKeys.Redact = redact
+			p.env.HotKeys.Redact = redact
 		}
 	}
 	p.pool.dial = cfg.App.Dial
@@ -106,11 +114,11 @@ func New(cfg Config) *Proxy {
 	p.methods.call.Handle(cfg.Node, p.serveCall)
 	p.methods.stream.Handle(cfg.Node, p.serveStream)
 	p.methods.fetch.Handle(cfg.Node, p.serveFetch)
-	extension.Of(cfg.Node).Metrics.Add(p.collect)
+	env.Metrics.Add(p.collect)
 	return p
 }
 
-func (p *Proxy) table() *router.Table { return extension.Of(p.cfg.Node).TableOf(p.service) }
+func (p *Proxy) table() *router.Table { return p.env.Table() }
 
 func (p *Proxy) stopping() bool {
 	select {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
 )
 
 const (
@@ -62,7 +61,7 @@ func (s *server) init(p *Proxy) {
 func (p *Proxy) Start(l net.Listener) {
 	s := &p.server
 	s.listener, s.h2In = l, newConnListener(l.Addr())
-	extension.Of(p.cfg.Node).Budget.Add(s)
+	p.env.Budget.Add(s)
 	s.accepting.Go(p.accept)
 	s.tasks.Go(func() { _ = s.h2.Serve(s.h2In) }) // fails only when it is closed
 	s.tasks.Go(p.maintain)
@@ -81,7 +80,7 @@ func (p *Proxy) accept() {
 			_ = conn.Close()
 		default:
 			p.startConn(conn)
-			extension.Of(p.cfg.Node).Budget.Enforce()
+			p.env.Budget.Enforce()
 		}
 	}
 }

@@ -57,7 +57,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *run
 		}
 		s.workers = append(s.workers, w)
 	}
-	entities := sidecar.EntityConfig{Host: app.NewHost(n, host), ExpectSDK: f.socket != ""}
+	entities := sidecar.EntityConfig{Host: app.NewHost(host), ExpectSDK: f.socket != ""}
 	for _, text := range f.kinds {
 		entities.Kinds = append(entities.Kinds, kindOf(text))
 	}
@@ -71,7 +71,7 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *run
 		s.close()
 		return nil, err
 	}
-	if err := s.app.ServeEntities(n, entities); err != nil {
+	if err := attachEntities(n, s.app, entities); err != nil {
 		s.close()
 		return nil, cli.Usagef("--entity: %w", err)
 	}
@@ -124,7 +124,7 @@ func (f *AppFlags) registerHTTP(ctx context.Context, s *appRunner, n *node.Node,
 	if s.app, err = sidecar.New(sidecar.Config{URL: at, Services: services, Proxied: proxied, Health: f.health, Network: network, Logger: cfg.Logger}); err != nil {
 		return cli.Usagef("--app %w", err)
 	}
-	if err := s.app.Register(n); err != nil {
+	if err := attachServices(n, s.app); err != nil {
 		return cli.Usagef("--serve: %w", err)
 	}
 	s.app.Withdraw(n)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/node"
 )
@@ -68,7 +69,7 @@ func checkConfig(ctx context.Context, a *cli.App, f *runFlags) error {
 		return badConfig(err)
 	}
 	defer n.Close()
-	_, appErr := f.app.open(ctx, a, n, runtime.NewHost(n, runtime.HostConfig{}), &cfg)
+	_, appErr := f.app.open(ctx, a, n, runtime.HostOf(entity.NewHost(n)), &cfg)
 	_, policyErr := f.openPolicy(n, &cfg)
 	if err := cmp.Or(f.store.check(), f.http.check(ctx, a, cfg.TLS), appErr, policyErr); err != nil {
 		return err

@@ -26,6 +26,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -68,18 +69,19 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	}
 	t.Cleanup(s.Close)
 	count := entity.NewMethod[int, int](entity.New[int]("counter", entity.InMemory()), "Add")
+	// An empty histogram is not exported.
+	extension.Of(a).ReportTransactions = func(_, _ *metrics.Counter, wait *metrics.Histogram) { wait.Observe(0) }
 	durable := entity.NewHost(a, entity.WithStore(s))
-	host := app.NewHost(a, runtime.HostOf(durable))
-	extension.Of(a).Transactions.Load().Wait.Observe(0) // an empty histogram is not exported
+	host := app.NewHost(runtime.HostOf(durable))
 	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(host.Serve(appproto.Kind{Name: "cart"}, nil), app.ServeEntities(a, sidecar.EntityConfig{})); err != nil {
+	if err := errors.Join(host.Serve(appproto.Kind{Name: "cart"}, nil), attachEntities(a, app, sidecar.EntityConfig{})); err != nil {
 		t.Fatal(err)
 	}
-	requests := proxy.New(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})
+	requests := newProxy(proxy.Config{Node: a, App: app, Service: "web", RequireKey: true})
 	if err := a.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

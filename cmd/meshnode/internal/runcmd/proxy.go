@@ -143,7 +143,7 @@ func (f *proxyFlags) serve(ctx context.Context, a *cli.App, n *node.Node, runner
 	if err != nil {
 		return nil, closeLog, cli.Failf(rpc.Unavailable, "cannot listen for proxy requests on %s: %w", f.addr, err)
 	}
-	p = proxy.New(cfg)
+	p = newProxy(cfg)
 	p.Start(l)
 	log.Info().Str("url", "http://"+l.Addr().String()).Strs("routes", f.routes).Msg("proxy listening")
 	return p, func() { p.Close(); closeLog() }, nil

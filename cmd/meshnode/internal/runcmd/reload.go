@@ -16,7 +16,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/config"
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/prom"
 	"github.com/meshnode/meshnode/rpc"
@@ -184,7 +183,7 @@ func (f *runFlags) openPolicy(n *node.Node, cfg *node.Config) (*watchedFile, err
 	file := &watchedFile{flag: "policy", path: f.policy, text: string(text), apply: func(text string) error {
 		p, err := config.ParsePolicy(text)
 		if err == nil {
-			extension.Of(n).Policy.Set(p)
+			policyOf(n).Set(p)
 		}
 		return err
 	}}

@@ -17,7 +17,6 @@ import (
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/proxy"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node"
@@ -145,7 +144,7 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 		cfg.Logger.Info().Str("cluster", cfg.Cluster).
 			Msg("no --cluster given: this cluster will merge with any reachable cluster that also uses the default name")
 	}
-	if limit := extension.Of(n).Budget.Limit(); limit < fewConnections {
+	if limit := connectionLimit(n); limit < fewConnections {
 		cfg.Logger.Warn().Int("connections", limit).Msg("the limit on open files is low; idle connections beyond this number are closed")
 	}
 	policy, err := f.openPolicy(n, cfg)

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/duration"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -96,7 +97,7 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 		if _, err := os.Stat(idFile); err == nil {
 			return nil, nil, cli.Usagef("the data directory belongs to a node with a store, but --store is not set; set it, or to run without a store, delete %s", idFile)
 		}
-		return runtime.NewHost(n, runtime.HostConfig{}), func() {}, nil
+		return runtime.HostOf(entity.NewHost(n)), func() {}, nil
 	case builtinStore:
 		s, closeStore, err = f.openBuiltin(ctx, n, cfg, dataDir)
 	default:
@@ -105,7 +106,8 @@ func (f *storeFlags) open(ctx context.Context, n *node.Node, cfg *node.Config, d
 	if err != nil {
 		return nil, nil, err
 	}
-	return runtime.NewHost(n, runtime.HostConfig{Store: s, IDFile: idFile, Retention: f.retention}), closeStore, nil
+	durable := entity.NewHost(n, entity.WithStore(s), entity.RememberStore(idFile), entity.Retention(f.retention))
+	return runtime.HostOf(durable), closeStore, nil
 }
 
 func (f *storeFlags) openBuiltin(ctx context.Context, n *node.Node, cfg *node.Config, dataDir string) (store.Store, func(), error) {

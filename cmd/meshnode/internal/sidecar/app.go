@@ -23,7 +23,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -45,7 +44,7 @@ type App struct {
 	cfg     Config
 	host    string // of the URL: "host:port"
 	h2c     bool
-	epochs  map[string]extension.Epochs // by service; set by Register, before the node starts
+	epochs  map[string]Epochs // by service; set by Register, before the node starts
 	client  http.Client
 	active  atomic.Int64  // in-flight HTTP requests and steps
 	changed chan struct{} // triggers a health check
@@ -94,11 +93,19 @@ func New(cfg Config) (*App, error) {
 	return a, nil
 }
 
-// Register registers handlers on n that forward the app's services to it.
-func (a *App) Register(n *node.Node) error {
-	a.epochs = make(map[string]extension.Epochs)
+// Epochs are the ownership epochs of one service on this node.
+type Epochs interface {
+	// Current returns a value that changes whenever another node may have served the partition.
+	Current(partition uint32) string
+	// Served records that this node has served the partition. Call it when a request completes.
+	Served(partition uint32)
+}
+
+// Register registers handlers on n that forward the app's services to it. Call it before n starts.
+func (a *App) Register(n *node.Node, epochsOf func(service string) Epochs) error {
+	a.epochs = make(map[string]Epochs)
 	for _, service := range a.cfg.Services {
-		a.epochs[service] = extension.Of(n).Epochs(wire.ServiceID(service))
+		a.epochs[service] = epochsOf(service)
 		if err := n.HandleService(service, a.call); err != nil {
 			return err
 		}

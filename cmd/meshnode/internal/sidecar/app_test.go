@@ -17,10 +17,12 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
@@ -55,7 +57,7 @@ func startWithApp(t *testing.T, handler http.HandlerFunc) (*node.Node, *App, *ht
 		t.Fatal(err)
 	}
 	t.Cleanup(a.client.CloseIdleConnections)
-	if err := a.Register(n); err != nil {
+	if err := a.Register(n, epochsOf(n)); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Start(t.Context()); err != nil {
@@ -298,4 +300,8 @@ func TestMessageHasItsIDAndNoInternalMetadata(t *testing.T) {
 	if h := <-got; h.Get("Mesh-Durable") != receipt.ID || h.Get("Mesh-Meta-"+messages.ReceiptKey) != "" {
 		t.Errorf("got the headers %v", h)
 	}
+}
+
+func epochsOf(n *node.Node) func(service string) Epochs {
+	return func(service string) Epochs { return extension.Of(n).Epochs(wire.ServiceID(service)) }
 }

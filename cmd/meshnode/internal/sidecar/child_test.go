@@ -100,7 +100,7 @@ func (c *childTest) run(behave func(run int32, f *fakeTree)) {
 	if child.App, err = New(Config{URL: "http://" + appAddr, Services: []string{"shop"}, Network: child.Gate(c.network), Logger: child.Logger}); err != nil {
 		c.Fatal(err)
 	}
-	if err := child.App.Register(c.node); err != nil {
+	if err := child.App.Register(c.node, epochsOf(c.node)); err != nil {
 		c.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(c.Context())

@@ -1,7 +1,7 @@
 // Package sidecar lets an app in any language serve mesh methods over HTTP, next to a node.
 //
 //	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:3000", Services: []string{"cart"}})
-//	err = app.Register(n)
+//	err = app.Register(n, epochsOf)
 //	go app.Run(ctx, n)
 //
 // A call to cart.Add reaches the app as POST /cart.Add with a JSON body. Headers carry the fields

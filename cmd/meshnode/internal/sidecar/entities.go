@@ -13,7 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/appconn"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
-	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
 )
 
@@ -61,14 +61,14 @@ type entities struct {
 // ServeEntities makes n serve the app's kinds once it is healthy: those of cfg, and those that its
 // manifest announces. Call it before Run. Even the kinds of cfg wait for the app,
 // because its manifest may declare their storage.
-func (a *App) ServeEntities(n *node.Node, cfg EntityConfig) error {
+func (a *App) ServeEntities(n *node.Node, registry *metrics.Registry, cfg EntityConfig) error {
 	e := &entities{app: a, node: n, cfg: cfg, lock: make(chan struct{}, 1)}
 	e.suspects = suspects{awaitApp: e.awaitApp, all: map[callKey]suspect{}}
 	e.pool = appconn.NewPool(appconn.Config{
 		Node: n.Name(), Secret: cfg.Secret, Logger: a.cfg.Logger,
 		Declare: e.declare, Changed: func() { pause.Wake(a.changed) }, Replace: e.replaceWorker,
 	})
-	extension.Of(n).Metrics.Add(e.pool.Collect)
+	registry.Add(e.pool.Collect)
 	a.entities = e
 	return e.checkNames(cfg.Kinds)
 }

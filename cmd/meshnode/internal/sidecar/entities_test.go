@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
@@ -86,8 +87,8 @@ func (e *entityTest) start(name string) *node.Node {
 	if child.App, err = New(Config{URL: "http://" + host + ":3000", Network: child.Gate(network), Logger: n.Logger()}); err != nil {
 		e.Fatal(err)
 	}
-	entities := EntityConfig{Host: apphost.NewHost(n, runtime.NewHost(n, runtime.HostConfig{Store: e.store})), Kinds: e.kinds}
-	if err := errors.Join(child.App.ServeEntities(n, entities), e.cluster.Launch(n)); err != nil {
+	entities := EntityConfig{Host: apphost.NewHost(runtime.HostOf(entity.NewHost(n, entity.WithStore(e.store)))), Kinds: e.kinds}
+	if err := errors.Join(child.App.ServeEntities(n, extension.Of(n).Metrics, entities), e.cluster.Launch(n)); err != nil {
 		e.Fatal(err)
 	}
 	e.children.Store(name, child)

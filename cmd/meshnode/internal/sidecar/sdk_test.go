@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	apphost "github.com/meshnode/meshnode/internal/entities/app"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
@@ -46,7 +47,7 @@ func (e *entityTest) startSDKWith(name string, workers int, kinds string) *sdkNo
 	app, _ := New(Config{Logger: n.Logger()})
 	l, err := e.cluster.Network(name).Listen(e.Context(), n.socket)
 	e.must(err)
-	e.must(app.ServeEntities(n.Node, EntityConfig{Host: apphost.NewHost(n.Node, runtime.NewHost(n.Node, runtime.HostConfig{Store: e.store})), Listener: l, Secret: "right", ExpectSDK: true}))
+	e.must(app.ServeEntities(n.Node, extension.Of(n.Node).Metrics, EntityConfig{Host: apphost.NewHost(runtime.HostOf(entity.NewHost(n.Node, entity.WithStore(e.store)))), Listener: l, Secret: "right", ExpectSDK: true}))
 	e.must(e.cluster.Launch(n.Node))
 	for i := range workers {
 		n.workers = append(n.workers, &Child{Worker: i + 1, App: app, Logger: n.Logger(), start: n.startProcess})

@@ -287,7 +287,7 @@ func (b *Backend) notify(ctx context.Context, m *store.Message) {
 
 // timeoutOf returns the timeout that an entity's method declares, or 0.
 func (b *Backend) timeoutOf(ctx context.Context, method string) time.Duration {
-	m, _ := entityrpc.CatalogOf(b.cfg.Node).KindOf(ctx, method).Find(method)
+	m, _ := b.cfg.Catalog.KindOf(ctx, method).Find(method)
 	return m.Timeout
 }
 

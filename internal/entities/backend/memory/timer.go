@@ -12,7 +12,6 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
-	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -128,7 +127,7 @@ func (t *timer) fire() {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	// A tick that is still pending after a success belongs to a takeover, and its call has reached the owner.
-	if e.timers[t.Name] != t || extension.Of(sh.cfg.Node).Lifetime.Err() != nil {
+	if e.timers[t.Name] != t || sh.cfg.Lifetime.Err() != nil {
 		return
 	}
 	late := time.Since(t.At)

@@ -1,0 +1,49 @@
+package entity
+
+import (
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/node/extension"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// This file is the only one in the entity layer that reaches inside a node.
+
+// envOf returns what the runtime needs from n.
+func envOf(n *node.Node) runtime.Env {
+	inside := extension.Of(n)
+	return runtime.Env{
+		Lifetime:           inside.Lifetime,
+		MaxBody:            inside.MaxBody,
+		CallTimeout:        inside.Timeout,
+		Metrics:            inside.Metrics,
+		Policy:             inside.Policy,
+		Storage:            inside.Storage,
+		Catalog:            extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
+		Sinks:              sinksOf(n),
+		Disk:               inside.Hooks.FileSystem(),
+		Wall:               inside.Hooks.Wall,
+		InterceptStep:      inside.InterceptStep,
+		HandleService:      inside.HandleService,
+		ResetService:       inside.ResetService,
+		ReportTransactions: inside.ReportTransactions,
+	}
+}
+
+func sinksOf(n *node.Node) *chunks.Sinks {
+	return extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) })
+}
+
+// newChunkCaller returns a caller that makes calls through c, and passes their chunks to each.
+func newChunkCaller(c rpc.Caller, each func(chunk []byte) error) chunks.Caller {
+	caller := chunks.Caller{Caller: c, Each: each}
+	switch c := c.(type) {
+	case *node.Node:
+		caller.Sinks = sinksOf(c)
+	case extension.Extensible: // a client
+		caller.Timeout = extension.Of(c).Timeout
+	}
+	return caller
+}

@@ -1,0 +1,47 @@
+package runtime
+
+import (
+	"context"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/entities/chunks"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/storage/disk"
+	"github.com/meshnode/meshnode/internal/storage/monitor"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Env is what a Host needs from its node beyond the public API. entity.NewHost fills it, and the
+// Host passes each of its parts the fields that it uses.
+type Env struct {
+	Lifetime    context.Context // done when the node closes
+	MaxBody     int             // of a request or reply, in bytes
+	CallTimeout time.Duration   // of a call for which neither the caller nor the method sets one
+	Metrics     *metrics.Registry
+	Policy      *policy.Enforcer
+	Storage     Storage
+	Catalog     *entityrpc.Catalog
+	Sinks       *chunks.Sinks
+
+	Disk disk.FS          // holds HostConfig.IDFile
+	Wall func() time.Time // reads the node's wall clock
+
+	// InterceptStep is node.Interceptors.Step, and may be nil.
+	InterceptStep rpc.ServerInterceptor
+	// HandleService serves the methods of a service that have no handler of their own. create returns
+	// the handler for a new untyped spec.
+	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
+	// ResetService discards the handlers that create has returned.
+	ResetService func(service string)
+	// ReportTransactions adds the metrics of calls with participants to the node's activity.
+	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
+}
+
+// Storage tells the cluster where this node keeps state, and compares that with the other members.
+type Storage interface {
+	monitor.Storage
+	// DeclareStorage says where a kind keeps its state. Call it before the kind has handlers.
+	DeclareStorage(kind string, durable bool) error
+}
