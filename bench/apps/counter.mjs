@@ -8,7 +8,11 @@ const counter = entity("counter", {
   methods: {
     Add: (ctx, { n }) => (ctx.state.count += n),
     Fill(ctx, length) {
-      ctx.state.items = Array.from({ length }, (_, id) => ({ id, title: `item number ${id}`, done: false }));
+      ctx.state.items = Array.from({ length }, (_, id) => ({
+        id,
+        title: `item number ${id}`,
+        done: false,
+      }));
     },
     Pid: () => process.pid,
   },

@@ -1,4 +1,5 @@
 """examples/counter, with a state that can be large. It must also run on the baseline's SDK."""
+
 from meshnode import Entity, serve
 
 counter = Entity("counter", state={"count": 0})
@@ -12,7 +13,9 @@ def add(ctx, request):
 
 @counter.method("Fill")
 def fill(ctx, length):
-    ctx.state["items"] = [{"id": i, "title": f"item number {i}", "done": False} for i in range(length)]
+    ctx.state["items"] = [
+        {"id": i, "title": f"item number {i}", "done": False} for i in range(length)
+    ]
 
 
 serve(counter)

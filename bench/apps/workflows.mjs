@@ -18,11 +18,13 @@ const sleeper = workflow("sleeper", async (run) => {
   await run.sleep("rest", "24h");
 });
 
-const memory = workflow("memory", async (run) =>
-  await run.step("measure", () => {
-    gc();
-    return { [process.env.MESHNODE_NAME]: process.memoryUsage() };
-  }),
+const memory = workflow(
+  "memory",
+  async (run) =>
+    await run.step("measure", () => {
+      gc();
+      return { [process.env.MESHNODE_NAME]: process.memoryUsage() };
+    }),
 );
 
 await serve([order, long, sleeper, memory]);

@@ -30,4 +30,7 @@ const order = workflow({
   },
 });
 
-createServer(createEndpointHandler({ services: [counter, order] })).listen(Number(process.env.PORT), "127.0.0.1");
+createServer(createEndpointHandler({ services: [counter, order] })).listen(
+  Number(process.env.PORT),
+  "127.0.0.1",
+);

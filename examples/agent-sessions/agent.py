@@ -1,7 +1,6 @@
 """The agent's loop: one run per turn."""
 
 from meshnode import Attempt, Canceled, EntityError, Run, workflow
-
 from model import NEEDS_APPROVAL, ToolCall, Turn, choose_tool, generate, use_tool
 
 

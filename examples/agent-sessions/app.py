@@ -2,9 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from meshnode import Context, Entity, serve
-
 from agent import agent
+from meshnode import Context, Entity, serve
 from model import Turn
 
 RECENT_TURNS = 100  # that the model and a new client see
@@ -12,7 +11,9 @@ RECENT_TURNS = 100  # that the model and a new client see
 
 @dataclass
 class Session:
-    open: dict[str, Turn] = field(default_factory=dict)  # the answered turns are in the list "history"
+    open: dict[str, Turn] = field(
+        default_factory=dict
+    )  # the answered turns are in the list "history"
     idle_seconds: int = 0
 
 

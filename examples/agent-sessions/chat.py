@@ -7,7 +7,6 @@ import sys
 from dataclasses import replace
 
 from meshnode import AsyncClient, CallError, Client, JsonError
-
 from model import Turn
 
 DEV_NODES = [f"http://127.0.0.1:{port}" for port in (7180, 7181, 7182)]
@@ -23,12 +22,18 @@ async def follow(nodes: list[str], turn: Turn, live: bool) -> Turn:
             if live and notice.type == "event":
                 printed = show(printed, notice.data)
 
-    async with AsyncClient(nodes) as client:  # if a node fails, its subscriptions resume at the next
+    async with AsyncClient(
+        nodes
+    ) as client:  # if a node fails, its subscriptions resume at the next
         streaming = asyncio.create_task(stream())
         try:
             async for _ in client.subscribe("session", turn.session):
-                history: list[Turn] = await client.call("session.History", turn.session, returns=list[Turn])
-                latest = next((t for t in history if t.id == turn.id), replace(turn, answer="[expired]"))
+                history: list[Turn] = await client.call(
+                    "session.History", turn.session, returns=list[Turn]
+                )
+                latest = next(
+                    (t for t in history if t.id == turn.id), replace(turn, answer="[expired]")
+                )
                 if latest != turn:
                     break
         finally:
@@ -56,15 +61,27 @@ def print_answer(client: Client, nodes: list[str], turn: Turn) -> None:
 
 
 def show(printed: str, text: str) -> str:
-    print(text[len(printed) :] if text.startswith(printed) else f" [restarted]\nassistant: {text}", end="", flush=True)
+    print(
+        text[len(printed) :] if text.startswith(printed) else f" [restarted]\nassistant: {text}",
+        end="",
+        flush=True,
+    )
     return text
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("session", help="name of the session to start or resume")
-    parser.add_argument("--idle", type=int, default=1800, metavar="SECONDS", help="delete the session this long after its last turn")
-    parser.add_argument("--nodes", nargs="+", default=DEV_NODES, metavar="URL", help="HTTP addresses of the nodes")
+    parser.add_argument(
+        "--idle",
+        type=int,
+        default=1800,
+        metavar="SECONDS",
+        help="delete the session this long after its last turn",
+    )
+    parser.add_argument(
+        "--nodes", nargs="+", default=DEV_NODES, metavar="URL", help="HTTP addresses of the nodes"
+    )
     args = parser.parse_args()
 
     with Client(args.nodes) as client, contextlib.suppress(EOFError, KeyboardInterrupt):
@@ -73,7 +90,9 @@ def main() -> None:
             print_answer(client, args.nodes, turn)
         while True:
             question = {"prompt": input("user: "), "idle_seconds": args.idle}
-            print_answer(client, args.nodes, client.call("session.Ask", args.session, question, returns=Turn))
+            print_answer(
+                client, args.nodes, client.call("session.Ask", args.session, question, returns=Turn)
+            )
     print()
 
 

@@ -1,5 +1,5 @@
 // Stores each Yjs document as a list of updates. Requests, replies and events are JSON, so they carry base64.
-import { entity, EntityError } from "meshnode";
+import { EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import * as Y from "yjs";
 
@@ -26,7 +26,10 @@ const doc = entity("doc", {
     async Page(ctx, from) {
       const to = ctx.state.pageEnds.find((end) => end > from);
       const rows = await ctx.list("updates").range({ from, to });
-      return { updates: rows.map(([, bytes]) => Buffer.from(bytes).toString("base64")), more: to !== undefined };
+      return {
+        updates: rows.map(([, bytes]) => Buffer.from(bytes).toString("base64")),
+        more: to !== undefined,
+      };
     },
   },
 });

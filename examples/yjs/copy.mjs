@@ -11,7 +11,10 @@ export class Copy {
     this.client = client;
     this.key = key;
     this.doc.on("update", (update, origin) => {
-      if (origin !== this) this.saved = this.saved.then(() => client.call("doc.Edit", key, Buffer.from(update).toString("base64")));
+      if (origin !== this)
+        this.saved = this.saved.then(() =>
+          client.call("doc.Edit", key, Buffer.from(update).toString("base64")),
+        );
     });
   }
 

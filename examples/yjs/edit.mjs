@@ -4,12 +4,14 @@ import { Client } from "meshnode";
 import { Copy } from "./copy.mjs";
 
 const [key = "notes", ...urls] = process.argv.slice(2);
-const addresses = urls.length > 0 ? urls : [7180, 7181, 7182].map((port) => `http://127.0.0.1:${port}`);
+const addresses =
+  urls.length > 0 ? urls : [7180, 7181, 7182].map((port) => `http://127.0.0.1:${port}`);
 const copy = new Copy(new Client({ addresses, retryFor: 60_000 }), key);
 const text = copy.doc.getText();
 
 async function type() {
-  for await (const line of createInterface({ input: process.stdin })) text.insert(text.length, `${line}\n`);
+  for await (const line of createInterface({ input: process.stdin }))
+    text.insert(text.length, `${line}\n`);
   await copy.saved;
   process.exit();
 }

@@ -1,7 +1,7 @@
 // The conformance app in JavaScript. See README.md.
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Canceled, Client, entity, EntityError, workflow } from "meshnode";
+import { Canceled, Client, EntityError, entity, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 import { z } from "zod";
 
@@ -9,8 +9,17 @@ const interrupted = new Set();
 const cyclic = [];
 cyclic.push(cyclic);
 const invalid = {
-  binary: new Uint8Array(1), nan: NaN, infinity: Infinity, set: new Set(), date: new Date(), instance: new (class Point {})(),
-  key: new Map([[1, 2]]), surrogate: "\ud800", integer: 2n ** 64n, cycle: cyclic, function: () => {},
+  binary: new Uint8Array(1),
+  nan: NaN,
+  infinity: Infinity,
+  set: new Set(),
+  date: new Date(),
+  instance: new (class Point {})(),
+  key: new Map([[1, 2]]),
+  surrogate: "\ud800",
+  integer: 2n ** 64n,
+  cycle: cyclic,
+  function: () => {},
 };
 const effects = {
   state: (ctx) => void (ctx.state.value = 1),
@@ -53,9 +62,11 @@ const probe = entity("probe", {
     Key: (ctx) => ctx.key,
     Delete: (ctx) => ctx.delete(),
     Publish: (ctx, events) => events.forEach((event) => ctx.publish(event)),
-    Send: (ctx, { method, key, request, after, reply_to }) => ctx.send(method, key ?? ctx.key, request, { after, replyTo: reply_to }),
+    Send: (ctx, { method, key, request, after, reply_to }) =>
+      ctx.send(method, key ?? ctx.key, request, { after, replyTo: reply_to }),
     Timers(ctx, changes) {
-      for (const { cancel, name, method, ...options } of changes) cancel ? ctx.cancelTimer(cancel) : ctx.setTimer(name, method, options);
+      for (const { cancel, name, method, ...options } of changes)
+        cancel ? ctx.cancelTimer(cancel) : ctx.setTimer(name, method, options);
     },
     Invalid(ctx, name) {
       ctx.state.value = [invalid[name]];
@@ -84,7 +95,9 @@ const probe = entity("probe", {
     Version: (ctx) => ctx.committed(),
     Ask: (ctx, { method, key, request }) => ctx.query(method, key, request),
     Call: (ctx, { address, method, key, request, independent }) =>
-      new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request, { independent }),
+      new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request, {
+        independent,
+      }),
     Emit(ctx, { event, times }) {
       for (let i = 0; i < times; i++) ctx.emit(event);
     },
@@ -98,10 +111,12 @@ const probe = entity("probe", {
       effects[effect](ctx);
     },
     Late(ctx, effect) {
-      sleep(1).then(() => effects[effect](ctx)).catch((error) => {
-        noteInterruption(ctx, `refused ${effect}`);
-        throw error;
-      });
+      sleep(1)
+        .then(() => effects[effect](ctx))
+        .catch((error) => {
+          noteInterruption(ctx, `refused ${effect}`);
+          throw error;
+        });
     },
   },
 });
@@ -120,8 +135,13 @@ function printable(value) {
 function instruction(ctx, [verb, ...rest], n = 0) {
   if (verb === "fail") throw new EntityError(409, "refused");
   if (verb === "delete") return ctx.delete();
-  if (verb === "count") return instruction(ctx, rest).then((rows) => rows.length, () => "failed");
-  if (verb === "start") return void Array.from({ length: rest[0] }, (_, i) => instruction(ctx, rest.slice(1), i));
+  if (verb === "count")
+    return instruction(ctx, rest).then(
+      (rows) => rows.length,
+      () => "failed",
+    );
+  if (verb === "start")
+    return void Array.from({ length: rest[0] }, (_, i) => instruction(ctx, rest.slice(1), i));
   const [name, op, ...args] = rest.map((value) => (value === "$I" ? `${n}` : argument(value)));
   return ctx[verb](name)[op](...args);
 }
@@ -138,14 +158,22 @@ function indexed(value) {
 }
 
 const version = Number(process.env.SCALE);
-const scaled = version ? { scaled: { version, value: ({ value }) => (typeof value === "number" ? value * version : indexed("throw")) } } : {};
+const scaled = version
+  ? {
+      scaled: {
+        version,
+        value: ({ value }) => (typeof value === "number" ? value * version : indexed("throw")),
+      },
+    }
+  : {};
 
 const shelf = entity("shelf", {
   state: { value: null },
   storage: process.env.STORAGE,
   schema: 2,
   migrate: (value) => ({ value }),
-  indexes: process.env.STORAGE === "memory" ? {} : { value: (state) => indexed(state.value), ...scaled },
+  indexes:
+    process.env.STORAGE === "memory" ? {} : { value: (state) => indexed(state.value), ...scaled },
   timeouts: { Run: "25s" },
   queries: { Read: program },
   methods: {
@@ -183,12 +211,23 @@ const deal = entity("deal", {
   migrate: (state) => state,
   timeouts: { Deal: "25s", Pause: "25s" },
   participants: {
-    Probe: { to: "probe" }, Shelf: { to: shelf }, Deal: { to: "deal" }, Note: { to: "note" }, Absent: { to: "absent" },
-    Both: { to: "probe", shelf }, Maybe: { "to?": "probe" }, Read: { to: "probe" },
+    Probe: { to: "probe" },
+    Shelf: { to: shelf },
+    Deal: { to: "deal" },
+    Note: { to: "note" },
+    Absent: { to: "absent" },
+    Both: { to: "probe", shelf },
+    Maybe: { "to?": "probe" },
+    Read: { to: "probe" },
   },
   queries: { Get: (ctx) => ctx.state.value, Read: callParticipants },
   methods: {
-    Probe: transact, Shelf: transact, Deal: transact, Note: transact, Absent: transact, Both: transact,
+    Probe: transact,
+    Shelf: transact,
+    Deal: transact,
+    Note: transact,
+    Absent: transact,
+    Both: transact,
     Add: (ctx) => ++ctx.state.value,
     Maybe: (_, __, { to }) => (to === undefined ? "nobody" : to.Add(1)),
     async Pause(ctx, file) {
@@ -200,28 +239,38 @@ const deal = entity("deal", {
 
 const note = entity("note", { state: null, storage: "memory", methods: { Get() {} } });
 
-const script = workflow("script", async (run, instructions = []) => {
-  const perform = async ([op, ...args]) => (await operations[op](...args)) ?? null;
-  const operations = {
-    step: (name, value, options) => run.step(name, (attempt) => attemptStep(run, attempt, name, value), options),
-    call: (method, ...args) => run.call("c", method === "script" ? script : method, ...args),
-    sleep: (...args) => run.sleep(...args),
-    signal: (...args) => run.signal(...args),
-    patched: (name) => run.patched(name),
-    values: () => [run.id, run.now(), run.random(), run.uuid()],
-    all: (...branches) => Promise.all(branches.map(perform)),
-    race: (...branches) => Promise.race(branches.map(perform)),
-    catch: (...instruction) => perform(instruction).catch((error) => (error instanceof Canceled ? "canceled" : [error.status, error.message, error.data ?? null])),
-    forget: (op, ...args) => void operations[op](...args),
-    invalid: () => NaN,
-  };
-  const results = [];
-  for (const instruction of instructions) {
-    if (instruction[0] === "continue") return run.continueAsNew(instruction[1]);
-    results.push(await perform(instruction));
-  }
-  return results;
-}, { expire: "1h", concurrency: 50 });
+const script = workflow(
+  "script",
+  async (run, instructions = []) => {
+    const perform = async ([op, ...args]) => (await operations[op](...args)) ?? null;
+    const operations = {
+      step: (name, value, options) =>
+        run.step(name, (attempt) => attemptStep(run, attempt, name, value), options),
+      call: (method, ...args) => run.call("c", method === "script" ? script : method, ...args),
+      sleep: (...args) => run.sleep(...args),
+      signal: (...args) => run.signal(...args),
+      patched: (name) => run.patched(name),
+      values: () => [run.id, run.now(), run.random(), run.uuid()],
+      all: (...branches) => Promise.all(branches.map(perform)),
+      race: (...branches) => Promise.race(branches.map(perform)),
+      catch: (...instruction) =>
+        perform(instruction).catch((error) =>
+          error instanceof Canceled
+            ? "canceled"
+            : [error.status, error.message, error.data ?? null],
+        ),
+      forget: (op, ...args) => void operations[op](...args),
+      invalid: () => NaN,
+    };
+    const results = [];
+    for (const instruction of instructions) {
+      if (instruction[0] === "continue") return run.continueAsNew(instruction[1]);
+      results.push(await perform(instruction));
+    }
+    return results;
+  },
+  { expire: "1h", concurrency: 50 },
+);
 
 async function attemptStep(run, { id, attempt, emit, signal }, name, value) {
   if (name === "attempt") return [id, attempt];
@@ -236,5 +285,6 @@ async function attemptStep(run, { id, attempt, emit, signal }, name, value) {
   return value;
 }
 
-export const entities = process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, script, note];
+export const entities =
+  process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, script, note];
 if (process.env.MESHNODE_APP_SOCKET) await serve(entities); // harness.mjs imports this file

@@ -1,4 +1,5 @@
 """The conformance app in Python. See README.md."""
+
 import asyncio
 import datetime
 import math
@@ -14,8 +15,17 @@ interrupted = set()
 cyclic = []
 cyclic.append(cyclic)
 invalid = {
-    "binary": b"x", "nan": math.nan, "infinity": math.inf, "set": set(), "date": datetime.date.min, "instance": object(),
-    "key": {1: 2}, "surrogate": "\ud800", "integer": 2**64, "cycle": cyclic, "function": len,
+    "binary": b"x",
+    "nan": math.nan,
+    "infinity": math.inf,
+    "set": set(),
+    "date": datetime.date.min,
+    "instance": object(),
+    "key": {1: 2},
+    "surrogate": "\ud800",
+    "integer": 2**64,
+    "cycle": cyclic,
+    "function": len,
 }
 effects = {
     "state": lambda ctx: ctx.state.update(value=1),
@@ -36,7 +46,14 @@ def note_interruption(ctx, message):
 
 
 storage = {"storage": os.environ["STORAGE"]} if "STORAGE" in os.environ else {}
-probe = Entity("probe", state={"value": None}, expire="1h", schema=2, migrate=lambda state, schema: {"value": [schema, state]}, **storage)
+probe = Entity(
+    "probe",
+    state={"value": None},
+    expire="1h",
+    schema=2,
+    migrate=lambda state, schema: {"value": [schema, state]},
+    **storage,
+)
 probe.method("Get")(lambda ctx: ctx.state["value"])
 
 
@@ -52,7 +69,14 @@ def add(ctx, n):
     return ctx.state["value"]
 
 
-probe.method("Info")(lambda ctx: [ctx.key, ctx.call_id, {k: v for k, v in asdict(ctx.caller).items() if v is not None}, ctx.metadata])
+probe.method("Info")(
+    lambda ctx: [
+        ctx.key,
+        ctx.call_id,
+        {k: v for k, v in asdict(ctx.caller).items() if v is not None},
+        ctx.metadata,
+    ]
+)
 probe.method("Key")(lambda ctx: ctx.key)
 
 
@@ -87,7 +111,11 @@ probe.method("Invalid")(lambda ctx, name: ctx.state.update(value=[invalid[name]]
 @probe.method("Fail")
 def fail(ctx, request):
     ctx.state["value"] = "uncommitted"
-    raise EntityError(request["status"], "refused", request.get("data")) if "status" in request else RuntimeError("secret")
+    raise (
+        EntityError(request["status"], "refused", request.get("data"))
+        if "status" in request
+        else RuntimeError("secret")
+    )
 
 
 @probe.method("Stream")
@@ -199,7 +227,9 @@ def refuse(ctx, status):
     raise EntityError(status, "refused", [status])
 
 
-shelf = Entity("shelf", state={"value": None}, schema=2, migrate=lambda state, _: {"value": state}, **storage)
+shelf = Entity(
+    "shelf", state={"value": None}, schema=2, migrate=lambda state, _: {"value": state}, **storage
+)
 shelf.method("Get")(lambda ctx: ctx.state["value"])
 
 
@@ -233,7 +263,9 @@ def printable(value):
 def operate(ctx, operation, n=0):
     shape, name, op, *args = (str(n) if value == "$I" else argument(value) for value in operation)
     options = args.pop() if op == "range" and args else {}
-    return getattr(getattr(ctx, shape)(name), op)(*args, **{option.replace("from", "from_"): value for option, value in options.items()})
+    return getattr(getattr(ctx, shape)(name), op)(
+        *args, **{option.replace("from", "from_"): value for option, value in options.items()}
+    )
 
 
 async def execute(ctx, instruction):
@@ -271,7 +303,12 @@ if shelf.storage == "durable":
     if scale := int(os.environ.get("SCALE") or 0):
         shelf.index("scaled", version=scale)(lambda state: float(state["value"]) * scale)
 
-deal = Entity("deal", state={"value": 0}, schema=int(os.environ.get("SCHEMA") or 1), migrate=lambda state, _: state)
+deal = Entity(
+    "deal",
+    state={"value": 0},
+    schema=int(os.environ.get("SCHEMA") or 1),
+    migrate=lambda state, _: state,
+)
 deal.query("Get")(lambda ctx: ctx.state["value"])
 deal.method("Add")(lambda ctx: add(ctx, 1))
 
@@ -282,7 +319,9 @@ async def call_participant(handle, call):
     method = getattr(handle, call["method"])
     reply = method(call["request"]) if "request" in call else method()
     try:
-        return reply.close() if call.get("mode") == "forget" else await reply  # close only silences Python's warning
+        return (
+            reply.close() if call.get("mode") == "forget" else await reply
+        )  # close only silences Python's warning
     except EntityError as error:
         if call.get("mode") != "catch":
             raise
@@ -292,7 +331,9 @@ async def call_participant(handle, call):
 @deal.query("Read", participants={"to": "probe"})
 async def call_participants(ctx, request, *, to, shelf=None):
     handles = [*to, shelf] if isinstance(to, list) else [to, shelf]
-    results = [await call_participant(handles[call.get("at", 0)], call) for call in request["calls"]]
+    results = [
+        await call_participant(handles[call.get("at", 0)], call) for call in request["calls"]
+    ]
     if request.get("fail"):
         raise EntityError(409, "refused")
     return results
@@ -328,7 +369,9 @@ async def script(run, instructions=()):
         return await result if hasattr(result, "__await__") else result
 
     async def race(*branches):
-        done, _ = await asyncio.wait([asyncio.create_task(perform(b)) for b in branches], return_when=asyncio.FIRST_COMPLETED)
+        done, _ = await asyncio.wait(
+            [asyncio.create_task(perform(b)) for b in branches], return_when=asyncio.FIRST_COMPLETED
+        )
         return done.pop().result()
 
     async def catch(*instruction):
@@ -343,13 +386,21 @@ async def script(run, instructions=()):
         operations[op](*args)
 
     operations = {
-        "step": lambda name, value=None, options={}: run.step(name, partial(attempt_step, run, name, value), **options),
-        "call": lambda method, *args: run.call("c", script if method == "script" else method, *args),
+        "step": lambda name, value=None, options={}: run.step(
+            name, partial(attempt_step, run, name, value), **options
+        ),
+        "call": lambda method, *args: run.call(
+            "c", script if method == "script" else method, *args
+        ),
         "sleep": lambda name, duration, options={}: run.sleep(name, duration, **options),
         "signal": lambda name, options={}: run.signal(name, **options),
         "values": lambda: [run.id, round(run.now().timestamp() * 1000), run.random(), run.uuid()],
         "all": lambda *branches: asyncio.gather(*map(perform, branches)),
-        "patched": run.patched, "race": race, "catch": catch, "forget": forget, "invalid": lambda: math.nan,
+        "patched": run.patched,
+        "race": race,
+        "catch": catch,
+        "forget": forget,
+        "invalid": lambda: math.nan,
     }
     results = []
     for instruction in instructions:

@@ -7,15 +7,30 @@ const subscriptions = new Map(); // by user
 
 async function run(step, result) {
   const { op, method, key, request, take } = step;
-  const given = { timeout: step.timeout_ms, idempotencyKey: step.idempotency_key, after: step.after, delay: step.delay, id: step.id };
-  const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
+  const given = {
+    timeout: step.timeout_ms,
+    idempotencyKey: step.idempotency_key,
+    after: step.after,
+    delay: step.delay,
+    id: step.id,
+  };
+  const options = Object.fromEntries(
+    Object.entries(given).filter(([, value]) => value !== undefined),
+  );
   const client = clients?.[step.as ?? ""];
   if (op === "connect") {
     for (const subscription of subscriptions.values()) await subscription.return();
     await held?.return();
-    const connect = (token) => new Client({ addresses: step.addresses, token, retryFor: step.retry_ms, socket: step.socket });
+    const connect = (token) =>
+      new Client({
+        addresses: step.addresses,
+        token,
+        retryFor: step.retry_ms,
+        socket: step.socket,
+      });
     clients = { "": connect(step.token) };
-    for (const [user, token] of Object.entries(step.users ?? {})) clients[user] = connect(async () => token);
+    for (const [user, token] of Object.entries(step.users ?? {}))
+      clients[user] = connect(async () => token);
   } else if (op === "call") {
     result.reply = await client.call(method, key, request, options);
   } else if (op === "send") {
@@ -24,9 +39,17 @@ async function run(step, result) {
     result.reply = await client.workflow("script", key)[method](...(step.args ?? []), step.options);
     if (method !== "result") result.reply = result.reply.status;
   } else if (op === "find") {
-    const page = await client.find("shelf", step.index ?? "value", { ...step.filter, keyPrefix: key, cursor: step.resume && cursor });
+    const page = await client.find("shelf", step.index ?? "value", {
+      ...step.filter,
+      keyPrefix: key,
+      cursor: step.resume && cursor,
+    });
     cursor = page.next;
-    Object.assign(result, { found: page.entities.map((match) => [match.key.slice(key.length), match.value]), more: !!cursor, incomplete: page.incomplete });
+    Object.assign(result, {
+      found: page.entities.map((match) => [match.key.slice(key.length), match.value]),
+      more: !!cursor,
+      incomplete: page.incomplete,
+    });
   } else if (op === "stream") {
     const stream = client.stream(method, key, request, options);
     result.chunks = [];
@@ -43,10 +66,13 @@ async function run(step, result) {
     while (notice.type !== "presence" || notice.presence.length !== take);
     result.presence = Object.fromEntries(notice.presence.map(({ user, value }) => [user, value]));
   } else {
-    if (op === "subscribe") subscriptions.set(step.as, client.subscribe(step.kind, key, { presence: step.presence }));
+    if (op === "subscribe")
+      subscriptions.set(step.as, client.subscribe(step.kind, key, { presence: step.presence }));
     for (result.notices = []; result.notices.length < take; ) {
-      const { type, seq, data, missed, transient } = (await subscriptions.get(step.as).next()).value;
-      if (type !== "presence") result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
+      const { type, seq, data, missed, transient } = (await subscriptions.get(step.as).next())
+        .value;
+      if (type !== "presence")
+        result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
     }
   }
 }
@@ -55,7 +81,10 @@ for await (const line of createInterface({ input: process.stdin })) {
   const result = {};
   await run(parse(line), result).catch((error) => {
     const { message, status, outcome, code, data } = error;
-    result.error = error instanceof CallError ? { message, status, outcome, code: code ?? null, data: data ?? null } : { message, outcome: "local" };
+    result.error =
+      error instanceof CallError
+        ? { message, status, outcome, code: code ?? null, data: data ?? null }
+        : { message, outcome: "local" };
   });
   if ("reply" in result) result.absent = result.reply === undefined;
   console.log(stringify(result));

@@ -16,12 +16,16 @@ function findBinary() {
   try {
     return createRequire(import.meta.url).resolve(`${name}/bin/meshnode${windows ? ".exe" : ""}`);
   } catch {
-    fail(`the package ${name} is missing; reinstall meshnode with its optional dependencies, from a build that includes this platform`);
+    fail(
+      `the package ${name} is missing; reinstall meshnode with its optional dependencies, from a build that includes this platform`,
+    );
   }
 }
 
 // On Windows, the console delivers Ctrl-C to the child, and kill would end it without a drain.
-const signals = windows ? ["SIGINT", "SIGBREAK"] : ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"];
+const signals = windows
+  ? ["SIGINT", "SIGBREAK"]
+  : ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"];
 for (const signal of signals) process.on(signal, () => windows || child.kill(signal));
 
 const child = spawn(findBinary(), process.argv.slice(2), { stdio: "inherit" });

@@ -1,3 +1,3 @@
-import './tables.css'
+import "./tables.css";
 
-export { default } from 'vitepress/theme'
+export { default } from "vitepress/theme";

@@ -1,5 +1,5 @@
 // The whole server. The nodes verify each user's token, and policy.yaml decides who may open which board.
-import { entity, EntityError, type Caller } from "meshnode";
+import { type Caller, EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import { z } from "zod";
 
@@ -26,11 +26,13 @@ const board = entity("board", {
   },
   queries: {
     Notes: (ctx) => ctx.state.notes,
-    History: async (ctx, from) => (await ctx.list<Message>("messages").range({ from })).map(([, message]) => message),
+    History: async (ctx, from) =>
+      (await ctx.list<Message>("messages").range({ from })).map(([, message]) => message),
   },
   methods: {
     Add(ctx, note) {
-      if (ctx.state.notes.length >= maxNotes) throw new EntityError(409, "The board is full. Remove a note first.");
+      if (ctx.state.notes.length >= maxNotes)
+        throw new EntityError(409, "The board is full. Remove a note first.");
       const id = ++ctx.state.lastNote;
       ctx.state.notes.push({ ...note, ...author(ctx.caller), id });
       ctx.publish({ note: id });
@@ -40,7 +42,8 @@ const board = entity("board", {
       ctx.publish({ note: change.id });
     },
     Remove(ctx, id) {
-      if (find(ctx.state.notes, id).user !== ctx.caller.name) throw new EntityError(403, "Only its author can remove a note.");
+      if (find(ctx.state.notes, id).user !== ctx.caller.name)
+        throw new EntityError(403, "Only its author can remove a note.");
       ctx.state.notes = ctx.state.notes.filter((note) => note.id !== id);
       ctx.publish({ note: id });
     },

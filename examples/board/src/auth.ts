@@ -15,7 +15,11 @@ export function signOut() {
 export function devAuth(addresses: string[]): Auth {
   const name = sessionStorage.getItem("name");
   async function ask(address: string): Promise<string> {
-    const response = await fetch(`${address}/v1/dev/token`, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ sub: name }) });
+    const response = await fetch(`${address}/v1/dev/token`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ sub: name }),
+    });
     if (!response.ok) throw new Error(`${address} issues no tokens; start it with meshnode dev`);
     return (await response.json()).token;
   }
@@ -30,7 +34,11 @@ export function devAuth(addresses: string[]): Auth {
 
 /** Signs in by the authorization code flow with PKCE, and renews the access token with the refresh token. */
 export async function oidcAuth(settings: NonNullable<Config["oidc"]>): Promise<Auth> {
-  const users = new UserManager({ redirect_uri: location.origin + location.pathname, automaticSilentRenew: false, ...settings });
+  const users = new UserManager({
+    redirect_uri: location.origin + location.pathname,
+    automaticSilentRenew: false,
+    ...settings,
+  });
   const signIn = () => users.signinRedirect();
   const url = new URL(location.href);
   if (url.searchParams.has("state")) {
@@ -47,9 +55,15 @@ export async function oidcAuth(settings: NonNullable<Config["oidc"]>): Promise<A
   let renewal: Promise<unknown> | undefined; // shared, because a refresh token may work only once
   async function token() {
     if ((user!.expires_in ?? 0) < 120) {
-      await (renewal ??= users.signinSilent().then((renewed) => (user = renewed ?? user)).finally(() => (renewal = undefined)));
+      await (renewal ??= users
+        .signinSilent()
+        .then((renewed) => (user = renewed ?? user))
+        .finally(() => (renewal = undefined)));
     }
     return user!.access_token;
   }
-  return { signIn, session: { user: user.profile.sub, name: user.profile.name ?? user.profile.sub, token } };
+  return {
+    signIn,
+    session: { user: user.profile.sub, name: user.profile.name ?? user.profile.sub, token },
+  };
 }

@@ -32,7 +32,10 @@ function useMessages({ client, board, onError }: BoardProps): Message[] {
 const Line = memo(({ user, name, at, text }: Message) => (
   <li>
     <Avatar user={user} name={name} />
-    <div><b>{name}</b> <time>{clock.format(at)}</time><p>{text}</p></div>
+    <div>
+      <b>{name}</b> <time>{clock.format(at)}</time>
+      <p>{text}</p>
+    </div>
   </li>
 ));
 
@@ -47,10 +50,25 @@ export function Chat(props: BoardProps) {
     <section className="chat" aria-label="Chat">
       <h2>Chat</h2>
       <div role="log">
-        <ol>{messages.map((message) => <Line key={message.index} {...message} />)}</ol>
+        <ol>
+          {messages.map((message) => (
+            <Line key={message.index} {...message} />
+          ))}
+        </ol>
       </div>
-      <form onSubmit={(event) => { event.preventDefault(); say(event.currentTarget); }}>
-        <input name="text" aria-label="Message" placeholder="Write a message" maxLength={500} autoComplete="off" />
+      <form
+        onSubmit={(event) => {
+          event.preventDefault();
+          say(event.currentTarget);
+        }}
+      >
+        <input
+          name="text"
+          aria-label="Message"
+          placeholder="Write a message"
+          maxLength={500}
+          autoComplete="off"
+        />
         <button className="primary">Send</button>
       </form>
     </section>

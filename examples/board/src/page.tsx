@@ -3,7 +3,7 @@ import { usePresence } from "meshnode/react";
 import { useCallback, useState } from "react";
 import { createRoot } from "react-dom/client";
 import type { Board } from "./app.js";
-import { devAuth, oidcAuth, signOut, type Config } from "./auth.js";
+import { type Config, devAuth, oidcAuth, signOut } from "./auth.js";
 import { Canvas } from "./canvas.js";
 import { Chat } from "./chat.js";
 import type { BoardProps } from "./shared.js";
@@ -13,16 +13,40 @@ const auth = config.oidc ? await oidcAuth(config.oidc) : devAuth(config.addresse
 const { session } = auth;
 
 createRoot(document.getElementById("root")!).render(
-  session ? <Boards session={session} client={new Client<Board>({ addresses: config.addresses, token: session.token, retryFor: 60_000 })} /> : <SignIn />,
+  session ? (
+    <Boards
+      session={session}
+      client={
+        new Client<Board>({ addresses: config.addresses, token: session.token, retryFor: 60_000 })
+      }
+    />
+  ) : (
+    <SignIn />
+  ),
 );
 
 function SignIn() {
   const [error, setError] = useState(auth.error);
   return (
-    <form className="sign-in" action={(form) => auth.signIn(String(form.get("name")).trim()).catch((error) => setError(error.message))}>
+    <form
+      className="sign-in"
+      action={(form) =>
+        auth.signIn(String(form.get("name")).trim()).catch((error) => setError(error.message))
+      }
+    >
       <h1>Board</h1>
       <p>Notes, chat and cursors, shared live.</p>
-      {!config.oidc && <input name="name" aria-label="Your name" placeholder="Your name" pattern="[^\/*]+" maxLength={40} required autoFocus />}
+      {!config.oidc && (
+        <input
+          name="name"
+          aria-label="Your name"
+          placeholder="Your name"
+          pattern="[^\/*]+"
+          maxLength={40}
+          required
+          autoFocus
+        />
+      )}
       <button className="primary">Sign in</button>
       {error && <p role="alert">{error}</p>}
     </form>
@@ -39,11 +63,13 @@ function Boards({ client, session }: Pick<BoardProps, "client" | "session">) {
       <header>
         <h1>Board</h1>
         <nav>
-          {["lobby", "ideas", "design", "roadmap", "retro", `private/${session.user}`].map((key) => (
-            <button key={key} aria-current={key === board} onClick={() => setBoard(key)}>
-              {key.split("/")[0]} <Visitors {...props} board={key} />
-            </button>
-          ))}
+          {["lobby", "ideas", "design", "roadmap", "retro", `private/${session.user}`].map(
+            (key) => (
+              <button key={key} aria-current={key === board} onClick={() => setBoard(key)}>
+                {key.split("/")[0]} <Visitors {...props} board={key} />
+              </button>
+            ),
+          )}
         </nav>
         <b>{session.name}</b>
         <button onClick={signOut}>Sign out</button>
@@ -52,7 +78,14 @@ function Boards({ client, session }: Pick<BoardProps, "client" | "session">) {
         <Canvas {...props} />
         <Chat {...props} />
       </main>
-      {error && <p className="toast" role="alert">{error} <button aria-label="Dismiss" onClick={() => setError("")}>×</button></p>}
+      {error && (
+        <p className="toast" role="alert">
+          {error}{" "}
+          <button aria-label="Dismiss" onClick={() => setError("")}>
+            ×
+          </button>
+        </p>
+      )}
     </>
   );
 }

@@ -1,16 +1,25 @@
 // The shop's entities. Messages and transactions are applied exactly once, so nothing here retries or compensates.
-import { entity, EntityError } from "meshnode";
+import { EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import { catalog, type Item, type Product } from "./catalog.js";
 import { checkout } from "./checkout.js";
 
 type Order = { products: Product[]; items: Item[] };
-export type Board = { sold: Partial<Record<Product, number>>; orders: { id: string; items: Item[]; status: string }[] };
+export type Board = {
+  sold: Partial<Record<Product, number>>;
+  orders: { id: string; items: Item[]; status: string }[];
+};
 export type Shop = typeof cart | typeof board;
 
 // With this, the compiler checks the method and the request of each ctx.send.
 declare module "meshnode" {
-  interface Kinds { cart: typeof cart; order: typeof order; stock: typeof stock; checkout: typeof checkout; board: typeof board }
+  interface Kinds {
+    cart: typeof cart;
+    order: typeof order;
+    stock: typeof stock;
+    checkout: typeof checkout;
+    board: typeof board;
+  }
 }
 
 /** One per customer. */
@@ -19,7 +28,8 @@ const cart = entity("cart", {
   queries: { Get: (ctx) => ctx.state },
   methods: {
     Add({ state }, product: Product) {
-      if (typeof product !== "string" || !Object.hasOwn(catalog, product)) throw new EntityError(400, "unknown product");
+      if (typeof product !== "string" || !Object.hasOwn(catalog, product))
+        throw new EntityError(400, "unknown product");
       const item = state.items.find((item) => item.product === product);
       if (item) item.quantity++;
       else state.items.push({ product, quantity: 1 });
@@ -41,7 +51,8 @@ const stock = entity("stock", {
   queries: { Get: (ctx) => ctx.state.sold },
   methods: {
     Take(ctx, quantity: number) {
-      if (ctx.state.sold + quantity > catalog[ctx.key as Product].supply) throw new EntityError(409, "out of stock");
+      if (ctx.state.sold + quantity > catalog[ctx.key as Product].supply)
+        throw new EntityError(409, "out of stock");
       ctx.state.sold += quantity;
       ctx.send("board.SetSold", "shop", { [ctx.key]: ctx.state.sold });
     },

@@ -7,4 +7,5 @@ export const catalog = {
 export type Product = keyof typeof catalog;
 export type Item = { product: Product; quantity: number };
 
-export const total = (items: Item[]) => items.reduce((sum, item) => sum + catalog[item.product].price * item.quantity, 0);
+export const total = (items: Item[]) =>
+  items.reduce((sum, item) => sum + catalog[item.product].price * item.quantity, 0);

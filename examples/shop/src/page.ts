@@ -1,12 +1,13 @@
 // Runs in the browser. The client's requests and replies get their types from the entities.
 import { Client } from "meshnode";
 import type { Board, Shop } from "./app.js";
-import { catalog, total, type Item, type Product } from "./catalog.js";
+import { catalog, type Item, type Product, total } from "./catalog.js";
 
 const client = new Client<Shop>({ addresses: location.origin });
 const customer: string = (sessionStorage.customer ??= crypto.randomUUID().slice(0, 6));
 const element = (id: string) => document.getElementById(id)!;
-const describe = (items: Item[]) => items.map((item) => `${item.quantity} × ${item.product}`).join(", ");
+const describe = (items: Item[]) =>
+  items.map((item) => `${item.quantity} × ${item.product}`).join(", ");
 
 function row(...cells: (string | Node)[]) {
   const tr = document.createElement("tr");
@@ -15,9 +16,13 @@ function row(...cells: (string | Node)[]) {
 }
 
 async function showCart() {
-  const [{ items }, balance] = await Promise.all([client.call("cart.Get", customer), fetch(`/balance/${customer}`).then((reply) => reply.text())]);
+  const [{ items }, balance] = await Promise.all([
+    client.call("cart.Get", customer),
+    fetch(`/balance/${customer}`).then((reply) => reply.text()),
+  ]);
   element("wallet").textContent = `You are customer ${customer}, and you have $${balance}.`;
-  element("cart").textContent = items.length > 0 ? `${describe(items)}: $${total(items)}` : "Your cart is empty.";
+  element("cart").textContent =
+    items.length > 0 ? `${describe(items)}: $${total(items)}` : "Your cart is empty.";
   element("checkout").toggleAttribute("disabled", items.length === 0);
   element("error").textContent = "";
 }
@@ -25,12 +30,22 @@ async function showCart() {
 function showBoard({ sold, orders }: Board) {
   const products = (Object.keys(catalog) as Product[]).map((product) => {
     const { price, supply } = catalog[product];
-    const add = Object.assign(document.createElement("button"), { textContent: "Add", ariaLabel: `Add a ${product}` });
+    const add = Object.assign(document.createElement("button"), {
+      textContent: "Add",
+      ariaLabel: `Add a ${product}`,
+    });
     add.onclick = () => client.call("cart.Add", customer, product).then(showCart);
-    return row(`${product} $${price}`, `${supply - (sold[product] ?? 0)}`, `${sold[product] ?? 0}`, add);
+    return row(
+      `${product} $${price}`,
+      `${supply - (sold[product] ?? 0)}`,
+      `${sold[product] ?? 0}`,
+      add,
+    );
   });
   element("stock").replaceChildren(...products);
-  element("orders").replaceChildren(...orders.map((order) => row(order.id, describe(order.items), order.status)));
+  element("orders").replaceChildren(
+    ...orders.map((order) => row(order.id, describe(order.items), order.status)),
+  );
 }
 
 window.onunhandledrejection = (event) => (element("error").textContent = event.reason.message);

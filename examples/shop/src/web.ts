@@ -1,13 +1,16 @@
 // Serves the page and the payment webhook, and forwards the page's calls to the nodes. Browsers reach only the public methods.
 import { readFile } from "node:fs/promises";
-import { createServer, request, type IncomingMessage, type ServerResponse } from "node:http";
+import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { pipeline } from "node:stream";
 import { json } from "node:stream/consumers";
 import { CallError, Client } from "meshnode";
 import { paymentsPort, webhookSecret, webPort } from "./config.js";
 
-const nodes = (process.env.NODES ?? "http://127.0.0.1:7180,http://127.0.0.1:7181,http://127.0.0.1:7182").split(",");
-const publicCalls = /^\/v1\/(call\/(cart\.(Get|Add|Checkout)|board\.Get)\?key=[\w-]{1,64}$|entities\/board\/shop\/events(\?|$))/;
+const nodes = (
+  process.env.NODES ?? "http://127.0.0.1:7180,http://127.0.0.1:7181,http://127.0.0.1:7182"
+).split(",");
+const publicCalls =
+  /^\/v1\/(call\/(cart\.(Get|Add|Checkout)|board\.Get)\?key=[\w-]{1,64}$|entities\/board\/shop\/events(\?|$))/;
 const publicHeaders = /^(accept|content-type|idempotency-key|mesh-(call-id|retry))$/;
 const scripts = /^\/(node_modules\/meshnode\/dist\/\w+|dist\/(page|catalog))\.js$/;
 const client = new Client({ addresses: nodes });
@@ -15,10 +18,16 @@ let next = 0;
 
 /** If a node is down, the SDK's client retries after the 502, and the retry goes to the next node. */
 function forward(req: IncomingMessage, res: ServerResponse, to = nodes[next++ % nodes.length]!) {
-  const headers = Object.fromEntries(Object.entries(req.headers).filter(([name]) => publicHeaders.test(name)));
+  const headers = Object.fromEntries(
+    Object.entries(req.headers).filter(([name]) => publicHeaders.test(name)),
+  );
   const upstream = request(to, { path: req.url, method: req.method, headers });
-  upstream.on("response", (reply) => pipeline(reply, res.writeHead(reply.statusCode!, reply.headers), () => {}));
-  upstream.on("error", () => (res.headersSent ? res.destroy() : res.writeHead(502).end("the server is unreachable")));
+  upstream.on("response", (reply) =>
+    pipeline(reply, res.writeHead(reply.statusCode!, reply.headers), () => {}),
+  );
+  upstream.on("error", () =>
+    res.headersSent ? res.destroy() : res.writeHead(502).end("the server is unreachable"),
+  );
   req.pipe(upstream);
 }
 
@@ -40,8 +49,10 @@ async function sendFile(res: ServerResponse, path: string, type: string) {
 
 createServer((req, res) => {
   if (publicCalls.test(req.url!)) return forward(req, res);
-  if (/^\/balance\/\w+$/.test(req.url!)) return forward(req, res, `http://127.0.0.1:${paymentsPort}`);
-  if (req.url === "/webhook" && req.headers.authorization === webhookSecret) return webhook(req, res);
+  if (/^\/balance\/\w+$/.test(req.url!))
+    return forward(req, res, `http://127.0.0.1:${paymentsPort}`);
+  if (req.url === "/webhook" && req.headers.authorization === webhookSecret)
+    return webhook(req, res);
   if (scripts.test(req.url!)) return sendFile(res, req.url!, "text/javascript");
   if (req.url === "/") return sendFile(res, "/index.html", "text/html");
   res.writeHead(404).end();

@@ -21,7 +21,8 @@ export async function until(what, condition, limit = 90_000) {
     } catch (error) {
       cause = error;
     }
-    if (performance.now() - start > limit) throw new Error(`timed out waiting until ${what}`, { cause });
+    if (performance.now() - start > limit)
+      throw new Error(`timed out waiting until ${what}`, { cause });
   }
 }
 
@@ -44,7 +45,9 @@ export async function serveFiles(dir) {
   const { url } = await listen(async (request, response) => {
     const path = new URL(request.url, url).pathname.replace(/\/$/, "/index.html");
     const body = await readFile(join(dir, path)).catch(() => {});
-    response.writeHead(body ? 200 : 404, { "content-type": types[extname(path)] ?? "text/plain" }).end(body);
+    response
+      .writeHead(body ? 200 : 404, { "content-type": types[extname(path)] ?? "text/plain" })
+      .end(body);
   });
   return url;
 }
@@ -53,14 +56,37 @@ export async function serveFiles(dir) {
 export async function serveProvider(origin) {
   const { server, url } = await listen();
   const provider = new Provider(url, {
-    clients: [{ client_id: "board", token_endpoint_auth_method: "none", redirect_uris: [`${origin}/`], grant_types: ["authorization_code", "refresh_token"] }],
-    jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
+    clients: [
+      {
+        client_id: "board",
+        token_endpoint_auth_method: "none",
+        redirect_uris: [`${origin}/`],
+        grant_types: ["authorization_code", "refresh_token"],
+      },
+    ],
+    jwks: {
+      keys: [
+        generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" }),
+      ],
+    },
     pkce: { required: () => true },
     clientBasedCORS: (_, from) => from === origin,
     issueRefreshToken: () => true,
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub }) }),
-    ttl: { AccessToken: tokenSeconds, Grant: 3600, IdToken: 3600, Interaction: 3600, RefreshToken: 3600, Session: 3600 },
-    features: { resourceIndicators: { useGrantedResource: () => true, getResourceServerInfo: () => ({ scope: "", audience, accessTokenFormat: "jwt" }) } },
+    ttl: {
+      AccessToken: tokenSeconds,
+      Grant: 3600,
+      IdToken: 3600,
+      Interaction: 3600,
+      RefreshToken: 3600,
+      Session: 3600,
+    },
+    features: {
+      resourceIndicators: {
+        useGrantedResource: () => true,
+        getResourceServerInfo: () => ({ scope: "", audience, accessTokenFormat: "jwt" }),
+      },
+    },
   });
   server.on("request", provider.callback());
   return url;
@@ -73,15 +99,35 @@ export class Node {
   process;
 
   static async create(name) {
-    return Object.assign(new Node(), { name, bind: await freeAddress(), http: await freeAddress(), public: await freeAddress() });
+    return Object.assign(new Node(), {
+      name,
+      bind: await freeAddress(),
+      http: await freeAddress(),
+      public: await freeAddress(),
+    });
   }
 
   async start(flags = this.flags) {
     this.flags = flags;
-    this.process = spawn(process.env.BOARD_MESHNODE, ["run", "--name", this.name, "--bind", this.bind, "--http", this.http, "--http-public", this.public, ...flags]);
+    this.process = spawn(process.env.BOARD_MESHNODE, [
+      "run",
+      "--name",
+      this.name,
+      "--bind",
+      this.bind,
+      "--http",
+      this.http,
+      "--http-public",
+      this.public,
+      ...flags,
+    ]);
     this.exited = once(this.process, "exit");
-    for (const output of [this.process.stdout, this.process.stderr]) output.on("data", (text) => (this.log += text));
-    await until(`${this.name} is ready`, async () => (await fetch(`http://${this.public}/readyz`)).ok);
+    for (const output of [this.process.stdout, this.process.stderr])
+      output.on("data", (text) => (this.log += text));
+    await until(
+      `${this.name} is ready`,
+      async () => (await fetch(`http://${this.public}/readyz`)).ok,
+    );
   }
 
   signal(name) {
@@ -96,6 +142,7 @@ export class Node {
   }
 
   async command(...args) {
-    return (await promisify(execFile)(process.env.BOARD_MESHNODE, [...args, "--addr", this.bind])).stdout;
+    return (await promisify(execFile)(process.env.BOARD_MESHNODE, [...args, "--addr", this.bind]))
+      .stdout;
   }
 }

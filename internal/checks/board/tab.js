@@ -8,15 +8,28 @@ export class Tab {
   problems = [];
 
   /** Signs in at the provider. The page knows only these nodes, and starts with the first. */
-  static async open({ browser, origin, issuer }, name, nodes, viewport = { width: 1280, height: 760 }) {
+  static async open(
+    { browser, origin, issuer },
+    name,
+    nodes,
+    viewport = { width: 1280, height: 760 },
+  ) {
     const page = await browser.newPage({ viewport });
     const tab = Object.assign(new Tab(), { name, page });
     page.setDefaultTimeout(90_000);
     page.on("request", (request) => tab.urls.push(request.url()));
     page.on("console", (message) => (tab.log += `${message.text()}\n`));
     page.on("pageerror", (error) => tab.problems.push(error.stack));
-    page.on("websocket", (socket) => tab.#watch(socket, nodes.find((node) => node.public === new URL(socket.url()).host)));
-    const json = { addresses: nodes.map((node) => `http://${node.public}`), oidc: { authority: issuer, client_id: "board", resource: audience } };
+    page.on("websocket", (socket) =>
+      tab.#watch(
+        socket,
+        nodes.find((node) => node.public === new URL(socket.url()).host),
+      ),
+    );
+    const json = {
+      addresses: nodes.map((node) => `http://${node.public}`),
+      oidc: { authority: issuer, client_id: "board", resource: audience },
+    };
     await page.route("**/config.json", (route) => route.fulfill({ json }));
     await page.route(/^https:/, (route) => route.abort()); // the provider's web font
     await page.goto(origin);
@@ -31,7 +44,11 @@ export class Tab {
 
   #watch(socket, node) {
     const record = { node, sent: [], received: [] };
-    const parse = (payload) => payload.split("\n").filter(Boolean).map((line) => JSON.parse(line));
+    const parse = (payload) =>
+      payload
+        .split("\n")
+        .filter(Boolean)
+        .map((line) => JSON.parse(line));
     let process;
     this.urls.push(socket.url());
     this.sockets.push(record);
@@ -41,7 +58,10 @@ export class Tab {
       record.received.push(...parse(payload));
     });
     socket.on("close", () => {
-      if (process && !process.signaled && !this.closed) this.problems.push(`${this.name} lost a socket to ${node.name} after ${JSON.stringify(record.received.at(-1))}`);
+      if (process && !process.signaled && !this.closed)
+        this.problems.push(
+          `${this.name} lost a socket to ${node.name} after ${JSON.stringify(record.received.at(-1))}`,
+        );
     });
   }
 
@@ -55,7 +75,9 @@ export class Tab {
   }
 
   messages() {
-    return this.page.evaluate(() => [...document.querySelectorAll(".chat li p")].map((p) => p.textContent));
+    return this.page.evaluate(() =>
+      [...document.querySelectorAll(".chat li p")].map((p) => p.textContent),
+    );
   }
 
   async say(text) {
@@ -78,17 +100,20 @@ export class Tab {
 
   /** Makes the socket lose all that it receives after the next message is sent, and returns that message. */
   loseReplies() {
-    return this.page.evaluate(() => new Promise((resolve) => {
-      const { send } = WebSocket.prototype;
-      WebSocket.prototype.send = function (text) {
-        send.call(this, text);
-        const line = text.split("\n").find((line) => line.includes("board.Say"));
-        if (!line) return;
-        WebSocket.prototype.send = send;
-        this.onmessage = null;
-        resolve(JSON.parse(line).call.request);
-      };
-    }));
+    return this.page.evaluate(
+      () =>
+        new Promise((resolve) => {
+          const { send } = WebSocket.prototype;
+          WebSocket.prototype.send = function (text) {
+            send.call(this, text);
+            const line = text.split("\n").find((line) => line.includes("board.Say"));
+            if (!line) return;
+            WebSocket.prototype.send = send;
+            this.onmessage = null;
+            resolve(JSON.parse(line).call.request);
+          };
+        }),
+    );
   }
 
   said() {

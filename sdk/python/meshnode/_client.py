@@ -95,11 +95,21 @@ class AsyncClient:
     """
 
     def __init__(
-        self, addresses: str | Sequence[str] | None = None, *, token: Token | None = None, timeout: float | None = None,
-        retry_for: float = 15, tls: ssl.SSLContext | None = None,
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        token: Token | None = None,
+        timeout: float | None = None,
+        retry_for: float = 15,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
-        if addresses is None:  # the app's token is valid only at its own node, so other addresses do not get it
-            addresses, token = os.environ.get("MESHNODE_HTTP") or "http://127.0.0.1:7180", token or os.environ.get("MESHNODE_APP_TOKEN")
+        if (
+            addresses is None
+        ):  # the app's token is valid only at its own node, so other addresses do not get it
+            addresses, token = (
+                os.environ.get("MESHNODE_HTTP") or "http://127.0.0.1:7180",
+                token or os.environ.get("MESHNODE_APP_TOKEN"),
+            )
         urls = [addresses] if isinstance(addresses, str) else list(addresses)
         self._endpoints = [Endpoint(url, tls, monitored=len(urls) > 1) for url in urls]
         if not self._endpoints:
@@ -125,7 +135,14 @@ class AsyncClient:
             endpoint.close()
 
     async def call(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
+        returns: Any = Any,
         independent: bool = False,
     ) -> Any:
         """Call a method, such as "counter.Add", and return its reply. Raise CallError if the call fails.
@@ -138,18 +155,42 @@ class AsyncClient:
         rolled back, can deadlock until its deadline, and repeats with the handler unless it has an idempotency_key.
         """
         codec = cached_codec_of(returns, "reply")
-        messages = self._post(method, key, request, timeout, _call_headers("application/json", independent), idempotency_key)
+        messages = self._post(
+            method,
+            key,
+            request,
+            timeout,
+            _call_headers("application/json", independent),
+            idempotency_key,
+        )
         return convert(codec.load, [message async for message in messages][-1]["reply"], "reply")
 
     def stream(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
         independent: bool = False,
     ) -> AsyncStream:
         """Like call, but yield the chunks. It never retries after the first chunk."""
-        return AsyncStream(self._post(method, key, request, timeout, _call_headers(_NDJSON, independent), idempotency_key))
+        return AsyncStream(
+            self._post(
+                method, key, request, timeout, _call_headers(_NDJSON, independent), idempotency_key
+            )
+        )
 
     async def send(
-        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        after: Duration | None = None,
+        id: str | None = None,
+        timeout: float | None = None,
         independent: bool = False,
     ) -> str:
         """Send a message, which the cluster delivers despite crashes, and return its id.
@@ -158,7 +199,9 @@ class AsyncClient:
         A running handler uses ctx.send instead, unless the message is independent of its commit.
         """
         if not independent and (run := current_run()):
-            raise run.refusal("client.send was used in a handler, and would not be rolled back with it; use ctx.send, or pass independent=True")
+            raise run.refusal(
+                "client.send was used in a handler, and would not be rolled back with it; use ctx.send, or pass independent=True"
+            )
         id = id or secrets.token_hex(16)
         headers = {"mesh-durable": _escape(id, "id"), "prefer": "respond-async"}
         if after:
@@ -177,8 +220,18 @@ class AsyncClient:
         return AsyncWorkflowHandle(self, workflow, id)
 
     async def find(
-        self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
-        to: IndexValue | None = None, key_prefix: str | None = None, reverse: bool = False, limit: int | None = None, cursor: str | None = None,
+        self,
+        kind: str,
+        index: str,
+        *,
+        equals: IndexValue = ABSENT,
+        prefix: str | None = None,
+        from_: IndexValue | None = None,
+        to: IndexValue | None = None,
+        key_prefix: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
         timeout: float | None = None,
     ) -> Page:
         """Return a page of the entities whose value in an index matches, ordered by value and then by key.
@@ -186,14 +239,34 @@ class AsyncClient:
         Give equals, or any of prefix, from_ (inclusive) and to (exclusive). With none, all entities that have a
         value match. limit is at most 1,000, the default. cursor is the next of the previous page.
         """
-        options = present(key_prefix=key_prefix, reverse="true" if reverse else None, limit=limit, cursor=cursor or None)
+        options = present(
+            key_prefix=key_prefix,
+            reverse="true" if reverse else None,
+            limit=limit,
+            cursor=cursor or None,
+        )
         parameters = {"index": index, **conditions(equals, prefix, from_, to), **options}
-        query = "&".join(f"{name}={_escape(str(value), name)}" for name, value in parameters.items())
-        messages = self._request("GET", f"/v1/entities/{_escape(kind, 'kind')}?{query}", b"", timeout, {"accept": "application/json"}, None)
+        query = "&".join(
+            f"{name}={_escape(str(value), name)}" for name, value in parameters.items()
+        )
+        messages = self._request(
+            "GET",
+            f"/v1/entities/{_escape(kind, 'kind')}?{query}",
+            b"",
+            timeout,
+            {"accept": "application/json"},
+            None,
+        )
         page = [message async for message in messages][-1]["reply"]
-        return Page([Match(match["key"], match["value"]) for match in page["entities"] or ()], page["next"], page["incomplete"])
+        return Page(
+            [Match(match["key"], match["value"]) for match in page["entities"] or ()],
+            page["next"],
+            page["incomplete"],
+        )
 
-    async def subscribe(self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT) -> AsyncGenerator[Notice, None]:
+    async def subscribe(
+        self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT
+    ) -> AsyncGenerator[Notice, None]:
         """Yield an entity's events. It reconnects until you leave the loop, or a node refuses it for good.
 
         after is the id of the last notice that you processed. presence is your value in the entity's presence set, or None to
@@ -202,15 +275,27 @@ class AsyncClient:
         if key in ("", ".", ".."):
             raise ValueError(f'cannot subscribe to the key "{key}": a URL path cannot hold it')
         path = f"/v1/entities/{_escape(kind, 'kind')}/{_escape(key, 'key')}/events"
-        fixed = [] if presence is ABSENT else ["presence=" + quote(export(presence, "presence"), safe="")]
+        fixed = (
+            []
+            if presence is ABSENT
+            else ["presence=" + quote(export(presence, "presence"), safe="")]
+        )
         entries: dict[str, PresenceEntry] = {}
         failures = 0
         for attempt in itertools.count():
             headers = {**await self._authorization(), "accept": "text/event-stream"}
             parameters = [*fixed, f"after={_escape(after, 'after')}"] if after else fixed
-            index, query, opened = self._current, "?" + "&".join(parameters) if parameters else "", False
+            index, query, opened = (
+                self._current,
+                "?" + "&".join(parameters) if parameters else "",
+                False,
+            )
             try:
-                async with aclosing(self._endpoints[index].request("GET", path + query, headers, b"", lambda: _MAX_SILENCE)) as lines:
+                async with aclosing(
+                    self._endpoints[index].request(
+                        "GET", path + query, headers, b"", lambda: _MAX_SILENCE
+                    )
+                ) as lines:
                     async for notice in _notices(lines, entries):
                         after, failures, opened = notice.id or after, 0, True
                         yield notice
@@ -228,18 +313,45 @@ class AsyncClient:
     async def _authorization(self) -> dict[str, str]:
         token: object = self._token
         if callable(token):
-            token = token() if inspect.iscoroutinefunction(token) else await asyncio.to_thread(token)
+            token = (
+                token() if inspect.iscoroutinefunction(token) else await asyncio.to_thread(token)
+            )
             token = await token if inspect.isawaitable(token) else token
-            if not isinstance(token, str) or not token:  # a call without a token may have more rights than the user
+            if (
+                not isinstance(token, str) or not token
+            ):  # a call without a token may have more rights than the user
                 raise TypeError("token: the function must return a string that is not empty")
         return {"authorization": f"Bearer {token}"} if token else {}
 
-    def _post(self, method: str, key: str, request: Any, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
+    def _post(
+        self,
+        method: str,
+        key: str,
+        request: Any,
+        timeout: float | None,
+        headers: dict[str, str],
+        idempotency_key: str | None,
+    ) -> Messages:
         path = f"/v1/call/{_escape(method, 'method')}?key={_escape(key, 'key')}"
         body = b"" if request is ABSENT else export(request, "request")
-        return self._request("POST", path, body, timeout, {"content-type": "application/json", **headers}, idempotency_key)
+        return self._request(
+            "POST",
+            path,
+            body,
+            timeout,
+            {"content-type": "application/json", **headers},
+            idempotency_key,
+        )
 
-    async def _request(self, verb: str, path: str, body: bytes, timeout: float | None, headers: dict[str, str], idempotency_key: str | None) -> Messages:
+    async def _request(
+        self,
+        verb: str,
+        path: str,
+        body: bytes,
+        timeout: float | None,
+        headers: dict[str, str],
+        idempotency_key: str | None,
+    ) -> Messages:
         """Make the attempts of one call."""
         if isinstance(loop := asyncio.get_running_loop(), Loop):
             await loop.invalid(CLIENT_IN_WORKFLOW)
@@ -248,7 +360,10 @@ class AsyncClient:
         if (step := current_attempt.get()) and "traceparent" in step.metadata:
             headers["traceparent"] = quote(step.metadata["traceparent"])
         timeout = self._timeout if timeout is None else timeout
-        start, retry_for = time.monotonic(), self._retry_for if timeout is None else min(self._retry_for, timeout)
+        start, retry_for = (
+            time.monotonic(),
+            self._retry_for if timeout is None else min(self._retry_for, timeout),
+        )
         deadline = None if timeout is None else start + timeout
         streams = headers.get("accept") == _NDJSON
         lifetime, extended = timeout or retry_for + (_MAX_METHOD_TIMEOUT if streams else 0), False
@@ -261,7 +376,9 @@ class AsyncClient:
         for attempt in itertools.count():
             index, streamed = self._current, False
             try:
-                async with aclosing(_attempt(self._endpoints[index], verb, path, headers, body, deadline)) as messages:
+                async with aclosing(
+                    _attempt(self._endpoints[index], verb, path, headers, body, deadline)
+                ) as messages:
                     async for message in messages:
                         streamed = True
                         yield message
@@ -269,7 +386,12 @@ class AsyncClient:
             except CallError as failure:
                 error = failure
             unknown = error if error.outcome == "unknown" else unknown
-            if error.status == _ID_EXPIRES_EARLY and error.outcome != "answered" and not unknown and not extended:
+            if (
+                error.status == _ID_EXPIRES_EARLY
+                and error.outcome != "answered"
+                and not unknown
+                and not extended
+            ):
                 headers["mesh-call-id"], extended = _call_id(lifetime + _MAX_METHOD_TIMEOUT), True
                 continue
             if unknown and "mesh-call-id" in headers:
@@ -288,9 +410,20 @@ class AsyncClient:
         raise error
 
 
-async def _attempt(endpoint: Endpoint, verb: str, path: str, headers: dict[str, str], body: bytes, deadline: float | None) -> Messages:
+async def _attempt(
+    endpoint: Endpoint,
+    verb: str,
+    path: str,
+    headers: dict[str, str],
+    body: bytes,
+    deadline: float | None,
+) -> Messages:
     def time_left() -> float | None:
-        return None if deadline is None else max(deadline + _MAX_DEADLINE_LAG - time.monotonic(), 0.001)
+        return (
+            None
+            if deadline is None
+            else max(deadline + _MAX_DEADLINE_LAG - time.monotonic(), 0.001)
+        )
 
     if deadline is not None:
         headers["mesh-timeout"] = f"{max(math.ceil((deadline - time.monotonic()) * 1000), 1)}ms"
@@ -313,7 +446,9 @@ async def _attempt(endpoint: Endpoint, verb: str, path: str, headers: dict[str, 
     yield last
 
 
-async def _notices(lines: AsyncIterator[bytes], entries: dict[str, PresenceEntry]) -> AsyncIterator[Notice]:
+async def _notices(
+    lines: AsyncIterator[bytes], entries: dict[str, PresenceEntry]
+) -> AsyncIterator[Notice]:
     """Parse the server-sent events of a subscription, and keep its presence set in entries."""
     fields: dict[bytes, bytes] = {}
     last = Notice("open", "", 0)
@@ -322,29 +457,63 @@ async def _notices(lines: AsyncIterator[bytes], entries: dict[str, PresenceEntry
             name, _, value = line.partition(b":")
             fields[name] = value.strip()
         elif b"data" in fields:
-            event, id, data, fields = fields.get(b"event"), fields.get(b"id", b"").decode(), _loads(fields[b"data"]), {}
+            event, id, data, fields = (
+                fields.get(b"event"),
+                fields.get(b"id", b"").decode(),
+                _loads(fields[b"data"]),
+                {},
+            )
             if event == b"error":
                 raise problem_error(data, "unknown")
             if event in (b"open", b"gap"):
-                yield (last := Notice("open" if event == b"open" else "gap", id, data["seq"], missed=data.get("missed"), transient=data.get("transient", False)))
+                yield (
+                    last := Notice(
+                        "open" if event == b"open" else "gap",
+                        id,
+                        data["seq"],
+                        missed=data.get("missed"),
+                        transient=data.get("transient", False),
+                    )
+                )
             elif event in (None, b"transient"):
-                yield (last := Notice("event", id, int(id.rpartition("-")[2]), data, transient=event is not None))
+                yield (
+                    last := Notice(
+                        "event", id, int(id.rpartition("-")[2]), data, transient=event is not None
+                    )
+                )
             elif event == b"presence":
                 yield _presence_notice(data, entries, last)
 
 
-def _presence_notice(data: dict[str, Any], entries: dict[str, PresenceEntry], last: Notice) -> Notice:
+def _presence_notice(
+    data: dict[str, Any], entries: dict[str, PresenceEntry], last: Notice
+) -> Notice:
     """Apply a change to entries. The notice keeps the position of the last one, so that you can resume after it."""
     changed = {entry.connection: entry for entry in entries_of(data.get("set"))}
-    left = [connection for connection in entries if connection not in changed] if data.get("reset") else data.get("left", [])
+    left = (
+        [connection for connection in entries if connection not in changed]
+        if data.get("reset")
+        else data.get("left", [])
+    )
     for connection in left:
         entries.pop(connection, None)
     entries.update(changed)
-    return Notice("presence", last.id, last.seq, presence=list(entries.values()), set=list(changed.values()), left=left)
+    return Notice(
+        "presence",
+        last.id,
+        last.seq,
+        presence=list(entries.values()),
+        set=list(changed.values()),
+        left=left,
+    )
 
 
 def _call_headers(accept: str, independent: bool) -> dict[str, str]:
-    return {"accept": accept, "mesh-from-handler": "true"} if current_run() and not independent else {"accept": accept}
+    return (
+        {"accept": accept, "mesh-from-handler": "true"}
+        if current_run() and not independent
+        else {"accept": accept}
+    )
 
 
 def _call_id(lifetime: float) -> str:
@@ -369,7 +538,9 @@ def _escape(text: object, name: str) -> str:
 
 def _is_transient(error: CallError, retrying: bool) -> bool:
     # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the likelier cause.
-    return error.outcome != "answered" and (error.status in (0, 421, 429, 502, 503) or (retrying and error.status == 501))
+    return error.outcome != "answered" and (
+        error.status in (0, 421, 429, 502, 503) or (retrying and error.status == 501)
+    )
 
 
 def _backoff(rounds: int) -> float:

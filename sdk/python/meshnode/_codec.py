@@ -34,7 +34,10 @@ class Invalid(Exception):
         return self
 
     def describe(self, root: str) -> str:
-        return "; ".join(f"{root}{''.join(map(step, issue['path']))}: {issue['message']}" for issue in self.issues)
+        return "; ".join(
+            f"{root}{''.join(map(step, issue['path']))}: {issue['message']}"
+            for issue in self.issues
+        )
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -48,7 +51,13 @@ class Codec:
 
 
 ANY = Codec(lambda data: data, lambda value: value, {})
-SCALARS: dict[Any, str] = {str: "string", int: "integer", float: "number", bool: "boolean", type(None): "null"}
+SCALARS: dict[Any, str] = {
+    str: "string",
+    int: "integer",
+    float: "number",
+    bool: "boolean",
+    type(None): "null",
+}
 
 
 def convert(function: Convert, value: Any, root: str) -> Any:
@@ -77,13 +86,20 @@ def expect(kind: Any, value: Any) -> Any:
     """Return a value of exactly this type. A subclass would lose its type."""
     if type(value) is not kind and not (kind is tuple and type(value) is Pair):
         names: dict[Any, str] = {**SCALARS, list: "array", dict: "object"}
-        raise Invalid(f"want {names.get(kind, kind.__name__)}, got {names.get(type(value), type(value).__name__)}")
+        raise Invalid(
+            f"want {names.get(kind, kind.__name__)}, got {names.get(type(value), type(value).__name__)}"
+        )
     return value
 
 
 def scalar(kind: type) -> Codec:
     def check(value: Any) -> Any:
-        if kind in (int, float) and type(value) in (int, float) and abs(value) < 2**64 and kind(value) == value:
+        if (
+            kind in (int, float)
+            and type(value) in (int, float)
+            and abs(value) < 2**64
+            and kind(value) == value
+        ):
             return kind(value)  # JSON does not tell 3 from 3.0
         return expect(kind, value)
 
@@ -92,6 +108,7 @@ def scalar(kind: type) -> Codec:
 
 def text(kind: type, name: str, parse: Convert, show: Convert) -> Codec:
     """A type that travels as a string of the named format."""
+
     def load(data: Any) -> Any:
         try:
             return parse(expect(str, data))
@@ -102,8 +119,14 @@ def text(kind: type, name: str, parse: Convert, show: Convert) -> Codec:
 
 
 def decimal(data: str) -> Decimal:
-    if not re.fullmatch(r"[-+.0-9eE]+", data) or not (value := Decimal(data)).is_finite() or abs(value.adjusted()) > _MAX_EXPONENT:
-        raise Invalid(f"want a finite decimal with an exponent from -{_MAX_EXPONENT} to {_MAX_EXPONENT}")
+    if (
+        not re.fullmatch(r"[-+.0-9eE]+", data)
+        or not (value := Decimal(data)).is_finite()
+        or abs(value.adjusted()) > _MAX_EXPONENT
+    ):
+        raise Invalid(
+            f"want a finite decimal with an exponent from -{_MAX_EXPONENT} to {_MAX_EXPONENT}"
+        )
     return value
 
 
@@ -128,6 +151,7 @@ def flags(kind: type[Flag]) -> Codec:
 
 def choice(values: list[Any]) -> Codec:
     """A Literal or an enum."""
+
     def lookup(sources: list[Any], targets: list[Any]) -> Convert:
         table = {(type(source), source): target for source, target in zip(sources, targets)}
 
@@ -145,7 +169,9 @@ def choice(values: list[Any]) -> Codec:
     return Codec(lookup(data, values), lookup(values, data), {"enum": data})
 
 
-def _each(functions: Iterable[Convert], values: Iterable[Any], keys: Iterable[Any] | None = None) -> list[Any]:
+def _each(
+    functions: Iterable[Convert], values: Iterable[Any], keys: Iterable[Any] | None = None
+) -> list[Any]:
     results: list[Any] = []
     try:
         for function, value in zip(functions, values):
@@ -157,8 +183,13 @@ def _each(functions: Iterable[Convert], values: Iterable[Any], keys: Iterable[An
 
 def array(kind: type, item: Codec) -> Codec:
     """A list, a set, or a tuple of any length."""
+
     def each(function: Convert, values: Any) -> list[Any]:
-        return list(values) if item.plain and set(map(type, values)) == {item.plain} else _each(repeat(function), values)
+        return (
+            list(values)
+            if item.plain and set(map(type, values)) == {item.plain}
+            else _each(repeat(function), values)
+        )
 
     def load(data: Any) -> Any:
         items = each(item.load, expect(list, data))
@@ -169,7 +200,9 @@ def array(kind: type, item: Codec) -> Codec:
 
     def dump(value: Any) -> Any:
         items = each(item.dump, expect(kind, value))
-        return sorted(items, key=repr) if kind in (set, frozenset) else items  # so that an unchanged set is not written
+        return (
+            sorted(items, key=repr) if kind in (set, frozenset) else items
+        )  # so that an unchanged set is not written
 
     return Codec(load, dump, {"type": "array", "items": item.schema})
 
@@ -181,17 +214,35 @@ def fixed_tuple(items: list[Codec]) -> Codec:
         return _each(functions, values)
 
     loaders, dumpers = [item.load for item in items], [item.dump for item in items]
-    schema = {"type": "array", "prefixItems": [item.schema for item in items], "minItems": len(items), "maxItems": len(items)}
-    return Codec(lambda data: tuple(each(loaders, expect(list, data))), lambda value: each(dumpers, expect(tuple, value)), schema)
+    schema = {
+        "type": "array",
+        "prefixItems": [item.schema for item in items],
+        "minItems": len(items),
+        "maxItems": len(items),
+    }
+    return Codec(
+        lambda data: tuple(each(loaders, expect(list, data))),
+        lambda value: each(dumpers, expect(tuple, value)),
+        schema,
+    )
 
 
 def mapping(key: Codec, item: Codec) -> Codec:
     def each(convert_key: Convert, convert_item: Convert) -> Convert:
-        return lambda value: dict(zip(_each(repeat(convert_key), expect(dict, value), value), _each(repeat(convert_item), value.values(), value)))
+        return lambda value: dict(
+            zip(
+                _each(repeat(convert_key), expect(dict, value), value),
+                _each(repeat(convert_item), value.values(), value),
+            )
+        )
 
     if key.plain is int:
         key = text(int, "integer", _integer_key, str)
-    return Codec(each(key.load, item.load), each(key.dump, item.dump), {"type": "object", "additionalProperties": item.schema})
+    return Codec(
+        each(key.load, item.load),
+        each(key.dump, item.dump),
+        {"type": "object", "additionalProperties": item.schema},
+    )
 
 
 def record(fields: dict[str, Codec], required: set[str]) -> Codec:
@@ -216,25 +267,48 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
         return run
 
     properties = {name: field.schema for name, field in fields.items()}
-    schema = {"type": "object", "properties": properties, "required": sorted(required), "additionalProperties": False}
-    return Codec(each({name: field.load for name, field in fields.items()}), each({name: field.dump for name, field in fields.items()}), schema)
+    schema = {
+        "type": "object",
+        "properties": properties,
+        "required": sorted(required),
+        "additionalProperties": False,
+    }
+    return Codec(
+        each({name: field.load for name, field in fields.items()}),
+        each({name: field.dump for name, field in fields.items()}),
+        schema,
+    )
 
 
 def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
     """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
     declared, validates = dataclasses.fields(kind), hasattr(kind, "__post_init__")
     to_json = {name: name[:-1] for name in fields if python_name(name[:-1]) == name}
-    required = [f.name for f in declared if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING]
-    members = record({to_json.get(name, name): field for name, field in fields.items()}, {to_json.get(name, name) for name in required})
+    required = [
+        f.name
+        for f in declared
+        if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING
+    ]
+    members = record(
+        {to_json.get(name, name): field for name, field in fields.items()},
+        {to_json.get(name, name) for name in required},
+    )
     assigned, names = [f.name for f in declared if not f.init], fields.keys()
 
     def load(data: Any) -> Any:
         if to_json and type(data) is dict:  # earlier versions stored from_ under that name
-            data = {name if to_json.get(name) in data else to_json.get(name, name): member for name, member in data.items()}
+            data = {
+                name if to_json.get(name) in data else to_json.get(name, name): member
+                for name, member in data.items()
+            }
         arguments = members.load(data)
         if to_json:
             arguments = {python_name(name): member for name, member in arguments.items()}
-        rest = [(name, arguments.pop(name)) for name in assigned if name in arguments] if assigned else []
+        rest = (
+            [(name, arguments.pop(name)) for name in assigned if name in arguments]
+            if assigned
+            else []
+        )
         try:
             value = kind(**arguments)
         except ValueError as error:
@@ -245,14 +319,29 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
 
     def dump(value: Any) -> Any:
         attributes = getattr(expect(kind, value), "__dict__", {})
-        if attributes.keys() != names:  # slots, a cached property, or an attribute that would be lost
-            attributes = {name: getattr(value, name) for name in (*names, *attributes) if name in names or not hasattr(kind, name)}
-        data = members.dump({to_json.get(name, name): member for name, member in attributes.items()} if to_json else attributes)
+        if (
+            attributes.keys() != names
+        ):  # slots, a cached property, or an attribute that would be lost
+            attributes = {
+                name: getattr(value, name)
+                for name in (*names, *attributes)
+                if name in names or not hasattr(kind, name)
+            }
+        data = members.dump(
+            {to_json.get(name, name): member for name, member in attributes.items()}
+            if to_json
+            else attributes
+        )
         if validates:
             loaded = load(data)
             for name, field in fields.items():
-                if (member := getattr(loaded, name)) != attributes[name] and field.dump(member) != data[to_json.get(name, name)]:  # a class may lack __eq__
-                    raise Invalid(f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere", name)
+                if (member := getattr(loaded, name)) != attributes[name] and field.dump(
+                    member
+                ) != data[to_json.get(name, name)]:  # a class may lack __eq__
+                    raise Invalid(
+                        f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere",
+                        name,
+                    )
         return data
 
     return Codec(load, dump, members.schema)
@@ -260,8 +349,15 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
 
 def ignoring_unknown(inner: Codec) -> Codec:
     """A dataclass that drops unknown fields."""
+
     def load(data: Any) -> Any:
-        return inner.load({name: member for name, member in expect(dict, data).items() if name in inner.schema["properties"]})
+        return inner.load(
+            {
+                name: member
+                for name, member in expect(dict, data).items()
+                if name in inner.schema["properties"]
+            }
+        )
 
     return Codec(load, inner.dump, {**inner.schema, "additionalProperties": True})
 
@@ -270,12 +366,21 @@ def optional(inner: Codec) -> Codec:
     def skip_none(function: Convert) -> Convert:
         return lambda value: None if value is None else function(value)
 
-    return Codec(skip_none(inner.load), skip_none(inner.dump), {"anyOf": [inner.schema, {"type": "null"}]}, inner.plain)
+    return Codec(
+        skip_none(inner.load),
+        skip_none(inner.dump),
+        {"anyOf": [inner.schema, {"type": "null"}]},
+        inner.plain,
+    )
 
 
 def union(members: list[Codec]) -> Codec:
     """A scalar keeps its type if that is a member. Any other value takes the first member that fits."""
-    plain, loaders, dumpers = {member.plain for member in members}, [member.load for member in members], [member.dump for member in members]
+    plain, loaders, dumpers = (
+        {member.plain for member in members},
+        [member.load for member in members],
+        [member.dump for member in members],
+    )
 
     def first(functions: list[Convert], value: Any) -> Any:
         if type(value) in plain:
@@ -288,7 +393,10 @@ def union(members: list[Codec]) -> Codec:
                 _tried.reset(token)
         else:
             if (key := (id(functions), id(value))) not in tried:
-                tried[key] = _first_fit(functions, value), value  # keeping the value reserves its id
+                tried[key] = (
+                    _first_fit(functions, value),
+                    value,
+                )  # keeping the value reserves its id
             result, issues = tried[key][0]
         if not issues:
             return result
@@ -300,10 +408,14 @@ def union(members: list[Codec]) -> Codec:
         data = first(dumpers, value)
         loaded = first(loaders, data)
         if not _same_types(value, loaded):
-            raise Invalid("it would come back as another member of its union; tell them apart, as with a Literal field")
+            raise Invalid(
+                "it would come back as another member of its union; tell them apart, as with a Literal field"
+            )
         return data
 
-    return Codec(lambda data: first(loaders, data), dump, {"anyOf": [member.schema for member in members]})
+    return Codec(
+        lambda data: first(loaders, data), dump, {"anyOf": [member.schema for member in members]}
+    )
 
 
 def _first_fit(functions: list[Convert], value: Any) -> tuple[Any, list[tuple[Any, str]]]:

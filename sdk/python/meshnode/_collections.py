@@ -27,7 +27,10 @@ class _Collection:
     def __init__(self, run: "Run", shape: str, name: str, hint: Any) -> None:
         self._run, self._shape, self._label = run, shape, f"ctx.{shape}"
         quoted = dumps(self._text("name", name, 1, _MAX_NAME))
-        self._head, self._label = b'{"%b":%b,' % (shape.encode(), quoted), f"{shape} {quoted.decode()}"
+        self._head, self._label = (
+            b'{"%b":%b,' % (shape.encode(), quoted),
+            f"{shape} {quoted.decode()}",
+        )
         self._codec = _BYTES if hint is bytes else cached_codec_of(hint, "state")
 
     def clear(self) -> Any:
@@ -35,20 +38,34 @@ class _Collection:
         return self._write({"op": "clear"})
 
     def _get(self, key: str | int) -> Any:
-        return self._read({"op": "get", "key": key}, lambda rows: self._decode(rows[0]) if rows else None)
+        return self._read(
+            {"op": "get", "key": key}, lambda rows: self._decode(rows[0]) if rows else None
+        )
 
     def _range(self, bounds: dict[str, Any], limit: int | None, reverse: bool) -> Any:
-        options = present(limit=None if limit is None else self._integer("limit", limit, 1, MAX_ROWS), reverse=bool(reverse) or None)
-        return self._read({"op": "range", **bounds, **options}, lambda rows: [Pair((row["key"], self._decode(row))) for row in rows or ()])
+        options = present(
+            limit=None if limit is None else self._integer("limit", limit, 1, MAX_ROWS),
+            reverse=bool(reverse) or None,
+        )
+        return self._read(
+            {"op": "range", **bounds, **options},
+            lambda rows: [Pair((row["key"], self._decode(row))) for row in rows or ()],
+        )
 
     def _read(self, members: dict[str, Any], then: Callable[[Any], Any]) -> Any:
         self._run.check_running(f"ctx.{self._shape}")
-        return self._run.then(self._run.request("rows", self._head + dumps(members)[1:], "reply"), then)
+        return self._run.then(
+            self._run.request("rows", self._head + dumps(members)[1:], "reply"), then
+        )
 
     def _write(self, members: dict[str, Any], row: bytes = b"") -> Any:
         self._run.check_effect(f"ctx.{self._shape}", stored=True)
         self._run.wrote_rows = True
-        return self._run.request("rows", b"%b%b%b}" % (self._head, dumps(members)[1:-1], row), "optional-reply" if members["op"] == "push" else "written")
+        return self._run.request(
+            "rows",
+            b"%b%b%b}" % (self._head, dumps(members)[1:-1], row),
+            "optional-reply" if members["op"] == "push" else "written",
+        )
 
     def _encode(self, value: Any) -> bytes:
         root = f"{self._label}: value"
@@ -71,13 +88,21 @@ class _Collection:
 
     def _text(self, name: str, text: object, shortest: int = 1, longest: int = _MAX_KEY) -> str:
         dumps(text, f"{self._label}: {name}")
-        if not isinstance(text, str) or "\0" in text or not shortest <= len(text.encode()) <= longest:
-            raise JsonError(f"{self._label}: {name}: want a string of {shortest} to {longest} bytes without NUL, got {text!r:.60}")
+        if (
+            not isinstance(text, str)
+            or "\0" in text
+            or not shortest <= len(text.encode()) <= longest
+        ):
+            raise JsonError(
+                f"{self._label}: {name}: want a string of {shortest} to {longest} bytes without NUL, got {text!r:.60}"
+            )
         return text
 
     def _integer(self, name: str, number: Any, least: int = 0, most: int = 2**53 - 1) -> int:
         if type(number) is not int or not least <= number <= most:
-            raise JsonError(f"{self._label}: {name}: want an integer from {least} to {most}, got {number!r:.60}")
+            raise JsonError(
+                f"{self._label}: {name}: want an integer from {least} to {most}, got {number!r:.60}"
+            )
         return number
 
 
@@ -97,15 +122,23 @@ class Map(_Collection, Generic[V]):
         return self._write({"op": "delete", "key": self._text("key", key)})
 
     def range(
-        self, *, prefix: str | None = None, from_: str | None = None, to: str | None = None, after: str | None = None,
-        limit: int | None = None, reverse: bool = False,
+        self,
+        *,
+        prefix: str | None = None,
+        from_: str | None = None,
+        to: str | None = None,
+        after: str | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
     ) -> Any:
         """Return a list of (key, value). from_ is inclusive and to exclusive. after is the last key of the previous page.
 
         Raise CallError if the result would exceed 10,000 rows or 8 MiB.
         """
         bounds = present(**{"prefix": prefix, "from": from_, "to": to, "after": after})
-        return self._range({name: self._text(name, bound, 0) for name, bound in bounds.items()}, limit, reverse)
+        return self._range(
+            {name: self._text(name, bound, 0) for name, bound in bounds.items()}, limit, reverse
+        )
 
 
 class List(_Collection, Generic[V]):
@@ -119,15 +152,32 @@ class List(_Collection, Generic[V]):
         """Return a copy of the value at an index, or None."""
         return self._get(self._integer("index", index))
 
-    def range(self, *, from_: int | None = None, to: int | None = None, limit: int | None = None, reverse: bool = False) -> Any:
+    def range(
+        self,
+        *,
+        from_: int | None = None,
+        to: int | None = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> Any:
         """Return a list of (index, value). See Map.range."""
-        return self._range({name: self._integer(name, bound) for name, bound in present(**{"from": from_, "to": to}).items()}, limit, reverse)
+        return self._range(
+            {
+                name: self._integer(name, bound)
+                for name, bound in present(**{"from": from_, "to": to}).items()
+            },
+            limit,
+            reverse,
+        )
 
     def last(self, n: int) -> Any:
         """Return the last n values, oldest first."""
         if self._integer("n", n, 0, MAX_ROWS) == 0:
             return self._run.then(None, lambda _: [])
-        return self._read({"op": "range", "reverse": True, "limit": n}, lambda rows: [self._decode(row) for row in reversed(rows or [])])
+        return self._read(
+            {"op": "range", "reverse": True, "limit": n},
+            lambda rows: [self._decode(row) for row in reversed(rows or [])],
+        )
 
     def length(self) -> Any:
         """Return the number of rows."""

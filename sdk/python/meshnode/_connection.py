@@ -29,14 +29,20 @@ _CALL = re.compile(rb'\{"id":(\d+),"call":')
 class Connection(asyncio.Protocol):
     """One connection to a node. Invariant: each unfinished call is either in calls or in _deferred."""
 
-    def __init__(self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]) -> None:
+    def __init__(
+        self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]
+    ) -> None:
         self.entities, self.loop, self.cache = entities, asyncio.get_running_loop(), _Cache()
         self.instances = Instances(workflows, entities)
         self.calls: dict[int, _Call] = {}
         self.welcomed: asyncio.Future[None] = self.loop.create_future()
-        self.closed: asyncio.Future[dict[str, str]] = self.loop.create_future()  # with a reason and a detail
+        self.closed: asyncio.Future[dict[str, str]] = (
+            self.loop.create_future()
+        )  # with a reason and a detail
         self.tasks: set[asyncio.Task[None]] = set()  # the loop refers to tasks only weakly
-        self.no_variables = contextvars.Context()  # for callbacks, which must not keep a handler's scope alive
+        self.no_variables = (
+            contextvars.Context()
+        )  # for callbacks, which must not keep a handler's scope alive
         self._deferred: dict[int, bytes] = {}  # large calls, in order
         self._starter: asyncio.Task[None] | None = None
         self._input = bytearray()  # an incomplete line
@@ -127,7 +133,9 @@ class _Call:
         self._connection, self._id = connection, id
         self._run: Run | None = None
         self._attempt: Attempt | None = None
-        self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = deque()  # a future completes when its line is written
+        self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = (
+            deque()
+        )  # a future completes when its line is written
         self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
         self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
         self._seq = self._queued_bytes = 0
@@ -138,7 +146,9 @@ class _Call:
     async def _serve(self, call: dict[str, Any], line: bytes) -> None:
         try:
             is_workflow = call["method"].rpartition(".")[0] in self._connection.instances.workflows
-            result = await (self._serve_workflow(call) if is_workflow else self._serve_entity(call, line))
+            result = await (
+                self._serve_workflow(call) if is_workflow else self._serve_entity(call, line)
+            )
         except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
             result = b"" if self._cancelled else b'"error":' + problem(error, call)
         self._run = self._attempt = None  # frees the state without the cycle collector
@@ -147,7 +157,12 @@ class _Call:
 
     async def _serve_workflow(self, call: dict[str, Any]) -> bytes:
         if call["method"].endswith(".Step"):
-            self._attempt = Attempt(call["request"]["id"], call["request"]["attempt"], lambda event: self.request("emit", event, "written"), call.get("metadata"))
+            self._attempt = Attempt(
+                call["request"]["id"],
+                call["request"]["attempt"],
+                lambda event: self.request("emit", event, "written"),
+                call.get("metadata"),
+            )
         return b'"done":' + await self._connection.instances.serve(call, self._attempt)
 
     async def _serve_entity(self, call: dict[str, Any], line: bytes) -> bytes:
@@ -163,7 +178,11 @@ class _Call:
         for future, until in self._replies.values():
             if not future.done():
                 detail = "a task was still waiting for the node"
-                future.set_exception(run.late(detail, stack=False) if until == "reply" else EffectError(f"{detail} after the handler returned"))
+                future.set_exception(
+                    run.late(detail, stack=False)
+                    if until == "reply"
+                    else EffectError(f"{detail} after the handler returned")
+                )
                 future.exception()  # asyncio then logs it only if it ends a task
         return result
 
@@ -211,7 +230,11 @@ class _Call:
 
     def _write_ready(self) -> None:
         connection = self._connection
-        while self._queued and len(self._unanswered) < _WINDOW and sum(self._unanswered.values()) < _WINDOW_BYTES:
+        while (
+            self._queued
+            and len(self._unanswered) < _WINDOW
+            and sum(self._unanswered.values()) < _WINDOW_BYTES
+        ):
             seq, line, future = self._queued.popleft()
             self._queued_bytes -= len(line)
             self._unanswered[seq] = len(line) + 1
@@ -233,16 +256,26 @@ def _complete(future: "asyncio.Future[Any]") -> None:
 
 def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     """Return the JSON of a handler's error, and log it unless it has a status."""
-    causes = getattr(error, "exceptions") if type(error).__name__ == "ExceptionGroup" else [error]  # of a TaskGroup
+    causes = (
+        getattr(error, "exceptions") if type(error).__name__ == "ExceptionGroup" else [error]
+    )  # of a TaskGroup
     if all(isinstance(cause, (EntityError, CallError)) for cause in causes):
         cause = causes[0]
         try:
             data = b"" if cause.data is None else b',"data":' + export(cause.data, "data")
-            return b'{"status":%d,"detail":%b%b}' % (cause.status if cause.status >= 400 else 503, json.dumps(str(cause)).encode(), data)
+            return b'{"status":%d,"detail":%b%b}' % (
+                cause.status if cause.status >= 400 else 503,
+                json.dumps(str(cause)).encode(),
+                data,
+            )
         except Exception as invalid:
             error = invalid
     log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
-    detail = str(error) if isinstance(error, (JsonError, EffectError)) else "the handler failed; see the app's log"
+    detail = (
+        str(error)
+        if isinstance(error, (JsonError, EffectError))
+        else "the handler failed; see the app's log"
+    )
     return b'{"status":500,"detail":%b}' % json.dumps(detail).encode()
 
 
@@ -250,7 +283,9 @@ class _Cache:
     """The values of ctx.cache by kind and key. Invariant: the entries are in the order of their expiry."""
 
     def __init__(self) -> None:
-        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = OrderedDict()  # call id, value, expiry
+        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = (
+            OrderedDict()
+        )  # call id, value, expiry
         self._timer: asyncio.TimerHandle | None = None
 
     def take(self, key: tuple[str, str], predecessor: int | None) -> Any:
@@ -268,4 +303,8 @@ class _Cache:
     def _evict_idle(self) -> None:
         while self.entries and next(iter(self.entries.values()))[2] <= time.monotonic():
             self.entries.popitem(last=False)
-        self._timer = asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle) if self.entries else None
+        self._timer = (
+            asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)
+            if self.entries
+            else None
+        )

@@ -78,7 +78,13 @@ class Context(Generic[S]):
     def caller(self) -> Caller:
         """Who made the call."""
         caller = self._run.call.get("caller") or {}
-        return Caller(caller.get("name", ""), caller.get("role", ""), caller.get("verified", False), caller.get("claims") or {}, caller.get("connection"))
+        return Caller(
+            caller.get("name", ""),
+            caller.get("role", ""),
+            caller.get("verified", False),
+            caller.get("claims") or {},
+            caller.get("connection"),
+        )
 
     @property
     def metadata(self) -> Mapping[str, str]:
@@ -113,8 +119,16 @@ class Context(Generic[S]):
         return List(self._run, "list", name, hint)
 
     def set_timer(
-        self, name: str, method: str, request: Any = ABSENT, *, after: Duration | None = None, every: Duration | None = None,
-        at: datetime | str | None = None, cron: str | None = None, zone: str | None = None,
+        self,
+        name: str,
+        method: str,
+        request: Any = ABSENT,
+        *,
+        after: Duration | None = None,
+        every: Duration | None = None,
+        at: datetime | str | None = None,
+        cron: str | None = None,
+        zone: str | None = None,
     ) -> None:
         """Schedule a call to a method of this entity, such as "Clear". It replaces the timer of that name.
 
@@ -131,14 +145,24 @@ class Context(Generic[S]):
         if len(when) != 1:
             raise ValueError(f"timer {name}: want exactly one of after, every, at and cron")
         text = self._deliverable(f"timer {name}", f"{self._run.entity.kind}.{method}", request)
-        self._run.timers[name] = with_request(dumps(present(name=name, method=method, zone=zone, **when), "timer"), text)
+        self._run.timers[name] = with_request(
+            dumps(present(name=name, method=method, zone=zone, **when), "timer"), text
+        )
 
     def cancel_timer(self, name: str) -> None:
         """Cancel the timer of that name, if there is one."""
         self._run.check_effect("ctx.cancel_timer")
         self._run.timers[name] = None
 
-    def send(self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, reply_to: str | None = None) -> None:
+    def send(
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        after: Duration | None = None,
+        reply_to: str | None = None,
+    ) -> None:
         """Send a message to a method such as "stock.Reserve" after the commit. after and reply_to need a durable kind.
 
         reply_to names a method of this entity, which is then called exactly once with the message's Outcome.
@@ -147,27 +171,65 @@ class Context(Generic[S]):
         effect = f"send[{len(self._run.messages)}]"
         text = self._deliverable(effect, method, request)
         if reply_to is not None:
-            self._check_reply_to(f"{effect}: reply_to", reply_to, with_request(dumps({"method": method, "key": key}, "message"), text))
-        self._run.messages.append(with_request(dumps(present(method=method, key=key, after=duration(after), reply_to=reply_to), "message"), text))
+            self._check_reply_to(
+                f"{effect}: reply_to",
+                reply_to,
+                with_request(dumps({"method": method, "key": key}, "message"), text),
+            )
+        self._run.messages.append(
+            with_request(
+                dumps(
+                    present(method=method, key=key, after=duration(after), reply_to=reply_to),
+                    "message",
+                ),
+                text,
+            )
+        )
 
     def publish(
-        self, event: Any, *, to_user: str = ABSENT, to_connection: str = ABSENT, except_user: str = ABSENT, except_connection: str | None = None,
+        self,
+        event: Any,
+        *,
+        to_user: str = ABSENT,
+        to_connection: str = ABSENT,
+        except_user: str = ABSENT,
+        except_connection: str | None = None,
     ) -> None:
         """Send an event to the entity's subscribers after the commit, or to those that the options select.
 
         A user matches only callers with the role "user". Only except_connection may be None, which excludes nobody.
         """
         self._run.check_effect("ctx.publish")
-        audience = encode_audience("ctx.publish", to_user=to_user, to_connection=to_connection, except_user=except_user, except_connection=except_connection)
+        audience = encode_audience(
+            "ctx.publish",
+            to_user=to_user,
+            to_connection=to_connection,
+            except_user=except_user,
+            except_connection=except_connection,
+        )
         self._run.events.append((export(event, "event"), audience))
 
     def emit(
-        self, event: Any, *, to_user: str = ABSENT, to_connection: str = ABSENT, except_user: str = ABSENT, except_connection: str | None = None,
+        self,
+        event: Any,
+        *,
+        to_user: str = ABSENT,
+        to_connection: str = ABSENT,
+        except_user: str = ABSENT,
+        except_connection: str | None = None,
     ) -> Any:
         """Send a transient event at once, although the call may still fail or run again. Await it to keep pace with the node."""
         self._run.check_effect("ctx.emit")
-        audience = encode_audience("ctx.emit", to_user=to_user, to_connection=to_connection, except_user=except_user, except_connection=except_connection)
-        return self._run.request("emit", export(event, "event") + (b',"audience":' + audience if audience else b""))
+        audience = encode_audience(
+            "ctx.emit",
+            to_user=to_user,
+            to_connection=to_connection,
+            except_user=except_user,
+            except_connection=except_connection,
+        )
+        return self._run.request(
+            "emit", export(event, "event") + (b',"audience":' + audience if audience else b"")
+        )
 
     def chunk(self, value: Any) -> Any:
         """Send a provisional part of the reply at once."""
@@ -177,7 +239,9 @@ class Context(Generic[S]):
     def delete(self) -> None:
         """Delete the state, all rows and all timers. Afterwards, this call cannot change them."""
         self._run.check_effect("ctx.delete")
-        self._run.state_at_delete = self._run.state_at_delete or self._run.entity._encode(self._run.state)
+        self._run.state_at_delete = self._run.state_at_delete or self._run.entity._encode(
+            self._run.state
+        )
 
     def query(self, method: str, key: str, request: Any = ABSENT, *, returns: Any = None) -> Any:
         """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
@@ -185,8 +249,12 @@ class Context(Generic[S]):
         The reply has the type returns, or else the declared one if this app serves the kind.
         """
         target = self._target(method)
-        codec = target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
-        text = with_request(dumps({"method": method, "key": _key(key)}, "query"), encode_request(target, request))
+        codec = (
+            target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
+        )
+        text = with_request(
+            dumps({"method": method, "key": _key(key)}, "query"), encode_request(target, request)
+        )
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
 
     def presence(self) -> Any:
@@ -211,24 +279,44 @@ class Context(Generic[S]):
         if entity.storage != "durable":
             raise self._run.refusal(f"{effect} needs a durable kind")
         if name not in entity._methods:
-            raise self._run.refusal(f"{effect}: {entity.kind} has no method {name}" + ("; name one of its own, without a prefix" if "." in str(name) else ""))
-        failed = {"id": "id", **json.loads(message), "error": {"status": 500, "code": "Internal", "detail": "failed"}}
+            raise self._run.refusal(
+                f"{effect}: {entity.kind} has no method {name}"
+                + ("; name one of its own, without a prefix" if "." in str(name) else "")
+            )
+        failed = {
+            "id": "id",
+            **json.loads(message),
+            "error": {"status": 500, "code": "Internal", "detail": "failed"},
+        }
         try:
             self._deliverable(effect, f"{entity.kind}.{name}", failed)
         except JsonError as error:
-            raise JsonError(f"{error}; the reply_to method must take the Outcome of {failed['method']}") from None
+            raise JsonError(
+                f"{error}; the reply_to method must take the Outcome of {failed['method']}"
+            ) from None
         for field, kind in entity._methods[name].participants.items():
             keys = entity._methods[name].keys_in(failed, field) or []
-            if any(not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key) for key in keys):
-                raise self._run.refusal(f'{effect}: {name} has participants in the field "{field}", where the outcome would name no other entity; "key" names the receiver')
+            if any(
+                not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key)
+                for key in keys
+            ):
+                raise self._run.refusal(
+                    f'{effect}: {name} has participants in the field "{field}", where the outcome would name no other entity; "key" names the receiver'
+                )
 
     def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
         target, (kind, _, name) = self._target(method), method.rpartition(".")
         if not kind:
-            raise self._run.refusal(f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"')
+            raise self._run.refusal(
+                f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"'
+            )
         if kind in self._run.entities and (target is None or target.is_query):
-            raise self._run.refusal(f"{effect}: {method} is a query, which cannot receive messages or timers" if target else f"{effect}: {kind} has no method {name}")
+            raise self._run.refusal(
+                f"{effect}: {method} is a query, which cannot receive messages or timers"
+                if target
+                else f"{effect}: {kind} has no method {name}"
+            )
         text = encode_request(target, request)
         try:
             if target:

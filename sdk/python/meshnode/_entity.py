@@ -19,7 +19,16 @@ I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
 
 _MAX_INDEXES = 8
 _HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
-_MILLISECONDS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_MILLISECONDS = {
+    "ns": 1e-6,
+    "us": 1e-3,
+    "µs": 1e-3,
+    "ms": 1,
+    "s": 1000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+}
 
 Participants = Mapping[str, "str | Entity[Any]"]
 
@@ -32,17 +41,34 @@ def duration(value: Duration | None) -> str | None:
     if value is None:
         return None
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    text = seconds if isinstance(seconds, str) else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    text = (
+        seconds
+        if isinstance(seconds, str)
+        else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    )
     if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
-        raise ValueError(f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"')
+        raise ValueError(
+            f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
+        )
     return text
 
 
 def milliseconds(value: Duration | None) -> int | None:
     """Convert a duration. A negative one, such as the time until a past deadline, is 0."""
     if isinstance(value, str):
-        return round(sum(float(number) * _MILLISECONDS[unit] for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")))
-    return None if value is None else max(round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0)
+        return round(
+            sum(
+                float(number) * _MILLISECONDS[unit]
+                for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
+            )
+        )
+    return (
+        None
+        if value is None
+        else max(
+            round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0
+        )
+    )
 
 
 def present(**members: Any) -> dict[str, Any]:
@@ -64,8 +90,14 @@ class Entity(Generic[S]):
     """
 
     def __init__(
-        self, kind: str, *, state: S, storage: Literal["durable", "memory"] = "durable", expire: Duration | None = None,
-        schema: int = 1, migrate: Callable[[Any, int], S] | None = None,
+        self,
+        kind: str,
+        *,
+        state: S,
+        storage: Literal["durable", "memory"] = "durable",
+        expire: Duration | None = None,
+        schema: int = 1,
+        migrate: Callable[[Any, int], S] | None = None,
     ) -> None:
         if storage not in ("durable", "memory"):
             raise ValueError(f'{kind}: storage {storage}: want "durable" or "memory"')
@@ -74,12 +106,23 @@ class Entity(Generic[S]):
         if schema > 1 and migrate is None:
             raise ValueError(f"{kind}: schema {schema} needs a migrate function")
         self.kind, self.storage, self.schema = kind, storage, schema
-        self._template, self._expire, self._migrate = copy.deepcopy(state), duration(expire), migrate
-        self._handlers: dict[str, tuple[Callable[..., Any], dict[str, Any]]] = {}  # with their options, as in the manifest
+        self._template, self._expire, self._migrate = (
+            copy.deepcopy(state),
+            duration(expire),
+            migrate,
+        )
+        self._handlers: dict[
+            str, tuple[Callable[..., Any], dict[str, Any]]
+        ] = {}  # with their options, as in the manifest
         self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
 
     def method(
-        self, name: str, *, participants: Participants | None = None, timeout: Duration | None = None, attempts: int | None = None,
+        self,
+        name: str,
+        *,
+        participants: Participants | None = None,
+        timeout: Duration | None = None,
+        attempts: int | None = None,
         backoff: Duration | None = None,
     ) -> Callable[[F], F]:
         """Register a handler, which takes a Context and optionally the request, and returns the reply.
@@ -96,9 +139,19 @@ class Entity(Generic[S]):
 
         The node calls a method named "PresenceChanged" after the presence set has changed.
         """
-        return self._register(name, participants, present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)))
+        return self._register(
+            name,
+            participants,
+            present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)),
+        )
 
-    def query(self, name: str, *, participants: Participants | None = None, timeout: Duration | None = None) -> Callable[[F], F]:
+    def query(
+        self,
+        name: str,
+        *,
+        participants: Participants | None = None,
+        timeout: Duration | None = None,
+    ) -> Callable[[F], F]:
         """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
 
         It reads its participants, which are declared as for a method, as one snapshot.
@@ -114,17 +167,26 @@ class Entity(Generic[S]):
         loop with each change of the state. Raise version when you change it, and the nodes index all entities again.
         """
         if not isinstance(name, str) or not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
-            raise ValueError(f'{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, as in @entity.index("topic")')
+            raise ValueError(
+                f'{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, as in @entity.index("topic")'
+            )
         if type(version) is not int or not 1 <= version < 2**32:
-            raise ValueError(f"{self.kind}: index {name}: version {version}: want an integer from 1")
+            raise ValueError(
+                f"{self.kind}: index {name}: version {version}: want an integer from 1"
+            )
         if self.storage != "durable":
             raise ValueError(f"{self.kind}: index {name}: only a durable kind can have indexes")
 
         def register(function: I) -> I:
             self._check_new(f"{self.kind}: index {name}", name in self._indexes)
             if len(self._indexes) == _MAX_INDEXES:
-                raise ValueError(f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes")
-            self._indexes[name] = function, version + self.schema - 1  # a migration may change the values
+                raise ValueError(
+                    f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes"
+                )
+            self._indexes[name] = (
+                function,
+                version + self.schema - 1,
+            )  # a migration may change the values
             return function
 
         return register
@@ -135,21 +197,38 @@ class Entity(Generic[S]):
         if "_methods" in vars(self):
             raise RuntimeError(f"{label} is defined after the kind was first used")
 
-    def _register(self, name: str, participants: Participants | None, options: dict[str, Any]) -> Callable[[F], F]:
+    def _register(
+        self, name: str, participants: Participants | None, options: dict[str, Any]
+    ) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
         hook = _HOOKS.get(name.replace("_", "").lower())
-        if hook and hook != ("query" if "query" in options else "method", name):  # without Authorize, subscriptions would be unguarded
-            raise ValueError(f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name")
+        if hook and hook != (
+            "query" if "query" in options else "method",
+            name,
+        ):  # without Authorize, subscriptions would be unguarded
+            raise ValueError(
+                f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name"
+            )
         if participants:
             if isinstance(participants, Mapping):
-                participants = {field: kind.kind if isinstance(kind, Entity) else kind for field, kind in participants.items()}
-            if not isinstance(participants, Mapping) or not all(isinstance(text, str) and text for pair in participants.items() for text in pair):
-                raise TypeError(f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}')
+                participants = {
+                    field: kind.kind if isinstance(kind, Entity) else kind
+                    for field, kind in participants.items()
+                }
+            if not isinstance(participants, Mapping) or not all(
+                isinstance(text, str) and text for pair in participants.items() for text in pair
+            ):
+                raise TypeError(
+                    f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}'
+                )
             if self.storage != "durable":
                 raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
             options["participants"] = [
-                present(field=field.removesuffix("?"), kind=kind, optional=field.endswith("?") or None) for field, kind in participants.items()
+                present(
+                    field=field.removesuffix("?"), kind=kind, optional=field.endswith("?") or None
+                )
+                for field, kind in participants.items()
             ]
 
         def register(handler: F) -> F:
@@ -172,10 +251,17 @@ class Entity(Generic[S]):
 
     @cached_property
     def _codec(self) -> Codec:
-        hints = get_args(getattr(self, "__orig_class__", None)) or [m.state_hint for m in self._methods.values() if m.state_hint is not Any]
+        hints = get_args(getattr(self, "__orig_class__", None)) or [
+            m.state_hint for m in self._methods.values() if m.state_hint is not Any
+        ]
         if any(hint != hints[0] for hint in hints):
-            raise TypeError(f"the handlers of {self.kind} disagree on the state's type; declare it with Entity[T]")
-        return codec_of(hints[0] if hints else type(self._template) if declares_type(self._template) else Any, "state")
+            raise TypeError(
+                f"the handlers of {self.kind} disagree on the state's type; declare it with Entity[T]"
+            )
+        return codec_of(
+            hints[0] if hints else type(self._template) if declares_type(self._template) else Any,
+            "state",
+        )
 
     @cached_property
     def _initial(self) -> bytes:
@@ -183,9 +269,18 @@ class Entity(Generic[S]):
 
     def _manifest(self) -> dict[str, Any]:
         self._load(None, 0)  # an invalid initial state fails the start, and not the first call
-        indexes = [{"name": name, "version": version} for name, (_, version) in self._indexes.items()] or None
+        indexes = [
+            {"name": name, "version": version} for name, (_, version) in self._indexes.items()
+        ] or None
         methods = [m.manifest for m in self._methods.values()]
-        return present(name=self.kind, expire=self._expire, storage=self.storage, schema=self.schema, methods=methods, indexes=indexes)
+        return present(
+            name=self.kind,
+            expire=self._expire,
+            storage=self.storage,
+            schema=self.schema,
+            methods=methods,
+            indexes=indexes,
+        )
 
     def _index_entries(self, state: S) -> list[dict[str, Any]]:
         entries = []
@@ -194,7 +289,13 @@ class Entity(Generic[S]):
                 value = function(state)
             except Exception as error:  # also an EntityError, because the caller is not at fault
                 raise JsonError(f"index {name}: its function failed; see the app's log") from error
-            entries.append({"name": name, "version": version, "value": None if value is None else index_value(value, f"index {name}")})
+            entries.append(
+                {
+                    "name": name,
+                    "version": version,
+                    "value": None if value is None else index_value(value, f"index {name}"),
+                }
+            )
         return entries
 
     def _encode(self, state: Any) -> bytes:
@@ -203,17 +304,26 @@ class Entity(Generic[S]):
     def _load(self, state: Any, schema: int) -> Any:
         """Return the state that a handler sees: the initial one, or the stored one in the current schema."""
         if schema > self.schema:
-            raise EntityError(503, f"the state has schema {schema}, and this version of {self.kind} knows only up to {self.schema}")
+            raise EntityError(
+                503,
+                f"the state has schema {schema}, and this version of {self.kind} knows only up to {self.schema}",
+            )
         if schema == 0:
             state = json.loads(self._initial)
         elif schema < self.schema and self._migrate:
             migrated = self._migrate(state, schema)
             if migrated is None and state is not None:
                 raise TypeError(f"{self.kind}: migrate returned no state")
-            return convert(self._codec.load, json.loads(dumps(dump_or_plain(self._codec, migrated, "state"), "state")), "state")
+            return convert(
+                self._codec.load,
+                json.loads(dumps(dump_or_plain(self._codec, migrated, "state"), "state")),
+                "state",
+            )
         try:
             return self._codec.load(state)
-        except Invalid as error:  # another version of the app may read it, so messages must be retried
+        except (
+            Invalid
+        ) as error:  # another version of the app may read it, so messages must be retried
             detail = f"the stored state does not fit this version of {self.kind}: {error.describe('state')}; raise the schema, and migrate it"
             log.error("%s", detail)
             raise EntityError(503, detail) from None

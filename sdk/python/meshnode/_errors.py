@@ -36,7 +36,14 @@ class CallError(Exception):
     as "NotFound", and data is the data of the handler's error.
     """
 
-    def __init__(self, message: str, outcome: CallOutcome = "unknown", status: int = 0, code: str | None = None, data: Any = None) -> None:
+    def __init__(
+        self,
+        message: str,
+        outcome: CallOutcome = "unknown",
+        status: int = 0,
+        code: str | None = None,
+        data: Any = None,
+    ) -> None:
         super().__init__(message)
         self.outcome, self.status, self.code, self.data = outcome, status, code, data
         self._retry_after = 0.0

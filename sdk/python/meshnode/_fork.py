@@ -6,12 +6,16 @@ import threading
 from typing import Any
 
 sockets: set[Any] = set()  # to the node; a child's copy would hide the parent's death
-handlers: dict[signal.Signals, Any] = {}  # those that serve has replaced; its own would stop the parent
+handlers: dict[
+    signal.Signals, Any
+] = {}  # those that serve has replaced; its own would stop the parent
 _forking = threading.local()
 
 
 def _block_signals() -> None:
-    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(handlers))  # one may arrive before _detach has run
+    _forking.mask = signal.pthread_sigmask(
+        signal.SIG_BLOCK, list(handlers)
+    )  # one may arrive before _detach has run
 
 
 def _unblock_signals() -> None:
@@ -31,4 +35,6 @@ def _detach() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_detach)
+    os.register_at_fork(
+        before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_detach
+    )

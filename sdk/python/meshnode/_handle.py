@@ -21,16 +21,24 @@ T = TypeVar("T")
 class AsyncWorkflowHandle(Generic[T]):
     """One run of a workflow. start, signal and cancel return its status. All but start fail with the status 404 if it does not exist."""
 
-    def __init__(self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str) -> None:
+    def __init__(
+        self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str
+    ) -> None:
         self.id, self._client = id, client
-        self._kind, self._declared = (workflow, None) if isinstance(workflow, str) else (workflow.kind, workflow._method)
+        self._kind, self._declared = (
+            (workflow, None) if isinstance(workflow, str) else (workflow.kind, workflow._method)
+        )
 
     async def _call(self, method: str, request: Any = ABSENT) -> dict[str, Any]:
-        return cast(dict[str, Any], await self._client.call(f"{self._kind}.{method}", self.id, request))
+        return cast(
+            dict[str, Any], await self._client.call(f"{self._kind}.{method}", self.id, request)
+        )
 
     async def start(self, input: Any = ABSENT) -> dict[str, Any]:
         """Start the run, unless it exists."""
-        return await self._call("Start", loads(text) if (text := encode_request(self._declared, input)) else ABSENT)
+        return await self._call(
+            "Start", loads(text) if (text := encode_request(self._declared, input)) else ABSENT
+        )
 
     async def signal(self, name: str, value: Any = True) -> dict[str, Any]:
         """Send a signal, which is kept until the function waits for it."""
@@ -49,12 +57,21 @@ class AsyncWorkflowHandle(Generic[T]):
         deadline, failed = time.monotonic() + timeout, False
         while True:
             try:
-                reply = await self._client.call(f"{self._kind}.Result", self.id, timeout=min(deadline - time.monotonic(), 30))
-                return cast(T, convert(self._declared.reply.load, reply, "result") if self._declared else reply)
+                reply = await self._client.call(
+                    f"{self._kind}.Result", self.id, timeout=min(deadline - time.monotonic(), 30)
+                )
+                return cast(
+                    T,
+                    convert(self._declared.reply.load, reply, "result")
+                    if self._declared
+                    else reply,
+                )
             except CallError as error:
                 if error.status == 410:
                     raise Canceled(str(error)) from None
-                lost = error.status in (0, 502, 503) and not failed  # a node can fail after the call's own retries are over
+                lost = (
+                    error.status in (0, 502, 503) and not failed
+                )  # a node can fail after the call's own retries are over
                 if (error.status != 504 and not lost) or time.monotonic() >= deadline:
                     raise
                 failed = lost

@@ -40,8 +40,19 @@ class _Operation:
 class Engine:
     """Stands in for the client of the handles. Invariant: its clock, in milliseconds, moves only while no step or call runs."""
 
-    def __init__(self, entities: Mapping[str, Entity[Any]], call_entity: Callable[[str, str, Any], Awaitable[Any]], emit: Callable[[Any], None], replay: bool) -> None:
-        self.entities, self.call_entity, self.emit, self.replay = entities, call_entity, emit, replay
+    def __init__(
+        self,
+        entities: Mapping[str, Entity[Any]],
+        call_entity: Callable[[str, str, Any], Awaitable[Any]],
+        emit: Callable[[Any], None],
+        replay: bool,
+    ) -> None:
+        self.entities, self.call_entity, self.emit, self.replay = (
+            entities,
+            call_entity,
+            emit,
+            replay,
+        )
         self.workflows: dict[str, Workflow[Any]] = {}
         self.now: float = int(time.time()) * 1000
         self._runs: dict[tuple[str, str], _Run] = {}
@@ -54,19 +65,33 @@ class Engine:
             self._runs[kind, id] = _Run(self, self.workflows[kind], id, input)
         return self._runs[kind, id]
 
-    async def call(self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None) -> Any:
+    async def call(
+        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None
+    ) -> Any:
         async with self._turn:
             run, wants_result = self.receive(method, key, request), method.endswith(".Result")
         await (self.settle(math.inf, run) if wants_result else self.settle(self.now))
         return run.result() if wants_result else run.status()
 
     def receive(self, method: str, key: str, request: Any) -> "_Run":
-        (kind, _, name), request = method.rpartition("."), None if request is ABSENT else json.loads(export(request, "request"))
-        if (run := self.start(kind, key, request) if name == "Start" else self._runs.get((kind, key))) is None:
+        (kind, _, name), request = (
+            method.rpartition("."),
+            None if request is ABSENT else json.loads(export(request, "request")),
+        )
+        if (
+            run := self.start(kind, key, request)
+            if name == "Start"
+            else self._runs.get((kind, key))
+        ) is None:
             raise CallError(f'{kind} has no run "{key}"', "answered", 404, "NotFound")
         if name == "Signal":
             if (status := run.status()["status"]) in ("completed", "canceled"):
-                raise CallError(f'the run "{key}" is {status}, so it takes no signals', "answered", 412, "FailedPrecondition")
+                raise CallError(
+                    f'the run "{key}" is {status}, so it takes no signals',
+                    "answered",
+                    412,
+                    "FailedPrecondition",
+                )
             run.inbox.append(request)
         elif name == "Cancel":
             run.cancel(bool(request and request.get("force")))
@@ -84,7 +109,9 @@ class Engine:
                 runs = list(self._runs.values())
                 if any([await run.turn() for run in runs]) or len(runs) < len(self._runs):
                     continue
-            pending = [operation for run in self._runs.values() for operation in run.pending.values()]
+            pending = [
+                operation for run in self._runs.values() for operation in run.pending.values()
+            ]
             due = min((operation.due for operation in pending), default=math.inf)
             if tasks := [operation.task for operation in pending if operation.task]:
                 await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -94,7 +121,9 @@ class Engine:
                 self.now = max(self.now, min(due, until))
                 if due > until:
                     return
-        raise AssertionError(f"the workflows are still busy after {_MAX_TURNS} turns; test an endless one with advance")
+        raise AssertionError(
+            f"the workflows are still busy after {_MAX_TURNS} turns; test an endless one with advance"
+        )
 
 
 class _Run:
@@ -121,14 +150,28 @@ class _Run:
         if self.end is None:
             return {"status": "waiting", "detail": ", ".join(self.pending)}
         if error := self.end.get("error"):
-            return {"status": "canceled" if error.get("canceled") else "failed", "detail": error["detail"]}
-        return {"status": "paused", "detail": self.end["invalid"]} if "invalid" in self.end else {"status": "completed"}
+            return {
+                "status": "canceled" if error.get("canceled") else "failed",
+                "detail": error["detail"],
+            }
+        return (
+            {"status": "paused", "detail": self.end["invalid"]}
+            if "invalid" in self.end
+            else {"status": "completed"}
+        )
 
     def result(self) -> Any:
         if self.end is None:
-            raise AssertionError(f'the run "{self._id}" would wait forever for {", ".join(self.pending)}')
+            raise AssertionError(
+                f'the run "{self._id}" would wait forever for {", ".join(self.pending)}'
+            )
         if "invalid" in self.end:
-            raise CallError(f'the run "{self._id}" is paused: {self.end["invalid"]}', "answered", 412, "FailedPrecondition")
+            raise CallError(
+                f'the run "{self._id}" is paused: {self.end["invalid"]}',
+                "answered",
+                412,
+                "FailedPrecondition",
+            )
         if error := self._outcome().get("error"):
             raise CallError(error["detail"], "answered", error["status"], data=error["data"])
         return copy.deepcopy(self.end.get("value"))
@@ -137,7 +180,13 @@ class _Run:
         """Return the end as a caller or a parent sees it."""
         if not self.end or not (error := self.end.get("error")):
             return self.end or {}
-        status = 410 if error.get("canceled") else error["status"] if _is_permanent(error["status"]) and error["status"] != 410 else 500
+        status = (
+            410
+            if error.get("canceled")
+            else error["status"]
+            if _is_permanent(error["status"]) and error["status"] != 410
+            else 500
+        )
         return {"error": {"status": status, "detail": error["detail"], "data": error.get("data")}}
 
     def cancel(self, force: bool = False) -> None:
@@ -171,11 +220,21 @@ class _Run:
         self._first["patches"] += progress.get("patches", ())
         for command in commands:
             op = command["op"]
-            if op.startswith("signal:") and any(op.rpartition(":")[0] == other.rpartition(":")[0] for other in self.pending):
-                end = {"invalid": f"{op}: the function already waits for the signal; a wait that has lost a race goes on, so keep it and await it again"}
-            self.pending[op] = _Operation(command, self._engine.now + (0 if op.startswith(("step:", "call:")) else command.get("timeout_ms", math.inf)))
+            if op.startswith("signal:") and any(
+                op.rpartition(":")[0] == other.rpartition(":")[0] for other in self.pending
+            ):
+                end = {
+                    "invalid": f"{op}: the function already waits for the signal; a wait that has lost a race goes on, so keep it and await it again"
+                }
+            self.pending[op] = _Operation(
+                command,
+                self._engine.now
+                + (0 if op.startswith(("step:", "call:")) else command.get("timeout_ms", math.inf)),
+            )
         if end is None and not self.pending:
-            end = {"invalid": "the function waits for something that is not a step, a call, a sleep or a signal"}
+            end = {
+                "invalid": "the function waits for something that is not a step, a call, a sleep or a signal"
+            }
         if self._engine.replay and "invalid" not in (end or {}):
             await self._check_replay(end)
         if end is not None:
@@ -186,9 +245,13 @@ class _Run:
 
     async def _check_replay(self, end: Json | None) -> None:
         instance = self._open()
-        replayed = await instance.advance([{**event, "replay": True} for event in copy.deepcopy(self._journal)])
+        replayed = await instance.advance(
+            [{**event, "replay": True} for event in copy.deepcopy(self._journal)]
+        )
         instance.close()
-        for first, second in itertools.zip_longest([*self._commands, end], [*replayed.get("commands", ()), replayed.get("end")]):
+        for first, second in itertools.zip_longest(
+            [*self._commands, end], [*replayed.get("commands", ()), replayed.get("end")]
+        ):
             if first != second:
                 detail = f"{self._workflow.kind} is not deterministic: it gave {first}, and its replay gives {second}; do all I/O in steps, and use only their results"
                 self._finish({"invalid": detail})
@@ -217,12 +280,22 @@ class _Run:
 
     async def _send_calls(self) -> None:
         for op, operation in list(self.pending.items()):
-            target, request = operation.command.get("target", {}), copy.deepcopy(operation.command.get("request"))
+            target, request = (
+                operation.command.get("target", {}),
+                copy.deepcopy(operation.command.get("request")),
+            )
             if "workflow" in target:
-                operation.child, operation.due = self._engine.start(target["workflow"], target["key"], request), math.inf
+                operation.child, operation.due = (
+                    self._engine.start(target["workflow"], target["key"], request),
+                    math.inf,
+                )
             elif target:
                 try:
-                    reply = await self._engine.call_entity(target["method"], target["key"], request if "request" in operation.command else ABSENT)
+                    reply = await self._engine.call_entity(
+                        target["method"],
+                        target["key"],
+                        request if "request" in operation.command else ABSENT,
+                    )
                     self._resolve(op, {} if reply is ABSENT else {"value": reply})
                 except Exception as error:
                     self._resolve(op, {"error": failure_of(error, target["method"], target["key"])})
@@ -236,13 +309,24 @@ class _Run:
             elif operation.task and operation.task.done():
                 if "invalid" in (outcome := operation.task.result()):
                     return self._finish({"invalid": f"{op}: {outcome['invalid']}"})
-                if "error" in outcome and not _is_permanent(outcome["error"]["status"]) and operation.attempts < operation.command.get("attempts", 12):
+                if (
+                    "error" in outcome
+                    and not _is_permanent(outcome["error"]["status"])
+                    and operation.attempts < operation.command.get("attempts", 12)
+                ):
                     first = operation.command.get("backoff_ms", 100)
-                    operation.task, operation.due = None, self._engine.now + min(first << operation.attempts - 1, max(64 * first, 60_000))
+                    operation.task, operation.due = (
+                        None,
+                        self._engine.now
+                        + min(first << operation.attempts - 1, max(64 * first, 60_000)),
+                    )
                 else:
                     self._resolve(op, outcome)
             elif operation.due <= self._engine.now and op.startswith("step:"):
-                operation.task, operation.due = asyncio.create_task(self._attempt(op, operation)), math.inf
+                operation.task, operation.due = (
+                    asyncio.create_task(self._attempt(op, operation)),
+                    math.inf,
+                )
             elif operation.due <= self._engine.now:
                 self._resolve(op, {})
 
@@ -252,11 +336,23 @@ class _Run:
             return asyncio.ensure_future(asyncio.sleep(0))
 
         operation.attempts += 1
-        attempt, timeout = Attempt(uuid.uuid5(uuid.UUID(self._first["seed"]), op).hex, operation.attempts, emit), operation.command.get("timeout_ms", 300_000) / 1000
+        attempt, timeout = (
+            Attempt(uuid.uuid5(uuid.UUID(self._first["seed"]), op).hex, operation.attempts, emit),
+            operation.command.get("timeout_ms", 300_000) / 1000,
+        )
         step = asyncio.create_task(self._instance.step(op, attempt))
         try:
             await asyncio.wait([step], timeout=timeout)
-            return step.result() or {} if step.done() else {"error": {"status": 504, "detail": f"the step has not returned within {timeout} s"}}
+            return (
+                step.result() or {}
+                if step.done()
+                else {
+                    "error": {
+                        "status": 504,
+                        "detail": f"the step has not returned within {timeout} s",
+                    }
+                }
+            )
         finally:
             attempt.cancelled = True
             step.cancel()

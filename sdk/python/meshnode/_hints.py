@@ -17,13 +17,30 @@ from ._errors import JsonError
 from ._json import dumps
 from ._outcome import Failure, Outcome
 
-_ARRAYS: dict[Any, type] = {list: list, abc.Sequence: list, tuple: tuple, set: set, frozenset: frozenset, deque: deque}
+_ARRAYS: dict[Any, type] = {
+    list: list,
+    abc.Sequence: list,
+    tuple: tuple,
+    set: set,
+    frozenset: frozenset,
+    deque: deque,
+}
 _SIMPLE: dict[Any, Codec] = {
-    Any: ANY, object: ANY, None: _codec.scalar(type(None)), **{kind: _codec.scalar(kind) for kind in _codec.SCALARS},
-    datetime: _codec.text(datetime, "date-time", lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")), datetime.isoformat),
+    Any: ANY,
+    object: ANY,
+    None: _codec.scalar(type(None)),
+    **{kind: _codec.scalar(kind) for kind in _codec.SCALARS},
+    datetime: _codec.text(
+        datetime,
+        "date-time",
+        lambda text: datetime.fromisoformat(text.replace("Z", "+00:00")),
+        datetime.isoformat,
+    ),
     date: _codec.text(date, "date", date.fromisoformat, date.isoformat),
     UUID: _codec.text(UUID, "uuid", UUID, str),
-    Decimal: _codec.text(Decimal, "decimal", _codec.decimal, lambda value: str(_codec.decimal(str(value)))),
+    Decimal: _codec.text(
+        Decimal, "decimal", _codec.decimal, lambda value: str(_codec.decimal(str(value)))
+    ),
 }
 
 
@@ -31,7 +48,11 @@ def codec_of(hint: Any, use: _pydantic.Use) -> Codec:
     """Return the codec of a type hint. Raise TypeError if JSON cannot hold that type."""
     builder = _Builder(use)
     codec = builder.build(hint, {})
-    return dataclasses.replace(codec, schema={**codec.schema, "$defs": builder.definitions}) if builder.definitions else codec
+    return (
+        dataclasses.replace(codec, schema={**codec.schema, "$defs": builder.definitions})
+        if builder.definitions
+        else codec
+    )
 
 
 cached_codec_of: abc.Callable[[Any, _pydantic.Use], Codec] = functools.lru_cache(1024)(codec_of)
@@ -39,7 +60,11 @@ cached_codec_of: abc.Callable[[Any, _pydantic.Use], Codec] = functools.lru_cache
 
 def declares_type(value: Any) -> bool:
     """Report whether a value's class says how to encode it."""
-    return isinstance(value, Enum) or dataclasses.is_dataclass(type(value)) or _pydantic.is_model(type(value))
+    return (
+        isinstance(value, Enum)
+        or dataclasses.is_dataclass(type(value))
+        or _pydantic.is_model(type(value))
+    )
 
 
 def export(value: Any, root: str) -> bytes:
@@ -53,7 +78,9 @@ def export(value: Any, root: str) -> bytes:
 
 def _to_plain(value: Any) -> Any:
     if type(value) not in (list, dict):
-        return cached_codec_of(type(value), "request").dump(value) if declares_type(value) else value
+        return (
+            cached_codec_of(type(value), "request").dump(value) if declares_type(value) else value
+        )
     result = value.copy()
     for key in value if type(value) is dict else range(len(value)):
         try:
@@ -78,9 +105,18 @@ class _Builder:
             return _SIMPLE[kind]
         if isinstance(hint, typing.TypeVar):
             return variables.get(hint, ANY)
-        if _pydantic.is_model(kind) or kind is typing.Annotated and any(map(_pydantic.is_constraint, args[1:])):
+        if (
+            _pydantic.is_model(kind)
+            or kind is typing.Annotated
+            and any(map(_pydantic.is_constraint, args[1:]))
+        ):
             return _pydantic.codec_of(hint, self._use, self.definitions)
-        if self._use == "state" and args and (kind, *args[:-1]) in ((list,), (dict, str)) and _pydantic.is_model(args[-1]):  # faster than one model at a time
+        if (
+            self._use == "state"
+            and args
+            and (kind, *args[:-1]) in ((list,), (dict, str))
+            and _pydantic.is_model(args[-1])
+        ):  # faster than one model at a time
             return _pydantic.codec_of(hint, self._use, self.definitions)
         if kind is typing.Annotated or _qualifier(hint):
             return self.build(args[0], variables)
@@ -101,9 +137,15 @@ class _Builder:
             return _codec.array(_ARRAYS[kind], *(items or [ANY]))
         if kind in (dict, abc.Mapping):
             return _codec.mapping(*(items or [ANY, ANY]))
-        if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__") or hasattr(kind, "__value__"):
+        if (
+            dataclasses.is_dataclass(kind)
+            or hasattr(kind, "__required_keys__")
+            or hasattr(kind, "__value__")
+        ):
             return self._build_named(kind, items)
-        raise TypeError(f"JSON cannot hold the type {hint!r}; use plain data, a dataclass, an enum or a pydantic model")
+        raise TypeError(
+            f"JSON cannot hold the type {hint!r}; use plain data, a dataclass, an enum or a pydantic model"
+        )
 
     def _build_named(self, kind: Any, items: list[Codec]) -> Codec:
         """Build a dataclass, a TypedDict or a type alias, which may refer to itself."""
@@ -112,10 +154,18 @@ class _Builder:
             return named[key]
         if name := self._building.get(key):
             self.definitions[name] = {}
-            return Codec(lambda data: named[key].load(data), lambda value: named[key].dump(value), {"$ref": f"#/$defs/{name}"})
+            return Codec(
+                lambda data: named[key].load(data),
+                lambda value: named[key].dump(value),
+                {"$ref": f"#/$defs/{name}"},
+            )
         name = self._building[key] = f"{kind.__name__}{len(self._building) or ''}"
         variables = dict(zip(getattr(kind, "__parameters__", ()), items))
-        named[key] = self._build_class(kind, variables) if isinstance(kind, type) else self.build(kind.__value__, variables)
+        named[key] = (
+            self._build_class(kind, variables)
+            if isinstance(kind, type)
+            else self.build(kind.__value__, variables)
+        )
         if name in self.definitions:
             self.definitions[name] = named[key].schema
         return named[key]
@@ -125,14 +175,28 @@ class _Builder:
         if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
             raise TypeError(f"{kind.__name__} has an InitVar, so it could not be decoded again")
         if not hasattr(kind, "__required_keys__"):
-            codec = _codec.instance(kind, {field.name: self.build(hints[field.name], variables) for field in dataclasses.fields(kind)})
-            return _codec.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec  # a newer node may add fields
+            codec = _codec.instance(
+                kind,
+                {
+                    field.name: self.build(hints[field.name], variables)
+                    for field in dataclasses.fields(kind)
+                },
+            )
+            return (
+                _codec.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec
+            )  # a newer node may add fields
         # __required_keys__ misses the qualifiers in string annotations.
-        required = {name for name in kind.__required_keys__ if _qualifier(hints[name]) != "NotRequired"}
+        required = {
+            name for name in kind.__required_keys__ if _qualifier(hints[name]) != "NotRequired"
+        }
         required.update(name for name in hints if _qualifier(hints[name]) == "Required")
-        return _codec.record({name: self.build(hint, variables) for name, hint in hints.items()}, required)
+        return _codec.record(
+            {name: self.build(hint, variables) for name, hint in hints.items()}, required
+        )
 
 
 def _qualifier(hint: Any) -> str | None:
-    name = getattr(get_origin(hint), "_name", None)  # by name, because older Pythons take them from typing_extensions
+    name = getattr(
+        get_origin(hint), "_name", None
+    )  # by name, because older Pythons take them from typing_extensions
     return name if name in ("Required", "NotRequired", "ReadOnly", "Final") else None

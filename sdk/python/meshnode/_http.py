@@ -20,7 +20,9 @@ async def read_head(reader: asyncio.StreamReader) -> tuple[str, dict[str, str]]:
     return first, headers
 
 
-async def read_parts(reader: asyncio.StreamReader, headers: dict[str, str]) -> AsyncGenerator[bytes, None]:
+async def read_parts(
+    reader: asyncio.StreamReader, headers: dict[str, str]
+) -> AsyncGenerator[bytes, None]:
     """Yield a body as it arrives. Without framing headers, it is empty."""
     if "transfer-encoding" not in headers:
         yield await reader.readexactly(_size(headers.get("content-length", "0"), 10))

@@ -46,7 +46,11 @@ def index_value(value: Any, root: str) -> Any:
 
 def conditions(equals: object, prefix: str | None, from_: object, to: object) -> dict[str, Any]:
     """Return the conditions of a find by their names in HTTP, with their type."""
-    given = {name: index_value(value, name) for name, value in {"prefix": prefix, "from": from_, "to": to}.items() if value is not None}
+    given = {
+        name: index_value(value, name)
+        for name, value in {"prefix": prefix, "from": from_, "to": to}.items()
+        if value is not None
+    }
     if equals is not ABSENT:  # None is refused, and does not select every entity
         given["equals"] = index_value(equals, "equals")
     types = {"string" if type(value) is str else "number" for value in given.values()}

@@ -22,15 +22,25 @@ from ._workflow import Attempt, Continue, Run, Workflow
 Json = dict[str, Any]
 
 _MAX_IDLE = 60.0  # seconds
-_threads = concurrent.futures.ThreadPoolExecutor(1024, "meshnode-step")  # not the handlers' pool, because steps may wait for handlers
+_threads = concurrent.futures.ThreadPoolExecutor(
+    1024, "meshnode-step"
+)  # not the handlers' pool, because steps may wait for handlers
 
-current_attempt: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar("meshnode.attempt", default=None)
+current_attempt: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar(
+    "meshnode.attempt", default=None
+)
 
 
 class Instance:
     """One invocation of a workflow's function. Invariant: it runs only during advance, so the events determine all that it does."""
 
-    def __init__(self, workflow: Workflow[Any], id: str, first_turn: Json, entities: Mapping[str, Entity[Any]]) -> None:
+    def __init__(
+        self,
+        workflow: Workflow[Any],
+        id: str,
+        first_turn: Json,
+        entities: Mapping[str, Entity[Any]],
+    ) -> None:
         self.entities, self.loop = entities, Loop(first_turn["seed"])
         self._workflow, self._id, self._seed = workflow, id, first_turn["seed"]
         self._patches = dict.fromkeys(first_turn.get("patches", ()), True)
@@ -43,6 +53,7 @@ class Instance:
 
     async def advance(self, events: list[Json]) -> Json:
         """Pass events to the function, and return the reply of Advance."""
+
         def consume() -> None:
             for event in events:
                 if self._event and event["op"] not in self._pending:
@@ -68,43 +79,72 @@ class Instance:
             if "error" in event:
                 future.set_exception(_error_of(event["error"]))
             else:
-                future.set_result(None if is_signal and "value" not in event else convert(codec.load, event.get("value"), "value"))
+                future.set_result(
+                    None
+                    if is_signal and "value" not in event
+                    else convert(codec.load, event.get("value"), "value")
+                )
         except Exception as error:
             if is_signal:  # its sender's fault
-                future.set_exception(EntityError(400, f"the value of {op} does not fit its type: {error}"))
+                future.set_exception(
+                    EntityError(400, f"the value of {op} does not fit its type: {error}")
+                )
             else:
                 self.loop.invalid(f"the recorded result of {op} does not fit its type: {error}")
 
     async def _main(self, input: Any) -> None:
         method = self._workflow._method
         try:
-            result = await method.handler(Run(self._id, self), *method.arguments(ABSENT if input is None and not method.needs_request else input))
+            result = await method.handler(
+                Run(self._id, self),
+                *method.arguments(ABSENT if input is None and not method.needs_request else input),
+            )
         except BaseException as error:
             if self.loop.end is None:
                 self.loop.end = self._failure(error, "the function")
             return
         for op, (future, _, function) in self._pending.items():
             if function and not future.awaited and not future.cancelled():
-                self.loop.invalid(f"the function has returned, but {op} was never awaited; await it")
+                self.loop.invalid(
+                    f"the function has returned, but {op} was never awaited; await it"
+                )
         if self.loop.end is None and isinstance(result, Continue):
-            self.loop.end = {**_success(lambda: encode_request(method, result.input)), "continue": True}
+            self.loop.end = {
+                **_success(lambda: encode_request(method, result.input)),
+                "continue": True,
+            }
         elif self.loop.end is None:
             self.loop.end = _success(lambda: method.encode_reply(result))
 
     def current_event(self) -> Json:
         """Return the latest event. Refuse any caller but the function, which the garbage collector may resume after its end."""
         if running_loop() is not self.loop and (self.loop.end is None or current_attempt.get()):
-            self.loop.invalid(detail := "run was used inside a step, or outside its function; operations cannot nest, so return a value from the step")
+            self.loop.invalid(
+                detail
+                := "run was used inside a step, or outside its function; operations cannot nest, so return a value from the step"
+            )
             raise EffectError(detail)
         return self._event
 
-    def begin(self, kind: str, name: str, shield: bool, codec: Codec = ANY, function: Any = None, **members: Any) -> Operation[Any]:
+    def begin(
+        self,
+        kind: str,
+        name: str,
+        shield: bool,
+        codec: Codec = ANY,
+        function: Any = None,
+        **members: Any,
+    ) -> Operation[Any]:
         self.current_event()
         future = self.loop.create_future()
         if self.loop.end is None:
             self._counts[kind, name] += 1
             op = f"{kind}:{name}:{self._counts[kind, name]}"
-            command = {key: value for key, value in {"op": op, "shield": shield or None, **members}.items() if value is not None or key == "request"}
+            command = {
+                key: value
+                for key, value in {"op": op, "shield": shield or None, **members}.items()
+                if value is not None or key == "request"
+            }
             self._pending[op] = future, codec, function
             self._progress.setdefault("commands", []).append(command)
         return cast("Operation[Any]", future)
@@ -115,7 +155,11 @@ class Instance:
         return hashlib.sha256(f"{self._seed}:{op}:{self._draws}".encode()).digest()
 
     def patched(self, name: str) -> bool:
-        if not self.current_event().get("replay") and name not in self._patches and self.loop.end is None:
+        if (
+            not self.current_event().get("replay")
+            and name not in self._patches
+            and self.loop.end is None
+        ):
             self._patches[name] = True
             self._progress.setdefault("patches", []).append(name)
         return self._patches.setdefault(name, False)
@@ -149,7 +193,13 @@ class Instance:
                 log.error("%s %r: %s failed", self._workflow.kind, self._id, where, exc_info=error)
             return {"error": {"status": 500, "detail": f"{type(error).__name__}: {detail}"}}
         try:
-            return {"error": {"status": error.status, "detail": detail, **({} if error.data is None else {"data": loads(export(error.data, "data"))})}}
+            return {
+                "error": {
+                    "status": error.status,
+                    "detail": detail,
+                    **({} if error.data is None else {"data": loads(export(error.data, "data"))}),
+                }
+            }
         except Exception as invalid:
             return {"invalid": f"the error cannot be encoded: {invalid}"}
 
@@ -159,7 +209,11 @@ class Instance:
 
 
 def _error_of(failure: Json) -> Exception:
-    return Canceled(failure["detail"]) if failure.get("canceled") else EntityError(failure["status"], failure["detail"], failure.get("data"))
+    return (
+        Canceled(failure["detail"])
+        if failure.get("canceled")
+        else EntityError(failure["status"], failure["detail"], failure.get("data"))
+    )
 
 
 def _success(encode: Callable[[], bytes | None]) -> Json:
@@ -178,15 +232,26 @@ async def _invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
 
     takes_attempt = False
     with suppress(ValueError):  # some built-in functions have no signature
-        takes_attempt = any(p.default is p.empty and p.kind <= p.POSITIONAL_OR_KEYWORD for p in inspect.signature(function).parameters.values())
-    result = call() if inspect.iscoroutinefunction(function) else await asyncio.get_running_loop().run_in_executor(_threads, contextvars.copy_context().run, call)
+        takes_attempt = any(
+            p.default is p.empty and p.kind <= p.POSITIONAL_OR_KEYWORD
+            for p in inspect.signature(function).parameters.values()
+        )
+    result = (
+        call()
+        if inspect.iscoroutinefunction(function)
+        else await asyncio.get_running_loop().run_in_executor(
+            _threads, contextvars.copy_context().run, call
+        )
+    )
     return await result if inspect.isawaitable(result) else result
 
 
 class Instances:
     """The instances of one connection, by call id. Invariant: each has either a running call, or a timer that drops it."""
 
-    def __init__(self, workflows: Mapping[str, Workflow[Any]], entities: Mapping[str, Entity[Any]]) -> None:
+    def __init__(
+        self, workflows: Mapping[str, Workflow[Any]], entities: Mapping[str, Entity[Any]]
+    ) -> None:
         self.workflows, self._entities = workflows, entities
         self._open: dict[str, Instance] = {}
         self._calls: Counter[str] = Counter()
@@ -194,7 +259,11 @@ class Instances:
 
     async def serve(self, call: Json, attempt: Attempt | None) -> bytes:
         """Return the JSON of the result of Advance, Close or, with an attempt, Step."""
-        (kind, _, method), id, request = call["method"].rpartition("."), call["call_id"], call.get("request") or {}
+        (kind, _, method), id, request = (
+            call["method"].rpartition("."),
+            call["call_id"],
+            call.get("request") or {},
+        )
         if method == "Close" or "seed" in request:
             self._drop(id)
         if "seed" in request:
@@ -205,7 +274,11 @@ class Instances:
             timer.cancel()
         self._calls[id] += 1
         try:
-            reply = await (instance.step(request["op"], attempt) if attempt else instance.advance(request["events"]))
+            reply = await (
+                instance.step(request["op"], attempt)
+                if attempt
+                else instance.advance(request["events"])
+            )
             if reply and "end" in reply and not request["events"][-1].get("replay"):
                 self._drop(id)
             return b"{}" if reply is None else dumps({"reply": reply})
@@ -217,7 +290,9 @@ class Instances:
             if not self._calls[id]:
                 del self._calls[id]
                 if id in self._open:
-                    self._timers[id] = asyncio.get_running_loop().call_later(_MAX_IDLE, self._drop, id)
+                    self._timers[id] = asyncio.get_running_loop().call_later(
+                        _MAX_IDLE, self._drop, id
+                    )
 
     def _drop(self, id: str) -> None:
         if timer := self._timers.pop(id, None):

@@ -27,7 +27,9 @@ _SHORT = 256  # bytes; below this, _check is faster than _is_plain
 _PLAIN = {str, int, float, bool, type(None), list, dict}
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _ZERO_DIGITS = bytes.maketrans(b"123456789", b"000000000")
-_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False, allow_nan=False).encode
+_encode = json.JSONEncoder(
+    ensure_ascii=False, separators=(",", ":"), check_circular=False, allow_nan=False
+).encode
 
 
 class Pair(tuple[Any, Any]):
@@ -44,13 +46,18 @@ def dumps(value: Any, root: str = "value") -> bytes:
         text = _encode(value).encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise JsonError(root + (_check(value, 0) or f": {error}")) from None
-    if (len(text) < _SHORT or not _is_plain(value, partial(_has_valid_keys_and_integers, _has_long_digits(text)))) and (refusal := _check(value, 0)):
+    if (
+        len(text) < _SHORT
+        or not _is_plain(value, partial(_has_valid_keys_and_integers, _has_long_digits(text)))
+    ) and (refusal := _check(value, 0)):
         raise JsonError(root + refusal)
     return text
 
 
 def loads(text: bytes) -> Any:
-    if _orjson and len(text) > LARGE and not _has_long_digits(text):  # it would round integers beyond 64 bits
+    if (
+        _orjson and len(text) > LARGE and not _has_long_digits(text)
+    ):  # it would round integers beyond 64 bits
         with suppress(ValueError):
             return _orjson.loads(text)
     return json.loads(text.decode())
@@ -105,7 +112,11 @@ def _check(value: Any, depth: int) -> str | None:
     """Return the path and the reason if the value is invalid. Subclasses would lose their type."""
     kind = type(value)
     if kind is str:
-        return ": a lone surrogate is not valid Unicode" if not value.isascii() and _SURROGATE.search(value) else None
+        return (
+            ": a lone surrogate is not valid Unicode"
+            if not value.isascii() and _SURROGATE.search(value)
+            else None
+        )
     if kind is int:
         return None if -(2**63) <= value < 2**64 else ": the integer does not fit in 64 bits"
     if kind is float:
@@ -113,7 +124,11 @@ def _check(value: Any, depth: int) -> str | None:
     if kind is bool or value is None:
         return None
     if kind is not list and kind is not dict and kind is not Pair:
-        hint = "encode it as base64" if kind in (bytes, bytearray, memoryview) else "convert it to plain data, or declare its type"
+        hint = (
+            "encode it as base64"
+            if kind in (bytes, bytearray, memoryview)
+            else "convert it to plain data, or declare its type"
+        )
         return f": JSON cannot hold a value of type {kind.__name__}; {hint}"
     if depth == _MAX_DEPTH:
         return f": the value is cyclic, or nests deeper than {_MAX_DEPTH} levels"

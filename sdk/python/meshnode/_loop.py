@@ -46,6 +46,7 @@ class Future(_Numbered, asyncio.Future[T]):
 
 
 if TYPE_CHECKING:
+
     class Operation(Future[T], Coroutine[Any, Any, T]):
         """A future that create_task accepts too."""
 
@@ -59,7 +60,9 @@ class Loop(_Base):  # type: ignore[misc]
 
     def __init__(self, seed: str) -> None:
         self.end: dict[str, Any] | None = None  # the function's outcome
-        self.numbers = itertools.count(zlib.crc32(seed.encode()) << 16)  # asyncio keeps the tasks of all loops in one set
+        self.numbers = itertools.count(
+            zlib.crc32(seed.encode()) << 16
+        )  # asyncio keeps the tasks of all loops in one set
         self._ready: deque[asyncio.Handle] = deque()
         self._tasks: dict[_Task, Any] = {}  # the unfinished ones, with their coroutines
 
@@ -100,9 +103,16 @@ class Loop(_Base):  # type: ignore[misc]
                         coroutine.throw(Dropped())
         self._ready.clear()
 
-    def call_soon(self, callback: Callable[..., object], *args: Any, context: contextvars.Context | None = None) -> asyncio.Handle:
+    def call_soon(
+        self,
+        callback: Callable[..., object],
+        *args: Any,
+        context: contextvars.Context | None = None,
+    ) -> asyncio.Handle:
         if running_loop() is not self:
-            self.invalid("a step or another task has woken the function; a step passes on what it learns only by returning it")
+            self.invalid(
+                "a step or another task has woken the function; a step passes on what it learns only by returning it"
+            )
         self._ready.append(handle := asyncio.Handle(callback, args, self, context))
         return handle
 
@@ -114,9 +124,13 @@ class Loop(_Base):  # type: ignore[misc]
             return await awaitable
 
         frame: Any = sys._getframe(1)
-        while frame.f_globals is vars(asyncio.tasks):  # these start coroutines in the order of their addresses, which would mix up results
+        while frame.f_globals is vars(
+            asyncio.tasks
+        ):  # these start coroutines in the order of their addresses, which would mix up results
             if frame.f_code.co_name in ("wait", "as_completed", "__init__"):
-                self.invalid("asyncio.as_completed and asyncio.wait start coroutines in a random order; pass each to asyncio.create_task first")
+                self.invalid(
+                    "asyncio.as_completed and asyncio.wait start coroutines in a random order; pass each to asyncio.create_task first"
+                )
             frame = frame.f_back
         coroutine = wait() if asyncio.isfuture(awaitable) else awaitable
         task = _Task(coroutine, loop=self, **options)
@@ -135,7 +149,9 @@ class Loop(_Base):  # type: ignore[misc]
         return True
 
     def call_later(self, *_: Any, **__: Any) -> Any:
-        return self.invalid("the function uses a timer, such as asyncio.sleep or a timeout; use run.sleep, or the timeout of a step or a signal")
+        return self.invalid(
+            "the function uses a timer, such as asyncio.sleep or a timeout; use run.sleep, or the timeout of a step or a signal"
+        )
 
     def time(self) -> float:
         self.call_later()
@@ -145,5 +161,9 @@ class Loop(_Base):  # type: ignore[misc]
         return self.invalid("the function uses a thread or I/O; do that in a step")
 
     is_closed, call_at = get_debug, call_later
-    call_soon_threadsafe = getaddrinfo = create_connection = create_unix_connection = create_datagram_endpoint = create_server = run_in_executor
-    add_reader = add_writer = sock_connect = sock_recv = sock_sendall = subprocess_exec = subprocess_shell = run_in_executor
+    call_soon_threadsafe = getaddrinfo = create_connection = create_unix_connection = (
+        create_datagram_endpoint
+    ) = create_server = run_in_executor
+    add_reader = add_writer = sock_connect = sock_recv = sock_sendall = subprocess_exec = (
+        subprocess_shell
+    ) = run_in_executor

@@ -10,7 +10,14 @@ from ._errors import EntityError
 from ._hints import codec_of, export
 from ._json import ABSENT, python_name
 
-_STREAMS = (abc.Generator, abc.Iterator, abc.Iterable, abc.AsyncGenerator, abc.AsyncIterator, abc.AsyncIterable)
+_STREAMS = (
+    abc.Generator,
+    abc.Iterator,
+    abc.Iterable,
+    abc.AsyncGenerator,
+    abc.AsyncIterator,
+    abc.AsyncIterable,
+)
 
 
 class Method:
@@ -19,23 +26,43 @@ class Method:
     def __init__(self, handler: abc.Callable[..., Any], options: dict[str, Any]) -> None:
         self.handler, self.is_query = handler, "query" in options
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
-        self.participants: dict[str, str] = {p["field"]: p["kind"] for p in options.get("participants", ())}
+        self.participants: dict[str, str] = {
+            p["field"]: p["kind"] for p in options.get("participants", ())
+        }
         self._optional = {p["field"] for p in options.get("participants", ()) if "optional" in p}
         signature = inspect.signature(handler)
-        parameters = [p for p in signature.parameters.values() if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)]
+        parameters = [
+            p
+            for p in signature.parameters.values()
+            if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)
+        ]
         try:
-            signature.bind(None, *parameters[1:2], **dict.fromkeys(map(python_name, self.participants)))
+            signature.bind(
+                None, *parameters[1:2], **dict.fromkeys(map(python_name, self.participants))
+            )
         except TypeError as error:
-            raise TypeError(f"a handler takes a context, optionally one request, and any participants as keyword arguments: {error}") from None
+            raise TypeError(
+                f"a handler takes a context, optionally one request, and any participants as keyword arguments: {error}"
+            ) from None
         self.handle_hints: dict[str, Any] = {}
         for field in self.participants:
-            with suppress(KeyError, NameError):  # it is in **kwargs, or its type is imported only for a checker
-                self.handle_hints[field] = _resolve(signature.parameters[python_name(field)].annotation, handler)
+            with suppress(
+                KeyError, NameError
+            ):  # it is in **kwargs, or its type is imported only for a checker
+                self.handle_hints[field] = _resolve(
+                    signature.parameters[python_name(field)].annotation, handler
+                )
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
-        self.needs_request = request is not None and request.default is request.empty and request.kind != request.VAR_POSITIONAL
+        self.needs_request = (
+            request is not None
+            and request.default is request.empty
+            and request.kind != request.VAR_POSITIONAL
+        )
         self.state_hint = (get_args(_resolve(parameters[0].annotation, handler)) or (Any,))[0]
-        self._request = codec_of(_resolve(request.annotation, handler) if request else Any, "request")
+        self._request = codec_of(
+            _resolve(request.annotation, handler) if request else Any, "request"
+        )
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
         self._chunk, self.reply = codec_of(chunk, "reply"), codec_of(reply, "reply")
         self._has_reply = self.reply.plain is not type(None)
@@ -47,7 +74,11 @@ class Method:
         try:
             if request is ABSENT and self.needs_request:
                 raise Invalid("required")
-            return (self._request.load(request),) if self._takes_request and request is not ABSENT else ()
+            return (
+                (self._request.load(request),)
+                if self._takes_request and request is not ABSENT
+                else ()
+            )
         except Invalid as error:
             raise EntityError(400, error.describe("request"), {"issues": error.issues}) from None
 
@@ -71,8 +102,14 @@ class Method:
 
 def result_hint(function: abc.Callable[..., Any]) -> Any:
     """Return the type that a function declares for its result, once that is awaited."""
-    annotations = getattr(function.func if isinstance(function, functools.partial) else function, "__annotations__", {})
-    return _results(_resolve(annotations["return"], function))[1] if "return" in annotations else Any
+    annotations = getattr(
+        function.func if isinstance(function, functools.partial) else function,
+        "__annotations__",
+        {},
+    )
+    return (
+        _results(_resolve(annotations["return"], function))[1] if "return" in annotations else Any
+    )
 
 
 def _resolve(annotation: Any, handler: Any) -> Any:

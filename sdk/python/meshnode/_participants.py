@@ -21,11 +21,14 @@ Async = Coroutine[Any, Any, Reply]
 
 
 class _Handle:
-    def __init__(self, calls: "ParticipantCalls", entity: Entity[Any], field: str, key: str) -> None:
+    def __init__(
+        self, calls: "ParticipantCalls", entity: Entity[Any], field: str, key: str
+    ) -> None:
         self.key = key
         self._calls, self._entity, self._field = calls, entity, field
 
     if not TYPE_CHECKING:  # which must still reject the use as a list
+
         def __getitem__(self, index=None):
             raise self._calls.wrong_shape(self._field, is_list=False)
 
@@ -43,13 +46,18 @@ class _Handle:
         for name, declared in self._entity._methods.items():
             if method in (name, declared.handler):
                 return name
-        raise AttributeError(f"{self._entity.kind} has no method {getattr(method, '__name__', method)}")
+        raise AttributeError(
+            f"{self._entity.kind} has no method {getattr(method, '__name__', method)}"
+        )
 
     def _call(self, name: str, request: Any = ABSENT) -> Any:
         target = self._entity._methods[name]
         if not target.is_query and self._calls.run.method.is_query:
             self._calls.run.check_effect(f"the method {self._entity.kind}.{name}")
-        text = with_request(dumps({"method": f"{self._entity.kind}.{name}", "key": self.key}), encode_request(target, request))
+        text = with_request(
+            dumps({"method": f"{self._entity.kind}.{name}", "key": self.key}),
+            encode_request(target, request),
+        )
         return self._calls.call(text, lambda reply: convert(target.reply.load, reply, "reply"))
 
 
@@ -98,7 +106,9 @@ class Participant(_Handle):
 class _Handles(list[_Handle]):
     """The handles of a list of keys. Using it as one handle blames the request."""
 
-    def __init__(self, calls: "ParticipantCalls", entity: Entity[Any], field: str, handles: Iterable[_Handle]) -> None:
+    def __init__(
+        self, calls: "ParticipantCalls", entity: Entity[Any], field: str, handles: Iterable[_Handle]
+    ) -> None:
         super().__init__(handles)
         self._calls, self._entity, self._field = calls, entity, field
 
@@ -120,16 +130,29 @@ class ParticipantCalls:
         handles: dict[str, Any] = {}
         for field, kind in self.run.method.participants.items():
             if kind not in self.run.entities:
-                raise EntityError(501, f"{self.run.call['method']} has participants of the kind {kind}, which this app does not serve; serve both kinds in one app")
+                raise EntityError(
+                    501,
+                    f"{self.run.call['method']} has participants of the kind {kind}, which this app does not serve; serve both kinds in one app",
+                )
             if self.run.method.keys_in(request, field) is None:
                 handles[python_name(field)] = None
                 continue
-            entity, keys, hint = self.run.entities[kind], request[field], self.run.method.handle_hints.get(field)
+            entity, keys, hint = (
+                self.run.entities[kind],
+                request[field],
+                self.run.method.handle_hints.get(field),
+            )
             is_list = isinstance(keys, list)
-            if (get_origin(hint) or hint) in ((Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)):
+            if (get_origin(hint) or hint) in (
+                (Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)
+            ):
                 raise self.wrong_shape(field, is_list)
-            handle = partial(AsyncParticipant if self.run.method.is_async else Participant, self, entity, field)
-            handles[python_name(field)] = _Handles(self, entity, field, map(handle, keys)) if is_list else handle(keys)
+            handle = partial(
+                AsyncParticipant if self.run.method.is_async else Participant, self, entity, field
+            )
+            handles[python_name(field)] = (
+                _Handles(self, entity, field, map(handle, keys)) if is_list else handle(keys)
+            )
         return handles
 
     def wrong_shape(self, field: str, is_list: bool) -> EntityError:
@@ -147,12 +170,16 @@ class ParticipantCalls:
         async def call_participant() -> Any:  # the warning about a missing await shows this name
             run.children.extend(_awaiting())
             if not answer.done():
-                await asyncio.wait([answer])  # unlike await, it does not cancel the answer with this task
+                await asyncio.wait(
+                    [answer]
+                )  # unlike await, it does not cancel the answer with this task
             self._unseen.pop(answer, None)
             return decode(_reply(answer))
 
         run.check_running("a participant")
-        answer: asyncio.Future[Any] = self._send(text) if running_loop() is run.loop else run.submit(answered()).result()
+        answer: asyncio.Future[Any] = (
+            self._send(text) if running_loop() is run.loop else run.submit(answered()).result()
+        )
         if running_loop():
             return call_participant()
         if not run.returned:  # or nobody has waited for this thread
@@ -162,7 +189,9 @@ class ParticipantCalls:
     def _send(self, text: bytes) -> "asyncio.Future[Any]":
         answer: asyncio.Future[Any] = self.run.request("call", text, "reply")
         # Without this, asyncio would log the error if the handler fails first.
-        answer.add_done_callback(lambda _: answer.cancelled() or answer.exception(), context=contextvars.Context())
+        answer.add_done_callback(
+            lambda _: answer.cancelled() or answer.exception(), context=contextvars.Context()
+        )
         self._unseen[answer] = None
         return answer
 
@@ -176,7 +205,12 @@ class ParticipantCalls:
             _reply(answer)
         if self.run.first_late:  # a task has done only a part of its work
             raise self.run.first_late
-        if any(isinstance(child, asyncio.Task) and not child.done() and child is not asyncio.current_task() for child in self.run.children):
+        if any(
+            isinstance(child, asyncio.Task)
+            and not child.done()
+            and child is not asyncio.current_task()
+            for child in self.run.children
+        ):
             raise self.run.late("a task of the transaction was still running", stack=False)
 
 
@@ -191,7 +225,11 @@ def _awaiting() -> Iterator["asyncio.Future[Any]"]:
     """Yield the current task, and any gather or shield of it. Those retrieve its error even if nobody awaits them."""
     if task := asyncio.current_task():
         yield task
-        for callback, _ in getattr(task, "_callbacks", None) or ():  # asyncio has no public way to find them
+        for callback, _ in (
+            getattr(task, "_callbacks", None) or ()
+        ):  # asyncio has no public way to find them
             if getattr(callback, "__module__", None) == "asyncio.tasks":
                 cells = getattr(callback, "__closure__", None) or ()
-                yield from (cell.cell_contents for cell in cells if asyncio.isfuture(cell.cell_contents))
+                yield from (
+                    cell.cell_contents for cell in cells if asyncio.isfuture(cell.cell_contents)
+                )

@@ -14,7 +14,10 @@ class PresenceEntry:
 
 
 def entries_of(entries: list[dict[str, Any]] | None) -> list[PresenceEntry]:
-    return [PresenceEntry(entry["connection"], entry.get("user", ""), entry.get("value")) for entry in entries or ()]
+    return [
+        PresenceEntry(entry["connection"], entry.get("user", ""), entry.get("value"))
+        for entry in entries or ()
+    ]
 
 
 def encode_audience(where: str, **options: object) -> bytes | None:

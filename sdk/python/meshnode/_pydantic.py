@@ -13,7 +13,9 @@ def is_model(kind: Any) -> bool:
 
 
 def is_constraint(annotation: Any) -> bool:
-    return is_model(annotation) or type(annotation).__module__.startswith(("pydantic", "annotated_types"))
+    return is_model(annotation) or type(annotation).__module__.startswith(
+        ("pydantic", "annotated_types")
+    )
 
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
@@ -23,17 +25,28 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
 
     def load(data: Any) -> Any:
         try:
-            return adapter.validate_json(to_json(data))  # strict models accept dates and enums only from JSON
+            return adapter.validate_json(
+                to_json(data)
+            )  # strict models accept dates and enums only from JSON
         except pydantic.ValidationError as error:
             failure = Invalid("")
-            failure.issues = [{"path": list(issue["loc"]), "message": issue["msg"]} for issue in error.errors()[:MAX_ISSUES]]
+            failure.issues = [
+                {"path": list(issue["loc"]), "message": issue["msg"]}
+                for issue in error.errors()[:MAX_ISSUES]
+            ]
             raise failure from None
 
     def dump(value: Any) -> Any:
-        if isinstance(hint, type) and issubclass(hint, pydantic.BaseModel) and not isinstance(value, hint):
+        if (
+            isinstance(hint, type)
+            and issubclass(hint, pydantic.BaseModel)
+            and not isinstance(value, hint)
+        ):
             expect(hint, value)
         try:
-            return adapter.dump_python(value, mode="json", by_alias=True, round_trip=use != "reply", warnings="error")
+            return adapter.dump_python(
+                value, mode="json", by_alias=True, round_trip=use != "reply", warnings="error"
+            )
         except ValueError as error:
             raise Invalid(" ".join(str(error).split())) from None
 
@@ -45,14 +58,21 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     def dump_state(value: Any) -> Any:
         data = dump(value)
         if load(data) != value:  # by default, a model does not validate assignments
-            raise Invalid("it would not come back as it is; look for a subclass, or an excluded, private or secret field")
+            raise Invalid(
+                "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
+            )
         return data
 
     if use == "state":
         return Codec(load_state, dump_state, {})
-    suffix = f"_{len(definitions)}" if definitions else ""  # two models may have parts of the same name
+    suffix = (
+        f"_{len(definitions)}" if definitions else ""
+    )  # two models may have parts of the same name
     try:
-        schema = adapter.json_schema(mode="serialization" if use == "reply" else "validation", ref_template="#/$defs/{model}" + suffix)
+        schema = adapter.json_schema(
+            mode="serialization" if use == "reply" else "validation",
+            ref_template="#/$defs/{model}" + suffix,
+        )
     except pydantic.PydanticInvalidForJsonSchema:
         schema = {}
     definitions.update((name + suffix, part) for name, part in schema.pop("$defs", {}).items())

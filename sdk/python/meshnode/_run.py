@@ -60,11 +60,17 @@ scope: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("meshnode",
 class Run:
     """Invariant: it accepts no effect once it has returned or is cancelled."""
 
-    def __init__(self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node) -> None:
+    def __init__(
+        self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node
+    ) -> None:
         kind, _, name = call["method"].rpartition(".")
         if kind not in entities or name not in entities[kind]._methods and name != "IndexState":
             raise EntityError(501, f"this app has no method {call['method']}")
-        self.entities, self.entity, self.method = entities, entities[kind], entities[kind]._methods.get(name, _INDEX_STATE)
+        self.entities, self.entity, self.method = (
+            entities,
+            entities[kind],
+            entities[kind]._methods.get(name, _INDEX_STATE),
+        )
         self.call, self.loop, self._line, self._node = call, asyncio.get_running_loop(), line, node
         self.state: Any = None
         self.cache: Any = None  # after execute, the value for the next run
@@ -72,10 +78,14 @@ class Run:
         self.messages: list[bytes] = []
         self.events: list[tuple[bytes, bytes | None]] = []  # with their audiences
         self.state_at_delete = b""  # empty unless the handler has called delete
-        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = False
+        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = (
+            False
+        )
         self.first_late: EffectError | None = None
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
-        self.children: list[asyncio.Future[Any]] = []  # their errors fail the call, unless they are retrieved
+        self.children: list[
+            asyncio.Future[Any]
+        ] = []  # their errors fail the call, unless they are retrieved
 
     async def execute(self) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
@@ -103,12 +113,16 @@ class Run:
                 task.result()
         state = self.entity._encode(self.state)
         before = self.state_at_delete or migrated
-        result = self._result(reply, state, state != before if before else self._differs_from_stored(state))
+        result = self._result(
+            reply, state, state != before if before else self._differs_from_stored(state)
+        )
         if self._scope():
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
         return result
 
-    async def _invoke(self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]) -> Any:
+    async def _invoke(
+        self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
+    ) -> Any:
         if self.method.is_async:
             result = self.method.handler(ctx, *arguments, **handles)
         else:
@@ -119,7 +133,11 @@ class Run:
                 raise EntityError(503, detail)
             variables = contextvars.copy_context()
             # The executor's callbacks would otherwise keep the scope alive.
-            result = await contextvars.Context().run(lambda: self.loop.run_in_executor(pool.threads, variables.run, self._in_thread, pool, ctx, arguments, handles))
+            result = await contextvars.Context().run(
+                lambda: self.loop.run_in_executor(
+                    pool.threads, variables.run, self._in_thread, pool, ctx, arguments, handles
+                )
+            )
         if inspect.isasyncgen(result):
             async with aclosing(result):
                 async for chunk in result:
@@ -127,7 +145,9 @@ class Run:
             return None
         return await result if inspect.isawaitable(result) else result
 
-    def _in_thread(self, pool: _Pool, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]) -> Any:
+    def _in_thread(
+        self, pool: _Pool, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
+    ) -> Any:
         pool.runs.add(self)
         try:
             result = self.method.handler(ctx, *arguments, **handles)
@@ -139,7 +159,11 @@ class Run:
                         ctx.chunk(next(result))
                     except StopIteration as stop:
                         return stop.value
-        except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:  # a future cannot carry these
+        except (
+            StopIteration,
+            GeneratorExit,
+            concurrent.futures.CancelledError,
+        ) as error:  # a future cannot carry these
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error
         finally:
             pool.runs.remove(self)
@@ -147,19 +171,36 @@ class Run:
 
     def _differs_from_stored(self, state: bytes) -> bool:
         def reload() -> bytes:
-            return self.entity._encode(self.entity._load(loads(self._line)["call"].get("state"), self.call["schema"]))
+            return self.entity._encode(
+                self.entity._load(loads(self._line)["call"].get("state"), self.call["schema"])
+            )
 
-        same_text = self._line.endswith(b',"state":%b}}' % state) if self.call["schema"] else state == self.entity._initial
+        same_text = (
+            self._line.endswith(b',"state":%b}}' % state)
+            if self.call["schema"]
+            else state == self.entity._initial
+        )
         if same_text:
             return False
         if self.method.is_query:
             stored = reload()
-            return state != stored and stored == reload()  # a missing field's default, such as the time, may differ with each load
-        return len(state) > LARGE or state != reload()  # another encoder's spelling costs a large state one write
+            return (
+                state != stored and stored == reload()
+            )  # a missing field's default, such as the time, may differ with each load
+        return (
+            len(state) > LARGE or state != reload()
+        )  # another encoder's spelling costs a large state one write
 
     def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
         if changed and (self.method.is_query or self.state_at_delete):
-            raise EffectError("the state was changed " + ("after ctx.delete()" if self.state_at_delete else "in a query, which cannot have effects"))
+            raise EffectError(
+                "the state was changed "
+                + (
+                    "after ctx.delete()"
+                    if self.state_at_delete
+                    else "in a query, which cannot have effects"
+                )
+            )
         if self.state_at_delete or (changed or self.wrote_rows) and not self.used_cache:
             self.cache = None
         text = self.method.encode_reply(reply)
@@ -175,13 +216,21 @@ class Run:
             members.append(b'"delete":true')
         elif self.timers:
             lists[b"timers"] = [timer for timer in self.timers.values() if timer]
-            lists[b"cancel_timers"] = [dumps(name, "cancel_timers") for name, timer in self.timers.items() if not timer]
-        members += [b'"%b":[%b]' % (name, b",".join(items)) for name, items in lists.items() if items]
+            lists[b"cancel_timers"] = [
+                dumps(name, "cancel_timers") for name, timer in self.timers.items() if not timer
+            ]
+        members += [
+            b'"%b":[%b]' % (name, b",".join(items)) for name, items in lists.items() if items
+        ]
         return b"{%b}" % b",".join(members)
 
     def _needs_state(self) -> bool:
         """Report whether the other effects need an initial or migrated state to be stored, although it is unchanged."""
-        creates_indexed = self.entity._indexes and not self.call["schema"] and (self.events or any(self.timers.values()))
+        creates_indexed = (
+            self.entity._indexes
+            and not self.call["schema"]
+            and (self.events or any(self.timers.values()))
+        )
         return not self.state_at_delete and bool(self.wrote_rows or creates_indexed)
 
     def _watch(self, state_hash: int, checks: int) -> None:
@@ -199,9 +248,14 @@ class Run:
         if self.first_late:
             return EffectError(detail)
         self.first_late = EffectError(detail)
-        log.error("%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack)
+        log.error(
+            "%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack
+        )
         if not self.loop.is_closed():
-            self.loop.call_soon_threadsafe(self._node.report_late, {"method": self.call["method"], "key": self.call["key"], "detail": detail})
+            self.loop.call_soon_threadsafe(
+                self._node.report_late,
+                {"method": self.call["method"], "key": self.call["key"], "detail": detail},
+            )
         return EffectError(detail)
 
     def refusal(self, detail: str) -> EffectError:
@@ -239,10 +293,13 @@ class Run:
 
     def submit(self, coroutine: Coroutine[Any, Any, Any]) -> "concurrent.futures.Future[Any]":
         """Run a coroutine on the event loop from another thread, outside the handler's scope."""
-        return contextvars.Context().run(lambda: asyncio.run_coroutine_threadsafe(coroutine, self.loop))
+        return contextvars.Context().run(
+            lambda: asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        )
 
     def ask(self, member: str, text: bytes, then: Callable[[Any], Any]) -> Any:
         """Like request, but convert the reply, and return a coroutine instead of a future."""
+
         async def wait() -> Any:
             return then(await self.request(member, text, "reply"))
 
@@ -252,6 +309,7 @@ class Run:
     @staticmethod
     def then(reply: Any, convert: Callable[[Any], Any]) -> Any:
         """Like ask, for what request has already returned."""
+
         async def read_rows() -> Any:  # the warning about a missing await shows this name
             return convert(await reply if asyncio.isfuture(reply) else reply)
 

@@ -18,12 +18,15 @@ _FATAL = ("wrong-secret", "unsupported-protocol", "invalid-hello")
 _MIN_BACKOFF, _MAX_BACKOFF, _MAX_STARTUP_DELAY = 0.05, 1.0, 5.0  # seconds
 
 
-def serve(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None) -> None:
+def serve(
+    *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
+) -> None:
     """Serve entities and workflows to a node until SIGTERM or SIGINT, and then complete the calls in flight. A second signal cancels them.
 
     It connects again whenever the node is absent, and raises ConnectionError if the node rejects it for good.
     socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a node sets for its command.
     """
+
     async def main() -> None:
         loop, worker = asyncio.get_running_loop(), _Dialer(entities, socket, secret)
         for number in handlers:
@@ -35,7 +38,11 @@ def serve(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, sec
         if not worker.task.cancelled():
             worker.task.result()
 
-    numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
+    numbers = (
+        (signal.SIGTERM, signal.SIGINT)
+        if threading.current_thread() is threading.main_thread()
+        else ()
+    )
     handlers = {number: signal.getsignal(number) for number in numbers}
     _fork.handlers.update(handlers)
     try:
@@ -47,7 +54,9 @@ def serve(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, sec
 
 
 @asynccontextmanager
-async def serving(*entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None) -> AsyncIterator[None]:
+async def serving(
+    *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
+) -> AsyncIterator[None]:
     """Like serve, but on the running event loop and for the duration of a block, such as a web framework's lifespan.
 
     It handles no signals. Entering waits only for the first attempt to connect. Leaving completes the calls in flight.
@@ -66,12 +75,21 @@ async def serving(*entities: Entity[Any] | Workflow[Any], socket: str | None = N
 class _Dialer:
     """Keeps one connection to the node, until it has drained."""
 
-    def __init__(self, entities: Sequence[Entity[Any] | Workflow[Any]], socket: str | None, secret: str | None) -> None:
+    def __init__(
+        self,
+        entities: Sequence[Entity[Any] | Workflow[Any]],
+        socket: str | None,
+        secret: str | None,
+    ) -> None:
         for entity in entities:
             if not isinstance(entity, (Entity, Workflow)):
-                raise TypeError(f"want entities and workflows as separate arguments, as in serve(a, b) or serve(*kinds); got {type(entity).__name__}")
+                raise TypeError(
+                    f"want entities and workflows as separate arguments, as in serve(a, b) or serve(*kinds); got {type(entity).__name__}"
+                )
         self._entities = {entity.kind: entity for entity in entities if isinstance(entity, Entity)}
-        self._workflows = {entity.kind: entity for entity in entities if isinstance(entity, Workflow)}
+        self._workflows = {
+            entity.kind: entity for entity in entities if isinstance(entity, Workflow)
+        }
         if len({entity.kind for entity in entities}) < len(entities):
             raise ValueError("a kind is defined twice")
         self._socket = socket or os.environ.get("MESHNODE_APP_SOCKET") or ""
@@ -82,11 +100,19 @@ class _Dialer:
                 "or `meshnode run --`, or set it for both the node and the app"
             )
         if "/" not in self._socket and not self._socket.rpartition(":")[2].isdecimal():
-            raise ValueError(f"socket {self._socket}: want a path with a /, or an address such as 127.0.0.1:7190")
-        self._hello = dumps({"hello": present(
-            protocol=1, secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
-            worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None, kinds=[entity._manifest() for entity in entities],
-        )})
+            raise ValueError(
+                f"socket {self._socket}: want a path with a /, or an address such as 127.0.0.1:7190"
+            )
+        self._hello = dumps(
+            {
+                "hello": present(
+                    protocol=1,
+                    secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
+                    worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None,
+                    kinds=[entity._manifest() for entity in entities],
+                )
+            }
+        )
         self._loop = asyncio.get_running_loop()
         self._backoff, self._last_failure = _MIN_BACKOFF, ""
         self._stopping: asyncio.Future[None] = self._loop.create_future()
@@ -128,7 +154,9 @@ class _Dialer:
             await self._loop.create_unix_connection(lambda: connection, self._socket)
         else:
             host, _, port = self._socket.rpartition(":")
-            await self._loop.create_connection(lambda: connection, host.strip("[]") or "127.0.0.1", int(port))
+            await self._loop.create_connection(
+                lambda: connection, host.strip("[]") or "127.0.0.1", int(port)
+            )
         return connection
 
     async def _serve(self, connection: Connection) -> dict[str, str]:

@@ -37,13 +37,21 @@ def _wait(awaitable: Awaitable[T]) -> T:
         return await awaitable
 
     current, attempt, caller = scope.get(), current_attempt.get(), running_loop()
-    if current and current.run.loop is caller or attempt and attempt._loop is caller or isinstance(caller, Loop):
+    if (
+        current
+        and current.run.loop is caller
+        or attempt
+        and attempt._loop is caller
+        or isinstance(caller, Loop)
+    ):
         if isinstance(awaitable, Coroutine):
             awaitable.close()
         if isinstance(caller, Loop):
             caller.invalid(CLIENT_IN_WORKFLOW)
             raise Dropped
-        raise RuntimeError("Client would block the event loop that serves the entities; in an async handler or step, use AsyncClient")
+        raise RuntimeError(
+            "Client would block the event loop that serves the entities; in an async handler or step, use AsyncClient"
+        )
     with _starting:
         loop = _loop(os.getpid())
     future = asyncio.run_coroutine_threadsafe(run(), loop)
@@ -112,10 +120,17 @@ class Client:
     """The blocking form of AsyncClient, for scripts and plain handlers. Threads can share it."""
 
     def __init__(
-        self, addresses: str | Sequence[str] | None = None, *, token: Token | None = None, timeout: float | None = None,
-        retry_for: float = 15, tls: ssl.SSLContext | None = None,
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        token: Token | None = None,
+        timeout: float | None = None,
+        retry_for: float = 15,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
-        self._client = AsyncClient(addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls)
+        self._client = AsyncClient(
+            addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls
+        )
 
     @property
     def addresses(self) -> list[str]:
@@ -133,25 +148,68 @@ class Client:
         _wait(self._client.aclose())
 
     def call(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None, returns: Any = Any,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
+        returns: Any = Any,
         independent: bool = False,
     ) -> Any:
         """Call a method and return its reply. See AsyncClient.call."""
-        return _wait(self._client.call(method, key, request, timeout=timeout, idempotency_key=idempotency_key, returns=returns, independent=independent))
+        return _wait(
+            self._client.call(
+                method,
+                key,
+                request,
+                timeout=timeout,
+                idempotency_key=idempotency_key,
+                returns=returns,
+                independent=independent,
+            )
+        )
 
     def stream(
-        self, method: str, key: str, request: Any = ABSENT, *, timeout: float | None = None, idempotency_key: str | None = None,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
         independent: bool = False,
     ) -> Stream:
         """Call a method and yield its chunks. See AsyncClient.stream."""
-        return Stream(self._client.stream(method, key, request, timeout=timeout, idempotency_key=idempotency_key, independent=independent))
+        return Stream(
+            self._client.stream(
+                method,
+                key,
+                request,
+                timeout=timeout,
+                idempotency_key=idempotency_key,
+                independent=independent,
+            )
+        )
 
     def send(
-        self, method: str, key: str, request: Any = ABSENT, *, after: Duration | None = None, id: str | None = None, timeout: float | None = None,
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        after: Duration | None = None,
+        id: str | None = None,
+        timeout: float | None = None,
         independent: bool = False,
     ) -> str:
         """Send a message and return its id. See AsyncClient.send."""
-        return _wait(self._client.send(method, key, request, after=after, id=id, timeout=timeout, independent=independent))
+        return _wait(
+            self._client.send(
+                method, key, request, after=after, id=id, timeout=timeout, independent=independent
+            )
+        )
 
     @overload
     def workflow(self, workflow: Workflow[T], id: str) -> WorkflowHandle[T]: ...
@@ -163,15 +221,39 @@ class Client:
         return WorkflowHandle(self._client.workflow(workflow, id))
 
     def find(
-        self, kind: str, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None,
-        to: IndexValue | None = None, key_prefix: str | None = None, reverse: bool = False, limit: int | None = None, cursor: str | None = None,
+        self,
+        kind: str,
+        index: str,
+        *,
+        equals: IndexValue = ABSENT,
+        prefix: str | None = None,
+        from_: IndexValue | None = None,
+        to: IndexValue | None = None,
+        key_prefix: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
         timeout: float | None = None,
     ) -> Page:
         """Return a page of the entities whose value in an index matches. See AsyncClient.find."""
-        return _wait(self._client.find(
-            kind, index, equals=equals, prefix=prefix, from_=from_, to=to, key_prefix=key_prefix, reverse=reverse, limit=limit, cursor=cursor, timeout=timeout,
-        ))
+        return _wait(
+            self._client.find(
+                kind,
+                index,
+                equals=equals,
+                prefix=prefix,
+                from_=from_,
+                to=to,
+                key_prefix=key_prefix,
+                reverse=reverse,
+                limit=limit,
+                cursor=cursor,
+                timeout=timeout,
+            )
+        )
 
-    def subscribe(self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT) -> Generator[Notice, None, None]:
+    def subscribe(
+        self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT
+    ) -> Generator[Notice, None, None]:
         """Yield an entity's events. See AsyncClient.subscribe."""
         return _iterate(self._client.subscribe(kind, key, after=after, presence=presence))

@@ -25,7 +25,13 @@ _MAX_IDLE_CONNECTIONS = 64
 
 def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
     """Convert a problem. outcome applies if the problem states none."""
-    return CallError(problem.get("detail", ""), problem.get("outcome", outcome), problem.get("status", 0), problem.get("code"), problem.get("data"))
+    return CallError(
+        problem.get("detail", ""),
+        problem.get("outcome", outcome),
+        problem.get("status", 0),
+        problem.get("code"),
+        problem.get("data"),
+    )
 
 
 def _error_of(status: int, headers: dict[str, str], body: bytes) -> CallError:
@@ -33,7 +39,9 @@ def _error_of(status: int, headers: dict[str, str], body: bytes) -> CallError:
     if headers.get("content-type", "").startswith("application/problem+json"):
         error = problem_error({**json.loads(body), "status": status}, "not-executed")
     else:
-        error = CallError(f"HTTP {status}: {body[:200].decode(errors='replace')}", "unknown", status)
+        error = CallError(
+            f"HTTP {status}: {body[:200].decode(errors='replace')}", "unknown", status
+        )
     if headers.get("retry-after", "").isdecimal():
         error._retry_after = float(headers["retry-after"])
     return error
@@ -52,7 +60,9 @@ class Endpoint:
             raise ValueError(f"address {address}: want a URL such as http://127.0.0.1:7180")
         self._tls = (tls or ssl.create_default_context()) if self._url.scheme == "https" else None
         self._port = self._url.port or (443 if self._tls else 80)
-        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter, asyncio.AbstractEventLoop, float]] = []
+        self._idle: list[
+            tuple[asyncio.StreamReader, asyncio.StreamWriter, asyncio.AbstractEventLoop, float]
+        ] = []
         self._monitored = monitored
         self._monitor: asyncio.Task[None] | None = None
         self._waiting: set[asyncio.StreamWriter] = set()
@@ -87,35 +97,59 @@ class Endpoint:
                 probe.cancel()
 
     async def _probe(self) -> None:
-        with suppress(CallError):  # also a sign of life: a draining node refuses connections, but completes its calls
+        with suppress(
+            CallError
+        ):  # also a sign of life: a draining node refuses connections, but completes its calls
             async for _ in self.request("GET", "/livez", {}, b"", lambda: None, probe=True):
                 pass
 
-    async def _connect(self, timeout: float | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connect(
+        self, timeout: float | None
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         while self._idle:
             reader, writer, loop, since = self._idle.pop()
             if loop is not asyncio.get_running_loop():  # left by an earlier asyncio.run
                 continue
-            if not reader.at_eof() and not writer.is_closing() and time.monotonic() - since < _MAX_IDLE_TIME:
+            if (
+                not reader.at_eof()
+                and not writer.is_closing()
+                and time.monotonic() - since < _MAX_IDLE_TIME
+            ):
                 return reader, writer
             writer.close()
         try:
-            connecting = asyncio.open_connection(self._url.hostname, self._port, ssl=self._tls, limit=MAX_HEAD)
-            return await asyncio.wait_for(connecting, min(timeout or _CONNECT_TIMEOUT, _CONNECT_TIMEOUT))
+            connecting = asyncio.open_connection(
+                self._url.hostname, self._port, ssl=self._tls, limit=MAX_HEAD
+            )
+            return await asyncio.wait_for(
+                connecting, min(timeout or _CONNECT_TIMEOUT, _CONNECT_TIMEOUT)
+            )
         except (OSError, asyncio.TimeoutError) as error:
-            raise CallError(f"{self.address}: cannot connect: {str(error) or 'timed out'}", "not-executed") from error
+            raise CallError(
+                f"{self.address}: cannot connect: {str(error) or 'timed out'}", "not-executed"
+            ) from error
 
     async def request(
-        self, verb: str, path: str, headers: dict[str, str], body: bytes, timeout: Callable[[], float | None], probe: bool = False
+        self,
+        verb: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        timeout: Callable[[], float | None],
+        probe: bool = False,
     ) -> AsyncGenerator[bytes, None]:
         """Yield the lines of a streamed response, or else its whole body. timeout limits each read."""
         for name, value in headers.items():
             if re.search("[\0\r\n]", value):
                 raise ValueError(f"the header {name} contains a control character")
         head = f"{verb} {self._url.path.rstrip('/')}{path} HTTP/1.1\r\nhost: {self._url.netloc}\r\ncontent-length: {len(body)}\r\n"
-        data = (head + "".join(f"{name}: {value}\r\n" for name, value in headers.items()) + "\r\n").encode() + body
+        data = (
+            head + "".join(f"{name}: {value}\r\n" for name, value in headers.items()) + "\r\n"
+        ).encode() + body
         watched = self._monitored and not probe
-        reader, writer = await self._connect(min(timeout() or _MAX_SILENCE, _MAX_SILENCE) if watched else timeout())
+        reader, writer = await self._connect(
+            min(timeout() or _MAX_SILENCE, _MAX_SILENCE) if watched else timeout()
+        )
         if watched:
             self._watch(writer)
         reusable = False
@@ -132,7 +166,9 @@ class Endpoint:
             async with aclosing(read_parts(reader, fields)) as parts:
                 if status >= 300:
                     raise _error_of(status, fields, await limited(read_body(parts)))
-                if fields.get("content-type", "").startswith(("application/x-ndjson", "text/event-stream")):
+                if fields.get("content-type", "").startswith(
+                    ("application/x-ndjson", "text/event-stream")
+                ):
                     rest = b""
                     while part := await limited(anext(parts, b"")):
                         *lines, rest = (rest + part).split(b"\n")
@@ -142,13 +178,22 @@ class Endpoint:
                             yield line
                 else:
                     yield await limited(read_body(parts))
-            reusable = fields.get("connection", "").lower() != "close" and len(self._idle) < _MAX_IDLE_CONNECTIONS
+            reusable = (
+                fields.get("connection", "").lower() != "close"
+                and len(self._idle) < _MAX_IDLE_CONNECTIONS
+            )
         except asyncio.TimeoutError:
-            timed_out = CallError(f"{self.address}: the call timed out", "unknown", 504, "DeadlineExceeded")
+            timed_out = CallError(
+                f"{self.address}: the call timed out", "unknown", 504, "DeadlineExceeded"
+            )
             timed_out._silent = True
             raise timed_out from None
         except BROKEN as error:
-            reason = "the node has closed it, or does not respond" if isinstance(error, EOFError) else error
+            reason = (
+                "the node has closed it, or does not respond"
+                if isinstance(error, EOFError)
+                else error
+            )
             raise CallError(f"{self.address}: the connection failed: {reason}") from error
         finally:
             self._waiting.discard(writer)

@@ -26,7 +26,13 @@ T = TypeVar("T")
 class Workflow(Generic[T]):
     """A function that survives crashes and deploys, and returns T. Pass it to serve like an Entity."""
 
-    def __init__(self, name: str, function: Callable[..., Awaitable[T]], expire: str | None, options: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        name: str,
+        function: Callable[..., Awaitable[T]],
+        expire: str | None,
+        options: dict[str, Any],
+    ) -> None:
         if not inspect.iscoroutinefunction(function):
             raise TypeError(f"the workflow {name} needs an async function")
         self.kind, self._function, self._expire, self._options = name, function, expire, options
@@ -39,12 +45,20 @@ class Workflow(Generic[T]):
             raise TypeError(f"the signature of the workflow {self.kind}: {error}") from error
 
     def _manifest(self) -> dict[str, Any]:
-        schemas = present(input_schema=self._method.manifest.get("request_schema"), result_schema=self._method.manifest.get("reply_schema"))
+        schemas = present(
+            input_schema=self._method.manifest.get("request_schema"),
+            result_schema=self._method.manifest.get("reply_schema"),
+        )
         return present(name=self.kind, expire=self._expire, workflow={**self._options, **schemas})
 
 
 def workflow(
-    name: str, *, expire: Duration | None = None, concurrency: int | None = None, cron: str | None = None, zone: str | None = None,
+    name: str,
+    *,
+    expire: Duration | None = None,
+    concurrency: int | None = None,
+    cron: str | None = None,
+    zone: str | None = None,
 ) -> Callable[[Callable[..., Awaitable[T]]], Workflow[T]]:
     """Define a workflow by an async function, which takes a Run and optionally the input. Type hints convert the input and the result.
 
@@ -52,7 +66,9 @@ def workflow(
     """
     if not isinstance(name, str):
         raise TypeError('give the workflow a name, as in @workflow("checkout")')
-    return lambda function: Workflow(name, function, duration(expire), present(concurrency=concurrency, cron=cron, zone=zone))
+    return lambda function: Workflow(
+        name, function, duration(expire), present(concurrency=concurrency, cron=cron, zone=zone)
+    )
 
 
 class Attempt:
@@ -62,7 +78,13 @@ class Attempt:
     If the run is traced, metadata has the traceparent of this attempt, which the clients pass on.
     """
 
-    def __init__(self, id: str, attempt: int, emit: Callable[[bytes], Awaitable[None]], metadata: dict[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        id: str,
+        attempt: int,
+        emit: Callable[[bytes], Awaitable[None]],
+        metadata: dict[str, str] | None = None,
+    ) -> None:
         self.id, self.attempt, self.cancelled, self.metadata = id, attempt, False, metadata or {}
         self._emit, self._loop = emit, asyncio.get_running_loop()
 
@@ -71,6 +93,7 @@ class Attempt:
 
     def emit(self, event: Any) -> Any:
         """Send a transient event to the run's subscribers. In an async step, await it to keep pace with the node."""
+
         async def on_loop() -> None:
             await self.emit(event)
 
@@ -99,18 +122,39 @@ class Run:
 
     @overload
     def step(
-        self, name: str, function: Callable[..., Awaitable[T]], *, timeout: Duration | None = None, attempts: int | None = None,
-        backoff: Duration | None = None, shield: bool = False, returns: Any = None,
+        self,
+        name: str,
+        function: Callable[..., Awaitable[T]],
+        *,
+        timeout: Duration | None = None,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+        shield: bool = False,
+        returns: Any = None,
     ) -> Operation[T]: ...
     @overload
     def step(
-        self, name: str, function: Callable[..., T], *, timeout: Duration | None = None, attempts: int | None = None,
-        backoff: Duration | None = None, shield: bool = False, returns: Any = None,
+        self,
+        name: str,
+        function: Callable[..., T],
+        *,
+        timeout: Duration | None = None,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+        shield: bool = False,
+        returns: Any = None,
     ) -> Operation[T]: ...
 
     def step(
-        self, name: str, function: Callable[..., Any], *, timeout: Duration | None = None, attempts: int | None = None,
-        backoff: Duration | None = None, shield: bool = False, returns: Any = None,
+        self,
+        name: str,
+        function: Callable[..., Any],
+        *,
+        timeout: Duration | None = None,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+        shield: bool = False,
+        returns: Any = None,
     ) -> Operation[Any]:
         """Run function at least once, and record its result. It gets an Attempt if it requires an argument. A plain function runs in a thread.
 
@@ -119,14 +163,49 @@ class Run:
         if not callable(function):
             raise TypeError(f"the step {name} needs a function, such as lambda: pay(order)")
         codec = cached_codec_of(returns or result_hint(function), "state")
-        return self._instance.begin("step", name, shield, codec, function, timeout_ms=milliseconds(timeout), attempts=attempts, backoff_ms=milliseconds(backoff))
+        return self._instance.begin(
+            "step",
+            name,
+            shield,
+            codec,
+            function,
+            timeout_ms=milliseconds(timeout),
+            attempts=attempts,
+            backoff_ms=milliseconds(backoff),
+        )
 
     @overload
-    def call(self, name: str, method: Workflow[T], key: str, request: Any = ABSENT, *, shield: bool = False) -> Operation[T]: ...
+    def call(
+        self,
+        name: str,
+        method: Workflow[T],
+        key: str,
+        request: Any = ABSENT,
+        *,
+        shield: bool = False,
+    ) -> Operation[T]: ...
     @overload
-    def call(self, name: str, method: str, key: str, request: Any = ABSENT, *, shield: bool = False, returns: Any = None) -> Operation[Any]: ...
+    def call(
+        self,
+        name: str,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        shield: bool = False,
+        returns: Any = None,
+    ) -> Operation[Any]: ...
 
-    def call(self, name: str, method: str | Workflow[Any], key: str, request: Any = ABSENT, *, shield: bool = False, returns: Any = None) -> Operation[Any]:
+    def call(
+        self,
+        name: str,
+        method: str | Workflow[Any],
+        key: str,
+        request: Any = ABSENT,
+        *,
+        shield: bool = False,
+        returns: Any = None,
+    ) -> Operation[Any]:
         """Call a method such as "stock.Reserve" exactly once, or run a child workflow. returns is as for Context.query."""
         declared: Method | None
         if isinstance(method, Workflow):
@@ -135,21 +214,53 @@ class Run:
         else:
             kind, _, member = method.rpartition(".")
             entity = self._instance.entities.get(kind)
-            declared, target = entity._methods.get(member) if entity else None, {"method" if kind else "workflow": method}
+            declared, target = (
+                entity._methods.get(member) if entity else None,
+                {"method" if kind else "workflow": method},
+            )
         try:
             text = encode_request(declared, request)
         except JsonError as error:
-            text, _ = None, self._instance.loop.invalid(f"the request of the call {name} cannot be encoded: {error}")
-        codec = declared.reply if declared and returns is None else cached_codec_of(returns or Any, "reply")
-        return self._instance.begin("call", name, shield, codec, target={**target, "key": key}, **({"request": loads(text)} if text else {}))
+            text, _ = (
+                None,
+                self._instance.loop.invalid(
+                    f"the request of the call {name} cannot be encoded: {error}"
+                ),
+            )
+        codec = (
+            declared.reply
+            if declared and returns is None
+            else cached_codec_of(returns or Any, "reply")
+        )
+        return self._instance.begin(
+            "call",
+            name,
+            shield,
+            codec,
+            target={**target, "key": key},
+            **({"request": loads(text)} if text else {}),
+        )
 
     def sleep(self, name: str, duration: Duration, *, shield: bool = False) -> Operation[None]:
         """Wait, without memory in the app."""
         return self._instance.begin("sleep", name, shield, timeout_ms=milliseconds(duration))
 
-    def signal(self, name: str, *, timeout: Duration | None = None, shield: bool = False, returns: Any = Any) -> Operation[Any]:
+    def signal(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        shield: bool = False,
+        returns: Any = Any,
+    ) -> Operation[Any]:
         """Return the next signal's value, True if it has none, or None after the timeout. A value that does not fit returns raises the status 400."""
-        return self._instance.begin("signal", name, shield, cached_codec_of(returns, "request"), timeout_ms=milliseconds(timeout))
+        return self._instance.begin(
+            "signal",
+            name,
+            shield,
+            cached_codec_of(returns, "request"),
+            timeout_ms=milliseconds(timeout),
+        )
 
     def now(self) -> datetime:
         """Return when the latest operation ended, or the run started, in UTC."""

@@ -42,8 +42,12 @@ class _App:
     queries: Mapping[str, Callable[..., Any]]
     harnesses: dict[tuple[str, str], "Harness[Any]"]  # by kind and key
     engine: Engine
-    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(default_factory=list)  # undelivered, with their senders
-    turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(default_factory=WeakKeyDictionary)  # a lock works on only one loop
+    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(
+        default_factory=list
+    )  # undelivered, with their senders
+    turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(
+        default_factory=WeakKeyDictionary
+    )  # a lock works on only one loop
 
 
 class Harness(Generic[S]):
@@ -59,9 +63,17 @@ class Harness(Generic[S]):
     """
 
     def __init__(
-        self, entity: Entity[S] | Workflow[S], key: str = "test", *, state: Any = None, schema: int | None = None,
-        entities: Iterable[Entity[Any] | Workflow[Any]] = (), replay: bool = True,
-        queries: Mapping[str, Callable[..., Any]] | None = None, caller: Caller = Caller("test", "call", True), metadata: dict[str, str] | None = None,
+        self,
+        entity: Entity[S] | Workflow[S],
+        key: str = "test",
+        *,
+        state: Any = None,
+        schema: int | None = None,
+        entities: Iterable[Entity[Any] | Workflow[Any]] = (),
+        replay: bool = True,
+        queries: Mapping[str, Callable[..., Any]] | None = None,
+        caller: Caller = Caller("test", "call", True),
+        metadata: dict[str, str] | None = None,
     ) -> None:
         self.caller, self.metadata = caller, metadata or {}
         self.timers: dict[str, dict[str, Any]] = {}
@@ -83,11 +95,20 @@ class Harness(Generic[S]):
         self.late: list[str] = []
         """The effects that were tried after their handler had returned."""
         self.cache: Any = None
-        self._entity: Entity[Any] = entity if isinstance(entity, Entity) else Entity[Any](entity.kind, state=None)
+        self._entity: Entity[Any] = (
+            entity if isinstance(entity, Entity) else Entity[Any](entity.kind, state=None)
+        )
         self._key, self._stored, served = key, Stored(), (*entities, entity)
         kinds = {kind.kind: kind for kind in served if isinstance(kind, Entity)}
-        self._app = _App(kinds, queries or {}, {(entity.kind, key): self}, Engine(kinds, self._route, self._emit, replay))
-        self._app.engine.workflows.update((kind.kind, kind) for kind in served if isinstance(kind, Workflow))
+        self._app = _App(
+            kinds,
+            queries or {},
+            {(entity.kind, key): self},
+            Engine(kinds, self._route, self._emit, replay),
+        )
+        self._app.engine.workflows.update(
+            (kind.kind, kind) for kind in served if isinstance(kind, Workflow)
+        )
         self._prepare(state, schema)
 
     def _emit(self, event: Any, audience: dict[str, Any] | None = None) -> None:
@@ -97,15 +118,25 @@ class Harness(Generic[S]):
     def _prepare(self, state: Any, schema: int | None) -> None:
         if state is not None:
             entity, schema = self._entity, schema or self._entity.schema
-            text = dumps(dump_or_plain(entity._codec, state, "state") if schema == entity.schema else state, "state")
-            self._stored, self.cache = Stored(text, schema, self._stored.version + 1, self._stored.collections), None
+            text = dumps(
+                dump_or_plain(entity._codec, state, "state") if schema == entity.schema else state,
+                "state",
+            )
+            self._stored, self.cache = (
+                Stored(text, schema, self._stored.version + 1, self._stored.collections),
+                None,
+            )
 
-    def entity(self, kind: Entity[T], key: str, *, state: Any = None, schema: int | None = None) -> "Harness[T]":
+    def entity(
+        self, kind: Entity[T], key: str, *, state: Any = None, schema: int | None = None
+    ) -> "Harness[T]":
         """Return the harness of another entity of the same app, which then serves that kind. A state replaces its own."""
         if self._app.kinds.setdefault(kind.kind, kind) is not kind:
             raise ValueError(f"the kind {kind.kind} is defined twice")
         if (other := self._app.harnesses.get((kind.kind, key))) is None:
-            other = self._app.harnesses[kind.kind, key] = Harness(kind, key, caller=self.caller, metadata=self.metadata)
+            other = self._app.harnesses[kind.kind, key] = Harness(
+                kind, key, caller=self.caller, metadata=self.metadata
+            )
             other._app = self._app
         other._prepare(state, schema)
         return other
@@ -139,24 +170,55 @@ class Harness(Generic[S]):
 
     def rows(self, name: str, hint: object = Any) -> dict[Any, Any]:
         """Return a copy of a map's values by key, or of a list's by index, in order. hint is as for Context.map."""
-        rows = copy.deepcopy(self._stored.collections[name].rows) if name in self._stored.collections else {}
+        rows = (
+            copy.deepcopy(self._stored.collections[name].rows)
+            if name in self._stored.collections
+            else {}
+        )
         return {
-            key: b64decode(row["bytes"]) if "bytes" in row else convert(cached_codec_of(hint, "state").load, row["value"], f"{name}[{key!r}]")
+            key: b64decode(row["bytes"])
+            if "bytes" in row
+            else convert(cached_codec_of(hint, "state").load, row["value"], f"{name}[{key!r}]")
             for key, row in sorted(rows.items())
         }
 
     def find(
-        self, index: str, *, equals: IndexValue = ABSENT, prefix: str | None = None, from_: IndexValue | None = None, to: IndexValue | None = None,
+        self,
+        index: str,
+        *,
+        equals: IndexValue = ABSENT,
+        prefix: str | None = None,
+        from_: IndexValue | None = None,
+        to: IndexValue | None = None,
         key_prefix: str = "",
     ) -> Page:
         """Like Client.find, for this one entity."""
         if index not in self._entity._indexes:
-            raise CallError(f"{self._entity.kind} has no index {index}", "answered", 400, "InvalidArgument")
+            raise CallError(
+                f"{self._entity.kind} has no index {index}", "answered", 400, "InvalidArgument"
+            )
         given = conditions(equals, prefix, from_, to)
-        value = next(entry["value"] for entry in self._entity._index_entries(self.state) if entry["name"] == index) if self.exists else None
-        if value is None or not self._key.startswith(key_prefix) or given and isinstance(value, str) != (given["type"] == "string"):
+        value = (
+            next(
+                entry["value"]
+                for entry in self._entity._index_entries(self.state)
+                if entry["name"] == index
+            )
+            if self.exists
+            else None
+        )
+        if (
+            value is None
+            or not self._key.startswith(key_prefix)
+            or given
+            and isinstance(value, str) != (given["type"] == "string")
+        ):
             return Page([])
-        return Page([Match(self._key, value)] if value == given.get("equals", value) and within(value, given) else [])
+        return Page(
+            [Match(self._key, value)]
+            if value == given.get("equals", value) and within(value, given)
+            else []
+        )
 
     def call(self, method: str, request: Any = ABSENT) -> Any:
         """Run a handler and return its reply, or raise its error. In an async test, use acall."""
@@ -172,7 +234,11 @@ class Harness(Generic[S]):
 
     async def _call_as(self, caller: Caller, method: str, request: Any) -> Any:
         target = self._method(method)
-        reply = await self._execute(method, request if request is ABSENT else json.loads(target.encode_request(request)), caller)
+        reply = await self._execute(
+            method,
+            request if request is ABSENT else json.loads(target.encode_request(request)),
+            caller,
+        )
         return convert(target.reply.load, None if reply is ABSENT else reply, "reply")
 
     def _method(self, name: str) -> Method:
@@ -212,11 +278,17 @@ class Harness(Generic[S]):
         for _ in range(_MAX_DELIVERIES):
             if not app.messages:
                 return
-            sender, message = app.messages.pop(next((i for i, (_, pending) in enumerate(app.messages) if "after" not in pending), 0))
+            sender, message = app.messages.pop(
+                next(
+                    (i for i, (_, pending) in enumerate(app.messages) if "after" not in pending), 0
+                )
+            )
             message.pop("after", None)
             await sender._deliver(message)
             await self.aadvance(0)
-        raise RuntimeError(f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle")
+        raise RuntimeError(
+            f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle"
+        )
 
     async def _route(self, method: str, key: str, request: Any, caller: Caller = APP) -> Any:
         kind, _, name = method.rpartition(".")
@@ -228,9 +300,17 @@ class Harness(Generic[S]):
 
     async def _deliver(self, message: dict[str, Any]) -> None:
         reply_to = message.pop("reply_to", None)
-        outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}  # the handler may change its request
+        outcome: dict[str, Any] = {
+            "id": secrets.token_hex(16),
+            **copy.deepcopy(message),
+        }  # the handler may change its request
         try:
-            reply = await self._route(message["method"], message["key"], message.get("request", ABSENT), message.get("caller", APP))
+            reply = await self._route(
+                message["method"],
+                message["key"],
+                message.get("request", ABSENT),
+                message.get("caller", APP),
+            )
             if reply is not ABSENT:
                 outcome["reply"] = reply
         except Exception as error:
@@ -238,4 +318,14 @@ class Harness(Generic[S]):
                 raise
             outcome["error"] = failure_of(error, message["method"], message["key"])
         if reply_to:
-            self._app.messages.append((self, {"method": f"{self._entity.kind}.{reply_to}", "key": self._key, "request": outcome, "caller": NODE}))
+            self._app.messages.append(
+                (
+                    self,
+                    {
+                        "method": f"{self._entity.kind}.{reply_to}",
+                        "key": self._key,
+                        "request": outcome,
+                        "caller": NODE,
+                    },
+                )
+            )

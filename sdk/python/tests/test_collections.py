@@ -45,11 +45,25 @@ class CollectionsTest(unittest.TestCase):
         self.assertEqual(self.call(lambda ctx: ctx.list("l").range()), [[0, 1]])
 
     def test_a_typed_row_comes_back_and_a_mismatch_names_it(self) -> None:
-        self.call(lambda ctx: [ctx.map("m", Note).set("a", Note(date.min)), ctx.map("m", bytes).set("b", b"\0")])
-        self.call(lambda ctx: self.assertEqual(ctx.map("m", Note).range(to="b"), [("a", Note(date.min))]))
+        self.call(
+            lambda ctx: [
+                ctx.map("m", Note).set("a", Note(date.min)),
+                ctx.map("m", bytes).set("b", b"\0"),
+            ]
+        )
+        self.call(
+            lambda ctx: self.assertEqual(ctx.map("m", Note).range(to="b"), [("a", Note(date.min))])
+        )
         self.assertEqual(self.harness.rows("m", Note), {"a": Note(date.min), "b": b"\0"})
-        for hint, key, reason in ((dict[str, int], "a", "value.day: want integer"), (bytes, "a", "want bytes"), (Note, "b", "got bytes")):
-            with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, f'^map "m": row "{key}".*{reason}') as caught:
+        for hint, key, reason in (
+            (dict[str, int], "a", "value.day: want integer"),
+            (bytes, "a", "want bytes"),
+            (Note, "b", "got bytes"),
+        ):
+            with (
+                self.assertLogs("meshnode"),
+                self.assertRaisesRegex(EntityError, f'^map "m": row "{key}".*{reason}') as caught,
+            ):
                 self.call(lambda ctx: ctx.map("m", hint).get(key))
             self.assertEqual(caught.exception.status, 503)
         with self.assertRaisesRegex(JsonError, '^list "l": value: want Note, got bytes'):
@@ -58,7 +72,9 @@ class CollectionsTest(unittest.TestCase):
     def test_operations_apply_in_the_order_of_their_calls_and_copy_their_values(self) -> None:
         async def handler(ctx: Context[Any]) -> Any:
             rows = ctx.map("m")
-            before, _, after = await asyncio.gather(rows.get("k"), rows.set("k", [1]), rows.get("k"))
+            before, _, after = await asyncio.gather(
+                rows.get("k"), rows.set("k", [1]), rows.get("k")
+            )
             after.append(2)
             return [before, await rows.get("k")]
 
@@ -80,15 +96,37 @@ class CollectionsTest(unittest.TestCase):
         for version in (1, 2):
             self.harness.cache = "stale"
             self.harness.call("Push")
-            self.assertEqual((self.harness.cache, self.call(lambda ctx: ctx.committed())), (None, version))
+            self.assertEqual(
+                (self.harness.cache, self.call(lambda ctx: ctx.committed())), (None, version)
+            )
 
     def test_find_follows_the_committed_state(self) -> None:
         self.call(lambda ctx: setattr(ctx, "state", "enum"))
-        self.assertRaisesRegex(JsonError, "^index value", self.call, lambda ctx: setattr(ctx, "state", [ctx.list("l").push(1)]))
+        self.assertRaisesRegex(
+            JsonError,
+            "^index value",
+            self.call,
+            lambda ctx: setattr(ctx, "state", [ctx.list("l").push(1)]),
+        )
         self.assertEqual(self.harness.rows("l"), {})
-        matching: list[Any] = [{}, {"equals": Status.PAID}, {"prefix": "p", "from_": "paid", "to": "q", "key_prefix": "t"}]
-        for options in (*matching, {"equals": ""}, {"to": "paid"}, {"from_": 0}, {"prefix": "a"}, {"key_prefix": "x"}):
-            self.assertEqual(self.harness.find("value", **options).entities, [Match("test", "paid")] if options in matching else [], options)
+        matching: list[Any] = [
+            {},
+            {"equals": Status.PAID},
+            {"prefix": "p", "from_": "paid", "to": "q", "key_prefix": "t"},
+        ]
+        for options in (
+            *matching,
+            {"equals": ""},
+            {"to": "paid"},
+            {"from_": 0},
+            {"prefix": "a"},
+            {"key_prefix": "x"},
+        ):
+            self.assertEqual(
+                self.harness.find("value", **options).entities,
+                [Match("test", "paid")] if options in matching else [],
+                options,
+            )
         self.assertRaisesRegex(JsonError, "^equals", self.harness.find, "value", equals=None)
         self.call(lambda ctx: ctx.delete())
         self.assertEqual(self.harness.find("value").entities, [])
@@ -97,7 +135,14 @@ class CollectionsTest(unittest.TestCase):
         kind = Entity("x", state="")
         for name in "abcdefgh":
             kind.index(name)(len)
-        for name, version, reason in (("é", 1, "want a name"), ("i", 0, "version 0"), ("a", 1, "twice"), ("i", 1, "at most 8")):
+        for name, version, reason in (
+            ("é", 1, "want a name"),
+            ("i", 0, "version 0"),
+            ("a", 1, "twice"),
+            ("i", 1, "at most 8"),
+        ):
             with self.assertRaisesRegex(ValueError, reason):
                 kind.index(name, version=version)(len)
-        self.assertRaisesRegex(ValueError, "durable", Entity("x", state="", storage="memory").index, "a")
+        self.assertRaisesRegex(
+            ValueError, "durable", Entity("x", state="", storage="memory").index, "a"
+        )

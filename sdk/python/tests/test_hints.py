@@ -70,6 +70,7 @@ class Or(TypedDict):
 
 def holder(hint: Any, initial: Any) -> Entity[Any]:
     """Return a kind whose request, reply and state have one type."""
+
     def put(ctx: Context[Any], value: Any) -> Any:
         ctx.state = value
         return value
@@ -83,10 +84,17 @@ def holder(hint: Any, initial: Any) -> Entity[Any]:
 class HintsTest(unittest.TestCase):
     def test_values_come_back_with_their_types(self) -> None:
         for hint, value in (
-            ("Order", {"items": [Line(2)]}), ("Tree[Size]", Tree(Size.SMALL, [Tree(Size.SMALL)])), ("Line | None", None),
-            ("dict[int, set[Size]]", {1: {Size.SMALL}}), ("tuple[int, tuple[str, ...]]", (1, ("a",))), ("list[float | int]", [1, 1.5]),
-            ("Access", Access.READ | Access.WRITE), ("Decimal", Decimal("-1.50")),
-            ("Order | Line", Line(1)), ("Literal[1, True]", True), ("datetime", datetime(2026, 1, 2, tzinfo=timezone.utc)),
+            ("Order", {"items": [Line(2)]}),
+            ("Tree[Size]", Tree(Size.SMALL, [Tree(Size.SMALL)])),
+            ("Line | None", None),
+            ("dict[int, set[Size]]", {1: {Size.SMALL}}),
+            ("tuple[int, tuple[str, ...]]", (1, ("a",))),
+            ("list[float | int]", [1, 1.5]),
+            ("Access", Access.READ | Access.WRITE),
+            ("Decimal", Decimal("-1.50")),
+            ("Order | Line", Line(1)),
+            ("Literal[1, True]", True),
+            ("datetime", datetime(2026, 1, 2, tzinfo=timezone.utc)),
         ):
             h = Harness(holder(hint, value))
             self.assertEqual(repr((h.call("Put", value), h.state)), repr((value, value)))
@@ -94,24 +102,38 @@ class HintsTest(unittest.TestCase):
 
     def test_a_bad_request_names_its_field(self) -> None:
         cases: list[tuple[object, list[str], str]] = [
-            ({"qty": True}, ["qty"], "want integer, got boolean"), ({"qty": 1.5}, ["qty"], "want integer, got number"),
-            ({}, ["qty"], "required"), ({"qty": 1, "size": []}, ["size"], "want one of 's'"),
-            ({"qty": 1, "x": None}, ["x"], "unknown field"), ({"qty": 0}, [], "qty must be positive"), (None, [], "want object, got null"),
+            ({"qty": True}, ["qty"], "want integer, got boolean"),
+            ({"qty": 1.5}, ["qty"], "want integer, got number"),
+            ({}, ["qty"], "required"),
+            ({"qty": 1, "size": []}, ["size"], "want one of 's'"),
+            ({"qty": 1, "x": None}, ["x"], "unknown field"),
+            ({"qty": 0}, [], "qty must be positive"),
+            (None, [], "want object, got null"),
         ]
         for line, path, message in cases:
             with self.assertRaises(EntityError) as caught:
                 Harness(holder("Order | int", 0)).call("Put", {"items": [{"qty": 1}, line]})
-            self.assertEqual(str(caught.exception), f"{'.'.join(['request.items[1]', *path])}: {message}")
-            self.assertEqual((caught.exception.status, caught.exception.data), (400, {"issues": [{"path": ["items", 1, *path], "message": message}]}))
+            self.assertEqual(
+                str(caught.exception), f"{'.'.join(['request.items[1]', *path])}: {message}"
+            )
+            self.assertEqual(
+                (caught.exception.status, caught.exception.data),
+                (400, {"issues": [{"path": ["items", 1, *path], "message": message}]}),
+            )
 
     def test_refuses_a_state_that_would_not_come_back(self) -> None:
         typo, invalid = Line(1), Line(1)
         setattr(typo, "qyt", 2)
         invalid.qty = 0
         for hint, value, message in (
-            ("Line", Gift(1), "want Line, got Gift"), ("Line", typo, "qyt: unknown field"), ("Line", invalid, "must be positive"),
-            ("Price", Price(1), "cents: Price.__post_init__"), ("Decimal", Decimal("NaN"), "finite"),
-            ("Line | Gift", Gift(1), "another member"), ("list[str] | list[Size]", [Size.SMALL], "another member"), ("list[Any]", [Line(1)], "cannot hold"),
+            ("Line", Gift(1), "want Line, got Gift"),
+            ("Line", typo, "qyt: unknown field"),
+            ("Line", invalid, "must be positive"),
+            ("Price", Price(1), "cents: Price.__post_init__"),
+            ("Decimal", Decimal("NaN"), "finite"),
+            ("Line | Gift", Gift(1), "another member"),
+            ("list[str] | list[Size]", [Size.SMALL], "another member"),
+            ("list[Any]", [Line(1)], "cannot hold"),
         ):
             self.assertRaisesRegex(JsonError, "^state.*" + message, holder(hint, value)._manifest)
 
@@ -127,8 +149,13 @@ class HintsTest(unittest.TestCase):
     def test_an_unknown_stored_field_needs_a_migration(self) -> None:
         kind = Entity("x", state=Line(1), schema=2, migrate=lambda old, _: Line(old["n"]))
         kind.method("Get")(lambda ctx: ctx.state)
-        self.assertEqual(Harness(kind, state={"n": 3}, schema=1).call("Get"), {"qty": 3, "size": "s"})
-        with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, "state.n: unknown field"):
+        self.assertEqual(
+            Harness(kind, state={"n": 3}, schema=1).call("Get"), {"qty": 3, "size": "s"}
+        )
+        with (
+            self.assertLogs("meshnode"),
+            self.assertRaisesRegex(EntityError, "state.n: unknown field"),
+        ):
             Harness(kind, state={"qty": 1, "n": 3}).call("Get")
 
     def test_a_random_default_of_a_new_field_does_not_fail_queries(self) -> None:
@@ -148,10 +175,18 @@ class HintsTest(unittest.TestCase):
     def test_an_absent_request_selects_the_default(self) -> None:
         kind = holder(int, 0)
         kind.method("Echo")(lambda ctx, by=1: by)
-        kind.method("Later")(lambda ctx: ctx.set_timer("absent", "Echo", after=1) or ctx.set_timer("null", "Echo", None, after=1))
+        kind.method("Later")(
+            lambda ctx: (
+                ctx.set_timer("absent", "Echo", after=1)
+                or ctx.set_timer("null", "Echo", None, after=1)
+            )
+        )
         h = Harness(kind)
         h.call("Later")
-        self.assertEqual([h.call("Echo"), h.call("Echo", None), h.fire("absent"), h.fire("null")], [1, None, 1, None])
+        self.assertEqual(
+            [h.call("Echo"), h.call("Echo", None), h.fire("absent"), h.fire("null")],
+            [1, None, 1, None],
+        )
         self.assertRaisesRegex(EntityError, "^request: required", h.call, "Put")
 
     def test_checks_messages_and_timers(self) -> None:
@@ -166,16 +201,28 @@ class HintsTest(unittest.TestCase):
         self.assertRaisesRegex(JsonError, "^request.qty: want integer", h.call, "Timer")
 
     def test_recursive_unions_do_not_backtrack(self) -> None:
-        good, bad = (json.loads('{"args":[' * 30 + leaf + '],"op":"or"}' * 30) for leaf in ("1", "null"))
+        good, bad = (
+            json.loads('{"args":[' * 30 + leaf + '],"op":"or"}' * 30) for leaf in ("1", "null")
+        )
         h = Harness(holder("And | Or", good))
         self.assertEqual(h.call("Put", good), good)
         with self.assertRaises(EntityError) as caught:
             h.call("Put", bad)
-        self.assertEqual([issue["path"] for issue in caught.exception.data["issues"]], [["args", 0] * 30] * 2)
+        self.assertEqual(
+            [issue["path"] for issue in caught.exception.data["issues"]], [["args", 0] * 30] * 2
+        )
 
     def test_refuses_odd_numbers(self) -> None:
-        for hint, value in (("Decimal", "NaN"), ("Decimal", "1e999999999"), ("dict[int, int]", {"01": 1}), ("dict[int, int]", {"1_0": 1}), ("Access", -1)):
-            self.assertRaisesRegex(EntityError, "^request", Harness(holder(hint + " | None", None)).call, "Put", value)
+        for hint, value in (
+            ("Decimal", "NaN"),
+            ("Decimal", "1e999999999"),
+            ("dict[int, int]", {"01": 1}),
+            ("dict[int, int]", {"1_0": 1}),
+            ("Access", -1),
+        ):
+            self.assertRaisesRegex(
+                EntityError, "^request", Harness(holder(hint + " | None", None)).call, "Put", value
+            )
 
     def test_refuses_a_bad_key(self) -> None:
         kind = Entity("x", state=0)
@@ -191,10 +238,21 @@ class HintsTest(unittest.TestCase):
             self.assertRaisesRegex(TypeError, "x.Run: a handler takes", kind._manifest)
 
     def test_announces_schemas(self) -> None:
-        properties = {"value": {"enum": ["a"]}, "children": {"type": "array", "items": {"$ref": "#/$defs/Tree"}}}
-        tree: dict[str, Any] = {"type": "object", "properties": properties, "required": ["value"], "additionalProperties": False}
+        properties = {
+            "value": {"enum": ["a"]},
+            "children": {"type": "array", "items": {"$ref": "#/$defs/Tree"}},
+        }
+        tree: dict[str, Any] = {
+            "type": "object",
+            "properties": properties,
+            "required": ["value"],
+            "additionalProperties": False,
+        }
         schema = {**tree, "$defs": {"Tree": tree}}
-        self.assertEqual(holder(Tree[Literal["a"]], Tree("a"))._manifest()["methods"], [{"name": "Put", "request_schema": schema, "reply_schema": schema}])
+        self.assertEqual(
+            holder(Tree[Literal["a"]], Tree("a"))._manifest()["methods"],
+            [{"name": "Put", "request_schema": schema, "reply_schema": schema}],
+        )
 
     def test_an_unusable_hint_fails_the_start(self) -> None:
         for hint in ("bytes", "Missing"):

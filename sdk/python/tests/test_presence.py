@@ -2,7 +2,7 @@ import asyncio
 import unittest
 from typing import Any
 
-from meshnode import AsyncClient, CallError, Caller, Context, Entity, PresenceEntry
+from meshnode import AsyncClient, Caller, CallError, Context, Entity, PresenceEntry
 from meshnode.testing import Harness
 
 
@@ -19,7 +19,10 @@ class HandlerTest(unittest.TestCase):
             ctx.set_timer("t", "Role", after=1)
 
         h = Harness(room)
-        h.caller, h.presence = Caller("alice", "user", claims={"plan": "pro"}, connection="c"), [PresenceEntry("c", "alice", 1)]
+        h.caller, h.presence = (
+            Caller("alice", "user", claims={"plan": "pro"}, connection="c"),
+            [PresenceEntry("c", "alice", 1)],
+        )
         h.call("Say")
         self.assertEqual(h.events, ["pro", [{"connection": "c", "user": "alice", "value": 1}]])
         self.assertEqual(h.audiences, [None, {"to": {"user": "alice"}}])
@@ -30,9 +33,17 @@ class HandlerTest(unittest.TestCase):
         room = Entity("room", state=0)
         room.method("publish")(lambda ctx, options: ctx.publish(1, **options))
         room.method("emit")(lambda ctx, options: ctx.emit(1, **options))
-        for options in {"to_user": None}, {"to_user": ""}, {"to_connection": None}, {"except_user": None}, {"to_user": "a", "to_connection": "c"}:
+        for options in (
+            {"to_user": None},
+            {"to_user": ""},
+            {"to_connection": None},
+            {"except_user": None},
+            {"to_user": "a", "to_connection": "c"},
+        ):
             for method in "publish", "emit":
-                self.assertRaisesRegex(ValueError, f"ctx.{method}: ", Harness(room).call, method, options)
+                self.assertRaisesRegex(
+                    ValueError, f"ctx.{method}: ", Harness(room).call, method, options
+                )
 
     def test_a_misplaced_or_misspelled_hook_is_rejected(self) -> None:
         room = Entity("room", state=0)
@@ -50,18 +61,29 @@ class ClientTest(unittest.IsolatedAsyncioTestCase):
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             heads.append(await reader.readuntil(b"\r\n\r\n"))
             body = bodies.pop(0) + b'event: error\ndata: {"status":401}\n\n'
-            writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+            writer.write(
+                b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: %d\r\n\r\n%b"
+                % (len(body), body)
+            )
             writer.close()
 
         async def token() -> str:
             return f"t{len(heads)}"
 
         async with await asyncio.start_server(answer, "127.0.0.1") as server:
-            client = AsyncClient(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", token=token)
+            client = AsyncClient(
+                f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", token=token
+            )
             with self.assertRaises(CallError):  # the third token is refused at once
                 async for notice in client.subscribe("room", "k", presence=1):
                     if notice.type == "presence":
-                        seen.append((notice.id, [entry.connection for entry in notice.presence], notice.left))
+                        seen.append(
+                            (
+                                notice.id,
+                                [entry.connection for entry in notice.presence],
+                                notice.left,
+                            )
+                        )
         self.assertEqual(seen, [("e-7", ["a"], []), ("e-7", ["b"], ["a"])])
         self.assertRegex(heads[1], rb"(?s)\?presence=1&after=e-7 .*Bearer t1")
 

@@ -5,10 +5,9 @@ import unittest
 from datetime import date
 from typing import Annotated, Any
 
-from pydantic import BaseModel, Field, SecretStr
-
 from meshnode import Entity, EntityError, JsonError
 from meshnode.testing import Harness
+from pydantic import BaseModel, Field, SecretStr
 from test_hints import holder
 
 
@@ -35,22 +34,44 @@ class PydanticTest(unittest.TestCase):
 
     def test_rows_are_validated_and_come_back(self):
         kind = Entity("x", state=None)
-        kind.method("Push")(lambda ctx, qty: ctx.list("lines", Line).push(Line.model_construct(qty=qty)))
-        kind.query("Check")(lambda ctx: self.assertEqual(ctx.list("lines", Line).last(9), [Line(qty=2)]))
+        kind.method("Push")(
+            lambda ctx, qty: ctx.list("lines", Line).push(Line.model_construct(qty=qty))
+        )
+        kind.query("Check")(
+            lambda ctx: self.assertEqual(ctx.list("lines", Line).last(9), [Line(qty=2)])
+        )
         h = Harness(kind)
-        self.assertRaisesRegex(JsonError, '^list "lines": value.qty: .*greater than 0', h.call, "Push", 0)
+        self.assertRaisesRegex(
+            JsonError, '^list "lines": value.qty: .*greater than 0', h.call, "Push", 0
+        )
         h.call("Push", 2)
         h.call("Check")
 
     def test_a_bad_request_names_its_fields(self):
-        with self.assertRaisesRegex(EntityError, r"^request\[0\].items\[0\].qty: .*greater than 0") as caught:
+        with self.assertRaisesRegex(
+            EntityError, r"^request\[0\].items\[0\].qty: .*greater than 0"
+        ) as caught:
             Harness(holder(list[Order], [])).call("Put", [{"items": [{"qty": 0}], "total": "x"}])
-        self.assertEqual([issue["path"] for issue in caught.exception.data["issues"]], [[0, "items", 0, "qty"], [0, "total"]])
-        self.assertRaisesRegex(EntityError, "less than 5", Harness(holder(Annotated[int, Field(lt=5)], 0)).call, "Put", 5)
+        self.assertEqual(
+            [issue["path"] for issue in caught.exception.data["issues"]],
+            [[0, "items", 0, "qty"], [0, "total"]],
+        )
+        self.assertRaisesRegex(
+            EntityError,
+            "less than 5",
+            Harness(holder(Annotated[int, Field(lt=5)], 0)).call,
+            "Put",
+            5,
+        )
 
     def test_refuses_a_state_that_would_not_come_back(self):
         for name, value in (
-            ("items", [Gift(qty=1)]), ("items", [Line.model_construct(qty=0)]), ("total", "1"), ("total", math.nan), ("secret", SecretStr("x")), ("extra", (1,)),
+            ("items", [Gift(qty=1)]),
+            ("items", [Line.model_construct(qty=0)]),
+            ("total", "1"),
+            ("total", math.nan),
+            ("secret", SecretStr("x")),
+            ("extra", (1,)),
         ):
             kind = Entity("x", state=Order())
             kind.method("Set")(lambda ctx: setattr(ctx.state, name, value))
@@ -65,11 +86,18 @@ class PydanticTest(unittest.TestCase):
                 return reply
 
             with self.subTest(reply):
-                self.assertRaisesRegex(JsonError, "^reply", kind._methods["Get"].encode_reply, reply)
+                self.assertRaisesRegex(
+                    JsonError, "^reply", kind._methods["Get"].encode_reply, reply
+                )
 
     def test_does_not_drop_unknown_stored_fields(self):
-        with self.assertLogs("meshnode"), self.assertRaisesRegex(EntityError, r"state.items\[0\].note: unknown field"):
-            Harness(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call("Put", {})
+        with (
+            self.assertLogs("meshnode"),
+            self.assertRaisesRegex(EntityError, r"state.items\[0\].note: unknown field"),
+        ):
+            Harness(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call(
+                "Put", {}
+            )
 
     def test_definitions_move_to_the_root_of_the_schema(self):
         schema = holder(tuple[Order, ...], ())._manifest()["methods"][0]["request_schema"]

@@ -70,18 +70,38 @@ class HarnessTest(unittest.TestCase):
 
     def test_refuses_what_json_would_change(self) -> None:
         deep = json.loads("[" * 63 + "]" * 63)
-        for bad in ((1,), collections.Counter("a"), http.HTTPStatus.OK, {True: 1}, {"\udc00": 1}, 2**64, -(2**63) - 1, float("nan"), deep):
+        for bad in (
+            (1,),
+            collections.Counter("a"),
+            http.HTTPStatus.OK,
+            {True: 1},
+            {"\udc00": 1},
+            2**64,
+            -(2**63) - 1,
+            float("nan"),
+            deep,
+        ):
             for padding in ("", "x" * 1000):  # long values have their own check
                 with self.assertRaisesRegex(JsonError, r'^state\["a b"\]\[0\]'):
-                    Harness(Entity("x", state=0), state={"a b": [bad], "padding": [padding, {}, 2**64 - 1]})
+                    Harness(
+                        Entity("x", state=0),
+                        state={"a b": [bad], "padding": [padding, {}, 2**64 - 1]},
+                    )
 
     def test_refuses_effects_that_would_be_discarded(self) -> None:
         stored: list[Callable[[Any], object]] = [
-            lambda ctx: ctx.state.append(1), lambda ctx: setattr(ctx, "state", [1]), lambda ctx: ctx.set_timer("t", "Run", after=1),
+            lambda ctx: ctx.state.append(1),
+            lambda ctx: setattr(ctx, "state", [1]),
+            lambda ctx: ctx.set_timer("t", "Run", after=1),
         ]
         others: list[Callable[[Any], object]] = [
-            lambda ctx: ctx.send("a.B", "k"), lambda ctx: ctx.publish(1), lambda ctx: ctx.emit(1), lambda ctx: ctx.chunk(1),
-            lambda ctx: ctx.delete(), lambda ctx: ctx.cancel_timer("t"), lambda ctx: setattr(ctx, "cache", 1),
+            lambda ctx: ctx.send("a.B", "k"),
+            lambda ctx: ctx.publish(1),
+            lambda ctx: ctx.emit(1),
+            lambda ctx: ctx.chunk(1),
+            lambda ctx: ctx.delete(),
+            lambda ctx: ctx.cancel_timer("t"),
+            lambda ctx: setattr(ctx, "cache", 1),
         ]
         for effect in stored + others:
             kind = Entity[Any]("x", state=[])
@@ -120,7 +140,9 @@ class AsyncHarnessTest(unittest.IsolatedAsyncioTestCase):
             return [ctx.state, ctx.cache, ctx.committed()]
 
         h = Harness(shop, queries={"cart.Size": {"alice": 1, "bob": 0}.get})
-        self.assertEqual([await h.acall("Count", "alice"), await h.acall("Count", "bob")], [[1, 1, 0], [1, 2, 1]])
+        self.assertEqual(
+            [await h.acall("Count", "alice"), await h.acall("Count", "bob")], [[1, 1, 0], [1, 2, 1]]
+        )
         self.assertEqual(h.emitted, ["test", "test"])
         with self.assertRaisesRegex(CallError, "cart.Size is not in the harness"):
             await Harness(shop).acall("Count", "alice")

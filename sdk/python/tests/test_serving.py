@@ -17,8 +17,17 @@ kind = Entity[Any]("x", state=[])
 kind.method("Exit")(lambda ctx: [sys.exit(1)])
 kind.method("Stop")(lambda ctx: next(iter(ctx.state)))
 kind.method("Nested")(lambda ctx: Client("http://127.0.0.1:1", retry_for=0).call("a.B", "k"))
-kind.method("Thread")(lambda ctx: [ctx.emit(1), ctx.chunk(2), ctx.query("a.B", "k"), ctx.committed()])
-kind.method("Rows")(lambda ctx: [ctx.map("m").set("k", 1), ctx.list("l").push(2), ctx.list("l").last(0), ctx.list("l").length()])
+kind.method("Thread")(
+    lambda ctx: [ctx.emit(1), ctx.chunk(2), ctx.query("a.B", "k"), ctx.committed()]
+)
+kind.method("Rows")(
+    lambda ctx: [
+        ctx.map("m").set("k", 1),
+        ctx.list("l").push(2),
+        ctx.list("l").last(0),
+        ctx.list("l").length(),
+    ]
+)
 pushers: list["asyncio.Task[None]"] = []
 
 
@@ -125,29 +134,45 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         return json.loads(await asyncio.wait_for(self.reader.readline(), 20))
 
     async def call(self, method: str, state: object = ()) -> Any:
-        self.write({"id": 1, "call": {"method": f"x.{method}", "key": "k", "schema": 1, "state": state}})
+        self.write(
+            {"id": 1, "call": {"method": f"x.{method}", "key": "k", "schema": 1, "state": state}}
+        )
         return await self.read()
 
     async def test_any_exception_is_a_500_with_a_traceback(self) -> None:
-        for method, text in (("Child", "CancelledError"), ("Exit", "SystemExit"), ("Stop", "StopIteration"), ("Blocking", "use AsyncClient")):
+        for method, text in (
+            ("Child", "CancelledError"),
+            ("Exit", "SystemExit"),
+            ("Stop", "StopIteration"),
+            ("Blocking", "use AsyncClient"),
+        ):
             with self.assertLogs("meshnode") as logs:
                 self.assertEqual((await self.call(method))["error"]["status"], 500)
             self.assertRegex(logs.output[0], f"(?s)Traceback.*test_serving.py.*{text}")
 
     async def test_leaving_the_block_completes_a_plain_handler(self) -> None:
         lines = [await self.call("Thread"), await self.read(), await self.read()]
-        self.assertEqual([line.popitem() for line in lines], [("emit", 1), ("chunk", 2), ("query", {"method": "a.B", "key": "k"})])
+        self.assertEqual(
+            [line.popitem() for line in lines],
+            [("emit", 1), ("chunk", 2), ("query", {"method": "a.B", "key": "k"})],
+        )
         leaving = asyncio.create_task(self.block.__aexit__(None, None, None))
         self.assertEqual(await self.read(), {"drain": True})
         self.write({"id": 1, "seq": 3, "reply": "level"})
         self.assertEqual(await self.read(), {"id": 1, "seq": 4, "committed": True})
         self.write({"id": 1, "seq": 4, "reply": 7})
-        self.assertEqual((await self.read(), leaving.done()), ({"id": 1, "done": {"reply": [None, None, "level", 7]}}, False))
+        self.assertEqual(
+            (await self.read(), leaving.done()),
+            ({"id": 1, "done": {"reply": [None, None, "level", 7]}}, False),
+        )
         self.write({"close": {"reason": "drained"}})
         await leaving
 
     async def test_a_plain_handler_blocks_only_for_the_rows_that_have_a_reply(self) -> None:
-        self.assertEqual([line["rows"]["op"] for line in (await self.call("Rows"), await self.read())], ["set", "push"])
+        self.assertEqual(
+            [line["rows"]["op"] for line in (await self.call("Rows"), await self.read())],
+            ["set", "push"],
+        )
         self.write({"id": 1, "seq": 2, "reply": 7})
         self.assertEqual((await self.read())["rows"], {"list": "l", "op": "length"})
         self.write({"id": 1, "seq": 3, "reply": 8})
@@ -155,7 +180,13 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
 
     async def test_an_unawaited_push_applies_and_a_task_that_still_waits_fails(self) -> None:
         with self.assertNoLogs():
-            self.assertEqual([line["rows"]["value"] for line in (await self.call("Unawaited"), await self.read())], [1, 2])
+            self.assertEqual(
+                [
+                    line["rows"]["value"]
+                    for line in (await self.call("Unawaited"), await self.read())
+                ],
+                [1, 2],
+            )
             self.assertEqual(await self.read(), {"id": 1, "done": {}})
         with self.assertRaisesRegex(EffectError, "after the handler returned"):
             await pushers.pop()
@@ -172,7 +203,9 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
 
     async def test_another_spelling_of_the_state_is_no_change(self) -> None:
         for length in (1, 20000):  # json.dumps escapes each é
-            self.assertEqual(await self.call("Size", ["é"] * length), {"id": 1, "done": {"reply": length}})
+            self.assertEqual(
+                await self.call("Size", ["é"] * length), {"id": 1, "done": {"reply": length}}
+            )
 
     async def test_a_refused_effect_of_a_child_task_fails_the_call(self) -> None:
         with self.assertLogs("meshnode"):
@@ -191,7 +224,9 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def test_a_forked_child_shares_neither_signals_nor_the_connection(self) -> None:
         self.greeted.clear()
         stdin, keep_child = os.pipe()
-        app = subprocess.Popen([sys.executable, "-W", "ignore", "-c", FORKING_APP, self.socket], stdin=stdin)
+        app = subprocess.Popen(
+            [sys.executable, "-W", "ignore", "-c", FORKING_APP, self.socket], stdin=stdin
+        )
         os.close(stdin)
         self.addCleanup(os.close, keep_child)
         self.addCleanup(app.wait)

@@ -13,7 +13,19 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from meshnode import AsyncClient, Attempt, CallError, Canceled, Client, Context, Entity, EntityError, Run, WorkflowHandle, workflow
+from meshnode import (
+    AsyncClient,
+    Attempt,
+    CallError,
+    Canceled,
+    Client,
+    Context,
+    Entity,
+    EntityError,
+    Run,
+    WorkflowHandle,
+    workflow,
+)
 from meshnode._instance import Instances
 from meshnode.testing import Harness
 
@@ -60,9 +72,19 @@ class WorkflowTest(unittest.TestCase):
             run.start(Order(1))
         harness.advance("2d23h")
         early.signal("approved", Order(7))
-        self.assertEqual((wrong.signal("approved")["status"], late.status()["status"]), ("failed", "waiting"))
+        self.assertEqual(
+            (wrong.signal("approved")["status"], late.status()["status"]), ("failed", "waiting")
+        )
         harness.advance(3600)
-        self.assertEqual((late.status()["status"], late.result(), early.result(), harness.entity(stock, "tea").state), ("completed", None, Order(7), 2))
+        self.assertEqual(
+            (
+                late.status()["status"],
+                late.result(),
+                early.result(),
+                harness.entity(stock, "tea").state,
+            ),
+            ("completed", None, Order(7), 2),
+        )
 
     def test_a_handler_starts_a_run_whose_call_fails(self) -> None:
         harness = Harness(stock, "tea", state=0, entities=[checkout])
@@ -83,7 +105,9 @@ class WorkflowTest(unittest.TestCase):
         early.start(), late.start()
         self.assertEqual(early.cancel()["status"], "waiting")
         harness.advance(1)
-        self.assertEqual((harness.state, late.cancel()["status"], harness.state), (3, "canceled", 5))
+        self.assertEqual(
+            (harness.state, late.cancel()["status"], harness.state), (3, "canceled", 5)
+        )
         self.assertRaises(Canceled, early.result)
 
     def test_a_step_is_retried_with_one_id(self) -> None:
@@ -108,21 +132,39 @@ class WorkflowTest(unittest.TestCase):
     def test_deep_nesting_and_sets_replay(self) -> None:
         async def function(run: Run) -> Any:
             async def nest(depth: int) -> int:
-                return (await asyncio.gather(nest(depth - 1)))[0] + 1 if depth else await run.step("leaf", lambda: 0)
+                return (
+                    (await asyncio.gather(nest(depth - 1)))[0] + 1
+                    if depth
+                    else await run.step("leaf", lambda: 0)
+                )
 
             async def delayed(n: int) -> int:
                 await run.sleep("delay", n)
                 return n
 
             done, _ = await asyncio.wait([asyncio.create_task(delayed(n)) for n in range(10)])
-            await run.sleep(f"{[task.result() for task in done]} {run.uuid()} {run.random()} {run.patched('p')}", 0)
-            return [await nest(100), [await next for next in asyncio.as_completed([asyncio.create_task(delayed(n)) for n in (3, 1, 2)])]]
+            await run.sleep(
+                f"{[task.result() for task in done]} {run.uuid()} {run.random()} {run.patched('p')}",
+                0,
+            )
+            return [
+                await nest(100),
+                [
+                    await next
+                    for next in asyncio.as_completed(
+                        [asyncio.create_task(delayed(n)) for n in (3, 1, 2)]
+                    )
+                ],
+            ]
 
         self.assertEqual(start(function).result(), [100, [1, 2, 3]])
 
     def test_a_cancelled_loser_is_ignored(self) -> None:
         async def function(run: Run, left: int = 2) -> Any:
-            _, (loser,) = await asyncio.wait([run.sleep("a", 1), asyncio.create_task(run.sleep("b", 2))], return_when=asyncio.FIRST_COMPLETED)
+            _, (loser,) = await asyncio.wait(
+                [run.sleep("a", 1), asyncio.create_task(run.sleep("b", 2))],
+                return_when=asyncio.FIRST_COMPLETED,
+            )
             loser.cancel()
             await run.sleep("c", 5)
             return run.continue_as_new(left - 1) if left else loser.cancelled()
@@ -157,6 +199,7 @@ class WorkflowTest(unittest.TestCase):
             ("already waits", lambda run: asyncio.gather(run.signal("s"), run.signal("s"))),
         ]
         for text, mistake in mistakes:
+
             async def function(run: Run) -> None:
                 with suppress(BaseException):
                     await mistake(run)
@@ -169,7 +212,9 @@ class WorkflowTest(unittest.TestCase):
             await run.sleep(str(next(names)), 1)
 
         names = itertools.count()
-        self.assertRaisesRegex(AssertionError, "not deterministic.*sleep:0:1.*sleep:1:1", start, function)
+        self.assertRaisesRegex(
+            AssertionError, "not deterministic.*sleep:0:1.*sleep:1:1", start, function
+        )
 
 
 class InstanceTest(unittest.IsolatedAsyncioTestCase):
@@ -191,10 +236,22 @@ class InstanceTest(unittest.IsolatedAsyncioTestCase):
                 reached.append("except")
 
         reached, runs, dropped = list[str](), weakref.WeakSet[Run](), asyncio.Event()
-        instances, call = Instances({"w": workflow("w")(function)}, {}), {"method": "w.Advance", "key": "k", "call_id": "i"}
-        reply = await instances.serve({**call, "request": {"seed": "s", "events": [{"time": 0}]}}, None)
-        self.assertEqual((json.loads(reply)["reply"]["commands"], len(runs)), ([{"op": "signal:s:1"}], 1))
+        instances, call = (
+            Instances({"w": workflow("w")(function)}, {}),
+            {"method": "w.Advance", "key": "k", "call_id": "i"},
+        )
+        reply = await instances.serve(
+            {**call, "request": {"seed": "s", "events": [{"time": 0}]}}, None
+        )
+        self.assertEqual(
+            (json.loads(reply)["reply"]["commands"], len(runs)), ([{"op": "signal:s:1"}], 1)
+        )
         await asyncio.wait_for(dropped.wait(), 20)
         gc.collect()
         self.assertEqual((reached, len(runs)), ([], 0))
-        self.assertEqual(await instances.serve({**call, "request": {"events": [{"op": "signal:s:1", "time": 0}]}}, None), b"{}")
+        self.assertEqual(
+            await instances.serve(
+                {**call, "request": {"events": [{"op": "signal:s:1", "time": 0}]}}, None
+            ),
+            b"{}",
+        )

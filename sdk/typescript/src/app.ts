@@ -22,9 +22,12 @@ export class App {
 
   constructor(entities: Entity | Entity[]) {
     for (const entity of [entities].flat()) {
-      if (this.#entities.has(entity.kind)) throw new TypeError(`the kind ${entity.kind} is defined twice`);
+      if (this.#entities.has(entity.kind))
+        throw new TypeError(`the kind ${entity.kind} is defined twice`);
       this.#entities.set(entity.kind, entity);
-      if (isWorkflow(entity)) for (const method of ["Advance", "Step", "Close"]) this.#workflows.set(`${entity.kind}.${method}`, entity);
+      if (isWorkflow(entity))
+        for (const method of ["Advance", "Step", "Close"])
+          this.#workflows.set(`${entity.kind}.${method}`, entity);
       for (const [method, handler] of new Map(entity.handlers).set("IndexState", indexState)) {
         const name = `${entity.kind}.${method}`;
         this.#routes.set(name, { name, entity, handler });
@@ -32,7 +35,10 @@ export class App {
     }
     for (const { name, handler } of this.#routes.values()) {
       const hidden = handler.participants?.find(({ kind }) => this.#routes.has(`${kind}.key`));
-      if (hidden) throw new TypeError(`${name}: a participant's key would hide the method ${hidden.kind}.key; rename that method`);
+      if (hidden)
+        throw new TypeError(
+          `${name}: a participant's key would hide the method ${hidden.kind}.key; rename that method`,
+        );
     }
   }
 
@@ -42,12 +48,28 @@ export class App {
       const { kind, expire, storage, schema, handlers, indexes } = entity;
       if (isWorkflow(entity)) {
         const { concurrency, cron, zone, input } = entity.workflow;
-        return { name: kind, expire, workflow: { concurrency, cron, zone, input_schema: jsonSchemaOf(input) } };
+        return {
+          name: kind,
+          expire,
+          workflow: { concurrency, cron, zone, input_schema: jsonSchemaOf(input) },
+        };
       }
-      const methods = Array.from(handlers, ([name, { query, timeout, attempts, backoff, participants, request }]) => {
-        return { name, query: query || undefined, timeout, attempts, backoff, participants, request_schema: jsonSchemaOf(request) };
-      });
-      const versions = indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
+      const methods = Array.from(
+        handlers,
+        ([name, { query, timeout, attempts, backoff, participants, request }]) => {
+          return {
+            name,
+            query: query || undefined,
+            timeout,
+            attempts,
+            backoff,
+            participants,
+            request_schema: jsonSchemaOf(request),
+          };
+        },
+      );
+      const versions =
+        indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
       return { name: kind, expire, storage, schema, methods, indexes: versions };
     });
   }
@@ -74,16 +96,22 @@ export class App {
 
   /** Throws if this app would reject an encoded message or timer, so that its sender fails instead of its delivery. */
   checkDelivery(where: string, name: string, encoded: string) {
-    if (!name.includes(".")) throw new EffectError(`${where}: method ${name}: want a full name, such as "stock.Reserve"`);
+    if (!name.includes("."))
+      throw new EffectError(`${where}: method ${name}: want a full name, such as "stock.Reserve"`);
     if (!this.serves(name)) return;
     const handler = this.#routes.get(name)?.handler;
     if (!handler) throw new EffectError(`${where}: there is no method ${name}`);
-    if (handler.query) throw new EffectError(`${where}: ${name} is a query, which cannot receive messages or timers; name a method`);
+    if (handler.query)
+      throw new EffectError(
+        `${where}: ${name} is a query, which cannot receive messages or timers; name a method`,
+      );
     try {
       const output = handler.request && validate(handler.request, parse(encoded).request);
       if (output instanceof Promise) output.catch(() => {}); // an asynchronous schema decides on delivery
     } catch (error) {
-      throw isError(error, "EntityError") ? new EffectError(`${where}: ${name}: ${error.message}`) : error;
+      throw isError(error, "EntityError")
+        ? new EffectError(`${where}: ${name}: ${error.message}`)
+        : error;
     }
   }
 }

@@ -66,14 +66,23 @@ export class Call implements Host {
 
   ask(type: Request["type"], value: string, hasReply = true): Promise<any> {
     if (this.#seq - this.#sent >= maxQueued || this.#queuedBytes >= maxQueuedBytes) {
-      throw new EffectError(`${nameOf(type)}: too many values are waiting for the node; await each one`);
+      throw new EffectError(
+        `${nameOf(type)}: too many values are waiting for the node; await each one`,
+      );
     }
     const line = `{"id":${this.id},"seq":${++this.#seq},"${type}":${value}}\n`;
     const bytes = Buffer.byteLength(line);
     this.#queuedBytes += bytes;
     if (type === "committed") this.#awaitsCommit = true;
     return new Promise((resolve, reject) => {
-      (this.#requests ??= new Map()).set(this.#seq, { type, hasReply, line, bytes, resolve, reject });
+      (this.#requests ??= new Map()).set(this.#seq, {
+        type,
+        hasReply,
+        line,
+        bytes,
+        resolve,
+        reject,
+      });
       this.#advance();
     });
   }
@@ -83,7 +92,10 @@ export class Call implements Host {
     if (this.#reportedLate) return;
     this.#reportedLate = true;
     const { method, key } = this.envelope;
-    console.error(`meshnode: ${method} tried an effect for key ${JSON.stringify(key)} after it returned:`, error);
+    console.error(
+      `meshnode: ${method} tried an effect for key ${JSON.stringify(key)} after it returned:`,
+      error,
+    );
     this.output.write(`${JSON.stringify({ late: { method, key, detail: error.message } })}\n`);
   }
 
@@ -110,7 +122,11 @@ export class Call implements Host {
   /** Finishes the call with a handler's error. */
   fail(error: unknown): void {
     if (this.finished) return;
-    if (!isDeliberate(error)) console.error(`${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`, error);
+    if (!isDeliberate(error))
+      console.error(
+        `${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`,
+        error,
+      );
     const { status, detail, data } = problemOf(error);
     try {
       this.finish(problem(status, detail, data));
@@ -125,7 +141,11 @@ export class Call implements Host {
   }
 
   #advance() {
-    while (this.#sent < this.#seq && this.#sentCount < windowCount && this.#sentBytes < windowBytes) {
+    while (
+      this.#sent < this.#seq &&
+      this.#sentCount < windowCount &&
+      this.#sentBytes < windowBytes
+    ) {
       const request = this.#requests!.get(++this.#sent)!;
       this.#sentCount++;
       this.#sentBytes += request.bytes;
@@ -133,7 +153,8 @@ export class Call implements Host {
       this.output.write(request.line);
       if (!request.hasReply) request.resolve();
     }
-    if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit) this.#close(this.#result, "the handler has returned; await all of its work first");
+    if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit)
+      this.#close(this.#result, "the handler has returned; await all of its work first");
   }
 
   #close(members: string, reason: string) {
@@ -142,7 +163,8 @@ export class Call implements Host {
     this.output.forget(this.id);
     this.onClose?.();
     this.#requests?.forEach((request) => {
-      if (request.hasReply) request.reject(new EffectError(`${nameOf(request.type)} gets no reply: ${reason}`));
+      if (request.hasReply)
+        request.reject(new EffectError(`${nameOf(request.type)} gets no reply: ${reason}`));
       else request.resolve();
     });
   }

@@ -1,13 +1,25 @@
 import type { Duration } from "./context.js";
-import { duration, rejectOptions, type Entity } from "./entity.js";
+import { duration, type Entity, rejectOptions } from "./entity.js";
 import { CallError, Canceled, EffectError } from "./errors.js";
-import { parametersOf, type Filter, type Page } from "./find.js";
+import { type Filter, type Page, parametersOf } from "./find.js";
 import { randomToken, stringify } from "./json.js";
 import { runningHandler, shared } from "./shared.js";
 import { callLine, Socket, type SocketConstructor } from "./socket.js";
-import { maxSilence, serverSentNotices, Subscriber, type Subscription } from "./subscription.js";
+import { maxSilence, Subscriber, type Subscription, serverSentNotices } from "./subscription.js";
 import { Token } from "./token.js";
-import { answersOf, backoff, callId, closedError, errorOf, escape, failure, isTransient, Monitor, problemError, Watchdog } from "./transport.js";
+import {
+  answersOf,
+  backoff,
+  callId,
+  closedError,
+  errorOf,
+  escape,
+  failure,
+  isTransient,
+  Monitor,
+  problemError,
+  Watchdog,
+} from "./transport.js";
 import type { Arguments, ChunkOf, HandlerOf, IndexesOf, MethodName, ReplyOf } from "./types.js";
 import type { Workflow, WorkflowHandle } from "./workflow.js";
 
@@ -99,15 +111,26 @@ export class Client<E extends Entity = Entity> {
     // The app's token is valid only at its own node, so other addresses do not get it.
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
     this.#token = new Token(options.token ?? env.MESHNODE_APP_TOKEN);
-    this.#addresses = [options.addresses ?? (env.MESHNODE_HTTP || "http://127.0.0.1:7180")].flat().map((address) => {
-      if (!/^https?:\/\/./.test(address)) throw new TypeError(`address ${address}: want a URL such as http://127.0.0.1:7180`);
-      return new URL(address).href.replace(/\/$/, "");
-    });
+    this.#addresses = [options.addresses ?? (env.MESHNODE_HTTP || "http://127.0.0.1:7180")]
+      .flat()
+      .map((address) => {
+        if (!/^https?:\/\/./.test(address))
+          throw new TypeError(`address ${address}: want a URL such as http://127.0.0.1:7180`);
+        return new URL(address).href.replace(/\/$/, "");
+      });
     if (this.#addresses.length === 0) throw new TypeError("addresses is empty");
-    this.#monitors = this.#addresses.length > 1 ? this.#addresses.map((address) => new Monitor(address)) : [];
-    const { socket = "WebSocket" in globalThis && ("document" in globalThis || "importScripts" in globalThis) } = options;
-    if (socket === true && !globalThis.WebSocket) throw new TypeError("socket: this runtime has no WebSocket; pass a class, such as that of the package ws");
-    if (socket) this.#socket = new Socket(socket === true ? WebSocket : socket, this.#addresses, this.#token);
+    this.#monitors =
+      this.#addresses.length > 1 ? this.#addresses.map((address) => new Monitor(address)) : [];
+    const {
+      socket = "WebSocket" in globalThis &&
+        ("document" in globalThis || "importScripts" in globalThis),
+    } = options;
+    if (socket === true && !globalThis.WebSocket)
+      throw new TypeError(
+        "socket: this runtime has no WebSocket; pass a class, such as that of the package ws",
+      );
+    if (socket)
+      this.#socket = new Socket(socket === true ? WebSocket : socket, this.#addresses, this.#token);
     this.#timeout = options.timeout;
     this.#retryFor = options.retryFor ?? 15_000;
   }
@@ -130,8 +153,14 @@ export class Client<E extends Entity = Entity> {
   }
 
   /** Calls a method, such as "counter.Add", and returns its reply. It throws a CallError if the call fails. */
-  async call<N extends MethodName<E>>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, CallOptions>): Promise<ReplyOf<HandlerOf<E, N>>> {
-    return (await this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/json" }).next()).value;
+  async call<N extends MethodName<E>>(
+    method: N,
+    key: string,
+    ...args: Arguments<HandlerOf<E, N>, CallOptions>
+  ): Promise<ReplyOf<HandlerOf<E, N>>> {
+    return (
+      await this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/json" }).next()
+    ).value;
   }
 
   /** Calls a method and yields its chunks. It never retries after the first chunk. */
@@ -140,7 +169,8 @@ export class Client<E extends Entity = Entity> {
     key: string,
     ...args: Arguments<HandlerOf<E, N>, CallOptions>
   ): Stream<ChunkOf<HandlerOf<E, N>>, ReplyOf<HandlerOf<E, N>>> {
-    const call = () => this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/x-ndjson" });
+    const call = () =>
+      this.#post(method, key, args[0], args[1] ?? {}, { accept: "application/x-ndjson" });
     let result: { reply: any } | undefined;
     const chunks = (async function* () {
       result = { reply: yield* call() };
@@ -148,21 +178,31 @@ export class Client<E extends Entity = Entity> {
     return {
       [Symbol.asyncIterator]: () => chunks,
       get reply() {
-        if (!result) throw new Error("the stream has no reply yet: iterate over all its chunks first");
+        if (!result)
+          throw new Error("the stream has no reply yet: iterate over all its chunks first");
         return result.reply;
       },
     };
   }
 
   /** Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a store. */
-  async send<N extends MethodName<E, "methods">>(method: N, key: string, ...args: Arguments<HandlerOf<E, N>, SendOptions>): Promise<string> {
+  async send<N extends MethodName<E, "methods">>(
+    method: N,
+    key: string,
+    ...args: Arguments<HandlerOf<E, N>, SendOptions>
+  ): Promise<string> {
     const { id = randomToken(), after, timeout, signal, independent, ...unknown } = args[1] ?? {};
     rejectOptions("send", unknown);
     if (!independent && runningHandler()) {
-      throw new EffectError(`client.send of ${method} would not be rolled back with this handler; use ctx.send, or pass { independent: true }`);
+      throw new EffectError(
+        `client.send of ${method} would not be rolled back with this handler; use ctx.send, or pass { independent: true }`,
+      );
     }
     if (!id) throw new TypeError("the id is empty");
-    const headers: Record<string, string> = { "mesh-durable": escape(id, "id"), prefer: "respond-async" };
+    const headers: Record<string, string> = {
+      "mesh-durable": escape(id, "id"),
+      prefer: "respond-async",
+    };
     if (after) headers["mesh-delay"] = escape(duration(after)!, "after");
     await this.#post(method, key, args[0], { timeout, signal, independent }, headers).next();
     return id;
@@ -172,43 +212,89 @@ export class Client<E extends Entity = Entity> {
   async find<K extends E["kind"], N extends keyof IndexesOf<E, K> & string>(
     kind: K,
     index: N,
-    { timeout, signal, ...filter }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal"> = {},
+    {
+      timeout,
+      signal,
+      ...filter
+    }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal"> = {},
   ): Promise<Page<IndexesOf<E, K>[N]>> {
     let path = `/v1/entities/${escape(kind, "kind")}?index=${escape(index, "index")}`;
-    for (const [name, value] of Object.entries(parametersOf(filter))) if (value !== undefined) path += `&${name}=${escape(`${value}`, name)}`;
-    const page = (await this.#request({ method: "GET", path, headers: { accept: "application/json" } }, { timeout, signal }).next()).value;
-    for (const match of page.entities) if (typeof match.value === "bigint") match.value = Number(match.value); // an index holds floats
+    for (const [name, value] of Object.entries(parametersOf(filter)))
+      if (value !== undefined) path += `&${name}=${escape(`${value}`, name)}`;
+    const page = (
+      await this.#request(
+        { method: "GET", path, headers: { accept: "application/json" } },
+        { timeout, signal },
+      ).next()
+    ).value;
+    for (const match of page.entities)
+      if (typeof match.value === "bigint") match.value = Number(match.value); // an index holds floats
     return page;
   }
 
   /** Yields an entity's events and who is present. `presence` is your own value, of at most 1 KiB; null only observes. */
-  subscribe<T = any, P = any>(kind: E["kind"], key: string, options: SubscribeOptions & { presence: NoInfer<P> | null }): Subscription<T, P>;
+  subscribe<T = any, P = any>(
+    kind: E["kind"],
+    key: string,
+    options: SubscribeOptions & { presence: NoInfer<P> | null },
+  ): Subscription<T, P>;
   /** Yields an entity's events. It reconnects until you leave the loop, or a node refuses it for good. */
-  subscribe<T = any>(kind: E["kind"], key: string, options?: SubscribeOptions): AsyncGenerator<Notice<T>, void>;
-  subscribe(kind: string, key: string, { after, presence, signal }: SubscribeOptions & { presence?: unknown } = {}): AsyncGenerator<unknown, void> {
+  subscribe<T = any>(
+    kind: E["kind"],
+    key: string,
+    options?: SubscribeOptions,
+  ): AsyncGenerator<Notice<T>, void>;
+  subscribe(
+    kind: string,
+    key: string,
+    { after, presence, signal }: SubscribeOptions & { presence?: unknown } = {},
+  ): AsyncGenerator<unknown, void> {
     const subscriber = new Subscriber(kind, key, after, presence);
     const setPresence = (value: unknown) => {
       if (stringify(value, "presence") === subscriber.presence) return;
-      if (!this.#socket || presence === undefined) throw new TypeError("setPresence needs the client's option socket, and the subscription's option presence");
+      if (!this.#socket || presence === undefined)
+        throw new TypeError(
+          "setPresence needs the client's option socket, and the subscription's option presence",
+        );
       subscriber.setPresence(value);
     };
     return Object.assign(this.#follow(subscriber, signal), { setPresence });
   }
 
   /** Makes the attempts of one subscription. */
-  async *#follow(subscriber: Subscriber, signal: AbortSignal | undefined): AsyncGenerator<unknown, void> {
+  async *#follow(
+    subscriber: Subscriber,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<unknown, void> {
     const { kind, key } = subscriber;
-    if (["", ".", ".."].includes(key)) throw new TypeError(`cannot subscribe to the key "${key}": a URL path cannot hold it`);
+    if (["", ".", ".."].includes(key))
+      throw new TypeError(`cannot subscribe to the key "${key}": a URL path cannot hold it`);
     const path = `/v1/entities/${escape(kind, "kind")}/${escape(key, "key")}/events`;
     try {
-      for (let failures = 0, refusals = 0, retrying = false; !this.#closed; failures++, retrying = true) {
+      for (
+        let failures = 0, refusals = 0, retrying = false;
+        !this.#closed;
+        failures++, retrying = true
+      ) {
         const index = this.#current;
-        const watchdog = new Watchdog(signal, this.#socket ? Infinity : maxSilence, this.#watchdogs);
+        const watchdog = new Watchdog(
+          signal,
+          this.#socket ? Infinity : maxSilence,
+          this.#watchdogs,
+        );
         try {
           const url = path + subscriber.query();
           const notices = this.#socket
             ? subscriber.notices(this.#socket, watchdog.signal)
-            : serverSentNotices(await this.#fetch({ method: "GET", path: url }, new Headers({ accept: "text/event-stream" }), index, watchdog), watchdog);
+            : serverSentNotices(
+                await this.#fetch(
+                  { method: "GET", path: url },
+                  new Headers({ accept: "text/event-stream" }),
+                  index,
+                  watchdog,
+                ),
+                watchdog,
+              );
           for await (const notice of notices) {
             failures = refusals = 0;
             yield subscriber.apply(notice);
@@ -219,7 +305,12 @@ export class Client<E extends Entity = Entity> {
           // A restarted cluster answers 404 until an app has announced the kind.
           const resumable = retrying ? [404, 504] : [504];
           if (this.#needsToken(cause) && refusals++ < 2) resumable.push(401); // the expiry, and then the cached token
-          if (cause instanceof CallError && !isTransient(cause, retrying) && !resumable.includes(cause.status)) throw cause;
+          if (
+            cause instanceof CallError &&
+            !isTransient(cause, retrying) &&
+            !resumable.includes(cause.status)
+          )
+            throw cause;
         } finally {
           watchdog.close();
         }
@@ -232,40 +323,64 @@ export class Client<E extends Entity = Entity> {
   }
 
   /** Returns the handle of a workflow's run, which need not exist yet. */
-  workflow<Input = any, Result = any>(workflow: Workflow<string, Input, Result> | string, id: string): WorkflowHandle<Input, Result> {
+  workflow<Input = any, Result = any>(
+    workflow: Workflow<string, Input, Result> | string,
+    id: string,
+  ): WorkflowHandle<Input, Result> {
     const kind = typeof workflow === "string" ? workflow : workflow.kind;
     this.#socket?.queries.add(`${kind}.Result`).add(`${kind}.Status`);
-    const call = (method: string, request: unknown, options?: CallOptions) => (this as Client<any> as Client).call(`${kind}.${method}`, id, request, options);
+    const call = (method: string, request: unknown, options?: CallOptions) =>
+      (this as Client<any> as Client).call(`${kind}.${method}`, id, request, options);
     return {
       start: (...args) => call("Start", args[0], args[1]),
       signal: (name, value, options) => call("Signal", { name, value }, options),
       cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
       status: (options) => call("Status", undefined, options),
-      result: ({ timeout = Infinity, signal } = {}) => awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
+      result: ({ timeout = Infinity, signal } = {}) =>
+        awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
       events: (options) => this.subscribe(kind, id, options),
     };
   }
 
-  #post(method: string, key: string, request: unknown, options: CallOptions, extra: Record<string, string>): AsyncGenerator<any, any> {
+  #post(
+    method: string,
+    key: string,
+    request: unknown,
+    options: CallOptions,
+    extra: Record<string, string>,
+  ): AsyncGenerator<any, any> {
     const { timeout, idempotencyKey, signal, independent, ...rest } = options;
     rejectOptions(method, rest);
     const path = `/v1/call/${escape(method, "method")}?key=${escape(key, "key")}`;
     const body = request === undefined ? undefined : stringify(request, "request");
-    const post: Request = { method: "POST", path, body, headers: { "content-type": "application/json", ...extra } };
+    const post: Request = {
+      method: "POST",
+      path,
+      body,
+      headers: { "content-type": "application/json", ...extra },
+    };
     // A handler's call carries its trace context, and must not queue behind the call that runs the handler.
-    if (!this.#socket || extra["mesh-durable"] || runningHandler()) return this.#request(post, options);
-    if ((body?.length ?? 0) <= maxSocketBody) post.call = { method, key, stream: extra.accept === "application/x-ndjson" };
+    if (!this.#socket || extra["mesh-durable"] || runningHandler())
+      return this.#request(post, options);
+    if ((body?.length ?? 0) <= maxSocketBody)
+      post.call = { method, key, stream: extra.accept === "application/x-ndjson" };
     return this.#inTurn(this.#socket.turn(method, key), post, options);
   }
 
   /** Makes a request in its turn, which ends once it can no longer be retried. */
-  async *#inTurn(turn: ReturnType<Socket["turn"]>, request: Request, options: CallOptions): AsyncGenerator<any, any> {
+  async *#inTurn(
+    turn: ReturnType<Socket["turn"]>,
+    request: Request,
+    options: CallOptions,
+  ): AsyncGenerator<any, any> {
     let { timeout = this.#timeout } = options;
     try {
       if (turn?.ready) {
         const start = performance.now();
         const watchdog = new Watchdog(options.signal, timeout ?? Infinity);
-        await watchdog.before(turn.ready, "behind earlier calls to the entity").finally(() => (watchdog.close(), options.signal?.throwIfAborted()));
+        await watchdog
+          .before(turn.ready, "behind earlier calls to the entity")
+          .finally(() => (watchdog.close(), options.signal?.throwIfAborted()));
         if (timeout !== undefined) timeout -= performance.now() - start;
       }
       return yield* this.#request(request, { ...options, timeout }, turn?.done);
@@ -275,7 +390,11 @@ export class Client<E extends Entity = Entity> {
   }
 
   /** Makes the attempts of one request. It yields the chunks, and returns the reply. */
-  async *#request(request: Request, options: CallOptions, onChunk?: () => void): AsyncGenerator<any, any> {
+  async *#request(
+    request: Request,
+    options: CallOptions,
+    onChunk?: () => void,
+  ): AsyncGenerator<any, any> {
     const { method, headers: extra } = request;
     const { timeout = this.#timeout, idempotencyKey, signal } = options;
     const run = runningHandler();
@@ -287,9 +406,11 @@ export class Client<E extends Entity = Entity> {
     const start = performance.now();
     const left = (limit = Infinity) => limit - (performance.now() - start);
     const retryFor = Math.min(this.#retryFor, timeout ?? Infinity);
-    const lifetime = timeout ?? retryFor + (extra.accept === "application/x-ndjson" ? maxMethodTimeout : 0);
+    const lifetime =
+      timeout ?? retryFor + (extra.accept === "application/x-ndjson" ? maxMethodTimeout : 0);
     if (idempotencyKey !== undefined) headers.set("idempotency-key", idempotencyKey);
-    else if (method === "POST" && !headers.has("mesh-durable")) headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
+    else if (method === "POST" && !headers.has("mesh-durable"))
+      headers.set("mesh-call-id", callId(this.#clockOffset + lifetime));
     let [extended, renewed] = [false, false];
     let unknown: CallError | undefined; // the last attempt that may have been executed
     for (let attempt = 0; ; attempt++) {
@@ -299,9 +420,20 @@ export class Client<E extends Entity = Entity> {
       let streamed = false;
       let error: CallError;
       try {
-        for await (const message of this.#attempt(request, headers, () => left(timeout), index, watchdog)) {
+        for await (const message of this.#attempt(
+          request,
+          headers,
+          () => left(timeout),
+          index,
+          watchdog,
+        )) {
           if ("reply" in message) return message.absent ? undefined : message.reply;
-          if ("error" in message) throw problemError(message.error, request.call && !streamed ? "not-executed" : "unknown", message.retry_after);
+          if ("error" in message)
+            throw problemError(
+              message.error,
+              request.call && !streamed ? "not-executed" : "unknown",
+              message.retry_after,
+            );
           if (!("chunk" in message)) continue;
           streamed = true;
           onChunk?.();
@@ -316,7 +448,12 @@ export class Client<E extends Entity = Entity> {
         watchdog.close();
       }
       if (error.outcome === "unknown") unknown = error;
-      if (error.status === idExpiresEarly && error.outcome !== "answered" && !unknown && !extended) {
+      if (
+        error.status === idExpiresEarly &&
+        error.outcome !== "answered" &&
+        !unknown &&
+        !extended
+      ) {
         headers.set("mesh-call-id", callId(this.#clockOffset + lifetime + maxMethodTimeout));
         extended = true;
         continue;
@@ -325,7 +462,8 @@ export class Client<E extends Entity = Entity> {
       const renew: boolean = !renewed && this.#needsToken(error);
       renewed ||= renew;
       const transient = renew || isTransient(error, attempt > 0);
-      if (transient || watchdog.signal.aborted) this.#current = (index + 1) % this.#addresses.length;
+      if (transient || watchdog.signal.aborted)
+        this.#current = (index + 1) % this.#addresses.length;
       const round = Math.floor(attempt / this.#addresses.length);
       if (!streamed && transient && (await backoff(round, left(retryFor), signal, error))) continue;
       if (unknown && error.outcome === "not-executed") throw unknown;
@@ -335,8 +473,16 @@ export class Client<E extends Entity = Entity> {
   }
 
   /** Yields the answers to one attempt, over either transport. */
-  async *#attempt(request: Request, headers: Headers, left: () => number, index: number, watchdog: Watchdog): AsyncGenerator<any> {
-    const timed = () => (left() < Infinity && headers.set("mesh-timeout", duration(Math.max(left(), 1))!), headers);
+  async *#attempt(
+    request: Request,
+    headers: Headers,
+    left: () => number,
+    index: number,
+    watchdog: Watchdog,
+  ): AsyncGenerator<any> {
+    const timed = () => (
+      left() < Infinity && headers.set("mesh-timeout", duration(Math.max(left(), 1))!), headers
+    );
     const { call, body } = request;
     if (!call) return yield* answersOf(await this.#fetch(request, timed(), index, watchdog));
     watchdog.signal.throwIfAborted();
@@ -353,10 +499,22 @@ export class Client<E extends Entity = Entity> {
     }
   }
 
-  async #fetch({ method, path, body }: Omit<Request, "headers">, headers: Headers, index: number, watchdog: Watchdog): Promise<Response> {
-    const token = await (this.#token.renewable ? watchdog.before(this.#token.get(), "waiting for the token") : this.#token.get());
+  async #fetch(
+    { method, path, body }: Omit<Request, "headers">,
+    headers: Headers,
+    index: number,
+    watchdog: Watchdog,
+  ): Promise<Response> {
+    const token = await (this.#token.renewable
+      ? watchdog.before(this.#token.get(), "waiting for the token")
+      : this.#token.get());
     if (token) headers.set("authorization", `Bearer ${token}`);
-    const response = await fetch(this.#addresses[index] + path, { method, headers, body, signal: watchdog.watch(this.#monitors[index]).signal });
+    const response = await fetch(this.#addresses[index] + path, {
+      method,
+      headers,
+      body,
+      signal: watchdog.watch(this.#monitors[index]).signal,
+    });
     this.#setClock(Number(response.headers.get("mesh-store-time")));
     if (response.status === 401) this.#token.discard(token);
     if (!response.ok) throw await errorOf(response);
@@ -368,7 +526,12 @@ export class Client<E extends Entity = Entity> {
   }
 
   #needsToken(error: unknown): boolean {
-    return this.#token.renewable && error instanceof CallError && error.status === 401 && error.outcome !== "answered";
+    return (
+      this.#token.renewable &&
+      error instanceof CallError &&
+      error.status === 401 &&
+      error.outcome !== "answered"
+    );
   }
 }
 
@@ -382,7 +545,11 @@ async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: num
     } catch (error) {
       if (!(error instanceof CallError)) throw error;
       if (error.status === runCanceled) throw new Canceled(error.message);
-      if (performance.now() >= deadline || (error.status !== 504 && (failed || !isTransient(error, false)))) throw error;
+      if (
+        performance.now() >= deadline ||
+        (error.status !== 504 && (failed || !isTransient(error, false)))
+      )
+        throw error;
       failed = error.status !== 504;
     }
   }

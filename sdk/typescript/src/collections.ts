@@ -34,7 +34,8 @@ class Collection {
   #channel: RowChannel;
 
   constructor(type: "map" | "list", name: string, channel: RowChannel) {
-    if (!name || !isText(name, maxName)) throw new EffectError(`ctx.${type}: name: want 1 to ${maxName} bytes of UTF-8 without NUL`);
+    if (!name || !isText(name, maxName))
+      throw new EffectError(`ctx.${type}: name: want 1 to ${maxName} bytes of UTF-8 without NUL`);
     this.#where = `ctx.${type}(${JSON.stringify(name)})`;
     this.#member = `"${type}":${JSON.stringify(name)}`;
     this.#channel = channel;
@@ -53,23 +54,34 @@ class Collection {
     return handled(this.send("get", { key }).then(([row]: Row[]) => row && decode(row)));
   }
 
-  protected many(bounds: object, { limit, reverse, ...unknown }: Pick<MapRange, "limit" | "reverse">): Promise<[any, any][]> {
+  protected many(
+    bounds: object,
+    { limit, reverse, ...unknown }: Pick<MapRange, "limit" | "reverse">,
+  ): Promise<[any, any][]> {
     for (const name in unknown) this.refuse(`range has no option ${name}`);
     if (limit !== undefined) this.integer("limit", limit, 1, maxRows);
-    const rows: Promise<Row[]> = this.send("range", { ...bounds, limit, reverse: reverse ? true : undefined });
+    const rows: Promise<Row[]> = this.send("range", {
+      ...bounds,
+      limit,
+      reverse: reverse ? true : undefined,
+    });
     return handled(rows.then((found) => found.map((row) => [row.key, decode(row)])));
   }
 
   /** Returns the member of a request that holds the value, with a leading comma. */
   protected encode(value: unknown): string {
-    const data = isBytes(value) ? Buffer.from(value.buffer, value.byteOffset, value.length) : stringify(value, `${this.#where}: value`);
+    const data = isBytes(value)
+      ? Buffer.from(value.buffer, value.byteOffset, value.length)
+      : stringify(value, `${this.#where}: value`);
     const size = Buffer.byteLength(data);
     if (size > maxValue) this.refuse(`a row of ${size} bytes; want at most 1 MiB, so split it`);
     return typeof data === "string" ? `,"value":${data}` : `,"bytes":"${data.toString("base64")}"`;
   }
 
   protected integer(what: string, value: number, min = 0, max = Number.MAX_SAFE_INTEGER): number {
-    return Number.isInteger(value) && value >= min && value <= max ? value : this.refuse(`${what} ${value}: want an integer from ${min} to ${max}`);
+    return Number.isInteger(value) && value >= min && value <= max
+      ? value
+      : this.refuse(`${what} ${value}: want an integer from ${min} to ${max}`);
   }
 
   protected refuse(reason: string): never {
@@ -88,7 +100,8 @@ export class MapHandle extends Collection implements RowMap {
 
   range({ prefix, from, to, after, ...rest }: MapRange = {}) {
     const bounds = { prefix, from, to, after };
-    for (const [name, bound] of Object.entries(bounds)) if (bound !== undefined && bound !== "") this.#key(name, bound);
+    for (const [name, bound] of Object.entries(bounds))
+      if (bound !== undefined && bound !== "") this.#key(name, bound);
     return this.many(bounds, rest);
   }
 
@@ -101,7 +114,9 @@ export class MapHandle extends Collection implements RowMap {
   }
 
   #key(what: string, key: string): string {
-    return key && isText(key, maxKey) ? key : this.refuse(`${what}: want a string of 1 to ${maxKey} bytes of UTF-8 without NUL`);
+    return key && isText(key, maxKey)
+      ? key
+      : this.refuse(`${what}: want a string of 1 to ${maxKey} bytes of UTF-8 without NUL`);
   }
 }
 
@@ -121,7 +136,11 @@ export class ListHandle extends Collection implements RowList {
 
   last(n: number) {
     if (this.integer("last", n, 0, maxRows) === 0) return Promise.resolve([]);
-    return handled(this.range({ limit: n, reverse: true }).then((rows) => rows.map(([, value]) => value).reverse()));
+    return handled(
+      this.range({ limit: n, reverse: true }).then((rows) =>
+        rows.map(([, value]) => value).reverse(),
+      ),
+    );
   }
 
   length() {

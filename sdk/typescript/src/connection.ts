@@ -6,7 +6,7 @@ import { EntityError } from "./errors.js";
 import { Instances } from "./instances.js";
 import { parse } from "./json.js";
 import { watchRejections } from "./process.js";
-import { Run, type Result } from "./run.js";
+import { type Result, Run } from "./run.js";
 import { shared } from "./shared.js";
 
 const maxLine = 64 << 20;
@@ -84,7 +84,8 @@ export class Connection implements Output {
         this.#receive(data.toString("utf8", start, end));
       } else {
         this.#partial.push(data.subarray(start, end));
-        if ((this.#partialBytes += end - start) > maxLine) throw new RangeError("it exceeds 64 MiB");
+        if ((this.#partialBytes += end - start) > maxLine)
+          throw new RangeError("it exceeds 64 MiB");
         if (found >= 0) this.#completeLine();
       }
       start = end + 1;
@@ -93,7 +94,9 @@ export class Connection implements Output {
 
   #completeLine() {
     const parts = this.#partial;
-    const largeCall = this.#partialBytes > largeLine && /^\{"id":(\d+),"call":/.exec(Buffer.concat(parts, 40).toString());
+    const largeCall =
+      this.#partialBytes > largeLine &&
+      /^\{"id":(\d+),"call":/.exec(Buffer.concat(parts, 40).toString());
     this.#partial = [];
     this.#partialBytes = 0;
     if (!largeCall) return this.#receive(Buffer.concat(parts).toString());
@@ -119,12 +122,15 @@ export class Connection implements Output {
     const { method, key, schema } = envelope;
     this.#calls.set(id, call);
     try {
-      if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0) throw new EntityError(400, "the line is not a call to an entity");
+      if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0)
+        throw new EntityError(400, "the line is not a call to an entity");
       const workflow = this.app.workflowOf(method);
       if (workflow) return this.#instances.serve(workflow, call);
       const route = this.app.route(method);
       if (route.handler.participants) watchRejections();
-      const cached = route.handler.query ? undefined : this.#cache.take(route.entity.kind, key, envelope.cache);
+      const cached = route.handler.query
+        ? undefined
+        : this.#cache.take(route.entity.kind, key, envelope.cache);
       const run = (call.run = new Run(this.app, route, envelope, call, cached));
       const succeed = ({ text, cache }: Result) => {
         if (cache === undefined || call.finished) return call.finish(`"done":${text}`);
@@ -139,7 +145,8 @@ export class Connection implements Output {
 
   #cancel(id: number) {
     const call = this.#calls.get(id);
-    if (call) shared.current!.run(call.run!, () => call.cancel()); // the signal's listeners belong to the handler
+    if (call)
+      shared.current!.run(call.run!, () => call.cancel()); // the signal's listeners belong to the handler
     else if (this.#deferred.delete(id)) this.write(`{"id":${id},${canceled}}\n`);
   }
 

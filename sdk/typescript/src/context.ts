@@ -4,7 +4,11 @@ import type { Arguments, ReplyOf, ReplyTo, Target, TargetName, TimerRequest } fr
 export type Duration = number | string;
 
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
-export type Schedule = { after: Duration } | { every: Duration } | { at: Date | string } | { cron: string; zone?: string };
+export type Schedule =
+  | { after: Duration }
+  | { every: Duration }
+  | { at: Date | string }
+  | { cron: string; zone?: string };
 
 /** Who made a call. `verified` means that a certificate or a user's token proves the name, and needs TLS between nodes. */
 export interface Caller {
@@ -36,10 +40,19 @@ export interface Audience {
  * What the `replyTo` method of a message receives: the message, with its reply or its final failure. One that would
  * exceed the limit on a request is `truncated`, and has neither `reply` nor `data`.
  */
-export type Outcome<Request = any, Reply = any> = { id: string; method: string; key: string; request: Request } & (
+export type Outcome<Request = any, Reply = any> = {
+  id: string;
+  method: string;
+  key: string;
+  request: Request;
+} & (
   | { reply: Reply; error?: undefined; truncated?: undefined }
   | { reply?: undefined; error?: undefined; truncated: true }
-  | { reply?: undefined; error: { status: number; code: string; detail: string; data?: unknown }; truncated?: true }
+  | {
+      reply?: undefined;
+      error: { status: number; code: string; detail: string; data?: unknown };
+      truncated?: true;
+    }
 );
 
 /** Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages. */
@@ -121,14 +134,19 @@ export interface QueryContext<S> {
   /** Returns one of the entity's lists. Its rows are read on demand. */
   list<V = any>(name: string): ReadonlyRowList<V>;
   /** Calls a query, such as "stock.Level". It throws a CallError if the query fails. */
-  query<N extends string>(method: TargetName<N, "queries">, key: string, ...args: Arguments<Target<N>, never>): Promise<ReplyOf<Target<N>>>;
+  query<N extends string>(
+    method: TargetName<N, "queries">,
+    key: string,
+    ...args: Arguments<Target<N>, never>
+  ): Promise<ReplyOf<Target<N>>>;
 }
 
 /**
  * One call to a method. Its effects are committed together when the handler returns, or not at all. An effect that
  * would be discarded throws an EffectError. K is the kind, and Own the names of its methods.
  */
-export interface Context<S, K extends string = any, Own extends string = any> extends QueryContext<S> {
+export interface Context<S, K extends string = any, Own extends string = any>
+  extends QueryContext<S> {
   /** Change it in place, or assign to it. */
   state: S;
   /**
@@ -139,7 +157,11 @@ export interface Context<S, K extends string = any, Own extends string = any> ex
   map<V = any>(name: string): RowMap<V>;
   list<V = any>(name: string): RowList<V>;
   /** Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that name. */
-  setTimer<N extends Own & string>(name: string, method: N, options: Schedule & TimerRequest<K, N>): void;
+  setTimer<N extends Own & string>(
+    name: string,
+    method: N,
+    options: Schedule & TimerRequest<K, N>,
+  ): void;
   cancelTimer(name: string): void;
   /**
    * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names a method of this entity, which

@@ -1,7 +1,13 @@
 // A bundler may load the SDK twice, and instanceof would not recognize the errors of the other copy.
 const brand = Symbol.for("meshnode.error");
 
-type Errors = { EntityError: EntityError; JsonError: JsonError; EffectError: EffectError; CallError: CallError; Canceled: Canceled };
+type Errors = {
+  EntityError: EntityError;
+  JsonError: JsonError;
+  EffectError: EffectError;
+  CallError: CallError;
+  Canceled: Canceled;
+};
 
 /** Reports whether a value is an error of that class, from any copy of the SDK. */
 export function isError<N extends keyof Errors>(error: any, name: N): error is Errors[N] {
@@ -18,7 +24,8 @@ export class EntityError extends Error {
     readonly data?: unknown,
   ) {
     super(message);
-    if (!Number.isInteger(status) || status < 400 || status > 599) throw new RangeError(`status ${status}: want 400 to 599`);
+    if (!Number.isInteger(status) || status < 400 || status > 599)
+      throw new RangeError(`status ${status}: want 400 to 599`);
   }
 }
 
@@ -64,8 +71,19 @@ export class CallError extends Error {
 
 /** Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message. */
 export function problemOf(error: unknown): { status: number; detail: string; data?: unknown } {
-  if (isDeliberate(error)) return { status: error.status >= 400 ? error.status : 503, detail: error.message, data: error.data };
-  return { status: 500, detail: isError(error, "JsonError") || isError(error, "EffectError") ? error.message : "the handler failed; see the app's log" };
+  if (isDeliberate(error))
+    return {
+      status: error.status >= 400 ? error.status : 503,
+      detail: error.message,
+      data: error.data,
+    };
+  return {
+    status: 500,
+    detail:
+      isError(error, "JsonError") || isError(error, "EffectError")
+        ? error.message
+        : "the handler failed; see the app's log",
+  };
 }
 
 /** Reports whether an error is an answer to the caller, and not a bug to log. */
@@ -73,6 +91,12 @@ export function isDeliberate(error: unknown): error is EntityError | CallError {
   return isError(error, "EntityError") || isError(error, "CallError");
 }
 
-for (const [value, { prototype }] of Object.entries({ EntityError, JsonError, EffectError, CallError, Canceled })) {
+for (const [value, { prototype }] of Object.entries({
+  EntityError,
+  JsonError,
+  EffectError,
+  CallError,
+  Canceled,
+})) {
   Object.defineProperty(prototype, brand, { value });
 }

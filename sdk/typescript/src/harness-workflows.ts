@@ -2,9 +2,9 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { App } from "./app.js";
 import { CallError, Canceled } from "./errors.js";
-import { Instance, StepAttempt, type Event } from "./instance.js";
+import { type Event, Instance, StepAttempt } from "./instance.js";
 import { parse, randomToken, stringify } from "./json.js";
-import { shared, type Scope } from "./shared.js";
+import { type Scope, shared } from "./shared.js";
 import { isWorkflow, type RunStatus, type Workflow } from "./workflow.js";
 
 const { setTimeout, clearTimeout } = globalThis; // before a test fakes the timers
@@ -50,9 +50,13 @@ export class TestRuns {
 
   get(kind: string, id: string): TestRun {
     const workflow = this.harness.app.entity(kind);
-    if (!isWorkflow(workflow)) throw new TypeError(`the harness does not serve the workflow ${kind}: add it to the option entities`);
+    if (!isWorkflow(workflow))
+      throw new TypeError(
+        `the harness does not serve the workflow ${kind}: add it to the option entities`,
+      );
     shared.current ??= new AsyncLocalStorage<Scope>();
-    if (!this.#runs.has(`${kind} ${id}`)) this.#runs.set(`${kind} ${id}`, new TestRun(this, workflow, id));
+    if (!this.#runs.has(`${kind} ${id}`))
+      this.#runs.set(`${kind} ${id}`, new TestRun(this, workflow, id));
     return this.#runs.get(`${kind} ${id}`)!;
   }
 
@@ -74,7 +78,9 @@ export class TestRuns {
     for (let skips = 0; ; skips++) {
       await this.#settle();
       await this.harness.deliver();
-      const due = Math.min(...Array.from(this.#runs.values(), (run) => Math.min(...run.pending.map((o) => o.due))));
+      const due = Math.min(
+        ...Array.from(this.#runs.values(), (run) => Math.min(...run.pending.map((o) => o.due))),
+      );
       if (awaited && (awaited.end || due === Infinity || skips === maxSkips)) return;
       this.now = Math.min(due, until);
       if (due > until) return;
@@ -94,7 +100,8 @@ export class TestRuns {
         changed = false;
         const woken = new Promise((resolve) => (this.wake = () => resolve((changed = true))));
         for (const run of this.#runs.values()) if (await run.proceed()) changed = true;
-        if (!changed && [...this.#runs.values()].some((run) => run.pending.some((o) => o.stop))) await woken;
+        if (!changed && [...this.#runs.values()].some((run) => run.pending.some((o) => o.stop)))
+          await woken;
       }
     } finally {
       this.#loop = undefined;
@@ -126,7 +133,8 @@ class TestRun {
 
   signal({ name, value = true }: { name: string; value?: unknown }) {
     const { status } = this.status();
-    if (status === "completed" || status === "canceled") throw refusal(412, `the run "${this.id}" is ${status}, so it takes no signals`);
+    if (status === "completed" || status === "canceled")
+      throw refusal(412, `the run "${this.id}" is ${status}, so it takes no signals`);
     this.#inbox.push({ name, value });
   }
 
@@ -138,18 +146,36 @@ class TestRun {
 
   status(): RunStatus {
     const [started, { events }, { invalid, error } = {}] = [this.#started, this.#journal, this.end];
-    if (started === undefined) throw refusal(404, `${this.workflow.kind} has no run "${this.id}": it was not started`);
-    const ended = invalid ? "paused" : error?.canceled ? "canceled" : error ? "failed" : "completed";
+    if (started === undefined)
+      throw refusal(404, `${this.workflow.kind} has no run "${this.id}": it was not started`);
+    const ended = invalid
+      ? "paused"
+      : error?.canceled
+        ? "canceled"
+        : error
+          ? "failed"
+          : "completed";
     const status = this.end ? ended : this.pending.some((o) => o.stop) ? "running" : "waiting";
     const detail = invalid ?? error?.detail ?? this.pending.map((o) => o.op).join(", ");
-    return { status, detail, started, updated: events.at(-1)?.time ?? started, entries: events.length, cancel_requested: this.#cancelRequested };
+    return {
+      status,
+      detail,
+      started,
+      updated: events.at(-1)?.time ?? started,
+      entries: events.length,
+      cancel_requested: this.#cancelRequested,
+    };
   }
 
   result(): unknown {
     const { status, detail } = this.status();
-    if (!this.end || this.end.invalid) throw refusal(this.end ? 412 : 504, `the run "${this.id}" is ${status}: ${detail}`);
+    if (!this.end || this.end.invalid)
+      throw refusal(this.end ? 412 : 504, `the run "${this.id}" is ${status}: ${detail}`);
     const { value, error } = this.#reported()!;
-    if (error) throw status === "canceled" ? new Canceled(error.detail) : new CallError(error.detail, "answered", error);
+    if (error)
+      throw status === "canceled"
+        ? new Canceled(error.detail)
+        : new CallError(error.detail, "answered", error);
     return value;
   }
 
@@ -164,10 +190,14 @@ class TestRun {
       await this.#advance(undefined, input);
       return true;
     }
-    const used = this.pending.some((o) => o.outcome) ? -1 : this.#inbox.findIndex((item) => this.#deliver(item));
+    const used = this.pending.some((o) => o.outcome)
+      ? -1
+      : this.#inbox.findIndex((item) => this.#deliver(item));
     if (used >= 0) this.#inbox.splice(used, 1);
     const due = this.pending.filter((o) => o.due <= this.runs.now);
-    const ready = this.pending.find((o) => (o.outcome ??= o.child && o.child.#reported())) ?? due.find((o) => !o.op.startsWith("step:"));
+    const ready =
+      this.pending.find((o) => (o.outcome ??= o.child && o.child.#reported())) ??
+      due.find((o) => !o.op.startsWith("step:"));
     if (ready) await this.#advance(ready.op, ready.outcome ?? {});
     else for (const o of due) this.#attempt(o);
     return ready !== undefined;
@@ -177,12 +207,19 @@ class TestRun {
   #reported(): Outcome | undefined {
     if (!this.end?.error) return this.end?.invalid ? undefined : this.end;
     const { status, canceled, ...rest } = this.end.error;
-    return { error: { ...rest, status: canceled ? 410 : isPermanent(status) && status !== 410 ? status : 500 } };
+    return {
+      error: {
+        ...rest,
+        status: canceled ? 410 : isPermanent(status) && status !== 410 ? status : 500,
+      },
+    };
   }
 
   #deliver({ name, value }: { name?: string; value?: unknown }): boolean {
     if (name === undefined && this.pending.some((o) => o.shield)) return false;
-    const ended = this.pending.filter((o) => name === undefined || withoutCount(o.op) === `signal:${name}`);
+    const ended = this.pending.filter(
+      (o) => name === undefined || withoutCount(o.op) === `signal:${name}`,
+    );
     for (const o of ended) {
       o.stop?.();
       o.child?.cancel();
@@ -194,9 +231,14 @@ class TestRun {
   async #advance(op: string | undefined, { value, error, invalid }: Outcome) {
     if (invalid) this.#pause(`${op}: ${invalid}`);
     const event = { op, value, error, time: this.runs.now };
-    if (Buffer.byteLength(stringify(value ?? null)) > maxValue) this.#pause(`the value of ${op ?? "the input"} exceeds ${maxValue} bytes`);
+    if (Buffer.byteLength(stringify(value ?? null)) > maxValue)
+      this.#pause(`the value of ${op ?? "the input"} exceeds ${maxValue} bytes`);
     this.pending = this.pending.filter((o) => o.op !== op);
-    const { commands = [], patches = [], end } = parse(await this.#instance.advance([parse(stringify(event))]));
+    const {
+      commands = [],
+      patches = [],
+      end,
+    } = parse(await this.#instance.advance([parse(stringify(event))]));
     if (end?.invalid) this.#pause(end.invalid);
     this.#journal.events.push(event);
     this.#journal.patches.push(...patches);
@@ -213,27 +255,44 @@ class TestRun {
     const again = traceOf(parse(await this.#instance.advance(parse(stringify(events)))));
     for (let i = 0; i < Math.max(trace.length, again.length); i++) {
       if (trace[i] === again[i]) continue;
-      this.#pause(`the function is not deterministic: it reached ${trace[i] ?? "nothing"}, but ${again[i] ?? "nothing"} in a replay; use only its input and what run returns`);
+      this.#pause(
+        `the function is not deterministic: it reached ${trace[i] ?? "nothing"}, but ${again[i] ?? "nothing"} in a replay; use only its input and what run returns`,
+      );
     }
   }
 
   async #begin(command: Operation) {
     const { op, target, request, timeout_ms = Infinity } = command;
-    if (op.startsWith("signal:") && this.pending.some((o) => withoutCount(o.op) === withoutCount(op))) {
-      this.#pause(`the function already waits for ${withoutCount(op)}; a wait that has lost a race goes on, so keep it and await it again`);
+    if (
+      op.startsWith("signal:") &&
+      this.pending.some((o) => withoutCount(o.op) === withoutCount(op))
+    ) {
+      this.#pause(
+        `the function already waits for ${withoutCount(op)}; a wait that has lost a race goes on, so keep it and await it again`,
+      );
     }
-    const o = { ...command, failures: 0, due: this.runs.now + (op.startsWith("step:") ? 0 : timeout_ms) };
+    const o = {
+      ...command,
+      failures: 0,
+      due: this.runs.now + (op.startsWith("step:") ? 0 : timeout_ms),
+    };
     this.pending.push(o);
     if (target?.workflow) (o.child = this.runs.get(target.workflow, target.key)).start(request);
     if (target?.method) {
       const scope = new StepAttempt(op, 1, async () => {}); // a call to another run must not wait for the loop either
-      o.outcome = await shared.current!.run(scope, () => this.runs.harness.call(target.method!, target.key, request));
+      o.outcome = await shared.current!.run(scope, () =>
+        this.runs.harness.call(target.method!, target.key, request),
+      );
     }
   }
 
   #attempt(o: Operation) {
     const { op, timeout_ms = 300_000, attempts, backoff_ms } = o;
-    const attempt = new StepAttempt(`${this.#journal.seed}:${op}`, o.failures + 1, async (event) => void this.emitted.push(parse(event)));
+    const attempt = new StepAttempt(
+      `${this.#journal.seed}:${op}`,
+      o.failures + 1,
+      async (event) => void this.emitted.push(parse(event)),
+    );
     const stop = (o.stop = () => {
       o.stop = undefined;
       clearTimeout(timer);
@@ -243,11 +302,16 @@ class TestRun {
       if (o.stop !== stop) return;
       stop();
       const first = backoff_ms || 100;
-      if (!outcome.error || isPermanent(outcome.error.status) || ++o.failures >= (attempts || 12)) o.outcome = outcome;
-      else o.due = this.runs.now + Math.min(first * 2 ** (o.failures - 1), Math.max(64 * first, 60_000));
+      if (!outcome.error || isPermanent(outcome.error.status) || ++o.failures >= (attempts || 12))
+        o.outcome = outcome;
+      else
+        o.due =
+          this.runs.now + Math.min(first * 2 ** (o.failures - 1), Math.max(64 * first, 60_000));
       this.runs.wake();
     };
-    const timer = setTimeout(finish, Math.min(timeout_ms, 2 ** 31 - 1), { error: { status: 504, detail: `the step has not returned within ${timeout_ms} ms` } });
+    const timer = setTimeout(finish, Math.min(timeout_ms, 2 ** 31 - 1), {
+      error: { status: 504, detail: `the step has not returned within ${timeout_ms} ms` },
+    });
     o.due = Infinity;
     void this.#instance.attempt(op, attempt).then((reply) => finish(parse(reply!)));
   }
@@ -266,7 +330,9 @@ class TestRun {
 
 /** Returns what must be the same in each execution. */
 function traceOf({ commands = [], end }: { commands?: Operation[]; end?: Outcome }): string[] {
-  return commands.map(({ op, target }) => (target ? `${op} to ${stringify(target)}` : op)).concat(end ? `the end ${stringify(end)}` : []);
+  return commands
+    .map(({ op, target }) => (target ? `${op} to ${stringify(target)}` : op))
+    .concat(end ? `the end ${stringify(end)}` : []);
 }
 
 function withoutCount(op: string): string {

@@ -1,14 +1,54 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
-export { Client, type CallOptions, type ClientOptions, type Notice, type SendOptions, type Stream, type SubscribeOptions } from "./client.js";
-export type { Audience, Caller, Context, Duration, ListRange, MapRange, Outcome, PresenceEntry, QueryContext, ReadonlyRowList, ReadonlyRowMap, RowList, RowMap, Schedule } from "./context.js";
-export { entity, type Definition, type Entity, type IndexValue } from "./entity.js";
-export { CallError, Canceled, EffectError, EntityError, JsonError, type CallOutcome } from "./errors.js";
+export {
+  type CallOptions,
+  Client,
+  type ClientOptions,
+  type Notice,
+  type SendOptions,
+  type Stream,
+  type SubscribeOptions,
+} from "./client.js";
+export type {
+  Audience,
+  Caller,
+  Context,
+  Duration,
+  ListRange,
+  MapRange,
+  Outcome,
+  PresenceEntry,
+  QueryContext,
+  ReadonlyRowList,
+  ReadonlyRowMap,
+  RowList,
+  RowMap,
+  Schedule,
+} from "./context.js";
+export { type Definition, type Entity, entity, type IndexValue } from "./entity.js";
+export {
+  CallError,
+  type CallOutcome,
+  Canceled,
+  EffectError,
+  EntityError,
+  JsonError,
+} from "./errors.js";
 export type { Filter, Page } from "./find.js";
 export { parse, stringify } from "./json.js";
 export type { Schema } from "./schema.js";
 export type { PresenceNotice, Subscription } from "./subscription.js";
 export type { IndexValues, Participant, Signatures } from "./types.js";
-export { workflow, type Attempt, type OperationOptions, type RunStatus, type StepOptions, type Workflow, type WorkflowHandle, type WorkflowOptions, type WorkflowRun } from "./workflow.js";
+export {
+  type Attempt,
+  type OperationOptions,
+  type RunStatus,
+  type StepOptions,
+  type Workflow,
+  type WorkflowHandle,
+  type WorkflowOptions,
+  type WorkflowRun,
+  workflow,
+} from "./workflow.js";
 
 /**
  * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`

@@ -20,6 +20,9 @@ export function indexValue(index: Index, state: unknown): IndexValue | null {
   if (value === null || isText(value, maxIndexValue)) return value;
   if (Number.isFinite(value)) return value + 0; // -0 becomes 0
   if (value instanceof Promise) value.catch(() => {});
-  const got = typeof value === "number" ? value : `a value of type ${value.constructor?.name ?? "Object"}`;
-  throw new EffectError(`index ${index.name}: its function returned ${got}; want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`);
+  const got =
+    typeof value === "number" ? value : `a value of type ${value.constructor?.name ?? "Object"}`;
+  throw new EffectError(
+    `index ${index.name}: its function returned ${got}; want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`,
+  );
 }

@@ -6,7 +6,7 @@ import { milliseconds, rejectOptions } from "./entity.js";
 import { Canceled, EffectError, EntityError, isError } from "./errors.js";
 import { stringify } from "./json.js";
 import { validate } from "./schema.js";
-import { shared, type Scope } from "./shared.js";
+import { type Scope, shared } from "./shared.js";
 import type { Attempt, OperationOptions, StepOptions, Workflow, WorkflowRun } from "./workflow.js";
 
 const { setImmediate } = globalThis; // before a test fakes the timers
@@ -46,7 +46,10 @@ export class Instance implements WorkflowRun, Scope {
   #event?: Event; // the latest
   #draws = 0; // of random values since then
   #counts = new Map<string, number>(); // by type and name
-  #pending = new Map<string | undefined, { resolve(value: unknown): void; reject?(error: Error): void; fn?: StepFunction }>();
+  #pending = new Map<
+    string | undefined,
+    { resolve(value: unknown): void; reject?(error: Error): void; fn?: StepFunction }
+  >();
   #unawaited = new Set<string>(); // steps
   #progress?: { commands: string[]; patches: string[] }; // set during advance
   #wake?: () => void;
@@ -60,17 +63,38 @@ export class Instance implements WorkflowRun, Scope {
     this.#workflow = workflow;
     this.#seed = seed;
     this.#patches = new Map(patches.map((name) => [name, true]));
-    this.#pending.set(undefined, { resolve: (input) => shared.current!.run(this, () => this.#main(input)) });
+    this.#pending.set(undefined, {
+      resolve: (input) => shared.current!.run(this, () => this.#main(input)),
+    });
   }
 
-  step(name: string, fn: StepFunction, { timeout, attempts, backoff, ...options }: StepOptions = {}) {
+  step(
+    name: string,
+    fn: StepFunction,
+    { timeout, attempts, backoff, ...options }: StepOptions = {},
+  ) {
     if (typeof fn !== "function") this.#invalid(`run.step: want a name and a function`);
-    return this.#begin("step", name, options, () => ({ timeout_ms: milliseconds(timeout), attempts, backoff_ms: milliseconds(backoff) }), fn);
+    return this.#begin(
+      "step",
+      name,
+      options,
+      () => ({ timeout_ms: milliseconds(timeout), attempts, backoff_ms: milliseconds(backoff) }),
+      fn,
+    );
   }
 
-  call(name: string, callee: string | Workflow, key: string, ...[request, options]: [unknown?, OperationOptions?]) {
+  call(
+    name: string,
+    callee: string | Workflow,
+    key: string,
+    ...[request, options]: [unknown?, OperationOptions?]
+  ) {
     const method = typeof callee === "string" ? callee : callee.kind;
-    return this.#begin("call", name, options, () => ({ target: method === callee && method.includes(".") ? { method, key } : { workflow: method, key }, request }));
+    return this.#begin("call", name, options, () => ({
+      target:
+        method === callee && method.includes(".") ? { method, key } : { workflow: method, key },
+      request,
+    }));
   }
 
   sleep(name: string, duration: Duration, options?: OperationOptions) {
@@ -129,10 +153,16 @@ export class Instance implements WorkflowRun, Scope {
       this.#draws = 0;
       consumed++;
       if (this.#end) continue;
-      if (error) pending.reject!(error.canceled ? new Canceled(error.detail) : new EntityError(error.status, error.detail, error.data));
+      if (error)
+        pending.reject!(
+          error.canceled
+            ? new Canceled(error.detail)
+            : new EntityError(error.status, error.detail, error.data),
+        );
       else pending.resolve(value);
       await new Promise((resolve) => setImmediate(resolve)); // after all microtasks
-      if (!this.#end && this.#pending.size === 0) await new Promise((resolve) => (this.#wake = () => setImmediate(resolve)));
+      if (!this.#end && this.#pending.size === 0)
+        await new Promise((resolve) => (this.#wake = () => setImmediate(resolve)));
       this.#wake = undefined;
     }
     this.#progress = undefined;
@@ -167,14 +197,23 @@ export class Instance implements WorkflowRun, Scope {
     try {
       const value = await run(this, schema ? await validate(schema, input) : input);
       const [forgotten] = this.#unawaited;
-      if (forgotten) this.#invalid(`the function has returned, but never awaited ${forgotten}; await each step`);
-      this.#finish(encode(value instanceof Continuation ? { value: value.input, continue: true } : { value }));
+      if (forgotten)
+        this.#invalid(`the function has returned, but never awaited ${forgotten}; await each step`);
+      this.#finish(
+        encode(value instanceof Continuation ? { value: value.input, continue: true } : { value }),
+      );
     } catch (error) {
       this.#finish(this.#failure("the function", error));
     }
   }
 
-  #begin(type: string, name: string, { shield, ...unknown }: OperationOptions = {}, members: () => object, fn?: StepFunction): Promise<any> {
+  #begin(
+    type: string,
+    name: string,
+    { shield, ...unknown }: OperationOptions = {},
+    members: () => object,
+    fn?: StepFunction,
+  ): Promise<any> {
     if (!this.#enter(type)) return new Promise(() => {});
     const prefix = `${type}:${name}`;
     const count = (this.#counts.get(prefix) ?? 0) + 1;
@@ -182,11 +221,15 @@ export class Instance implements WorkflowRun, Scope {
     this.#counts.set(prefix, count);
     try {
       rejectOptions(`run.${type}`, unknown);
-      this.#progress!.commands.push(stringify({ op, ...members(), shield: shield || undefined }, type));
+      this.#progress!.commands.push(
+        stringify({ op, ...members(), shield: shield || undefined }, type),
+      );
     } catch (error) {
       this.#invalid(`${op}: ${(error as Error).message}`);
     }
-    const operation = new Operation((resolve, reject) => this.#pending.set(op, { resolve, reject, fn }));
+    const operation = new Operation((resolve, reject) =>
+      this.#pending.set(op, { resolve, reject, fn }),
+    );
     operation.catch(() => {});
     if (fn) {
       this.#unawaited.add(op);
@@ -199,14 +242,22 @@ export class Instance implements WorkflowRun, Scope {
   /** Checks the caller of a method, and reports whether the function goes on. */
   #enter(method: string): boolean {
     const scope = shared.current!.getStore();
-    if (scope instanceof StepAttempt) throw new EffectError((scope.invalid = `run.${method} was used inside a step; use it before or after the step`));
-    if (!this.#progress) this.#invalid(`run.${method} was used after awaiting something that is no operation of the run; move timers and I/O into a step`);
+    if (scope instanceof StepAttempt)
+      throw new EffectError(
+        (scope.invalid = `run.${method} was used inside a step; use it before or after the step`),
+      );
+    if (!this.#progress)
+      this.#invalid(
+        `run.${method} was used after awaiting something that is no operation of the run; move timers and I/O into a step`,
+      );
     return !this.#end;
   }
 
   #draw(method: string): Buffer {
     this.#enter(method);
-    return createHash("sha256").update(`${this.#seed}:${this.#event!.op ?? ""}:${++this.#draws}`).digest();
+    return createHash("sha256")
+      .update(`${this.#seed}:${this.#event!.op ?? ""}:${++this.#draws}`)
+      .digest();
   }
 
   /** Pauses the run. It throws nothing, because the function would compensate for a mistake that a deploy can fix. */
@@ -221,10 +272,22 @@ export class Instance implements WorkflowRun, Scope {
 
   /** Returns an exception's outcome. It logs an unexpected one, because the journal has no stacks. */
   #failure(source: string, error: any, quiet = false): string {
-    if (isError(error, "Canceled")) return encode({ error: { status: 499, detail: textOf(error.message), canceled: true } });
-    if (isError(error, "EntityError")) return encode({ error: { status: error.status, detail: textOf(error.message), data: error.data } });
-    if (!quiet) console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
-    return encode({ error: { status: 500, detail: textOf(error?.message === undefined ? error : `${error.name ?? "Error"}: ${error.message}`) } });
+    if (isError(error, "Canceled"))
+      return encode({ error: { status: 499, detail: textOf(error.message), canceled: true } });
+    if (isError(error, "EntityError"))
+      return encode({
+        error: { status: error.status, detail: textOf(error.message), data: error.data },
+      });
+    if (!quiet)
+      console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
+    return encode({
+      error: {
+        status: 500,
+        detail: textOf(
+          error?.message === undefined ? error : `${error.name ?? "Error"}: ${error.message}`,
+        ),
+      },
+    });
   }
 }
 
@@ -248,7 +311,10 @@ export class StepAttempt implements Attempt, Scope {
   ) {
     this.emit = (event, audience?: unknown) => {
       // Ignoring an audience would disclose the event. The index that `map` passes is harmless.
-      if (audience && typeof audience === "object") throw new TypeError("a step's emit takes no audience; use run.call with a method that publishes the event");
+      if (audience && typeof audience === "object")
+        throw new TypeError(
+          "a step's emit takes no audience; use run.call with a method that publishes the event",
+        );
       return this.ended ? Promise.resolve() : push(stringify(event, "event"));
     };
   }
@@ -263,7 +329,8 @@ export class StepAttempt implements Attempt, Scope {
   }
 
   absorb(error: unknown, isRejection: boolean) {
-    if (isRejection) console.error("meshnode: a step has not awaited a promise that failed:", error);
+    if (isRejection)
+      console.error("meshnode: a step has not awaited a promise that failed:", error);
     return isRejection;
   }
 }
@@ -278,5 +345,7 @@ function encode(outcome: object): string {
 
 /** Returns valid Unicode of a bounded length for anything that can be thrown. */
 function textOf(value: unknown): string {
-  return format("%s", value).slice(0, 4096).replace(/\p{Surrogate}/gu, "\ufffd");
+  return format("%s", value)
+    .slice(0, 4096)
+    .replace(/\p{Surrogate}/gu, "\ufffd");
 }

@@ -28,8 +28,17 @@ export class Instances {
       if (name === "Advance" && instance.over) this.#drop(id);
       call.finish(reply ? `"done":{"reply":${reply}}` : `"done":{}`);
     };
-    if (name === "Step") call.run = new StepAttempt(request.id, request.attempt, (event) => call.push("emit", event), call.envelope.metadata);
-    const reply = call.run instanceof StepAttempt ? instance.attempt(request.op, call.run) : instance.advance(request.events);
+    if (name === "Step")
+      call.run = new StepAttempt(
+        request.id,
+        request.attempt,
+        (event) => call.push("emit", event),
+        call.envelope.metadata,
+      );
+    const reply =
+      call.run instanceof StepAttempt
+        ? instance.attempt(request.op, call.run)
+        : instance.advance(request.events);
     reply.then(finish, (error) => call.fail(error));
   }
 
@@ -40,7 +49,11 @@ export class Instances {
   #add(id: string, instance: Instance) {
     watchRejections();
     this.#drop(id);
-    this.#all.set(id, { instance, calls: 0, timer: setTimeout(() => this.#all.get(id)?.calls || this.#drop(id), maxIdle).unref() });
+    this.#all.set(id, {
+      instance,
+      calls: 0,
+      timer: setTimeout(() => this.#all.get(id)?.calls || this.#drop(id), maxIdle).unref(),
+    });
   }
 
   #drop(id: string) {

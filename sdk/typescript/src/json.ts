@@ -26,7 +26,8 @@ export function stringify(value: unknown, root = "value"): string {
 /** Throws a Refusal for an invalid value, and reports whether it holds a number that needs encodeExactly. */
 function check(value: unknown, depth: number, strings: boolean): boolean {
   if (typeof value === "string") {
-    if (strings && loneSurrogate.test(value)) throw new Refusal("a lone surrogate is not valid Unicode");
+    if (strings && loneSurrogate.test(value))
+      throw new Refusal("a lone surrogate is not valid Unicode");
     return false;
   }
   if (typeof value === "number") {
@@ -35,24 +36,37 @@ function check(value: unknown, depth: number, strings: boolean): boolean {
   }
   if (typeof value === "boolean" || value === null) return false;
   if (typeof value === "object") return checkContainer(value, depth + 1, strings);
-  if (typeof value !== "bigint") throw new Refusal(`JSON cannot hold a value of type ${typeof value}`);
-  if (value < -(2n ** 63n) || value >= 2n ** 64n) throw new Refusal("the integer does not fit in 64 bits");
-  if (Number.isSafeInteger(Number(value))) throw new Refusal(`the bigint ${value} would come back as a number; convert it to a number or a string`);
+  if (typeof value !== "bigint")
+    throw new Refusal(`JSON cannot hold a value of type ${typeof value}`);
+  if (value < -(2n ** 63n) || value >= 2n ** 64n)
+    throw new Refusal("the integer does not fit in 64 bits");
+  if (Number.isSafeInteger(Number(value)))
+    throw new Refusal(
+      `the bigint ${value} would come back as a number; convert it to a number or a string`,
+    );
   return true;
 }
 
 function checkContainer(value: any, depth: number, strings: boolean): boolean {
-  if (depth > maxDepth) throw new Refusal(`the value is cyclic, or nests deeper than ${maxDepth} levels`);
+  if (depth > maxDepth)
+    throw new Refusal(`the value is cyclic, or nests deeper than ${maxDepth} levels`);
   const prototype = Object.getPrototypeOf(value);
   const isArray = Array.isArray(value);
   // Other realms, such as Jest's, have their own Array.prototype and Object.prototype.
-  const plain = isArray ? Array.isArray(prototype) : prototype === Object.prototype || !prototype || !Object.getPrototypeOf(prototype);
+  const plain = isArray
+    ? Array.isArray(prototype)
+    : prototype === Object.prototype || !prototype || !Object.getPrototypeOf(prototype);
   if (!plain) {
-    const hint = ArrayBuffer.isView(value) || value instanceof ArrayBuffer ? "encode it as base64" : "convert it to plain data";
+    const hint =
+      ArrayBuffer.isView(value) || value instanceof ArrayBuffer
+        ? "encode it as base64"
+        : "convert it to plain data";
     throw new Refusal(`JSON cannot hold a value of type ${value.constructor?.name}; ${hint}`);
   }
-  if (typeof (value as any).toJSON === "function") throw new Refusal("JSON cannot hold a toJSON function");
-  if (!isArray && Object.getOwnPropertySymbols(value).length > 0) throw new Refusal("JSON cannot hold a symbol as a key");
+  if (typeof (value as any).toJSON === "function")
+    throw new Refusal("JSON cannot hold a toJSON function");
+  if (!isArray && Object.getOwnPropertySymbols(value).length > 0)
+    throw new Refusal("JSON cannot hold a symbol as a key");
   let exact = false;
   let at: string | number = 0;
   try {
@@ -83,7 +97,9 @@ function encodeExactly(value: unknown): string {
   const mark = randomToken();
   const text = JSON.stringify(value, (_, v) => {
     if (typeof v === "bigint") return mark + v;
-    return typeof v === "number" && resemblesInteger(v) ? mark + (v === 0 ? "-0.0" : v.toExponential()) : v;
+    return typeof v === "number" && resemblesInteger(v)
+      ? mark + (v === 0 ? "-0.0" : v.toExponential())
+      : v;
   });
   return text.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
 }
@@ -110,11 +126,14 @@ export function parse(text: string): any {
   const marked = text.replace(stringOrNumber, (token) =>
     /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token,
   );
-  return JSON.parse(marked, (_, v) => (typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v));
+  return JSON.parse(marked, (_, v) =>
+    typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v,
+  );
 }
 
 function hasUnsafeNumber(value: any): boolean {
-  if (typeof value !== "object") return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  if (typeof value !== "object")
+    return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
   if (Array.isArray(value)) return value.some(hasUnsafeNumber);
   for (const key in value) if (hasUnsafeNumber(value[key])) return true;
   return false;
@@ -122,5 +141,7 @@ function hasUnsafeNumber(value: any): boolean {
 
 /** Returns 128 random bits in hex. Browsers have crypto.randomUUID only on secure origins. */
 export function randomToken(): string {
-  return Array.from(crypto.getRandomValues(new Uint32Array(4)), (n) => n.toString(16).padStart(8, "0")).join("");
+  return Array.from(crypto.getRandomValues(new Uint32Array(4)), (n) =>
+    n.toString(16).padStart(8, "0"),
+  ).join("");
 }

@@ -3,7 +3,7 @@ import { connect, type NetConnectOpts } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App } from "./app.js";
 import { Connection } from "./connection.js";
-import { rejectOptions, type Entity } from "./entity.js";
+import { type Entity, rejectOptions } from "./entity.js";
 import { register } from "./process.js";
 
 const protocol = 1;
@@ -31,17 +31,34 @@ export interface Server {
  * Connects to the node, and resolves once that has accepted the entities. It waits for an absent node, and reconnects.
  * On SIGTERM, it completes the calls in flight, and then exits the process unless other code listens for that signal.
  */
-export async function serve(entities: Entity | Entity[], options: ServeOptions = {}): Promise<Server> {
-  const { socket = process.env.MESHNODE_APP_SOCKET, secret = process.env.MESHNODE_APP_SECRET, ...unknown } = options;
-  if ("kind" in options) throw new TypeError("serve: pass several kinds and workflows as an array: serve([a, b])");
+export async function serve(
+  entities: Entity | Entity[],
+  options: ServeOptions = {},
+): Promise<Server> {
+  const {
+    socket = process.env.MESHNODE_APP_SOCKET,
+    secret = process.env.MESHNODE_APP_SECRET,
+    ...unknown
+  } = options;
+  if ("kind" in options)
+    throw new TypeError("serve: pass several kinds and workflows as an array: serve([a, b])");
   rejectOptions("serve", unknown);
   if (!socket || !secret) {
     const name = socket ? "MESHNODE_APP_SECRET" : "MESHNODE_APP_SOCKET";
-    throw new Error(`${name} is not set: start this app with \`meshnode dev --app-command\` or \`meshnode run --\`, or set it for both the node and the app`);
+    throw new Error(
+      `${name} is not set: start this app with \`meshnode dev --app-command\` or \`meshnode run --\`, or set it for both the node and the app`,
+    );
   }
   const app = new App(entities);
   const worker = Number(process.env.MESHNODE_APP_WORKER) || undefined;
-  const hello = JSON.stringify({ hello: { protocol, secret: secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret, worker, kinds: app.kinds() } });
+  const hello = JSON.stringify({
+    hello: {
+      protocol,
+      secret: secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret,
+      worker,
+      kinds: app.kinds(),
+    },
+  });
   const dialer = new Dialer(app, socket, hello);
   await new Promise<void>((resolve, reject) => dialer.start(resolve).then(resolve, reject));
   const closed = dialer.stopped.then(); // a promise without a handler yet
@@ -87,8 +104,10 @@ class Dialer {
       this.#welcomed = false;
       if (reason === "drained" || signal.aborted) return;
       const failure = [reason, detail].filter(Boolean).join(": ");
-      if (fatalReasons.includes(reason)) throw new Error(`the node at ${this.address} has refused this app: ${failure}`);
-      if (failure !== logged) console.error(`meshnode: waiting for the node at ${this.address}: ${(logged = failure)}`);
+      if (fatalReasons.includes(reason))
+        throw new Error(`the node at ${this.address} has refused this app: ${failure}`);
+      if (failure !== logged)
+        console.error(`meshnode: waiting for the node at ${this.address}: ${(logged = failure)}`);
       await sleep(wait, undefined, { signal }).catch(() => {}); // rejects on drain
     }
   }
@@ -97,6 +116,9 @@ class Dialer {
 function endpoint(address: string): NetConnectOpts {
   if (address.includes("/")) return { path: address };
   const [, host, port] = /^\[?(.+?)\]?:(\d+)$/.exec(address) ?? [];
-  if (!port) throw new TypeError(`socket ${address}: want a path with a "/", or an address such as 127.0.0.1:7190`);
+  if (!port)
+    throw new TypeError(
+      `socket ${address}: want a path with a "/", or an address such as 127.0.0.1:7190`,
+    );
   return { host, port: Number(port), noDelay: true };
 }

@@ -18,8 +18,10 @@ export function guardShape(handles: object, { handlers }: Entity, where: string)
   return new Proxy(handles, {
     get(target: any, name) {
       if (name in target) return target[name];
-      if (isList && (name === "key" || handlers.has(name as string))) throw new EntityError(400, `${where} must hold one key, not a list`);
-      if (!isList && (name in Array.prototype || /^\d+$/.test(String(name)))) throw new EntityError(400, `${where} must hold a list of keys, not one key`);
+      if (isList && (name === "key" || handlers.has(name as string)))
+        throw new EntityError(400, `${where} must hold one key, not a list`);
+      if (!isList && (name in Array.prototype || /^\d+$/.test(String(name))))
+        throw new EntityError(400, `${where} must hold a list of keys, not one key`);
     },
   });
 }
@@ -48,7 +50,9 @@ export class ParticipantCalls {
   add(answer: Promise<unknown>): Promise<unknown> {
     const reply: Reply = new Reply((resolve, reject) => {
       const fail = (cause: unknown) => {
-        const error = isError(cause, "CallError") ? new EntityError(cause.status, cause.message, cause.data) : cause;
+        const error = isError(cause, "CallError")
+          ? new EntityError(cause.status, cause.message, cause.data)
+          : cause;
         this.#failures.set(reply, error);
         Promise.prototype.then.call(reply, undefined, () => {}); // the handler may await it later
         reject(error);
@@ -66,9 +70,12 @@ export class ParticipantCalls {
     const left = [...this.#pending.keys()];
     await Promise.allSettled(this.#pending.values());
     await new Promise((resolve) => defer(resolve)); // lets an abandoned task fail the run with its unhandled rejection
-    for (const [reply, error] of this.#failures) if (!reply.awaited || left.includes(reply)) throw error;
+    for (const [reply, error] of this.#failures)
+      if (!reply.awaited || left.includes(reply)) throw error;
     if (this.#count > count || left.some((reply) => reply.awaited)) {
-      throw new EffectError("the handler has returned before a task that calls its participants; await all of its work first");
+      throw new EffectError(
+        "the handler has returned before a task that calls its participants; await all of its work first",
+      );
     }
   }
 }

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { isError } from "./errors.js";
-import { shared, type Scope } from "./shared.js";
+import { type Scope, shared } from "./shared.js";
 
 /** Has a server drained on SIGTERM, until you call the result. The first server also prepares the process. */
 export function register(drain: () => Promise<void>): () => void {
@@ -25,11 +25,16 @@ function surviveLateEffect(error: Error, origin: string) {
 /** Lets runs see their unhandled rejections even if the app listens for those, so that they are no uncaught exceptions. */
 export function watchRejections() {
   const listeners = process.listeners("unhandledRejection");
-  if (listeners.length > 0 && !listeners.includes(absorbRejection)) process.on("unhandledRejection", absorbRejection);
+  if (listeners.length > 0 && !listeners.includes(absorbRejection))
+    process.on("unhandledRejection", absorbRejection);
 }
 
 function absorbRejection(error: unknown) {
-  if (!shared.current!.getStore()?.absorb(error as Error, true) && process.listenerCount("unhandledRejection") === 1) throw error;
+  if (
+    !shared.current!.getStore()?.absorb(error as Error, true) &&
+    process.listenerCount("unhandledRejection") === 1
+  )
+    throw error;
 }
 
 function drainOnSignal() {

@@ -24,10 +24,25 @@ const nobody: never[] = [];
 const retryDelay = 2000;
 
 /** Listens to an entity until `signal` aborts. Queries and presence have a feed each, so that queries get no cursors. */
-function listen(client: Client<any>, kind: string, key: string, presence: unknown, signal: AbortSignal, listener: (update: Update) => void): Feed {
+function listen(
+  client: Client<any>,
+  kind: string,
+  key: string,
+  presence: unknown,
+  signal: AbortSignal,
+  listener: (update: Update) => void,
+): Feed {
   const open = feeds.get(client) ?? new Map<string, Feed>();
   const name = JSON.stringify([kind, key, presence === undefined]);
-  const feed = open.get(name) ?? openFeed(client, kind, key, presence, (): unknown => open.get(name) === feed && open.delete(name));
+  const feed =
+    open.get(name) ??
+    openFeed(
+      client,
+      kind,
+      key,
+      presence,
+      (): unknown => open.get(name) === feed && open.delete(name),
+    );
   feeds.set(client, open.set(name, feed));
   feed.listeners.add(listener);
   if (feed.presence) listener(feed.presence);
@@ -38,10 +53,21 @@ function listen(client: Client<any>, kind: string, key: string, presence: unknow
   return feed;
 }
 
-function openFeed(client: Client<any>, kind: string, key: string, presence: unknown, forget: () => void): Feed {
+function openFeed(
+  client: Client<any>,
+  kind: string,
+  key: string,
+  presence: unknown,
+  forget: () => void,
+): Feed {
   const stop = new AbortController();
   const subscription = client.subscribe(kind, key, { presence, signal: stop.signal });
-  const feed: Feed = { subscription, listeners: new Set(), values: new Map(), close: () => (forget(), stop.abort()) };
+  const feed: Feed = {
+    subscription,
+    listeners: new Set(),
+    values: new Map(),
+    close: () => (forget(), stop.abort()),
+  };
   void (async () => {
     try {
       for await (const notice of subscription) {
@@ -61,10 +87,15 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
   client: Client<E>,
   query: N,
   key: string,
-  ...[request]: undefined extends RequestOf<HandlerOf<E, N>> ? [request?: RequestOf<HandlerOf<E, N>>] : [request: RequestOf<HandlerOf<E, N>>]
+  ...[request]: undefined extends RequestOf<HandlerOf<E, N>>
+    ? [request?: RequestOf<HandlerOf<E, N>>]
+    : [request: RequestOf<HandlerOf<E, N>>]
 ): { data: ReplyOf<HandlerOf<E, N>> | undefined; error: Error | undefined; loading: boolean } {
   // The state names its target, so that no render shows the data of a previous key.
-  const target = useMemo(() => ({}), [client, query, key, request === undefined ? "" : stringify(request, "request")]);
+  const target = useMemo(
+    () => ({}),
+    [client, query, key, request === undefined ? "" : stringify(request, "request")],
+  );
   const [state, setState] = useState<{ target?: object; data?: any; error?: Error }>({});
   useEffect(() => {
     const stop = new AbortController();
@@ -76,22 +107,34 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
         [stale, running] = [false, true];
         clearTimeout(retry);
         try {
-          data = await (client as Client<any> as Client).call(query as string, key, request, { signal: stop.signal });
+          data = await (client as Client<any> as Client).call(query as string, key, request, {
+            signal: stop.signal,
+          });
           show();
         } catch (error: any) {
           show(error);
-          if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504)) retry = setTimeout(refresh, retryDelay);
+          if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504))
+            retry = setTimeout(refresh, retryDelay);
         }
       }
     };
-    listen(client, query.slice(0, query.lastIndexOf(".")), key, undefined, stop.signal, (update) => {
-      if (update.type === "error") show((refused = update.error));
-      else if (update.type !== "presence" && !update.transient) void refresh();
-    });
+    listen(
+      client,
+      query.slice(0, query.lastIndexOf(".")),
+      key,
+      undefined,
+      stop.signal,
+      (update) => {
+        if (update.type === "error") show((refused = update.error));
+        else if (update.type !== "presence" && !update.transient) void refresh();
+      },
+    );
     void refresh();
     return () => stop.abort();
   }, [target]);
-  return state.target === target ? { data: state.data, error: state.error, loading: false } : { data: undefined, error: undefined, loading: true };
+  return state.target === target
+    ? { data: state.data, error: state.error, loading: false }
+    : { data: undefined, error: undefined, loading: true };
 }
 
 /** Joins an entity's presence, or with null observes it. A client has one entry per entity, which its hooks share. */
@@ -100,9 +143,20 @@ export function usePresence<P = any>(
   kind: string,
   key: string,
   initial: P | null = null,
-): [everyone: PresenceNotice<P>["presence"], setMine: (value: P | null) => void, error: Error | undefined] {
-  const target = useMemo<{ value: P | null; feed?: Feed }>(() => ({ value: initial }), [client, kind, key]);
-  const [state, setState] = useState<{ target?: object; everyone: PresenceNotice<P>["presence"]; error?: Error }>({ everyone: nobody });
+): [
+  everyone: PresenceNotice<P>["presence"],
+  setMine: (value: P | null) => void,
+  error: Error | undefined,
+] {
+  const target = useMemo<{ value: P | null; feed?: Feed }>(
+    () => ({ value: initial }),
+    [client, kind, key],
+  );
+  const [state, setState] = useState<{
+    target?: object;
+    everyone: PresenceNotice<P>["presence"];
+    error?: Error;
+  }>({ everyone: nobody });
   useEffect(() => {
     const stop = new AbortController();
     const feed = (target.feed = listen(client, kind, key, target.value, stop.signal, (update) => {
@@ -116,16 +170,22 @@ export function usePresence<P = any>(
       queueMicrotask(() => target.feed || share(feed, target, null));
     };
   }, [target]);
-  const setMine = useCallback((value: P | null) => {
-    target.value = value;
-    if (target.feed) share(target.feed, target, value);
-  }, [target]);
-  return state.target === target ? [state.everyone, setMine, state.error] : [nobody, setMine, undefined];
+  const setMine = useCallback(
+    (value: P | null) => {
+      target.value = value;
+      if (target.feed) share(target.feed, target, value);
+    },
+    [target],
+  );
+  return state.target === target
+    ? [state.everyone, setMine, state.error]
+    : [nobody, setMine, undefined];
 }
 
 /** Sets or withdraws a hook's value. The entry has the latest one that remains. */
 function share(feed: Feed, hook: object, value: unknown) {
   feed.values.delete(hook);
   if (value !== null) feed.values.set(hook, value);
-  if (feed.listeners.size > 0) feed.subscription.setPresence([...feed.values.values()].at(-1) ?? null);
+  if (feed.listeners.size > 0)
+    feed.subscription.setPresence([...feed.values.values()].at(-1) ?? null);
 }

@@ -1,8 +1,8 @@
-import { indexState, type App, type Route } from "./app.js";
+import { type App, indexState, type Route } from "./app.js";
 import { encodeAudience } from "./audience.js";
 import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import type { Audience, Caller, Context, Duration } from "./context.js";
-import { duration, rejectOptions, type Entity } from "./entity.js";
+import { duration, type Entity, rejectOptions } from "./entity.js";
 import { EffectError, EntityError, isError } from "./errors.js";
 import { encodeIndexes } from "./indexes.js";
 import { stringify } from "./json.js";
@@ -138,7 +138,8 @@ export class Run implements Context<unknown> {
 
   query(method: string, key: string, ...[request]: unknown[]) {
     this.#checkRunning("ctx.query");
-    if (typeof key !== "string" || !key) throw new TypeError("ctx.query: key: want a string that is not empty");
+    if (typeof key !== "string" || !key)
+      throw new TypeError("ctx.query: key: want a string that is not empty");
     const reply = this.#host.ask("query", stringify({ method, key, request }, "query"));
     reply.catch(() => {}); // it may fail while the handler awaits another, which must not exit the process
     return reply;
@@ -160,8 +161,15 @@ export class Run implements Context<unknown> {
       throw new TypeError(`timer ${name}: want exactly one of after, every, at and cron`);
     }
     const { kind, handlers } = this.#route.entity;
-    if (!handlers.has(method)) throw new EffectError(`timer ${name}: ${kind} has no method ${method}`);
-    const when = { after: duration(after), every: duration(every), at: at instanceof Date ? at.toISOString() : at, cron, zone };
+    if (!handlers.has(method))
+      throw new EffectError(`timer ${name}: ${kind} has no method ${method}`);
+    const when = {
+      after: duration(after),
+      every: duration(every),
+      at: at instanceof Date ? at.toISOString() : at,
+      cron,
+      zone,
+    };
     const timer = stringify({ name, method, request, ...when }, "timer");
     this.#app.checkDelivery(`timer ${name}`, `${kind}.${method}`, timer);
     (this.#timers ??= new Map()).set(name, timer);
@@ -172,11 +180,18 @@ export class Run implements Context<unknown> {
     (this.#timers ??= new Map()).set(name, null);
   }
 
-  send(method: string, key: string, ...[request, options]: [unknown?, { after?: Duration; replyTo?: string }?]) {
+  send(
+    method: string,
+    key: string,
+    ...[request, options]: [unknown?, { after?: Duration; replyTo?: string }?]
+  ) {
     this.#checkEffect("ctx.send");
     const { after, replyTo, ...unknown } = options ?? {};
     rejectOptions("ctx.send", unknown);
-    const message = stringify({ method, key, request, after: duration(after), reply_to: replyTo }, "message");
+    const message = stringify(
+      { method, key, request, after: duration(after), reply_to: replyTo },
+      "message",
+    );
     this.#app.checkDelivery(`send[${this.#messages?.length ?? 0}]`, method, message);
     if (replyTo !== undefined) this.#checkReplyTo(replyTo, { method, key, request });
     (this.#messages ??= []).push(message);
@@ -210,15 +225,19 @@ export class Run implements Context<unknown> {
   async execute(): Promise<Result> {
     const { entity, handler } = this.#route;
     try {
-      if (handler === indexState) return { text: `{${encodeIndexes(entity.indexes, this.#state)}}` };
+      if (handler === indexState)
+        return { text: `{${encodeIndexes(entity.indexes, this.#state)}}` };
       const calls = handler.participants && new ParticipantCalls();
       const handles = calls && this.#handles(calls); // before a schema can change the request
-      let request = handler.request ? validate(handler.request, this.#call.request) : this.#call.request;
+      let request = handler.request
+        ? validate(handler.request, this.#call.request)
+        : this.#call.request;
       if (request instanceof Promise) request = await request;
       this.#checkRunning("the handler");
       let reply = handler.run(this, request, handles);
       if (typeof reply?.then === "function") reply = await reply;
-      if (typeof reply?.next === "function" && typeof reply.return === "function") reply = await this.#drain(reply);
+      if (typeof reply?.next === "function" && typeof reply.return === "function")
+        reply = await this.#drain(reply);
       if (calls) await calls.settle();
       if (this.#failure) throw this.#failure;
       return this.#result(reply);
@@ -244,7 +263,8 @@ export class Run implements Context<unknown> {
   /** Handles an uncaught error of a task that the handler has started, and reports whether the process can go on. */
   absorb(error: Error, isRejection: boolean): boolean {
     const ended = this.#returned || this.#canceled;
-    if (!isRejection && !isError(error, "EffectError") && !(ended && isFrozenError(error))) return false;
+    if (!isRejection && !isError(error, "EffectError") && !(ended && isFrozenError(error)))
+      return false;
     if (!ended) this.#failure ??= error;
     else if (!this.#canceled) this.#host.late(error);
     return true;
@@ -255,10 +275,16 @@ export class Run implements Context<unknown> {
     const fields = this.#route.handler.participants!.map((participant) => {
       const { field, kind } = participant;
       const entity = this.#app.entity(kind);
-      if (!entity) throw new EntityError(501, `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`);
+      if (!entity)
+        throw new EntityError(
+          501,
+          `${this.#route.name} has participants of the kind ${kind}, which this app does not serve`,
+        );
       if (!keysIn(this.#call.request, participant)) return [field, undefined];
       const keys = (this.#call.request as Record<string, string | string[]>)[field]!;
-      const handles = Array.isArray(keys) ? keys.map((key) => this.#handle(calls, entity, key)) : this.#handle(calls, entity, keys);
+      const handles = Array.isArray(keys)
+        ? keys.map((key) => this.#handle(calls, entity, key))
+        : this.#handle(calls, entity, keys);
       return [field, guardShape(handles, entity, `${this.#route.name}: the field "${field}"`)];
     });
     return Object.fromEntries(fields);
@@ -282,14 +308,28 @@ export class Run implements Context<unknown> {
     const where = "ctx.send: replyTo";
     const { kind, handlers, storage } = this.#route.entity;
     const handler = handlers.get(method);
-    if (!handler) throw new EffectError(`${where}: ${kind} has no method ${method}${/[.]/.test(method) ? "; name one of its own, without a prefix" : ""}`);
-    if (storage === "memory") throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
-    const failed: Record<string, unknown> = { id: "id", ...message, error: { status: 500, code: "Internal", detail: "failed" } };
+    if (!handler)
+      throw new EffectError(
+        `${where}: ${kind} has no method ${method}${/[.]/.test(method) ? "; name one of its own, without a prefix" : ""}`,
+      );
+    if (storage === "memory")
+      throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
+    const failed: Record<string, unknown> = {
+      id: "id",
+      ...message,
+      error: { status: 500, code: "Internal", detail: "failed" },
+    };
     this.#app.checkDelivery(where, `${kind}.${method}`, stringify({ request: failed }));
     for (const participant of handler.participants ?? []) {
       const { field, kind: other } = participant;
-      if (keysIn(failed, participant)?.some((key) => typeof key !== "string" || !key || (other === kind && key === this.key))) {
-        throw new EffectError(`${where}: ${method} has participants in the field "${field}", where the outcome would name no other entity; "key" names the receiver`);
+      if (
+        keysIn(failed, participant)?.some(
+          (key) => typeof key !== "string" || !key || (other === kind && key === this.key),
+        )
+      ) {
+        throw new EffectError(
+          `${where}: ${method} has participants in the field "${field}", where the outcome would name no other entity; "key" names the receiver`,
+        );
       }
     }
   }
@@ -328,13 +368,17 @@ export class Run implements Context<unknown> {
     }
     if (this.#messages) members.push(`"send":[${this.#messages.join()}]`);
     if (this.#events) members.push(`"publish":[${this.#events.join()}]`);
-    if (this.#audiences) members.push(`"audiences":[${this.#events!.map((_, i) => this.#audiences![i] ?? "null").join()}]`);
+    if (this.#audiences)
+      members.push(
+        `"audiences":[${this.#events!.map((_, i) => this.#audiences![i] ?? "null").join()}]`,
+      );
     if (this.#deleted) {
       members.push(`"delete":true`);
     } else if (this.#timers) {
       const canceled = [...this.#timers].filter(([, timer]) => !timer).map(([name]) => name);
       members.push(`"timers":[${[...this.#timers.values()].filter(Boolean).join()}]`);
-      if (canceled.length > 0) members.push(`"cancel_timers":${stringify(canceled, "cancel_timers")}`);
+      if (canceled.length > 0)
+        members.push(`"cancel_timers":${stringify(canceled, "cancel_timers")}`);
     }
     const outdated = this.#deleted || ((changed || this.#wroteRows) && !this.#usedCache);
     return { text: `{${members.join()}}`, cache: outdated ? undefined : this.#cache };
@@ -363,12 +407,18 @@ export class Run implements Context<unknown> {
   /** Checks an effect that a deletion would discard too. */
   #checkStored(effect: string) {
     this.#checkEffect(effect);
-    if (this.#deleted) throw new EffectError(`${effect} would be discarded: ${this.#route.name} has called ctx.delete`);
+    if (this.#deleted)
+      throw new EffectError(
+        `${effect} would be discarded: ${this.#route.name} has called ctx.delete`,
+      );
   }
 
   #checkEffect(effect: string) {
     this.#checkRunning(effect);
-    if (this.#route.handler.query) throw new EffectError(`${effect} would be discarded: ${this.#route.name} is a query; make it a method`);
+    if (this.#route.handler.query)
+      throw new EffectError(
+        `${effect} would be discarded: ${this.#route.name} is a query; make it a method`,
+      );
   }
 
   #checkRunning(effect: string) {
@@ -376,8 +426,11 @@ export class Run implements Context<unknown> {
   }
 
   #refuse(effect: string): never {
-    if (this.#canceled) throw new EffectError(`${effect} is too late: the call to ${this.#route.name} is canceled`);
-    const error = new EffectError(`${effect} is too late: the handler of ${this.#route.name} has returned; await all of its work first`);
+    if (this.#canceled)
+      throw new EffectError(`${effect} is too late: the call to ${this.#route.name} is canceled`);
+    const error = new EffectError(
+      `${effect} is too late: the handler of ${this.#route.name} has returned; await all of its work first`,
+    );
     this.#host.late(error);
     throw error;
   }

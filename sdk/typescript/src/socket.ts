@@ -18,7 +18,10 @@ const silentTicks = 10;
 /** Encodes a call with the parameters that HTTP has in headers. `request` is JSON already. */
 export function callLine(call: object, headers: Headers, request: string | undefined): string {
   const params: Record<string, string> = {};
-  headers.forEach((value, name) => /^(mesh|idempotency)-/.test(name) && (params[name.replace("mesh-", "")] = value));
+  headers.forEach(
+    (value, name) =>
+      /^(mesh|idempotency)-/.test(name) && (params[name.replace("mesh-", "")] = value),
+  );
   return `${JSON.stringify({ ...call, params }).slice(0, -1)}${request ? `,"request":${request}` : ""}}`;
 }
 
@@ -38,7 +41,8 @@ export class Operation {
   ) {}
 
   push(line: unknown, size: number) {
-    if (this.#size > maxUnread) this.fail(new CallError("over 8 MiB of the stream are unread; consume it faster", "unknown"));
+    if (this.#size > maxUnread)
+      this.fail(new CallError("over 8 MiB of the stream are unread; consume it faster", "unknown"));
     if (this.#error) return;
     this.#unread.push({ line, size });
     this.#size += size;
@@ -141,13 +145,22 @@ class Link {
   async #connect() {
     this.#token = await this.socket.token.get();
     if (this.#closed) return;
-    const webSocket = (this.#webSocket = new this.socket.WebSocket(`${this.address.replace("http", "ws")}/v1/connect`) as WebSocket);
-    webSocket.onopen = () => this.#send(JSON.stringify({ hello: { token: this.#token, client: this.socket.client } }));
-    webSocket.onerror = webSocket.onclose = () => this.close(this.#greeted ? undefined : new Error("cannot connect; check the address, and the node's --http-origin"));
+    const webSocket = (this.#webSocket = new this.socket.WebSocket(
+      `${this.address.replace("http", "ws")}/v1/connect`,
+    ) as WebSocket);
+    webSocket.onopen = () =>
+      this.#send(JSON.stringify({ hello: { token: this.#token, client: this.socket.client } }));
+    webSocket.onerror = webSocket.onclose = () =>
+      this.close(
+        this.#greeted
+          ? undefined
+          : new Error("cannot connect; check the address, and the node's --http-origin"),
+      );
     webSocket.onmessage = ({ data }) => {
       this.#quietTicks = 0;
       try {
-        for (const text of data.split("\n")) if (text && !this.#closed) this.#receive(parse(text), text.length);
+        for (const text of data.split("\n"))
+          if (text && !this.#closed) this.#receive(parse(text), text.length);
       } catch (cause) {
         this.close(cause);
       }
@@ -160,16 +173,20 @@ class Link {
   }
 
   #receive(line: any, size: number) {
-    if (line.error?.status === 401 && line.error.outcome !== "answered") this.socket.token.discard(this.#token);
+    if (line.error?.status === 401 && line.error.outcome !== "answered")
+      this.socket.token.discard(this.#token);
     if (line.id) {
       this.#operations.get(line.id)?.push(line, size);
       if ("reply" in line || line.error) this.remove(line.id);
       // A node that is cut off from its cluster still answers pings.
-      if (line.error?.status !== 503 || line.error.outcome === "answered") this.#unavailableSince = undefined;
-      else if (Date.now() - (this.#unavailableSince ??= Date.now()) > maxUnavailable) this.#retire();
+      if (line.error?.status !== 503 || line.error.outcome === "answered")
+        this.#unavailableSince = undefined;
+      else if (Date.now() - (this.#unavailableSince ??= Date.now()) > maxUnavailable)
+        this.#retire();
     } else if (line.hello) {
       this.socket.connection = line.hello.connection;
-      if (this.socket.token.renewable) this.#renewBefore(Date.now() + (line.hello.expires_in ?? Infinity) * 1000);
+      if (this.socket.token.renewable)
+        this.#renewBefore(Date.now() + (line.hello.expires_in ?? Infinity) * 1000);
       if (this.#greeted) return;
       this.#greeted = true;
       this.#operations.forEach((operation) => this.#start(operation));
@@ -180,18 +197,24 @@ class Link {
   /** Lets the calls finish here, and makes the subscriptions reopen elsewhere. */
   #retire() {
     this.retired = true;
-    for (const operation of this.#operations.values()) if (operation.type === "subscribe") operation.fail(this.errorOf(new Error("the node is leaving")));
+    for (const operation of this.#operations.values())
+      if (operation.type === "subscribe")
+        operation.fail(this.errorOf(new Error("the node is leaving")));
     if (this.#operations.size === 0) this.close();
   }
 
   #renewBefore(expiry: number) {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(async () => {
-      this.#renewBefore(expiry); // in case the function fails, or returns the same token
-      this.socket.token.discard(this.#token);
-      const token = await this.socket.token.get().catch(() => this.#token);
-      if (token && token !== this.#token) this.#send(JSON.stringify({ token: (this.#token = token) }));
-    }, renewalDelay(expiry - Date.now()));
+    this.#timer = setTimeout(
+      async () => {
+        this.#renewBefore(expiry); // in case the function fails, or returns the same token
+        this.socket.token.discard(this.#token);
+        const token = await this.socket.token.get().catch(() => this.#token);
+        if (token && token !== this.#token)
+          this.#send(JSON.stringify({ token: (this.#token = token) }));
+      },
+      renewalDelay(expiry - Date.now()),
+    );
   }
 
   #start(operation: Operation) {
@@ -243,9 +266,10 @@ export class Socket {
     const entity = `${method.slice(0, method.lastIndexOf("."))}/${key}`;
     const ready = this.#lastTurns.get(entity);
     let done!: () => void;
-    const turn: Promise<unknown> = Promise.all([ready, new Promise<void>((resolve) => (done = resolve))]).then(
-      () => this.#lastTurns.get(entity) === turn && this.#lastTurns.delete(entity),
-    );
+    const turn: Promise<unknown> = Promise.all([
+      ready,
+      new Promise<void>((resolve) => (done = resolve)),
+    ]).then(() => this.#lastTurns.get(entity) === turn && this.#lastTurns.delete(entity));
     this.#lastTurns.set(entity, turn);
     void ready?.then(() => this.queries.has(method) && done());
     return { ready, done };

@@ -3,10 +3,16 @@ import { EntityError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 
 /** Returns the state that a handler sees: the initial one, or the stored one in the current schema. */
-export function loadState(entity: Entity, { state, schema }: { state: unknown; schema: number }): unknown {
+export function loadState(
+  entity: Entity,
+  { state, schema }: { state: unknown; schema: number },
+): unknown {
   if (schema === 0) return parse(stringify(entity.state));
   if (schema > entity.schema) {
-    throw new EntityError(503, `the state has schema ${schema}, and this version of ${entity.kind} knows only up to ${entity.schema}`);
+    throw new EntityError(
+      503,
+      `the state has schema ${schema}, and this version of ${entity.kind} knows only up to ${entity.schema}`,
+    );
   }
   if (schema === entity.schema) return state;
   const migrated = entity.migrate!(state, schema);
@@ -25,7 +31,12 @@ export function containersOf(value: any, found: object[] = []): object[] {
 
 /** Reports whether an error is the engine's refusal to change a frozen object. */
 export function isFrozenError(error: any): boolean {
-  return error?.name === "TypeError" && /read.?only property|not extensible|Cannot (delete|redefine) property|Cannot (add|remove)/.test(error.message);
+  return (
+    error?.name === "TypeError" &&
+    /read.?only property|not extensible|Cannot (delete|redefine) property|Cannot (add|remove)/.test(
+      error.message,
+    )
+  );
 }
 
 /** Returns a view of a value that calls `refuse` for any change, at any depth. */
@@ -34,6 +45,8 @@ export function readOnly(value: any, refuse: () => never): any {
   // A proxy of a frozen object could not return views of its members, so the target is a copy.
   const copy = Array.isArray(value)
     ? value.map((member) => readOnly(member, refuse))
-    : Object.fromEntries(Object.entries(value).map(([key, member]) => [key, readOnly(member, refuse)]));
+    : Object.fromEntries(
+        Object.entries(value).map(([key, member]) => [key, readOnly(member, refuse)]),
+      );
   return new Proxy(copy, { set: refuse, defineProperty: refuse, deleteProperty: refuse });
 }

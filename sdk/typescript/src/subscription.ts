@@ -12,7 +12,8 @@ export interface PresenceNotice<P = any> {
 }
 
 /** A subscription with presence. It opens and reconnects only while you iterate. */
-export interface Subscription<T = any, P = any> extends AsyncGenerator<Notice<T> | PresenceNotice<P>, void> {
+export interface Subscription<T = any, P = any>
+  extends AsyncGenerator<Notice<T> | PresenceNotice<P>, void> {
   /** Replaces your value. Only the latest is sent, at most 20 times a second. It needs the socket. */
   setPresence(value: P | null): void;
 }
@@ -54,15 +55,22 @@ export class Subscriber {
 
   /** Returns the query string of an attempt over HTTP. */
   query(): string {
-    const parameters = Object.entries({ after: this.after, presence: this.presence }).filter(([, value]) => value);
-    return parameters.map(([name, value], i) => `${i ? "&" : "?"}${name}=${escape(value!, name)}`).join("");
+    const parameters = Object.entries({ after: this.after, presence: this.presence }).filter(
+      ([, value]) => value,
+    );
+    return parameters
+      .map(([name, value], i) => `${i ? "&" : "?"}${name}=${escape(value!, name)}`)
+      .join("");
   }
 
   /** Yields the notices of one attempt over the socket. */
   async *notices(socket: Socket, signal: AbortSignal): AsyncGenerator<unknown> {
     const target = stringify({ kind: this.kind, key: this.key, after: this.after }).slice(1, -1);
     if (this.#attempt !== this.#established) this.#attempt?.close();
-    this.#attempt = socket.open("subscribe", () => `{${target}${this.presence ? `,"presence":${this.presence}` : ""}}`);
+    this.#attempt = socket.open(
+      "subscribe",
+      () => `{${target}${this.presence ? `,"presence":${this.presence}` : ""}}`,
+    );
     for await (const { notice, error } of this.#attempt.lines(signal)) {
       if (error) throw problemError(error, "not-executed");
       if (this.#established !== this.#attempt) this.#established?.close();
@@ -94,7 +102,10 @@ export class Subscriber {
 }
 
 /** Parses the server-sent events of a subscription. The watchdog runs only while it waits for the node. */
-export async function* serverSentNotices(response: Response, watchdog: Watchdog): AsyncGenerator<unknown> {
+export async function* serverSentNotices(
+  response: Response,
+  watchdog: Watchdog,
+): AsyncGenerator<unknown> {
   let fields = new Map<string, string>();
   for await (const line of lines(response)) {
     watchdog.reset(Infinity);
@@ -102,7 +113,11 @@ export async function* serverSentNotices(response: Response, watchdog: Watchdog)
       const [, name, value] = /^([^:]*):? ?(.*)$/s.exec(line)!;
       fields.set(name!, value!);
     } else if (fields.has("data")) {
-      const [type, id = "", data] = [fields.get("event"), fields.get("id"), parse(fields.get("data")!)];
+      const [type, id = "", data] = [
+        fields.get("event"),
+        fields.get("id"),
+        parse(fields.get("data")!),
+      ];
       fields = new Map();
       if (type === "error") throw problemError(data, "unknown");
       if (type === "open" || type === "gap" || type === "presence") yield { type, id, ...data };

@@ -46,22 +46,37 @@ export class Table {
     const collection: Collection = this.#collections.get(name) ?? { type, rows: [], next: 0 };
     try {
       if (collection.type !== type) {
-        throw new CallError(`"${name}" is a ${collection.type}, not a ${type}; clear it, or use another name`, "answered", { status: 412, code: "FailedPrecondition" });
+        throw new CallError(
+          `"${name}" is a ${collection.type}, not a ${type}; clear it, or use another name`,
+          "answered",
+          { status: 412, code: "FailedPrecondition" },
+        );
       }
-      return isWrite(request.op) ? this.#write(name, collection, request) : read(name, collection.rows, request);
+      return isWrite(request.op)
+        ? this.#write(name, collection, request)
+        : read(name, collection.rows, request);
     } catch (error) {
       if (isWrite(request.op)) this.failure ??= error;
       throw error;
     }
   }
 
-  #write(name: string, original: Collection, { op, keep, key = original.next, value, bytes }: any): number | void {
+  #write(
+    name: string,
+    original: Collection,
+    { op, keep, key = original.next, value, bytes }: any,
+  ): number | void {
     const adds = op === "set" || op === "push";
     if (!this.#collections.has(name)) {
       if (!adds) return;
-      if (this.#collections.size >= maxCollections) throw tooLarge(`no room for "${name}"; an entity has at most ${maxCollections} collections`);
+      if (this.#collections.size >= maxCollections)
+        throw tooLarge(
+          `no room for "${name}"; an entity has at most ${maxCollections} collections`,
+        );
     }
-    const collection = this.#written.has(original) ? original : { ...original, rows: original.rows.slice() };
+    const collection = this.#written.has(original)
+      ? original
+      : { ...original, rows: original.rows.slice() };
     const { rows } = collection;
     const written = this.#written.get(collection) ?? new Map<Key, number>();
     this.#written.set(collection, written);
@@ -70,11 +85,17 @@ export class Table {
     if (op === "trim") return void rows.splice(0, rows.length - keep);
 
     const json = value === undefined ? undefined : stringify(value);
-    const size = (op === "push" ? 8 : Buffer.byteLength(key)) + Buffer.byteLength(json ?? "") + Buffer.byteLength(bytes ?? "", "base64");
+    const size =
+      (op === "push" ? 8 : Buffer.byteLength(key)) +
+      Buffer.byteLength(json ?? "") +
+      Buffer.byteLength(bytes ?? "", "base64");
     this.#count += written.has(key) ? 0 : 1;
     this.#size += size - (written.get(key) ?? 0);
     written.set(key, size);
-    if (this.#count > maxRows || this.#size > maxBytes) throw tooLarge(`too many writes, the last to "${name}"; a call may write ${maxRows} rows with 8 MiB together`);
+    if (this.#count > maxRows || this.#size > maxBytes)
+      throw tooLarge(
+        `too many writes, the last to "${name}"; a call may write ${maxRows} rows with 8 MiB together`,
+      );
     const at = search(rows, key);
     if (rows[at]?.key === key) rows.splice(at, 1);
     if (adds) rows.splice(at, 0, { key, json, bytes, size });
@@ -82,7 +103,11 @@ export class Table {
   }
 }
 
-function read(name: string, rows: Stored[], { op, key, prefix, from, to, after, limit, reverse }: any): Row[] | number {
+function read(
+  name: string,
+  rows: Stored[],
+  { op, key, prefix, from, to, after, limit, reverse }: any,
+): Row[] | number {
   if (op === "length") return rows.length;
   if (op === "get") {
     const row = rows[search(rows, key)];
@@ -90,10 +115,16 @@ function read(name: string, rows: Stored[], { op, key, prefix, from, to, after, 
   }
   const found = rows
     .slice(from ? search(rows, from) : 0, to || to === 0 ? search(rows, to) : undefined)
-    .filter((row) => (!prefix || `${row.key}`.startsWith(prefix)) && (!after || compare(row.key, after) === (reverse ? -1 : 1)));
+    .filter(
+      (row) =>
+        (!prefix || `${row.key}`.startsWith(prefix)) &&
+        (!after || compare(row.key, after) === (reverse ? -1 : 1)),
+    );
   const page = (reverse ? found.reverse() : found).slice(0, limit);
   if (page.length > maxRows || page.reduce((sum, row) => sum + row.size, 0) > maxBytes) {
-    throw tooLarge(`the range of "${name}" is too large; want at most ${maxRows} rows with 8 MiB together, so read it in pages with a limit`);
+    throw tooLarge(
+      `the range of "${name}" is too large; want at most ${maxRows} rows with 8 MiB together, so read it in pages with a limit`,
+    );
   }
   return page.map(load);
 }
@@ -115,7 +146,9 @@ function search(rows: Stored[], key: Key): number {
 
 /** Orders two numbers, or two strings by their UTF-8 bytes. It returns -1, 0 or 1. */
 export function compare(a: Key, b: Key): number {
-  return typeof a === "number" ? Math.sign(a - (b as number)) : Buffer.compare(Buffer.from(a), Buffer.from(b as string));
+  return typeof a === "number"
+    ? Math.sign(a - (b as number))
+    : Buffer.compare(Buffer.from(a), Buffer.from(b as string));
 }
 
 function tooLarge(message: string): CallError {

@@ -1,14 +1,14 @@
 import { App, type Route } from "./app.js";
 import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
 import type { Audience, Caller, Duration, PresenceEntry, RowList, RowMap } from "./context.js";
+import { type Entity, milliseconds } from "./entity.js";
+import { CallError, EntityError, isError } from "./errors.js";
+import { type Filter, type Page, parametersOf } from "./find.js";
 import { Draft, failureOf, participantsOf, type Snapshot } from "./harness-node.js";
 import { TestRuns } from "./harness-workflows.js";
-import { milliseconds, type Entity } from "./entity.js";
-import { CallError, EntityError, isError } from "./errors.js";
-import { parametersOf, type Filter, type Page } from "./find.js";
 import { indexValue } from "./indexes.js";
 import { parse, randomToken, stringify } from "./json.js";
-import { Run, type Host } from "./run.js";
+import { type Host, Run } from "./run.js";
 import { loadState } from "./state.js";
 import { compare, Table } from "./table.js";
 import type { ReplyOf, RequestOf } from "./types.js";
@@ -32,7 +32,11 @@ interface Cluster {
   readonly app: App;
   readonly runs: TestRuns;
   readonly entities: Map<string, Harness<any, any, any>>; // by kind and key
-  readonly undelivered: { message: Message; sender: Harness<any, any, any>; caller: Partial<Caller> }[];
+  readonly undelivered: {
+    message: Message;
+    sender: Harness<any, any, any>;
+    caller: Partial<Caller>;
+  }[];
   turn: Promise<unknown>; // of the last method
 }
 
@@ -105,17 +109,37 @@ export class Harness<S, M, Q = {}, I = any> {
     this.#entity = entity;
     this.#key = options.key ?? "test";
     const app = new App([...new Set([entity, ...(options.entities ?? [])])]);
-    const runs = new TestRuns({ app, replay: options.replay ?? true, call: this.#callForRun.bind(this), deliver: () => this.#deliver(false) });
-    this.#cluster = { app, runs, entities: new Map().set(`${entity.kind} ${this.#key}`, this), undelivered: [], turn: Promise.resolve() };
+    const runs = new TestRuns({
+      app,
+      replay: options.replay ?? true,
+      call: this.#callForRun.bind(this),
+      deliver: () => this.#deliver(false),
+    });
+    this.#cluster = {
+      app,
+      runs,
+      entities: new Map().set(`${entity.kind} ${this.#key}`, this),
+      undelivered: [],
+      turn: Promise.resolve(),
+    };
     this.#prepare(options);
   }
 
   /** Returns the harness of another entity in this test, and gives it `state` if you pass one. */
-  entity<S, M, Q, I>(entity: Entity<string, S, M, Q, I>, key: string, options: Pick<HarnessOptions, "state" | "schema"> = {}): Harness<S, M, Q, I> {
+  entity<S, M, Q, I>(
+    entity: Entity<string, S, M, Q, I>,
+    key: string,
+    options: Pick<HarnessOptions, "state" | "schema"> = {},
+  ): Harness<S, M, Q, I> {
     const { app, entities } = this.#cluster;
-    if (app.entity(entity.kind) !== entity) throw new TypeError(`the harness does not serve ${entity.kind}: add it to the option entities`);
+    if (app.entity(entity.kind) !== entity)
+      throw new TypeError(
+        `the harness does not serve ${entity.kind}: add it to the option entities`,
+      );
     const id = `${entity.kind} ${key}`;
-    const other: Harness<any, any, any> = entities.get(id) ?? new Harness(entity, { ...this.#options, key, state: undefined, entities: [] });
+    const other: Harness<any, any, any> =
+      entities.get(id) ??
+      new Harness(entity, { ...this.#options, key, state: undefined, entities: [] });
     entities.set(id, other);
     other.#cluster = this.#cluster;
     other.#prepare(options);
@@ -126,10 +150,14 @@ export class Harness<S, M, Q = {}, I = any> {
    * Returns a handle like that of `client.workflow`. `start`, `signal` and `cancel` resolve once all runs wait, and throw
    * if one pauses. `result` skips time until the run has ended. Steps take no time on that clock.
    */
-  workflow<Input = any, Result = any>(workflow: Workflow<string, Input, Result> | string, id: string): Omit<WorkflowHandle<Input, Result>, "events"> & { emitted: unknown[] } {
+  workflow<Input = any, Result = any>(
+    workflow: Workflow<string, Input, Result> | string,
+    id: string,
+  ): Omit<WorkflowHandle<Input, Result>, "events"> & { emitted: unknown[] } {
     const { runs } = this.#cluster;
     const run = runs.get(typeof workflow === "string" ? workflow : workflow.kind, id);
-    const call = async (method: string, request?: unknown) => runs.serve(run, method, copy(request, "request"));
+    const call = async (method: string, request?: unknown) =>
+      runs.serve(run, method, copy(request, "request"));
     return {
       start: (...args) => call("Start", args[0]),
       signal: (name, value) => call("Signal", { name, value }),
@@ -166,11 +194,19 @@ export class Harness<S, M, Q = {}, I = any> {
   }
 
   /** Answers like `client.find` if this were the kind's only entity. */
-  async find<Name extends keyof I & string>(name: Name, filter: Filter<I[Name]> = {}): Promise<Page<I[Name]>> {
+  async find<Name extends keyof I & string>(
+    name: Name,
+    filter: Filter<I[Name]> = {},
+  ): Promise<Page<I[Name]>> {
     const { equals, prefix = "", from, to, type, key_prefix = "" } = parametersOf(filter);
     const index = this.#entity.indexes.find((index) => index.name === name);
-    if (!index) throw new CallError(`${this.#entity.kind} has no index "${name}"`, "answered", { status: 400, code: "InvalidArgument" });
-    const value = this.exists && this.#key.startsWith(key_prefix) ? indexValue(index, this.state) : null;
+    if (!index)
+      throw new CallError(`${this.#entity.kind} has no index "${name}"`, "answered", {
+        status: 400,
+        code: "InvalidArgument",
+      });
+    const value =
+      this.exists && this.#key.startsWith(key_prefix) ? indexValue(index, this.state) : null;
     const matches =
       value !== null &&
       typeof value === (type ?? typeof value) &&
@@ -178,12 +214,23 @@ export class Harness<S, M, Q = {}, I = any> {
       `${value}`.startsWith(prefix) &&
       (from === undefined || compare(value, from) >= 0) &&
       (to === undefined || compare(value, to) < 0);
-    return { entities: matches ? [{ key: this.#key, value: value as I[Name] }] : [], next: "", incomplete: false };
+    return {
+      entities: matches ? [{ key: this.#key, value: value as I[Name] }] : [],
+      next: "",
+      incomplete: false,
+    };
   }
 
   /** Runs a method or a query and returns its reply, or throws its error. */
-  async call<Name extends keyof (M & Q) & string>(method: Name, request?: RequestOf<(M & Q)[Name]>): Promise<ReplyOf<(M & Q)[Name]>> {
-    return this.#call(this.#cluster.app.route(`${this.#entity.kind}.${method}`), request, this.caller);
+  async call<Name extends keyof (M & Q) & string>(
+    method: Name,
+    request?: RequestOf<(M & Q)[Name]>,
+  ): Promise<ReplyOf<(M & Q)[Name]>> {
+    return this.#call(
+      this.#cluster.app.route(`${this.#entity.kind}.${method}`),
+      request,
+      this.caller,
+    );
   }
 
   /**
@@ -197,7 +244,8 @@ export class Harness<S, M, Q = {}, I = any> {
   async #deliver(delayed: boolean) {
     const { app, undelivered } = this.#cluster;
     for (let count = 0; undelivered.length > 0; count++) {
-      if (count === maxDeliveries) throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
+      if (count === maxDeliveries)
+        throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
       const next = undelivered.findIndex(({ message }) => !message.after);
       if (next < 0 && !delayed) return;
       const { message, sender, caller } = undelivered.splice(Math.max(next, 0), 1)[0]!;
@@ -210,7 +258,16 @@ export class Harness<S, M, Q = {}, I = any> {
         if (!reply_to) throw error;
         outcome.error = failureOf(method, error);
       }
-      if (reply_to) undelivered.push({ message: { method: `${sender.#entity.kind}.${reply_to}`, key: sender.#key, request: outcome }, sender, caller: nodeCaller });
+      if (reply_to)
+        undelivered.push({
+          message: {
+            method: `${sender.#entity.kind}.${reply_to}`,
+            key: sender.#key,
+            request: outcome,
+          },
+          sender,
+          caller: nodeCaller,
+        });
     }
   }
 
@@ -218,14 +275,21 @@ export class Harness<S, M, Q = {}, I = any> {
   async fire(name: string): Promise<unknown> {
     const timer = this.timers.get(name);
     if (!timer) throw new Error(`no timer ${name} is pending`);
-    const reply = await this.#call(this.#cluster.app.route(`${this.#entity.kind}.${timer.method}`), timer.request, nodeCaller);
+    const reply = await this.#call(
+      this.#cluster.app.route(`${this.#entity.kind}.${timer.method}`),
+      timer.request,
+      nodeCaller,
+    );
     if (!timer.every && !timer.cron && this.timers.get(name) === timer) this.timers.delete(name);
     return reply;
   }
 
   /** Commits each of the test's own operations by itself. */
   #channel: RowChannel = (_where, _op, request) => {
-    const { state = { text: stringify(this.#entity.state), schema: this.#entity.schema }, version } = this.#committed;
+    const {
+      state = { text: stringify(this.#entity.state), schema: this.#entity.schema },
+      version,
+    } = this.#committed;
     const rows = new Table(this.#committed.rows);
     const reply = rows.serve(request);
     if (rows.changed && !rows.failure) this.#committed = { state, rows, version: version + 1 };
@@ -234,29 +298,57 @@ export class Harness<S, M, Q = {}, I = any> {
 
   #prepare({ state, schema = this.#entity.schema }: HarnessOptions) {
     if (state === undefined) return;
-    this.#committed = { rows: this.#committed.rows, state: { text: stringify(state, "state"), schema }, version: this.#committed.version + 1 };
+    this.#committed = {
+      rows: this.#committed.rows,
+      state: { text: stringify(state, "state"), schema },
+      version: this.#committed.version + 1,
+    };
     this.cache = undefined;
   }
 
   async #callForRun(method: string, key: string, request: unknown) {
     const { app } = this.#cluster;
-    if (!app.serves(method)) throw new TypeError(`the harness does not serve ${method}: add its kind to the option entities`);
+    if (!app.serves(method))
+      throw new TypeError(
+        `the harness does not serve ${method}: add its kind to the option entities`,
+      );
     const route = app.route(method);
-    return this.entity(route.entity, key).#call(route, request, appCaller).then((value) => ({ value }), (error) => ({ error: failureOf(method, error) }));
+    return this.entity(route.entity, key)
+      .#call(route, request, appCaller)
+      .then(
+        (value) => ({ value }),
+        (error) => ({ error: failureOf(method, error) }),
+      );
   }
 
   #call(route: Route, request: unknown, caller?: Partial<Caller>): Promise<any> {
     const [{ runs }, { kind }] = [this.#cluster, route.entity];
-    if (isWorkflow(route.entity)) return runs.serve(runs.get(kind, this.#key), route.name.slice(kind.length + 1), copy(request, "request"));
+    if (isWorkflow(route.entity))
+      return runs.serve(
+        runs.get(kind, this.#key),
+        route.name.slice(kind.length + 1),
+        copy(request, "request"),
+      );
     const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
-    return route.handler.query ? transact() : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
+    return route.handler.query
+      ? transact()
+      : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
   }
 
   async #transact(route: Route, request: unknown, caller?: Partial<Caller>): Promise<unknown> {
-    const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(([entity, key]) => this.entity(entity, key));
-    const draft = new Draft(new Map([this, ...participants].map((harness) => [harness, harness.#committed])), caller);
+    const participants = participantsOf(this.#cluster.app, route, this.#key, request).map(
+      ([entity, key]) => this.entity(entity, key),
+    );
+    const draft = new Draft(
+      new Map([this, ...participants].map((harness) => [harness, harness.#committed])),
+      caller,
+    );
     if (!route.handler.query) this.chunks = [];
-    const reply = await this.#run(draft, route, request, { chunk: this.chunks, emit: this.emitted, audiences: this.emittedAudiences });
+    const reply = await this.#run(draft, route, request, {
+      chunk: this.chunks,
+      emit: this.emitted,
+      audiences: this.emittedAudiences,
+    });
     draft.commit();
     return reply;
   }
@@ -267,9 +359,23 @@ export class Harness<S, M, Q = {}, I = any> {
     const { metadata } = this.#options;
     const { query } = route.handler;
     const before = draft.snapshot(this);
-    const call = { method: route.name, key: this.#key, call_id: randomToken(), caller, metadata, request, ...load(before) };
+    const call = {
+      method: route.name,
+      key: this.#key,
+      call_id: randomToken(),
+      caller,
+      metadata,
+      request,
+      ...load(before),
+    };
     const rows = new Table(before.rows);
-    const run = new Run(this.#cluster.app, route, call, this.#host(draft, rows, output), query ? undefined : this.cache);
+    const run = new Run(
+      this.#cluster.app,
+      route,
+      call,
+      this.#host(draft, rows, output),
+      query ? undefined : this.cache,
+    );
     if (!query) this.cache = undefined;
     const { text, cache } = await run.execute().finally(() => {
       if (rows.failure) throw rows.failure;
@@ -291,7 +397,8 @@ export class Harness<S, M, Q = {}, I = any> {
     for (const timer of done.timers ?? []) this.timers.set(timer.name, timer);
     for (const message of done.send ?? []) {
       this.sent.push(message);
-      if (this.#cluster.app.serves(message.method)) this.#cluster.undelivered.push({ message, sender: this, caller: appCaller });
+      if (this.#cluster.app.serves(message.method))
+        this.#cluster.undelivered.push({ message, sender: this, caller: appCaller });
     }
     this.events.push(...(done.publish ?? []));
     this.audiences.push(...(done.audiences ?? done.publish?.map(() => null) ?? []));
@@ -304,14 +411,19 @@ export class Harness<S, M, Q = {}, I = any> {
       isStored: (state) => state === stored,
       stored: () => parse(stored),
       push: async (type, value, audience = "null") => {
-        if (type === "rows") await rows.serve(value).catch(() => {}); // it becomes rows.failure
+        if (type === "rows")
+          await rows.serve(value).catch(() => {}); // it becomes rows.failure
         else output[type].push(parse(value));
         if (type === "emit") output.audiences.push(parse(audience));
       },
       ask: async (type, value) => {
         if (type === "presence") return copy(this.presence, "presence");
         if (type === "call") return draft.inTurn(() => this.#callParticipant(draft, parse(value)));
-        return type === "rows" ? rows.serve(value) : type === "query" ? this.#query(parse(value)) : version;
+        return type === "rows"
+          ? rows.serve(value)
+          : type === "query"
+            ? this.#query(parse(value))
+            : version;
       },
       late() {}, // the error itself fails the test
     };
@@ -319,7 +431,11 @@ export class Harness<S, M, Q = {}, I = any> {
 
   async #callParticipant(draft: Draft, { method, key, request }: Message): Promise<unknown> {
     const route = this.#cluster.app.route(method);
-    if (route.handler.participants) throw new EntityError(412, `${method} has participants of its own, and transactions do not nest`);
+    if (route.handler.participants)
+      throw new EntityError(
+        412,
+        `${method} has participants of its own, and transactions do not nest`,
+      );
     const participant = this.entity(route.entity, key);
     const output = { chunk: [], emit: [], audiences: [] };
     try {
@@ -347,7 +463,9 @@ export class Harness<S, M, Q = {}, I = any> {
     } catch (error) {
       throw isError(error, "EntityError") ? new CallError(error.message, "answered", error) : error;
     }
-    throw new Error(`the harness cannot answer ${method}: add it to the option queries, or its kind to entities`);
+    throw new Error(
+      `the harness cannot answer ${method}: add it to the option queries, or its kind to entities`,
+    );
   }
 }
 

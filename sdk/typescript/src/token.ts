@@ -18,15 +18,19 @@ export class Token {
 
   async get(): Promise<string | undefined> {
     if (typeof this.source !== "function") return this.source;
-    if (!this.#cached || Date.now() >= this.#cached.until) this.#cached = { value: ask(this.source), until: Infinity };
+    if (!this.#cached || Date.now() >= this.#cached.until)
+      this.#cached = { value: ask(this.source), until: Infinity };
     const cached = this.#cached;
     try {
       const token = await cached.value;
-      if (cached.token === undefined) cached.until = Date.now() + renewalDelay(expiryOf(token) - Date.now());
+      if (cached.token === undefined)
+        cached.until = Date.now() + renewalDelay(expiryOf(token) - Date.now());
       return (cached.token = token);
     } catch (cause: any) {
       cached.until = 0;
-      throw new CallError(`the token function failed: ${cause?.message}`, "not-executed", { cause });
+      throw new CallError(`the token function failed: ${cause?.message}`, "not-executed", {
+        cause,
+      });
     }
   }
 
@@ -39,13 +43,18 @@ export class Token {
 function ask(source: () => string | Promise<string>): Promise<string> {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(() => reject(new Error("it timed out")), maxWait);
-    void (async () => source())().then(resolve, reject).finally(() => clearTimeout(timer));
+    void (async () => source())()
+      .then(resolve, reject)
+      .finally(() => clearTimeout(timer));
   });
 }
 
 function expiryOf(token: string): number {
   try {
-    return JSON.parse(atob(token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000 || Infinity;
+    return (
+      JSON.parse(atob(token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000 ||
+      Infinity
+    );
   } catch {
     return Infinity; // not a JWT, so only a node's refusal tells
   }

@@ -37,9 +37,17 @@ export async function errorOf(response: Response): Promise<CallError> {
 /** Converts an exception of an attempt. Browsers do not reveal whether the request was sent. */
 export function failure(cause: any, address: string): CallError {
   if (cause instanceof CallError) return cause;
-  if (cause?.name === "TimeoutError") return new CallError(`${address}: the call timed out`, "unknown", { status: 504, code: "DeadlineExceeded" });
+  if (cause?.name === "TimeoutError")
+    return new CallError(`${address}: the call timed out`, "unknown", {
+      status: 504,
+      code: "DeadlineExceeded",
+    });
   const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
-  return new CallError(`${address}: ${cause?.cause?.message || cause?.message}`, refused ? "not-executed" : "unknown", { cause });
+  return new CallError(
+    `${address}: ${cause?.cause?.message || cause?.message}`,
+    refused ? "not-executed" : "unknown",
+    { cause },
+  );
 }
 
 /**
@@ -47,13 +55,24 @@ export function failure(cause: any, address: string): CallError {
  * On a first attempt, a misspelled kind is the likelier cause.
  */
 export function isTransient({ status, outcome }: CallError, retrying: boolean): boolean {
-  return outcome !== "answered" && ([0, 421, 429, 502, 503].includes(status) || (retrying && status === 501));
+  return (
+    outcome !== "answered" &&
+    ([0, 421, 429, 502, 503].includes(status) || (retrying && status === 501))
+  );
 }
 
 /** Waits before a retry. It returns false at once if the wait would exceed `limit` milliseconds. */
-export async function backoff(round: number, limit: number, signal?: AbortSignal, error?: CallError): Promise<boolean> {
+export async function backoff(
+  round: number,
+  limit: number,
+  signal?: AbortSignal,
+  error?: CallError,
+): Promise<boolean> {
   // Retry-After concerns one node, so it applies only once every address has failed.
-  const wait = Math.max(Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2), (round > 0 && error && retryAfter.get(error)) || 0);
+  const wait = Math.max(
+    Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2),
+    (round > 0 && error && retryAfter.get(error)) || 0,
+  );
   if (wait >= limit) return false;
   signal?.throwIfAborted();
   const timer = new Watchdog(signal, wait);
@@ -93,7 +112,9 @@ export class Monitor {
     let ticks = 0;
     const timer = setInterval(() => ++ticks === probeTicks && silent.abort(), probeTick);
     // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
-    await fetch(`${this.address}/livez`, { signal: silent.signal }).then((response) => response.text()).catch(() => {});
+    await fetch(`${this.address}/livez`, { signal: silent.signal })
+      .then((response) => response.text())
+      .catch(() => {});
     clearInterval(timer);
     const queued = !("process" in globalThis) && this.#waiting.size >= 6; // a browser has six connections to a host
     if (silent.signal.aborted && !queued) this.#waiting.forEach((abort) => abort());
@@ -123,7 +144,9 @@ export class Watchdog {
 
   /** Also aborts when the node at the monitored address goes silent. */
   watch(monitor: Monitor | undefined): this {
-    this.#unwatch = monitor?.add(() => this.#controller.abort(new Error("the node does not respond")));
+    this.#unwatch = monitor?.add(() =>
+      this.#controller.abort(new Error("the node does not respond")),
+    );
     return this;
   }
 
@@ -143,7 +166,11 @@ export class Watchdog {
 
   reset(timeout: number) {
     clearTimeout(this.#timer);
-    if (timeout < 2 ** 31) this.#timer = setTimeout(() => this.#controller.abort(new DOMException("timed out", "TimeoutError")), timeout);
+    if (timeout < 2 ** 31)
+      this.#timer = setTimeout(
+        () => this.#controller.abort(new DOMException("timed out", "TimeoutError")),
+        timeout,
+      );
   }
 
   close() {
@@ -176,7 +203,11 @@ export async function* lines(response: Response): AsyncGenerator<string> {
 export async function* answersOf(response: Response): AsyncGenerator<unknown> {
   if (response.headers.get("content-type")?.startsWith("application/x-ndjson")) {
     for await (const line of lines(response)) if (line) yield parse(line);
-  } else yield { reply: parse(await response.text()), absent: response.headers.get("mesh-reply") === "absent" };
+  } else
+    yield {
+      reply: parse(await response.text()),
+      absent: response.headers.get("mesh-reply") === "absent",
+    };
 }
 
 /** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */

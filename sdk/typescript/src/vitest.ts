@@ -10,7 +10,10 @@ const maxOutput = 64 << 10;
  *
  *     const test = base.extend<{ client: Client<typeof cart> }>({ client: meshnodeClient });
  */
-export async function meshnodeClient({}: object, use: (client: Client<any>) => Promise<void>): Promise<void> {
+export async function meshnodeClient(
+  {}: object,
+  use: (client: Client<any>) => Promise<void>,
+): Promise<void> {
   // Vitest reads a fixture's dependencies from the pattern of its first parameter, so that must stay.
   const [program, ...args] = command();
   const dev = spawn(program, [...args, "dev", "--test"]);
@@ -23,7 +26,10 @@ export async function meshnodeClient({}: object, use: (client: Client<any>) => P
   dev.on("error", (error) => (output += `${error.message}; install the meshnode command`));
   const closed = new Promise<void>((resolve) => dev.on("close", () => resolve()));
   try {
-    const url = await Promise.race([closed, new Promise<string>((resolve) => createInterface(dev.stdout).once("line", resolve))]);
+    const url = await Promise.race([
+      closed,
+      new Promise<string>((resolve) => createInterface(dev.stdout).once("line", resolve)),
+    ]);
     if (!url) throw new Error(`the node or its app did not start:\n${output}`);
     await use((client = new Client({ addresses: url })));
   } finally {

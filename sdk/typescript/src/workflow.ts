@@ -1,6 +1,6 @@
 import type { CallOptions, Notice, SubscribeOptions } from "./client.js";
 import type { Duration } from "./context.js";
-import { entity, rejectOptions, type Entity } from "./entity.js";
+import { type Entity, entity, rejectOptions } from "./entity.js";
 import type { InputOf, OutputOf, Schema } from "./schema.js";
 import type { Arguments, ReplyOf, Target, TargetName } from "./types.js";
 
@@ -48,13 +48,26 @@ export interface WorkflowRun<Input = any> {
   /** Runs `fn` at least once, and records its result. An EntityError with a 4xx status other than 408 and 429 is not retried. */
   step<T>(name: string, fn: (attempt: Attempt) => T, options?: StepOptions): Promise<Awaited<T>>;
   /** Starts a child workflow, and returns its result. */
-  call<I, O>(name: string, child: Workflow<string, I, O>, id: string, ...args: Arguments<(input: I) => O, OperationOptions>): Promise<O>;
+  call<I, O>(
+    name: string,
+    child: Workflow<string, I, O>,
+    id: string,
+    ...args: Arguments<(input: I) => O, OperationOptions>
+  ): Promise<O>;
   /** Calls a method, such as "stock.Reserve", exactly once. */
-  call<N extends string>(name: string, method: TargetName<N, "methods">, key: string, ...args: Arguments<Target<N>, OperationOptions>): Promise<ReplyOf<Target<N>>>;
+  call<N extends string>(
+    name: string,
+    method: TargetName<N, "methods">,
+    key: string,
+    ...args: Arguments<Target<N>, OperationOptions>
+  ): Promise<ReplyOf<Target<N>>>;
   sleep(name: string, duration: Duration, options?: OperationOptions): Promise<void>;
   /** Returns the next signal's value, true if it has none, or undefined after the timeout. */
   signal<T = any>(name: string, options?: OperationOptions & { timeout?: undefined }): Promise<T>;
-  signal<T = any>(name: string, options: OperationOptions & { timeout?: Duration }): Promise<T | undefined>;
+  signal<T = any>(
+    name: string,
+    options: OperationOptions & { timeout?: Duration },
+  ): Promise<T | undefined>;
   /** Replaces `Date.now`: returns when the latest operation ended, in Unix milliseconds. */
   now(): number;
   /** Replaces `Math.random`. */
@@ -64,7 +77,9 @@ export interface WorkflowRun<Input = any> {
   /** Is false for runs that passed this point under older code. */
   patched(name: string): boolean;
   /** Starts over with an empty journal. Return its result. */
-  continueAsNew(...input: undefined extends Input ? [input?: Input] : [input: Input]): Promise<never>;
+  continueAsNew(
+    ...input: undefined extends Input ? [input?: Input] : [input: Input]
+  ): Promise<never>;
 }
 
 /** Describes a run. Times are Unix milliseconds. */
@@ -103,7 +118,13 @@ type Methods<Input> = {
 
 /** A kind whose entities are runs. The node implements its handlers; they are declared so that messages to them are checked. */
 export interface Workflow<K extends string = string, Input = any, Result = any>
-  extends Entity<K, null, Methods<Input>, { Status: (request?: {}) => RunStatus; Result: (request?: {}) => Result }, { status: RunStatus["status"] }> {
+  extends Entity<
+    K,
+    null,
+    Methods<Input>,
+    { Status: (request?: {}) => RunStatus; Result: (request?: {}) => Result },
+    { status: RunStatus["status"] }
+  > {
   readonly workflow: WorkflowOptions & { run: (run: WorkflowRun, input: any) => unknown };
 }
 
@@ -118,11 +139,24 @@ export function workflow<K extends string, Input = any, Result = unknown>(
   fn: (run: WorkflowRun<NoInfer<Input>>, input: Input) => Result,
   options?: WorkflowOptions & { input?: undefined },
 ): Workflow<K, Input, Awaited<Result>>;
-export function workflow(name: string, run: Workflow["workflow"]["run"], { expire, concurrency, cron, zone, input, ...unknown }: WorkflowOptions = {}): Workflow {
+export function workflow(
+  name: string,
+  run: Workflow["workflow"]["run"],
+  { expire, concurrency, cron, zone, input, ...unknown }: WorkflowOptions = {},
+): Workflow {
   rejectOptions(name, unknown);
-  if (typeof run !== "function") throw new TypeError(`${name}: want a function of the run and its input`);
-  const handlers = { methods: { Start() {}, Signal() {}, Cancel() {}, Retry() {} }, queries: { Status() {}, Result() {} } };
-  const kind: Entity = entity(name, { state: null, expire, requests: input && { Start: input }, ...handlers });
+  if (typeof run !== "function")
+    throw new TypeError(`${name}: want a function of the run and its input`);
+  const handlers = {
+    methods: { Start() {}, Signal() {}, Cancel() {}, Retry() {} },
+    queries: { Status() {}, Result() {} },
+  };
+  const kind: Entity = entity(name, {
+    state: null,
+    expire,
+    requests: input && { Start: input },
+    ...handlers,
+  });
   return { ...kind, workflow: { run, concurrency, cron, zone, input } };
 }
 

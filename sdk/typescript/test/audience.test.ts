@@ -4,19 +4,21 @@ import { entity } from "meshnode";
 import { Harness } from "meshnode/testing";
 
 test("the harness supplies users and presence, and records audiences", async () => {
-  const h = new Harness(entity("room", {
-    state: {},
-    methods: {
-      async Say(ctx) {
-        ctx.publish(ctx.caller.claims.plan);
-        ctx.publish(await ctx.presence(), { to: { user: ctx.caller.name } });
-        ctx.publish(3, { except: { connection: undefined } });
-        await ctx.emit(4, { except: { connection: ctx.caller.connection } });
-        ctx.setTimer("t", "Role", { after: 1 });
+  const h = new Harness(
+    entity("room", {
+      state: {},
+      methods: {
+        async Say(ctx) {
+          ctx.publish(ctx.caller.claims.plan);
+          ctx.publish(await ctx.presence(), { to: { user: ctx.caller.name } });
+          ctx.publish(3, { except: { connection: undefined } });
+          await ctx.emit(4, { except: { connection: ctx.caller.connection } });
+          ctx.setTimer("t", "Role", { after: 1 });
+        },
+        Role: (ctx) => ctx.caller.role,
       },
-      Role: (ctx) => ctx.caller.role,
-    },
-  }));
+    }),
+  );
   h.caller = { name: "alice", role: "user", claims: { plan: "pro" }, connection: "c" };
   h.presence = [{ connection: "c", user: "alice", value: 1 }];
   await h.call("Say");
@@ -27,11 +29,30 @@ test("the harness supplies users and presence, and records audiences", async () 
 });
 
 test("a malformed audience never means everyone", async () => {
-  const selectors = [undefined, null, "alice", {}, { user: undefined }, { user: "" }, { user: ["a"] }, { name: "a" }, { user: "a", connection: "c" }];
-  const audiences: any[] = [null, "", [], { user: "a" }, { to: { connection: undefined } }, ...selectors.flatMap((s) => [{ to: s }, { except: s }])];
+  const selectors = [
+    undefined,
+    null,
+    "alice",
+    {},
+    { user: undefined },
+    { user: "" },
+    { user: ["a"] },
+    { name: "a" },
+    { user: "a", connection: "c" },
+  ];
+  const audiences: any[] = [
+    null,
+    "",
+    [],
+    { user: "a" },
+    { to: { connection: undefined } },
+    ...selectors.flatMap((s) => [{ to: s }, { except: s }]),
+  ];
   for (const audience of audiences) {
     for (const operation of ["publish", "emit"] as const) {
-      const h = new Harness(entity("room", { state: {}, methods: { Say: (ctx) => ctx[operation](1, audience) } }));
+      const h = new Harness(
+        entity("room", { state: {}, methods: { Say: (ctx) => ctx[operation](1, audience) } }),
+      );
       await assert.rejects(h.call("Say"), new RegExp(`ctx.${operation}: `));
     }
   }
@@ -39,9 +60,20 @@ test("a malformed audience never means everyone", async () => {
 
 test("a misplaced or misspelled hook is rejected", () => {
   const f = () => true;
-  const mistakes: any[] = [{ Authorize: f }, { methods: { Authorize: f } }, { queries: { authorize: f } }, { queries: { PresenceChanged: f } }, { methods: { presenceChanged: f } }];
-  for (const mistake of mistakes) assert.throws(() => entity("room", { state: {}, ...mistake }), /Authorize|PresenceChanged/);
-  entity("room", { state: { open: true }, methods: { PresenceChanged() {} }, queries: { Authorize: async (ctx) => ctx.state.open } });
+  const mistakes: any[] = [
+    { Authorize: f },
+    { methods: { Authorize: f } },
+    { queries: { authorize: f } },
+    { queries: { PresenceChanged: f } },
+    { methods: { presenceChanged: f } },
+  ];
+  for (const mistake of mistakes)
+    assert.throws(() => entity("room", { state: {}, ...mistake }), /Authorize|PresenceChanged/);
+  entity("room", {
+    state: { open: true },
+    methods: { PresenceChanged() {} },
+    queries: { Authorize: async (ctx) => ctx.state.open },
+  });
   // @ts-expect-error: only true admits
   entity("room", { state: {}, methods: {}, queries: { Authorize: (ctx) => ctx.caller.name } });
 });

@@ -1,47 +1,86 @@
 // sdk/conformance covers the operations and their limits, on a node and in the harness.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { entity, type Client, type Context, type Filter, type QueryContext } from "meshnode";
+import { type Client, type Context, entity, type Filter, type QueryContext } from "meshnode";
 import { Harness } from "meshnode/testing";
 import { call, connect } from "./node.js";
 
 const room = entity("room", {
   state: { topic: "" },
   indexes: { topic: (state) => state.topic },
-  methods: { Say: async (ctx, text) => { await ctx.list("messages").push(text); ctx.publish(text); } },
+  methods: {
+    Say: async (ctx, text) => {
+      await ctx.list("messages").push(text);
+      ctx.publish(text);
+    },
+  },
   queries: { History: (ctx) => ctx.list("messages").last(50) },
 });
 
 const order = entity("order", {
   state: { total: 0, paid: false },
-  indexes: { status: (state) => (state.paid ? "paid" : "open"), due: { version: 2, value: (state) => (state.paid ? null : state.total) } },
+  indexes: {
+    status: (state) => (state.paid ? "paid" : "open"),
+    due: { version: 2, value: (state) => (state.paid ? null : state.total) },
+  },
   methods: { Pay: (ctx) => (ctx.state.paid = true) },
 });
 
-const kind = (Method: (ctx: Context<number>) => unknown) => entity("x", { state: 0, methods: { Method } });
+const kind = (Method: (ctx: Context<number>) => unknown) =>
+  entity("x", { state: 0, methods: { Method } });
 
 test("a row creates and indexes its entity, and a test can read and write rows", async () => {
   const h = new Harness(room);
   assert.deepEqual((await h.find("topic")).entities, []);
   await h.call("Say", "hi");
-  assert.deepEqual(await h.find("topic", { equals: "" }), { entities: [{ key: "test", value: "" }], next: "", incomplete: false });
+  assert.deepEqual(await h.find("topic", { equals: "" }), {
+    entities: [{ key: "test", value: "" }],
+    next: "",
+    incomplete: false,
+  });
   await h.list("messages").push("prepared");
-  assert.deepEqual([await h.call("History"), await h.list("messages").get(0)], [["hi", "prepared"], "hi"]);
+  assert.deepEqual(
+    [await h.call("History"), await h.list("messages").get(0)],
+    [["hi", "prepared"], "hi"],
+  );
 });
 
 test("the harness applies a filter", async () => {
   const h = new Harness(order, { state: { total: 10, paid: false } });
-  const count = async (index: "due" | "status", filter: Filter<any>) => (await h.find(index, filter)).entities.length;
-  for (const filter of [{}, { equals: 10 }, { from: 9 }, { from: 10, to: 11 }, { keyPrefix: "te" }]) assert.equal(await count("due", filter), 1);
-  for (const filter of [{ equals: 0 }, { prefix: "1" }, { from: 11 }, { to: 10 }, { keyPrefix: "x" }]) assert.equal(await count("due", filter), 0);
+  const count = async (index: "due" | "status", filter: Filter<any>) =>
+    (await h.find(index, filter)).entities.length;
+  for (const filter of [{}, { equals: 10 }, { from: 9 }, { from: 10, to: 11 }, { keyPrefix: "te" }])
+    assert.equal(await count("due", filter), 1);
+  for (const filter of [
+    { equals: 0 },
+    { prefix: "1" },
+    { from: 11 },
+    { to: 10 },
+    { keyPrefix: "x" },
+  ])
+    assert.equal(await count("due", filter), 0);
   await h.call("Pay");
-  assert.deepEqual([await count("due", {}), await count("status", { prefix: "op" }), await count("status", { prefix: "pa" })], [0, 0, 1]);
+  assert.deepEqual(
+    [
+      await count("due", {}),
+      await count("status", { prefix: "op" }),
+      await count("status", { prefix: "pa" }),
+    ],
+    [0, 0, 1],
+  );
   await assert.rejects(count("due", { equals: undefined }), /equals is undefined/);
 });
 
 test("an invalid index is refused, and a failing one rolls rows back", async () => {
-  const define = (indexes: any, storage?: "memory") => entity("x", { state: 0, indexes, storage, methods: { Push: (ctx) => ctx.list("l").push(1) } });
-  for (const indexes of [{ "a b": Number }, { a: "field" }, { a: { version: 0, value: Number } }, { a: { unique: true, value: Number } }, Array(9).fill(Number)]) {
+  const define = (indexes: any, storage?: "memory") =>
+    entity("x", { state: 0, indexes, storage, methods: { Push: (ctx) => ctx.list("l").push(1) } });
+  for (const indexes of [
+    { "a b": Number },
+    { a: "field" },
+    { a: { version: 0, value: Number } },
+    { a: { unique: true, value: Number } },
+    Array(9).fill(Number),
+  ]) {
     assert.throws(() => define(indexes), /x: .*indexes/);
   }
   assert.throws(() => define({ a: Number }, "memory"), /in-memory/);
@@ -79,7 +118,12 @@ test("a call finishes without the answers that it does not need", async (t) => {
 });
 
 // The compiler checks this function; it never runs.
-export async function types(client: Client<typeof room | typeof order>, untyped: Client, query: QueryContext<0>, ctx: Context<0>) {
+export async function types(
+  client: Client<typeof room | typeof order>,
+  untyped: Client,
+  query: QueryContext<0>,
+  ctx: Context<0>,
+) {
   await client.call("room.Say", "k", "hi");
   (await client.find("room", "topic", { equals: "tea" })).entities[0]!.value satisfies string;
   (await client.find("order", "due", { from: 1, timeout: 1 })).entities[0]!.value satisfies number;

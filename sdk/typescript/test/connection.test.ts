@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync } from "node:fs";
 import { Socket } from "node:net";
-import { test, type TestContext } from "node:test";
+import { type TestContext, test } from "node:test";
 import { Client, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import * as v from "valibot";
@@ -34,19 +34,38 @@ const x = entity("x", {
 
 test("the hello has the JSON Schemas that the libraries can express", async (t) => {
   const requests = { A: z.string().transform(Number), B: v.string(), C: z.bigint() };
-  const { hello } = await connect(t, entity("x", { state: 0, requests, methods: { A() {}, B() {} }, queries: { C() {} } }));
-  const request_schema = { $schema: "https://json-schema.org/draft/2020-12/schema", type: "string" };
-  assert.deepEqual(hello.kinds[0].methods, [{ name: "A", request_schema }, { name: "B" }, { name: "C", query: true, request_schema: { $schema: request_schema.$schema } }]);
+  const { hello } = await connect(
+    t,
+    entity("x", { state: 0, requests, methods: { A() {}, B() {} }, queries: { C() {} } }),
+  );
+  const request_schema = {
+    $schema: "https://json-schema.org/draft/2020-12/schema",
+    type: "string",
+  };
+  assert.deepEqual(hello.kinds[0].methods, [
+    { name: "A", request_schema },
+    { name: "B" },
+    { name: "C", query: true, request_schema: { $schema: request_schema.$schema } },
+  ]);
 });
 
 test("events wait behind the window, and precede the result", async (t) => {
   const { node } = await connect(t, x);
-  for (const [id, window, size] of [[1, 64, 0], [2, 3, 200_000]] as const) {
+  for (const [id, window, size] of [
+    [1, 64, 0],
+    [2, 3, 200_000],
+  ] as const) {
     node.send(call(id, "Emit", { request: { count: window + 1, size } }));
-    assert.deepEqual((await node.rest()).map((line) => parseInt(line.emit)), [...Array(window).keys()]);
+    assert.deepEqual(
+      (await node.rest()).map((line) => parseInt(line.emit)),
+      [...Array(window).keys()],
+    );
     assert.deepEqual(await node.rest(), []);
     node.send({ id, seq: 1 });
-    assert.deepEqual((await node.rest()).map((line) => line.seq ?? line.done), [window + 1, {}]);
+    assert.deepEqual(
+      (await node.rest()).map((line) => line.seq ?? line.done),
+      [window + 1, {}],
+    );
   }
 });
 
@@ -62,10 +81,21 @@ test("small calls overtake large ones, which can be canceled before they start",
   const dial = t.mock.method(Socket.prototype, "connect");
   const { node } = await connect(t, x);
   const request = "x".repeat(70_000);
-  const lines = [call(1, "Get", { request }), call(2, "Get", { request }), call(3, "Get"), { id: 1, cancel: true }];
-  (dial.mock.calls[0]!.this as Socket).push(lines.map((line) => `${JSON.stringify(line)}\n`).join("")); // in one read
+  const lines = [
+    call(1, "Get", { request }),
+    call(2, "Get", { request }),
+    call(3, "Get"),
+    { id: 1, cancel: true },
+  ];
+  (dial.mock.calls[0]!.this as Socket).push(
+    lines.map((line) => `${JSON.stringify(line)}\n`).join(""),
+  ); // in one read
   const results = [await node.next(), await node.next(), await node.next(), ...(await node.rest())];
-  assert.deepEqual(results, [{ id: 1, error: { status: 499 } }, { id: 3, done: { reply: 0 } }, { id: 2, done: { reply: 0 } }]);
+  assert.deepEqual(results, [
+    { id: 1, error: { status: 499 } },
+    { id: 3, done: { reply: 0 } },
+    { id: 2, done: { reply: 0 } },
+  ]);
 });
 
 test("a query accepts a state that another encoder has written", async (t) => {
@@ -78,8 +108,13 @@ test("a cached value reaches only the direct successor, unless it is evicted", a
   let now = 0;
   t.mock.method(Date, "now", () => now);
   const { node } = await connect(t, x);
-  const count = async (id: number, cache?: number, key = "k") => (node.send(call(id, "Count", { cache, key })), (await node.next()).done.reply);
-  assert.deepEqual([await count(1), await count(2, 1), await count(3, 1), await count(4)], [1, 2, 1, 1]);
+  const count = async (id: number, cache?: number, key = "k") => (
+    node.send(call(id, "Count", { cache, key })), (await node.next()).done.reply
+  );
+  assert.deepEqual(
+    [await count(1), await count(2, 1), await count(3, 1), await count(4)],
+    [1, 2, 1, 1],
+  );
   now += 300_000;
   assert.deepEqual([await count(5, undefined, "other"), await count(6, 4)], [1, 1]);
   for (let i = 0; i < 1000; i++) await count(100 + i, undefined, `${i}`);
@@ -90,16 +125,28 @@ test("the error of a nested query is passed on", async (t) => {
   const { node } = await connect(t, x);
   const error = { status: 404, detail: "no such item", data: [1] };
   node.send(call(1, "Ask"), { id: 1, seq: 1, error });
-  assert.deepEqual([await node.next(), await node.next()], [{ id: 1, seq: 1, query: { method: "y.Get", key: "k" } }, { id: 1, error }]);
+  assert.deepEqual(
+    [await node.next(), await node.next()],
+    [
+      { id: 1, seq: 1, query: { method: "y.Get", key: "k" } },
+      { id: 1, error },
+    ],
+  );
 });
 
 test("a client in a handler waits for the commit, even if the handler does not await it", async (t) => {
   const fetch = t.mock.method(globalThis, "fetch", async () => new Response("1"));
   fetch.mock.mockImplementationOnce(() => Promise.reject(new Error("refused")));
   const { node } = await connect(t, x);
-  for (const [id, method, status] of [[1, "Nested", 503], [2, "Detached", undefined]] as const) {
+  for (const [id, method, status] of [
+    [1, "Nested", 503],
+    [2, "Detached", undefined],
+  ] as const) {
     node.send(call(id, method));
-    assert.deepEqual([await node.next(), await node.rest(), fetch.mock.callCount()], [{ id, seq: 1, committed: true }, [], id - 1]);
+    assert.deepEqual(
+      [await node.next(), await node.rest(), fetch.mock.callCount()],
+      [{ id, seq: 1, committed: true }, [], id - 1],
+    );
     node.send({ id, seq: 1, reply: 7 });
     assert.deepEqual([(await node.next()).error?.status, fetch.mock.callCount()], [status, id]);
   }
@@ -131,13 +178,16 @@ async function start(t: TestContext, methods: string, setup = "") {
 }
 
 test("a late effect is reported, and only other uncaught errors end the process", async (t) => {
-  const { node, exited } = await start(t, `
+  const { node, exited } = await start(
+    t,
+    `
     Send: (ctx) => [1, 2].forEach(async () => { await 0; ctx.send("y.Set", "k"); }),
     Push: ({ state }) => [1].forEach(async () => { await 0; state.push(1); }),
     Timer: ({ state }) => void setTimeout(() => state[0]++),
     Reject: () => [1].forEach(async () => { await 0; throw new EntityError(400, "too late"); }),
     Refuse() { throw new EntityError(402, "no credit"); },
-    Bug: () => void setTimeout(() => null.x),`);
+    Bug: () => void setTimeout(() => null.x),`,
+  );
   for (const [id, method] of ["Send", "Push", "Timer", "Reject"].entries()) {
     node.send(call(id + 1, method, { state: [0] }));
     const { done, late } = { ...(await node.next()), ...(await node.next()) };
@@ -151,7 +201,10 @@ test("a late effect is reported, and only other uncaught errors end the process"
 
 test("SIGTERM drains, and leaves the exit to an app that listens for it", async (t) => {
   const own = `process.once("SIGTERM", () => server.closed.then(() => setImmediate(() => process.exit(7))));`;
-  for (const [setup, code] of [["", 0], [own, 7]] as const) {
+  for (const [setup, code] of [
+    ["", 0],
+    [own, 7],
+  ] as const) {
     const { node, child, exited } = await start(t, "Get: () => 1", setup);
     await node.rest();
     child.kill("SIGTERM");

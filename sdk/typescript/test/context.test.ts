@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { entity, EntityError, type Context } from "meshnode";
+import { type Context, EntityError, entity } from "meshnode";
 import { Harness, type HarnessOptions } from "meshnode/testing";
 import * as v from "valibot";
 import { z } from "zod";
@@ -11,7 +11,15 @@ type Ctx = Context<{ items: unknown[] }>;
 function harness(handler: (ctx: Ctx, request: any) => unknown, options?: HarnessOptions) {
   const methods = { Method: handler, Typed() {} };
   const queries = { Query: handler as () => unknown };
-  return new Harness(entity("x", { state: { items: [] as unknown[] }, requests: { Typed: z.number() }, methods, queries }), options);
+  return new Harness(
+    entity("x", {
+      state: { items: [] as unknown[] },
+      requests: { Typed: z.number() },
+      methods,
+      queries,
+    }),
+    options,
+  );
 }
 
 const stored: ((ctx: Ctx) => unknown)[] = [
@@ -37,11 +45,17 @@ test("an effect throws after the return, in a query, and if a deletion discards 
   for (const effect of effects) {
     await harness(effect).call("Method");
     assert.throws(() => effect(late), /EffectError: .* has returned/);
-    await assert.rejects(harness(effect, { state: { items: [] } }).call("Query"), /EffectError: .* is a query/);
+    await assert.rejects(
+      harness(effect, { state: { items: [] } }).call("Query"),
+      /EffectError: .* is a query/,
+    );
   }
   assert.equal(JSON.stringify(late.state), '{"items":[]}');
   for (const effect of stored) {
-    await assert.rejects(harness((ctx) => (ctx.delete(), effect(ctx))).call("Method"), /EffectError: .* ctx.delete/);
+    await assert.rejects(
+      harness((ctx) => (ctx.delete(), effect(ctx))).call("Method"),
+      /EffectError: .* ctx.delete/,
+    );
     await harness((ctx) => (effect(ctx), ctx.delete())).call("Method");
   }
 });
@@ -50,7 +64,12 @@ test("the decoded state is frozen after the return, but not the app's own object
   const own = {};
   let items!: unknown[];
   await harness((ctx) => (items = ctx.state.items).push(own)).call("Method");
-  const migrating = entity("x", { state: {}, schema: 2, migrate: () => own, methods: { Get() {} } });
+  const migrating = entity("x", {
+    state: {},
+    schema: 2,
+    migrate: () => own,
+    methods: { Get() {} },
+  });
   await new Harness(migrating, { state: 0, schema: 1 }).call("Get");
   assert.deepEqual([Object.isFrozen(items), Object.isFrozen(own)], [true, false]);
 });
@@ -58,21 +77,48 @@ test("the decoded state is frozen after the return, but not the app's own object
 test("undefined is an absent request or reply, and is refused elsewhere", async () => {
   const echo = harness((_, request) => request);
   assert.deepEqual([await echo.call("Method"), await echo.call("Method", null)], [undefined, null]);
-  for (const name of ["publish", "emit", "chunk"] as const) await assert.rejects(harness((ctx) => ctx[name](undefined)).call("Method"), /JsonError/);
-  await assert.rejects(harness((ctx) => (ctx.state = undefined!)).call("Method"), /JsonError: state/);
+  for (const name of ["publish", "emit", "chunk"] as const)
+    await assert.rejects(harness((ctx) => ctx[name](undefined)).call("Method"), /JsonError/);
+  await assert.rejects(
+    harness((ctx) => (ctx.state = undefined!)).call("Method"),
+    /JsonError: state/,
+  );
 });
 
 test("zod and valibot validate and convert requests, asynchronously too", async () => {
   const zod = z.object({ items: z.array(z.object({ qty: z.number("no number").default(1) })) });
-  const valibot = v.object({ items: v.array(v.object({ qty: v.optional(v.number("no number"), 1) })) });
-  for (const Add of [zod, valibot, zod.refine(async () => true), v.pipeAsync(valibot, v.checkAsync(async () => true))]) {
+  const valibot = v.object({
+    items: v.array(v.object({ qty: v.optional(v.number("no number"), 1) })),
+  });
+  for (const Add of [
+    zod,
+    valibot,
+    zod.refine(async () => true),
+    v.pipeAsync(
+      valibot,
+      v.checkAsync(async () => true),
+    ),
+  ]) {
     let runs = 0;
-    const h = new Harness(entity("x", { state: 0, requests: { Add }, methods: { Add: (_, { items }) => (runs++, items) } }));
+    const h = new Harness(
+      entity("x", {
+        state: 0,
+        requests: { Add },
+        methods: { Add: (_, { items }) => (runs++, items) },
+      }),
+    );
     assert.deepEqual(await h.call("Add", { items: [{}] }), [{ qty: 1 }]);
     const data = { issues: [{ path: ["items", 1, "qty"], message: "no number" }] };
     // @ts-expect-error: qty is a number
-    await assert.rejects(h.call("Add", { items: [{}, { qty: "2" }] }), { status: 400, message: "request.items[1].qty: no number", data });
-    await assert.rejects(h.call("Add", { items: Array(500).fill(0) }), (error: any) => error.data.issues.length === 20);
+    await assert.rejects(h.call("Add", { items: [{}, { qty: "2" }] }), {
+      status: 400,
+      message: "request.items[1].qty: no number",
+      data,
+    });
+    await assert.rejects(
+      h.call("Add", { items: Array(500).fill(0) }),
+      (error: any) => error.data.issues.length === 20,
+    );
     assert.equal(runs, 1);
   }
 });
@@ -80,12 +126,27 @@ test("zod and valibot validate and convert requests, asynchronously too", async 
 test("a message or timer that this app would reject fails its sender", async () => {
   const run = (handler: (ctx: Ctx) => void) => harness(handler).call("Method");
   await run((ctx) => ctx.send("x.Typed", "k", 1));
-  await assert.rejects(run((ctx) => ctx.send("x.Nope", "k")), /send\[0\]: there is no method x.Nope/);
-  await assert.rejects(run((ctx) => ctx.send("x.Query", "k")), /x.Query is a query/);
-  await assert.rejects(run((ctx) => ctx.send("x.Typed", "k", "1")), /EffectError: send\[0\]: x.Typed: request: /);
-  await assert.rejects(run((ctx) => ctx.setTimer("t", "Typed", { after: 1 })), /EffectError: timer t: x.Typed: request: /);
-  // @ts-expect-error: the option is called after
-  await assert.rejects(run((ctx) => ctx.send("y.Set", "k", 1, { delay: 1 })), /use after/);
+  await assert.rejects(
+    run((ctx) => ctx.send("x.Nope", "k")),
+    /send\[0\]: there is no method x.Nope/,
+  );
+  await assert.rejects(
+    run((ctx) => ctx.send("x.Query", "k")),
+    /x.Query is a query/,
+  );
+  await assert.rejects(
+    run((ctx) => ctx.send("x.Typed", "k", "1")),
+    /EffectError: send\[0\]: x.Typed: request: /,
+  );
+  await assert.rejects(
+    run((ctx) => ctx.setTimer("t", "Typed", { after: 1 })),
+    /EffectError: timer t: x.Typed: request: /,
+  );
+  await assert.rejects(
+    // @ts-expect-error: the option is called after
+    run((ctx) => ctx.send("y.Set", "k", 1, { delay: 1 })),
+    /use after/,
+  );
 });
 
 test("the cache survives a successful run that used it or left the state unchanged", async () => {
@@ -106,8 +167,12 @@ test("the cache survives a successful run that used it or left the state unchang
 
 test("the harness supplies the caller, the version and other entities", async () => {
   const caller = { name: "web", role: "call", verified: true, claims: {} };
-  const queries = { "y.Get": (key: string) => (key === "tea" ? key : Promise.reject(new EntityError(404, "no key"))) };
-  const handler = async (ctx: Ctx, key: string) => ctx.emit([ctx.caller, ctx.metadata, await ctx.committed(), await ctx.query("y.Get", key)]);
+  const queries = {
+    "y.Get": (key: string) =>
+      key === "tea" ? key : Promise.reject(new EntityError(404, "no key")),
+  };
+  const handler = async (ctx: Ctx, key: string) =>
+    ctx.emit([ctx.caller, ctx.metadata, await ctx.committed(), await ctx.query("y.Get", key)]);
   const h = harness(handler, { state: { items: [] }, caller, metadata: { a: "b" }, queries });
   await h.call("Method", "tea");
   assert.deepEqual(h.emitted, [[caller, { a: "b" }, 1, "tea"]]);

@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { createServer, type AddressInfo, type Socket } from "node:net";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 import type { TestContext } from "node:test";
 import type { Entity } from "meshnode";
@@ -42,7 +42,10 @@ export async function listen(t: TestContext) {
     node.send(answer);
     return { node, hello };
   };
-  return { accept, options: { socket: `127.0.0.1:${(listener.address() as AddressInfo).port}`, secret: "s" } };
+  return {
+    accept,
+    options: { socket: `127.0.0.1:${(listener.address() as AddressInfo).port}`, secret: "s" },
+  };
 }
 
 /** Serves an entity to a new Peer. */
@@ -53,6 +56,13 @@ export async function connect(t: TestContext, entity: Entity) {
 }
 
 /** Returns the line of a call to the kind "x". */
-export function call(id: number, method: string, { state = 0, ...members }: Record<string, unknown> = {}) {
-  return { id, call: { method: `x.${method}`, key: "k", call_id: `c${id}`, schema: 1, ...members, state } };
+export function call(
+  id: number,
+  method: string,
+  { state = 0, ...members }: Record<string, unknown> = {},
+) {
+  return {
+    id,
+    call: { method: `x.${method}`, key: "k", call_id: `c${id}`, schema: 1, ...members, state },
+  };
 }

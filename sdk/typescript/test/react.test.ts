@@ -22,11 +22,32 @@ test("hooks share subscriptions, coalesce refreshes and follow their key under S
     await act(async () => void action());
     await act(() => advance());
   };
-  const reply = (reply: string) => step(() => at(0).say({ id: at(0).lines.filter((line) => line.call).at(-1).id, reply, query: true }));
+  const reply = (reply: string) =>
+    step(() =>
+      at(0).say({
+        id: at(0)
+          .lines.filter((line) => line.call)
+          .at(-1).id,
+        reply,
+        query: true,
+      }),
+    );
   let root!: ReactTestRenderer;
   await step(() => (root = create(page("a"))));
-  assert.deepEqual(at(0).sent("subscribe").map((line) => line.presence), [undefined, "mine"]);
-  await step(() => at(0).say(notice(1, "open"), notice(1, "event"), notice(1, "gap"), notice(2, "presence", { set: [entry("me")] })));
+  assert.deepEqual(
+    at(0)
+      .sent("subscribe")
+      .map((line) => line.presence),
+    [undefined, "mine"],
+  );
+  await step(() =>
+    at(0).say(
+      notice(1, "open"),
+      notice(1, "event"),
+      notice(1, "gap"),
+      notice(2, "presence", { set: [entry("me")] }),
+    ),
+  );
   await reply("old");
   await reply("new");
   await step(() => at(0).say(notice(1, "event", { transient: true })));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { Client, entity, EntityError, parse, stringify } from "meshnode";
+import { Client, EntityError, entity, parse, stringify } from "meshnode";
 import { Harness } from "meshnode/testing";
 
 const cart = entity("cart", {
@@ -27,8 +27,11 @@ const cart = entity("cart", {
 });
 
 test("an unknown storage is rejected", () => {
-  // @ts-expect-error: there is no such storage
-  assert.throws(() => entity("x", { state: 0, storage: "disk", methods: {} }), /x: storage disk: want "durable" or "memory"/);
+  assert.throws(
+    // @ts-expect-error: there is no such storage
+    () => entity("x", { state: 0, storage: "disk", methods: {} }),
+    /x: storage disk: want "durable" or "memory"/,
+  );
 });
 
 test("the harness records effects, fires timers, and discards a failed call", async () => {
@@ -50,20 +53,41 @@ test("JSON keeps large integers apart from large floats", () => {
 });
 
 test("JSON refuses what it would change", () => {
-  for (const bad of [[undefined], new Array(1), { [Symbol()]: 1 }, { "\udc00": 1 }, { toJSON() {} }, new String(""), 1n, new (class extends Array {})()]) {
-    assert.throws(() => stringify({ "a b": [bad] }), { name: "JsonError", message: /^value\["a b"\]\[0\]/ });
+  for (const bad of [
+    [undefined],
+    new Array(1),
+    { [Symbol()]: 1 },
+    { "\udc00": 1 },
+    { toJSON() {} },
+    new String(""),
+    1n,
+    new (class extends Array {})(),
+  ]) {
+    assert.throws(() => stringify({ "a b": [bad] }), {
+      name: "JsonError",
+      message: /^value\["a b"\]\[0\]/,
+    });
   }
 });
 
 test("a misspelled or renamed option is rejected", async () => {
-  // @ts-expect-error: the option is called requests
-  assert.throws(() => entity("x", { state: 0, request: {}, methods: {} }), /x: there is no option request/);
-  // @ts-expect-error: the option is called after
-  await assert.rejects(new Client().send("x.Set", "k", 1, { delay: "1s" }), /there is no option delay; use after/);
+  assert.throws(
+    // @ts-expect-error: the option is called requests
+    () => entity("x", { state: 0, request: {}, methods: {} }),
+    /x: there is no option request/,
+  );
+  await assert.rejects(
+    // @ts-expect-error: the option is called after
+    new Client().send("x.Set", "k", 1, { delay: "1s" }),
+    /there is no option delay; use after/,
+  );
 });
 
 test("durations are checked as on a node", async () => {
-  const timed = entity("timed", { state: 0, methods: { Set: (ctx, after: string) => ctx.setTimer("t", "Set", { after }) } });
+  const timed = entity("timed", {
+    state: 0,
+    methods: { Set: (ctx, after: string) => ctx.setTimer("t", "Set", { after }) },
+  });
   await new Harness(timed).call("Set", "7d");
   await assert.rejects(new Harness(timed).call("Set", "1w"), /want milliseconds/);
 });
@@ -72,7 +96,10 @@ test("the main entry imports nothing from Node.js", () => {
   const modules = new Set(["./index.js"]);
   for (const name of modules) {
     assert.match(name, /^\.\//);
-    for (const [, imported] of readFileSync(`dist/${name}`, "utf8").matchAll(/^(?:import|export) (?:.* from )?"(.+)";/gm)) modules.add(imported!);
+    for (const [, imported] of readFileSync(`dist/${name}`, "utf8").matchAll(
+      /^(?:import|export) (?:.* from )?"(.+)";/gm,
+    ))
+      modules.add(imported!);
   }
   assert(modules.has("./transport.js"));
 });

@@ -2,24 +2,46 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { entry, notice, scripted } from "./sockets.js";
 
-const outcome = (call: Promise<unknown>) => call.catch((error) => `${error.status} ${error.outcome}`);
+const outcome = (call: Promise<unknown>) =>
+  call.catch((error) => `${error.status} ${error.outcome}`);
 
 function collect(notices: AsyncIterable<unknown>) {
   const seen: any[] = [];
-  return { seen, done: outcome((async () => { for await (const notice of notices) seen.push(notice); })()) };
+  return {
+    seen,
+    done: outcome(
+      (async () => {
+        for await (const notice of notices) seen.push(notice);
+      })(),
+    ),
+  };
 }
 
 test("a lost call is resent with its id, and a later method does not overtake it", async (t) => {
   const { client, at, advance } = scripted(t);
-  const calls = [client.call("c.Add", "k", 1), client.call("c.Set", "k", 2), client.call("c.Add", "other", 3)].map(outcome);
+  const calls = [
+    client.call("c.Add", "k", 1),
+    client.call("c.Set", "k", 2),
+    client.call("c.Add", "other", 3),
+  ].map(outcome);
   await advance();
-  assert.deepEqual(at(0).sent("call").map((call) => call.request), [1, 3]);
-  at(0).say({ id: 2, reply: null, absent: true }, { error: { status: 503, outcome: "not-executed" } });
+  assert.deepEqual(
+    at(0)
+      .sent("call")
+      .map((call) => call.request),
+    [1, 3],
+  );
+  at(0).say(
+    { id: 2, reply: null, absent: true },
+    { error: { status: 503, outcome: "not-executed" } },
+  );
   await advance();
   const [first] = at(0).sent("call");
   assert.equal(at(1).url, "wss://b/v1/connect");
   assert.deepEqual(at(1).sent("hello"), at(0).sent("hello"));
-  assert.deepEqual(at(1).sent("call"), [{ ...first, params: { "call-id": first.params["call-id"], retry: "true" } }]);
+  assert.deepEqual(at(1).sent("call"), [
+    { ...first, params: { "call-id": first.params["call-id"], retry: "true" } },
+  ]);
   at(1).say({ id: 1, error: { status: 412, outcome: "not-executed" } }); // the kind is not durable
   await advance();
   at(1).say({ id: 2, reply: 2 });
@@ -28,11 +50,17 @@ test("a lost call is resent with its id, and a later method does not overtake it
 
 test("a method that times out in the queue is not executed, and keeps the order of the others", async (t) => {
   const { client, at, advance } = scripted(t);
-  const calls = [undefined, 100, undefined].map((timeout) => outcome(client.call("c.Add", "k", 1, { timeout })));
+  const calls = [undefined, 100, undefined].map((timeout) =>
+    outcome(client.call("c.Add", "k", 1, { timeout })),
+  );
   await advance();
   assert.equal(at(0).sent("call").length, 1);
   client.close();
-  assert.deepEqual(await Promise.all(calls), ["499 unknown", "504 not-executed", "499 not-executed"]);
+  assert.deepEqual(await Promise.all(calls), [
+    "499 unknown",
+    "504 not-executed",
+    "499 not-executed",
+  ]);
   assert.equal(at(0).readyState, 3);
 });
 
@@ -42,7 +70,11 @@ test("known queries and started streams do not hold up an entity's calls", async
   for (let i = 0; i < 3; i++) void outcome(client.call("c.Get", "k"));
   collect(client.stream("c.Generate", "k"));
   void outcome(client.call("c.Add", "k"));
-  for (const line of [{ id: 2, reply: 0, query: true }, { id: 5, chunk: 1 }]) await advance().then(() => at(0).say(line));
+  for (const line of [
+    { id: 2, reply: 0, query: true },
+    { id: 5, chunk: 1 },
+  ])
+    await advance().then(() => at(0).say(line));
   await advance();
   assert.equal(at(0).sent("call").length, 6);
 });
@@ -56,16 +88,26 @@ test("a move keeps the old socket until its calls have ended and its subscriptio
   for (let i = 1; i <= 100; i++) subscription.setPresence(i);
   await advance();
   assert.deepEqual(at(0).sent("presence"), [1, 100]);
-  at(0).say(notice(1, "open", { id: "e1" }), notice(1, "presence", { reset: true, set: [entry("x"), entry("y")] }), { move: true }, notice(1, "event", { id: "e2" }));
+  at(0).say(
+    notice(1, "open", { id: "e1" }),
+    notice(1, "presence", { reset: true, set: [entry("x"), entry("y")] }),
+    { move: true },
+    notice(1, "event", { id: "e2" }),
+  );
   await advance();
   at(0).say({ id: 2, reply: 7 });
   assert.equal(await call, 7);
   assert.deepEqual(at(1).sent("subscribe"), [{ kind: "c", key: "k", after: "e1", presence: 100 }]);
   assert.deepEqual([at(0).readyState, at(0).sent("cancel")], [1, []]);
-  at(1).say(notice(1, "open", { id: "e1" }), notice(1, "presence", { reset: true, set: [entry("y")] }));
+  at(1).say(
+    notice(1, "open", { id: "e1" }),
+    notice(1, "presence", { reset: true, set: [entry("y")] }),
+  );
   await advance();
   assert.equal(at(0).readyState, 3);
-  assert.deepEqual(seen.slice(3), [{ type: "presence", presence: [entry("y")], set: [entry("y")], left: ["x"] }]);
+  assert.deepEqual(seen.slice(3), [
+    { type: "presence", presence: [entry("y")], set: [entry("y")], left: ["x"] },
+  ]);
 });
 
 test("a slow subscriber resumes after the last event that fitted its queue", async (t) => {
@@ -73,7 +115,8 @@ test("a slow subscriber resumes after the last event that fitted its queue", asy
   const subscription = client.subscribe("c", "k");
   void subscription.next();
   await advance();
-  for (let i = 1; i <= 12; i++) at(0).say(notice(1, "event", { id: `e${i}`, data: "x".repeat(1 << 20) }));
+  for (let i = 1; i <= 12; i++)
+    at(0).say(notice(1, "event", { id: `e${i}`, data: "x".repeat(1 << 20) }));
   collect(subscription);
   await advance();
   assert.equal(at(0).sent("subscribe")[1].after, "e8");
@@ -97,7 +140,9 @@ test("only an unanswered ping ends a quiet socket, and reconnects back off", asy
 
 test("a socket renews its token before it expires, although the function fails once", async (t) => {
   let asked = 0;
-  const { client, node, at, advance } = scripted(t, { token: async () => (++asked === 2 ? assert.fail() : `t${asked}`) });
+  const { client, node, at, advance } = scripted(t, {
+    token: async () => (++asked === 2 ? assert.fail() : `t${asked}`),
+  });
   node.hello = { hello: { expires_in: 8 } };
   const { done } = collect(client.subscribe("c", "k"));
   await advance(7000);
@@ -110,8 +155,16 @@ test("a socket renews its token before it expires, although the function fails o
 
 test("HTTP shares a token, and renews it before its expiry and once after a refusal", async (t) => {
   let [asked, status] = [0, 200];
-  const { client, advance } = scripted(t, { socket: false, token: () => `${++asked}.${btoa(JSON.stringify({ exp: Date.now() / 1000 + 4 }))}.` });
-  t.mock.method(globalThis, "fetch", async () => new Response("{}", { status, headers: { "content-type": "application/problem+json" } }));
+  const { client, advance } = scripted(t, {
+    socket: false,
+    token: () => `${++asked}.${btoa(JSON.stringify({ exp: Date.now() / 1000 + 4 }))}.`,
+  });
+  t.mock.method(
+    globalThis,
+    "fetch",
+    async () =>
+      new Response("{}", { status, headers: { "content-type": "application/problem+json" } }),
+  );
   await Promise.all([client.call("c.Add", "k"), client.call("c.Add", "k"), advance(3000)]);
   assert.equal(asked, 1);
   await client.call("c.Add", "k");

@@ -19,7 +19,10 @@ export function scripted(t: TestContext, options: ClientOptions = {}) {
     }
 
     send(text: string) {
-      for (const line of text.trim().split("\n").map((line) => JSON.parse(line))) {
+      for (const line of text
+        .trim()
+        .split("\n")
+        .map((line) => JSON.parse(line))) {
         this.lines.push(line);
         if (line.hello || line.token) queueMicrotask(() => this.say(node.hello));
         if (line.ping && node.pongs) queueMicrotask(() => this.say({ pong: 1 }));
@@ -39,13 +42,21 @@ export function scripted(t: TestContext, options: ClientOptions = {}) {
       return this.lines.filter((line) => member in line).map((line) => line[member]);
     }
   }
-  const client = new Client({ addresses: ["http://a", "https://b"], socket: FakeSocket, ...options });
+  const client = new Client({
+    addresses: ["http://a", "https://b"],
+    socket: FakeSocket,
+    ...options,
+  });
   t.after(() => client.close());
   const advance = async (time = 300) => {
-    for (; await new Promise((resolve) => setImmediate(resolve, time > 0)); time -= 10) t.mock.timers.tick(10);
+    for (; await new Promise((resolve) => setImmediate(resolve, time > 0)); time -= 10)
+      t.mock.timers.tick(10);
   };
   return { client, node, sockets, advance, at: (index: number) => sockets[index]! };
 }
 
-export const notice = (id: number, type: string, rest: object = {}) => ({ id, notice: { type, ...rest } });
+export const notice = (id: number, type: string, rest: object = {}) => ({
+  id,
+  notice: { type, ...rest },
+});
 export const entry = (connection: string) => ({ connection, user: connection, value: 1 });

@@ -1,7 +1,7 @@
 // sdk/conformance has the cases that both SDKs share.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, entity, EntityError, type Outcome, type Participant } from "meshnode";
+import { Client, EntityError, entity, type Outcome, type Participant } from "meshnode";
 import { Harness } from "meshnode/testing";
 import { z } from "zod";
 import { call, connect } from "./node.js";
@@ -36,8 +36,14 @@ test("the harness moves money between accounts", async () => {
 
 test("a list in place of a key, or the reverse, is the caller's fault", async () => {
   const h = new Harness(account);
-  await assert.rejects(h.call("Transfer", { to: ["b"] as any, amount: 0 }), { status: 400, message: /"to" must hold one key/ });
-  await assert.rejects(h.call("Total", { of: "b" as any }), { status: 400, message: /"of" must hold a list/ });
+  await assert.rejects(h.call("Transfer", { to: ["b"] as any, amount: 0 }), {
+    status: 400,
+    message: /"to" must hold one key/,
+  });
+  await assert.rejects(h.call("Total", { of: "b" as any }), {
+    status: 400,
+    message: /"of" must hold a list/,
+  });
 });
 
 test("replyTo must be able to take the outcome, whose key can be a participant", async () => {
@@ -54,8 +60,15 @@ test("replyTo must be able to take the outcome, whose key can be a participant",
     queries: { Get() {} },
   });
   const h = new Harness(x, { key: "a" });
-  const refusals = { To: /field "to"/, Key: /no other entity/, Number: /replyTo: x.Number: /, Get: /is a query/, "x.Key": /without a prefix/ };
-  for (const [replyTo, error] of Object.entries(refusals)) await assert.rejects(h.call("Send", ["a", replyTo]), error);
+  const refusals = {
+    To: /field "to"/,
+    Key: /no other entity/,
+    Number: /replyTo: x.Number: /,
+    Get: /is a query/,
+    "x.Key": /without a prefix/,
+  };
+  for (const [replyTo, error] of Object.entries(refusals))
+    await assert.rejects(h.call("Send", ["a", replyTo]), error);
   await h.call("Send", ["b", "Key"]);
   await h.deliver();
   assert.equal(h.entity(x, "b").state, 3);
@@ -84,14 +97,21 @@ async function transact(handler: (...to: Participant<typeof target>[]) => unknow
     methods: { Run: async (_, __, { to }) => void (await handler(...to)) },
   });
   const h = new Harness(x, { entities: [target] });
-  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(() => 200, (error) => error.status ?? error.name);
+  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(
+    () => 200,
+    (error) => error.status ?? error.name,
+  );
   const { state, events, emitted, timers } = h.entity(target, "a");
-  for (const effects of [events, emitted, [...timers.keys()]]) assert.equal(effects.join(""), state);
+  for (const effects of [events, emitted, [...timers.keys()]])
+    assert.equal(effects.join(""), state);
   return [status, state];
 }
 
 test("calls to participants run in order, and commit together", async () => {
-  assert.deepEqual(await transact((a) => Promise.allSettled([a.Add("1"), a.Add("!"), a.Add("2")])), [200, "12"]);
+  assert.deepEqual(
+    await transact((a) => Promise.allSettled([a.Add("1"), a.Add("!"), a.Add("2")])),
+    [200, "12"],
+  );
   assert.deepEqual(await transact((a) => Promise.all([a.Add("1"), a.Add("!")])), [402, ""]);
   assert.deepEqual(await transact((...all) => Promise.all(all.map((to) => to.Fill()))), [429, ""]);
 });
@@ -99,7 +119,10 @@ test("calls to participants run in order, and commit together", async () => {
 test("a task that outlives the handler fails the transaction", async () => {
   assert.deepEqual(await transact((a) => void a.Add("1").then(() => {})), ["EffectError", ""]);
   assert.deepEqual(await transact((a) => void setImmediate(() => a.Add("1"))), ["EffectError", ""]);
-  assert.deepEqual(await transact((a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [402, ""]);
+  assert.deepEqual(await transact((a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [
+    402,
+    "",
+  ]);
   let late!: Participant<typeof target>;
   await transact((a) => (late = a));
   assert.throws(() => late.Add("1"), /EffectError: a call to target.Add is too late/);
@@ -138,20 +161,26 @@ test("the harness delivers each message and reply once, and delayed ones last", 
       storage,
       methods: {
         Send: (ctx, { text, ...options }) => ctx.send("target.Add", "a", text, options),
-        Done: (ctx, { request, error }: Outcome<string>) => ctx.state.push(error?.status ?? request),
+        Done: (ctx, { request, error }: Outcome<string>) =>
+          ctx.state.push(error?.status ?? request),
       },
     });
   const h = new Harness(sender(), { entities: [target] });
-  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }]) await h.call("Send", { ...message, replyTo: "Done" });
+  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }])
+    await h.call("Send", { ...message, replyTo: "Done" });
   await h.deliver();
   await h.call("Send", { text: "!" });
   await assert.rejects(h.deliver(), { status: 402 });
   assert.deepEqual([h.state, h.entity(target, "a").state], [[402, "1", "2"], "12"]);
-  await assert.rejects(new Harness(sender("memory")).call("Send", { replyTo: "Done" }), /x is in memory/);
+  await assert.rejects(
+    new Harness(sender("memory")).call("Send", { replyTo: "Done" }),
+    /x is in memory/,
+  );
 });
 
 test("invalid participants are rejected at the declaration", () => {
-  const declare = (participants: any, storage?: "memory") => () => entity("x", { state: 0, storage, participants, methods: { A() {}, key() {} } });
+  const declare = (participants: any, storage?: "memory") => () =>
+    entity("x", { state: 0, storage, participants, methods: { A() {}, key() {} } });
   assert.throws(() => new Harness(declare({ A: { to: "x" } })()), /would hide the method x.key/);
   assert.throws(declare({ B: { to: "x" } }), /participants.B: there is no such method/);
   assert.throws(declare({ A: ["to"] }), /want kinds by field/);
@@ -160,18 +189,30 @@ test("invalid participants are rejected at the declaration", () => {
 });
 
 test("a client in a handler marks its calls and sends nothing, unless it is independent", async (t) => {
-  t.mock.method(globalThis, "fetch", async (_: string, { headers }: any) => new Response(`${headers.get("mesh-from-handler")}`));
+  t.mock.method(
+    globalThis,
+    "fetch",
+    async (_: string, { headers }: any) => new Response(`${headers.get("mesh-from-handler")}`),
+  );
   t.mock.method(console, "error", () => {});
   const client = new Client();
   const independent = true;
   const methods = {
     Send: () => client.send("y.Set", "k"),
-    Others: () => Promise.all([client.call("y.Get", "k"), client.call("y.Set", "k", 1, { independent }), client.send("y.Set", "k", 1, { independent, id: "a" })]),
+    Others: () =>
+      Promise.all([
+        client.call("y.Get", "k"),
+        client.call("y.Set", "k", 1, { independent }),
+        client.send("y.Set", "k", 1, { independent, id: "a" }),
+      ]),
   };
   const { node } = await connect(t, entity("x", { state: 0, methods }));
   node.send(call(1, "Send"));
   assert.match((await node.next()).error.detail, /use ctx.send/);
   node.send(call(2, "Others"));
   node.send({ id: 2, seq: (await node.next()).seq, reply: 0 });
-  assert.deepEqual([(await node.next()).done.reply, await client.call("y.Set", "k")], [[true, null, "a"], null]);
+  assert.deepEqual(
+    [(await node.next()).done.reply, await client.call("y.Set", "k")],
+    [[true, null, "a"], null],
+  );
 });

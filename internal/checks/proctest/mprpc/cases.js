@@ -1,14 +1,14 @@
-'use strict';
+"use strict";
 
 // What every client must be able to do. A client is {request(method, params), notify(method, params), close()}, where
 // request gives a promise that fails with the error of the answer.
 
-const assert = require('assert');
+const assert = require("assert");
 
 const PIPELINED = 1000;
 
 function cases(client, other) {
-  const echo = (data, ...options) => client.request('mesh.Echo', [{ data }, ...options]);
+  const echo = (data, ...options) => client.request("mesh.Echo", [{ data }, ...options]);
   const failure = async (method, params) => {
     try {
       await client.request(method, params);
@@ -17,50 +17,50 @@ function cases(client, other) {
     }
     throw new Error(`${method} did not fail`);
   };
-  const alive = async () => assert.ok((await client.request('mesh.Ping', [])).node);
+  const alive = async () => assert.ok((await client.request("mesh.Ping", [])).node);
   const elsewhere = async (self) => {
     const keys = Array.from({ length: 50 }, (_, i) => `key-${i}`);
-    const { owners } = await client.request('mesh.Owner', [{ keys, n: 1 }]);
+    const { owners } = await client.request("mesh.Owner", [{ keys, n: 1 }]);
     return owners.find((o) => o.owners[0] !== self);
   };
 
   return {
-    'a peer by name': async () => {
-      const reply = await client.request('mesh.Ping', [{}, { peer: other }]);
+    "a peer by name": async () => {
+      const reply = await client.request("mesh.Ping", [{}, { peer: other }]);
       assert.strictEqual(reply.node, other);
     },
-    'the owner of a key, through another node': async () => {
-      const { node: self } = await client.request('mesh.Ping', []);
+    "the owner of a key, through another node": async () => {
+      const { node: self } = await client.request("mesh.Ping", []);
       const { key, owners } = await elsewhere(self);
-      const reply = await echo(Buffer.from('hello'), { key });
+      const reply = await echo(Buffer.from("hello"), { key });
       assert.notStrictEqual(reply.node, self);
       assert.strictEqual(reply.node, owners[0]);
-      assert.strictEqual(String(reply.data), 'hello');
+      assert.strictEqual(String(reply.data), "hello");
     },
-    'all options': async () => {
-      assert.ok((await echo(Buffer.from('x'), { key: 'k', timeout_ms: 5000 })).node);
+    "all options": async () => {
+      assert.ok((await echo(Buffer.from("x"), { key: "k", timeout_ms: 5000 })).node);
     },
-    'every byte': async () => {
+    "every byte": async () => {
       const data = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
-      assert.deepStrictEqual(Buffer.from((await echo(data, { key: 'bytes' })).data), data);
+      assert.deepStrictEqual(Buffer.from((await echo(data, { key: "bytes" })).data), data);
     },
-    'a MiB': async () => {
-      const data = Buffer.alloc(1 << 20, 'mesh');
+    "a MiB": async () => {
+      const data = Buffer.alloc(1 << 20, "mesh");
       assert.ok(Buffer.from((await echo(data, { peer: other })).data).equals(data));
     },
-    'an unknown method': async () => {
-      assert.match((await failure('no.Such', []))[1], /^Unimplemented: /);
+    "an unknown method": async () => {
+      assert.match((await failure("no.Such", []))[1], /^Unimplemented: /);
       await alive();
     },
-    'an unknown option': async () => {
-      const error = await failure('mesh.Ping', [{}, { color: 'red' }]);
+    "an unknown option": async () => {
+      const error = await failure("mesh.Ping", [{}, { color: "red" }]);
       assert.match(error[1], /^InvalidArgument: .*color/);
       await alive();
     },
-    'an unknown peer': async () => {
-      assert.match((await failure('mesh.Ping', [{}, { peer: 'nobody' }]))[1], /^NotFound: /);
-      const error = await failure('mesh.Ping', [{}, { peer: 'nobody', errors: 'map' }]);
-      assert.strictEqual(error.code, 'NotFound');
+    "an unknown peer": async () => {
+      assert.match((await failure("mesh.Ping", [{}, { peer: "nobody" }]))[1], /^NotFound: /);
+      const error = await failure("mesh.Ping", [{}, { peer: "nobody", errors: "map" }]);
+      assert.strictEqual(error.code, "NotFound");
       assert.strictEqual(error.not_executed, true);
     },
     [`${PIPELINED} requests at once`]: async () => {
@@ -68,12 +68,12 @@ function cases(client, other) {
         Array.from({ length: PIPELINED }, (_, i) => echo(Buffer.from(`${i}`), { key: `key-${i}` })),
       );
       replies.forEach((reply, i) => assert.strictEqual(String(reply.data), `${i}`));
-      assert.ok(new Set(replies.map((reply) => reply.node)).size > 1, 'one node answered all');
+      assert.ok(new Set(replies.map((reply) => reply.node)).size > 1, "one node answered all");
     },
-    'a notification': async () => {
-      const calls = async () => (await client.request('mesh.Stats', [])).counters.mprpc_calls;
+    "a notification": async () => {
+      const calls = async () => (await client.request("mesh.Stats", [])).counters.mprpc_calls;
       const before = await calls();
-      client.notify('mesh.Echo', [{ data: Buffer.from('x') }]);
+      client.notify("mesh.Echo", [{ data: Buffer.from("x") }]);
       assert.strictEqual(await calls(), before + 2); // it, and the question
     },
   };
@@ -88,7 +88,7 @@ async function run(connect) {
   for (const [name, one] of Object.entries(cases(client, other))) {
     let timer;
     const late = new Promise((_, reject) => {
-      timer = setTimeout(() => reject(new Error('no end within 30 s')), 30000);
+      timer = setTimeout(() => reject(new Error("no end within 30 s")), 30000);
     });
     try {
       await Promise.race([one(), late]);

@@ -1,7 +1,7 @@
-'use strict';
+"use strict";
 
-const { createClient } = require('msgpack-rpc-lite');
-const { run } = require('./cases');
+const { createClient } = require("msgpack-rpc-lite");
+const { run } = require("./cases");
 
 run(async (host, port) => {
   const client = createClient(port, host);

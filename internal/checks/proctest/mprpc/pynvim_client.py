@@ -1,4 +1,5 @@
 """pynvim's MessagePack-RPC session against a node: pynvim_client.py HOST PORT OTHER."""
+
 import sys
 
 from pynvim.msgpack_rpc import tcp_session
@@ -53,6 +54,7 @@ def pipelined():
             replies[i] = error or result["data"]
             if len(replies) == PIPELINED:
                 session.stop()
+
         return done
 
     for i in range(PIPELINED):

@@ -7,7 +7,9 @@ from meshnode import Entity, serve
 VERSION = int(os.environ["VERSION"])
 FIELD = "count" if VERSION == 1 else "total"
 
-tally = Entity("tally", state={FIELD: 0}, schema=VERSION, migrate=lambda old, _: {"total": old["count"]})
+tally = Entity(
+    "tally", state={FIELD: 0}, schema=VERSION, migrate=lambda old, _: {"total": old["count"]}
+)
 
 
 @tally.method("Add")

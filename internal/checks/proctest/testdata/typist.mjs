@@ -13,7 +13,8 @@ const totals = copy.doc.getMap("totals"); // by letter; each typist's last updat
 const [pastes, pasteLength] = [10, 500_000];
 
 if (role === "paste") {
-  for (let i = 0; i < pastes; i++) text.insert(text.length, randomBytes(pasteLength / 2).toString("hex"));
+  for (let i = 0; i < pastes; i++)
+    text.insert(text.length, randomBytes(pasteLength / 2).toString("hex"));
   await copy.saved;
   process.exit();
 }

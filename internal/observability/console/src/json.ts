@@ -1,43 +1,44 @@
 // Formats JSON text without parsing it, because JSON.parse rounds integers beyond 2^53.
 
-const token = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g
+const token = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 
-const nesting = (t: string) => (t === '{' || t === '[' ? 1 : t === '}' || t === ']' ? -1 : 0)
+const nesting = (t: string) => (t === "{" || t === "[" ? 1 : t === "}" || t === "]" ? -1 : 0);
 
 // member returns the text of a member's value, given the valid text of an object.
 export function member(object: string, name: string): string {
-  let [depth, start, previous] = [0, 0, '']
+  let [depth, start, previous] = [0, 0, ""];
   for (const { 0: t, index } of object.matchAll(token)) {
-    if (depth === 1 && start && (t === ',' || t === '}')) return object.slice(start, index)
-    if (depth === 1 && t === ':' && previous === JSON.stringify(name)) start = index + 1
-    depth += nesting(t)
-    previous = t
+    if (depth === 1 && start && (t === "," || t === "}")) return object.slice(start, index);
+    if (depth === 1 && t === ":" && previous === JSON.stringify(name)) start = index + 1;
+    depth += nesting(t);
+    previous = t;
   }
-  return 'null'
+  return "null";
 }
 
 // elements returns the text of each element, given the valid text of an array.
 export function elements(array: string): string[] {
-  const all: string[] = []
-  let [depth, start] = [0, array.indexOf('[') + 1]
+  const all: string[] = [];
+  let [depth, start] = [0, array.indexOf("[") + 1];
   for (const { 0: t, index } of array.matchAll(token)) {
-    if (depth === 1 && (t === ',' || t === ']')) {
-      all.push(array.slice(start, index))
-      start = index + 1
+    if (depth === 1 && (t === "," || t === "]")) {
+      all.push(array.slice(start, index));
+      start = index + 1;
     }
-    depth += nesting(t)
+    depth += nesting(t);
   }
-  return all
+  return all;
 }
 
 // indent puts each member and element on its own line. It stops once the result is longer than limit.
 export function indent(text: string, limit: number): string {
-  let [depth, out] = [0, '']
+  let [depth, out] = [0, ""];
   for (const [t] of text.matchAll(token)) {
-    depth += nesting(t)
-    const line = '\n' + '  '.repeat(depth)
-    out += nesting(t) < 0 ? line + t : nesting(t) > 0 || t === ',' ? t + line : t === ':' ? ': ' : t
-    if (out.length > limit) break
+    depth += nesting(t);
+    const line = "\n" + "  ".repeat(depth);
+    out +=
+      nesting(t) < 0 ? line + t : nesting(t) > 0 || t === "," ? t + line : t === ":" ? ": " : t;
+    if (out.length > limit) break;
   }
-  return out
+  return out;
 }

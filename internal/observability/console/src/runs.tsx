@@ -1,45 +1,100 @@
-import type { ComponentChildren } from 'preact'
-import { useEffect, useState } from 'preact/hooks'
-import { post, query, Refused } from './api'
-import { Confirm } from './confirm'
-import { day, time } from './format'
-import { Pages, pageSize } from './pages'
-import { Failure, useGet } from './request'
-import { type Entry, readJournal, type Status, Timeline } from './timeline'
-import type { Matches } from './types'
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { post, query, Refused } from "./api";
+import { Confirm } from "./confirm";
+import { day, time } from "./format";
+import { Pages, pageSize } from "./pages";
+import { Failure, useGet } from "./request";
+import { type Entry, readJournal, type Status, Timeline } from "./timeline";
+import type { Matches } from "./types";
 
-const pollInterval = 1000 // in milliseconds
-const tones: Record<string, string> = { running: 'good', waiting: '', paused: 'warn', failed: 'bad', completed: 'good', canceled: '' }
+const pollInterval = 1000; // in milliseconds
+const tones: Record<string, string> = {
+  running: "good",
+  waiting: "",
+  paused: "warn",
+  failed: "bad",
+  completed: "good",
+  canceled: "",
+};
 
-const Badge = ({ status }: { status: string }) => <span class={'state ' + tones[status]}>{status}</span>
+const Badge = ({ status }: { status: string }) => (
+  <span class={"state " + tones[status]}>{status}</span>
+);
 
 // Runs lists a workflow's runs with one status, or with any if that is empty. The reverse order puts unfinished runs first.
 export function Runs({ kind, status }: { kind: string; status: string }) {
-  const [prefix, setPrefix] = useState('')
-  const [starts, setStarts] = useState<string[]>([])
-  const [revision, setRevision] = useState(0)
-  const filter = { index: 'status', ...(status && { equals: status }), key_prefix: prefix, reverse: 'true', cursor: starts.at(-1) ?? '', limit: pageSize }
-  const { value: page, error } = useGet<Matches>(`v1/entities/${encodeURIComponent(kind)}` + query(filter), JSON.parse, revision)
+  const [prefix, setPrefix] = useState("");
+  const [starts, setStarts] = useState<string[]>([]);
+  const [revision, setRevision] = useState(0);
+  const filter = {
+    index: "status",
+    ...(status && { equals: status }),
+    key_prefix: prefix,
+    reverse: "true",
+    cursor: starts.at(-1) ?? "",
+    limit: pageSize,
+  };
+  const { value: page, error } = useGet<Matches>(
+    `v1/entities/${encodeURIComponent(kind)}` + query(filter),
+    JSON.parse,
+    revision,
+  );
   return (
     <section class="panel" data-runs>
       <header>
         <h2>Runs of {kind}</h2>
         <div class="buttons">
-          <input type="search" value={prefix} placeholder="Id or prefix" aria-label="Id or prefix" onInput={(e) => { setPrefix(e.currentTarget.value); setStarts([]) }} />
-          <button type="button" onClick={() => setRevision(revision + 1)}>Refresh</button>
+          <input
+            type="search"
+            value={prefix}
+            placeholder="Id or prefix"
+            aria-label="Id or prefix"
+            onInput={(e) => {
+              setPrefix(e.currentTarget.value);
+              setStarts([]);
+            }}
+          />
+          <button type="button" onClick={() => setRevision(revision + 1)}>
+            Refresh
+          </button>
         </div>
       </header>
       <p class="statuses">
-        {['', ...Object.keys(tones)].map((s) => <a key={s} class="state" href={'#entities' + query({ kind, status: s })} aria-current={s === status || undefined}>{s || 'all'}</a>)}
+        {["", ...Object.keys(tones)].map((s) => (
+          <a
+            key={s}
+            class="state"
+            href={"#entities" + query({ kind, status: s })}
+            aria-current={s === status || undefined}
+          >
+            {s || "all"}
+          </a>
+        ))}
       </p>
-      {error ? <Failure error={error} action="Listing runs" needs="call" /> : !page?.entities.length ? <p class="empty">{page ? 'No run matches.' : 'Loading.'}</p> : (
+      {error ? (
+        <Failure error={error} action="Listing runs" needs="call" />
+      ) : !page?.entities.length ? (
+        <p class="empty">{page ? "No run matches." : "Loading."}</p>
+      ) : (
         <table>
-          <thead><tr><th>Id</th><th>Status</th></tr></thead>
+          <thead>
+            <tr>
+              <th>Id</th>
+              <th>Status</th>
+            </tr>
+          </thead>
           <tbody>
             {page.entities.map(({ key, value }) => (
               <tr key={key} data-key={key}>
-                <th scope="row"><a class="cut" href={'#entities' + query({ kind, status, key })}>{key.trim() ? key : JSON.stringify(key)}</a></th>
-                <td><Badge status={String(value)} /></td>
+                <th scope="row">
+                  <a class="cut" href={"#entities" + query({ kind, status, key })}>
+                    {key.trim() ? key : JSON.stringify(key)}
+                  </a>
+                </th>
+                <td>
+                  <Badge status={String(value)} />
+                </td>
               </tr>
             ))}
           </tbody>
@@ -47,82 +102,174 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
       )}
       <Pages starts={starts} next={page?.next} set={setStarts} />
     </section>
-  )
+  );
 }
 
 // useRun polls the status. It reads the journal only after a change, because the node logs each request that requires the role admin.
 function useRun(call: (method: string, body?: string) => Promise<string>) {
-  const [run, setRun] = useState<{ status?: Status; journal: Entry[]; error?: Error }>({ journal: [] })
+  const [run, setRun] = useState<{ status?: Status; journal: Entry[]; error?: Error }>({
+    journal: [],
+  });
   useEffect(() => {
-    let [stopped, timer, read] = [false, 0, '']
-    let journal: Entry[] = []
-    let denied: Error | undefined
+    let [stopped, timer, read] = [false, 0, ""];
+    let journal: Entry[] = [];
+    let denied: Error | undefined;
     const poll = async () => {
-      let status: Status | undefined
+      let status: Status | undefined;
       try {
-        status = JSON.parse(await call('Status')) as Status
-        const version = `${status.entries} ${status.updated}`
-        if (version !== read && !denied) journal = await readJournal(journal, status.entries, (from) => call('Journal', JSON.stringify({ from })))
-        read = version
-        setRun({ status, journal, error: denied })
+        status = JSON.parse(await call("Status")) as Status;
+        const version = `${status.entries} ${status.updated}`;
+        if (version !== read && !denied)
+          journal = await readJournal(journal, status.entries, (from) =>
+            call("Journal", JSON.stringify({ from })),
+          );
+        read = version;
+        setRun({ status, journal, error: denied });
       } catch (e) {
-        if (e instanceof Refused && e.status === 403) denied = e
-        setRun((old) => ({ ...old, status: status ?? old.status, error: e as Error }))
+        if (e instanceof Refused && e.status === 403) denied = e;
+        setRun((old) => ({ ...old, status: status ?? old.status, error: e as Error }));
       }
-      if (!stopped && (status || !denied)) timer = window.setTimeout(poll, pollInterval)
-    }
-    poll()
-    return () => { stopped = true; clearTimeout(timer) }
-  }, [])
-  return run
+      if (!stopped && (status || !denied)) timer = window.setTimeout(poll, pollInterval);
+    };
+    poll();
+    return () => {
+      stopped = true;
+      clearTimeout(timer);
+    };
+  }, []);
+  return run;
 }
 
 const actions = [
-  { label: 'Retry', method: 'Retry', body: '{}', when: ['failed', 'paused'], effect: 'It resumes, and repeats its last operation if that has failed.' },
-  { label: 'Cancel run', method: 'Cancel', body: '{}', when: ['running', 'waiting'], effect: 'Its pending operations are interrupted, and its function can compensate.' },
-  { label: 'Force cancel', method: 'Cancel', body: '{"force":true}', when: ['running', 'waiting', 'paused'], effect: 'It ends at once, and its function cannot compensate.' },
-]
+  {
+    label: "Retry",
+    method: "Retry",
+    body: "{}",
+    when: ["failed", "paused"],
+    effect: "It resumes, and repeats its last operation if that has failed.",
+  },
+  {
+    label: "Cancel run",
+    method: "Cancel",
+    body: "{}",
+    when: ["running", "waiting"],
+    effect: "Its pending operations are interrupted, and its function can compensate.",
+  },
+  {
+    label: "Force cancel",
+    method: "Cancel",
+    body: '{"force":true}',
+    when: ["running", "waiting", "paused"],
+    effect: "It ends at once, and its function cannot compensate.",
+  },
+];
 
 export function Run({ kind, id, back }: { kind: string; id: string; back: string }) {
-  const call = async (method: string, body?: string) => (await post(`v1/call/${encodeURIComponent(kind)}.${method}` + query({ key: id }), body)).text()
-  const { status, journal, error } = useRun(call)
-  const [asking, setAsking] = useState<(typeof actions)[number]>()
-  const [outcome, setOutcome] = useState<ComponentChildren>()
-  const apply = (method: string, body: string) => call(method, body).then(
-    () => setOutcome(<p role="status" class="said">{method} was accepted.</p>),
-    (e) => setOutcome(<Failure error={e} action={method} needs={method === 'Retry' ? 'admin' : 'call'} />),
-  )
+  const call = async (method: string, body?: string) =>
+    (await post(`v1/call/${encodeURIComponent(kind)}.${method}` + query({ key: id }), body)).text();
+  const { status, journal, error } = useRun(call);
+  const [asking, setAsking] = useState<(typeof actions)[number]>();
+  const [outcome, setOutcome] = useState<ComponentChildren>();
+  const apply = (method: string, body: string) =>
+    call(method, body).then(
+      () =>
+        setOutcome(
+          <p role="status" class="said">
+            {method} was accepted.
+          </p>,
+        ),
+      (e) =>
+        setOutcome(
+          <Failure error={e} action={method} needs={method === "Retry" ? "admin" : "call"} />,
+        ),
+    );
   const signal = (e: Event) => {
-    e.preventDefault()
-    const form = new FormData(e.currentTarget as HTMLFormElement)
-    apply('Signal', `{"name":${JSON.stringify(form.get('signal'))},"value":${String(form.get('value')).trim() || 'true'}}`)
-  }
+    e.preventDefault();
+    const form = new FormData(e.currentTarget as HTMLFormElement);
+    apply(
+      "Signal",
+      `{"name":${JSON.stringify(form.get("signal"))},"value":${String(form.get("value")).trim() || "true"}}`,
+    );
+  };
   return (
     <section class="panel" data-run={id}>
-      <a class="back" href={back}>← Runs of {kind}</a>
+      <a class="back" href={back}>
+        ← Runs of {kind}
+      </a>
       <header>
-        <h2>{id} {status && <Badge status={status.status} />}</h2>
-        {status && <small>started {day(status.started)}, {time(status.started)}{status.node && `, on ${status.node}`}{status.cancel_requested && ', asked to cancel'}</small>}
+        <h2>
+          {id} {status && <Badge status={status.status} />}
+        </h2>
+        {status && (
+          <small>
+            started {day(status.started)}, {time(status.started)}
+            {status.node && `, on ${status.node}`}
+            {status.cancel_requested && ", asked to cancel"}
+          </small>
+        )}
         <div class="buttons">
-          {actions.map((a) => status && a.when.includes(status.status) && <button key={a.label} type="button" class={a.method === 'Retry' ? 'primary' : 'danger'} onClick={() => setAsking(a)}>{a.label}</button>)}
+          {actions.map(
+            (a) =>
+              status &&
+              a.when.includes(status.status) && (
+                <button
+                  key={a.label}
+                  type="button"
+                  class={a.method === "Retry" ? "primary" : "danger"}
+                  onClick={() => setAsking(a)}
+                >
+                  {a.label}
+                </button>
+              ),
+          )}
         </div>
       </header>
-      {status?.detail && (status.status === 'waiting' ? <p class="hint">Waits for {status.detail}</p> : <p class="problem">{status.detail}</p>)}
+      {status?.detail &&
+        (status.status === "waiting" ? (
+          <p class="hint">Waits for {status.detail}</p>
+        ) : (
+          <p class="problem">{status.detail}</p>
+        ))}
       {outcome}
       {error && <Failure error={error} action="Reading the timeline" needs="admin" />}
-      {status && journal.length > 0 ? <Timeline status={status} journal={journal} /> : !error && <p class="empty">Loading.</p>}
-      {status && !['completed', 'canceled'].includes(status.status) && (
+      {status && journal.length > 0 ? (
+        <Timeline status={status} journal={journal} />
+      ) : (
+        !error && <p class="empty">Loading.</p>
+      )}
+      {status && !["completed", "canceled"].includes(status.status) && (
         <form class="filter" onSubmit={signal}>
-          <label class="field">Signal<input name="signal" required autocapitalize="off" spellcheck={false} /></label>
-          <label class="field">Value as JSON<input name="value" placeholder="true" autocomplete="off" autocapitalize="off" spellcheck={false} /></label>
-          <div class="buttons"><button type="submit">Send signal</button></div>
+          <label class="field">
+            Signal
+            <input name="signal" required autocapitalize="off" spellcheck={false} />
+          </label>
+          <label class="field">
+            Value as JSON
+            <input
+              name="value"
+              placeholder="true"
+              autocomplete="off"
+              autocapitalize="off"
+              spellcheck={false}
+            />
+          </label>
+          <div class="buttons">
+            <button type="submit">Send signal</button>
+          </div>
         </form>
       )}
       {asking && (
-        <Confirm question={asking.label + '?'} effect={asking.effect} label={asking.label} danger={asking.method === 'Cancel'} yes={() => apply(asking.method, asking.body)} no={() => setAsking(undefined)}>
+        <Confirm
+          question={asking.label + "?"}
+          effect={asking.effect}
+          label={asking.label}
+          danger={asking.method === "Cancel"}
+          yes={() => apply(asking.method, asking.body)}
+          no={() => setAsking(undefined)}
+        >
           {kind} <q>{id}</q>
         </Confirm>
       )}
     </section>
-  )
+  );
 }

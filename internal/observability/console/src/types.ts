@@ -1,239 +1,239 @@
 // What the endpoints under /v1 send. The types are those of internal/observability/overview, of package node and of package queue.
 
 export interface Member {
-  name: string
-  addr: string
-  state: string
-  serving: string
-  zone: string
-  weight: number
-  share: number
-  boot: string
-  age_s: number
-  answered: boolean
-  why?: string
-  app_unhealthy?: boolean
-  app?: { healthy: boolean; reason?: string; restarts: number; processes?: number }
-  version?: string
-  app_version?: string
-  calls_s: number
-  running: number
+  name: string;
+  addr: string;
+  state: string;
+  serving: string;
+  zone: string;
+  weight: number;
+  share: number;
+  boot: string;
+  age_s: number;
+  answered: boolean;
+  why?: string;
+  app_unhealthy?: boolean;
+  app?: { healthy: boolean; reason?: string; restarts: number; processes?: number };
+  version?: string;
+  app_version?: string;
+  calls_s: number;
+  running: number;
 }
 
 export interface HotKey {
-  partition: number
-  service: string
-  key: string
-  node: string
-  calls_s: number
-  busy: number // seconds in handlers per second
+  partition: number;
+  service: string;
+  key: string;
+  node: string;
+  calls_s: number;
+  busy: number; // seconds in handlers per second
 }
 
 export interface Rates {
-  calls_s: number
-  errors_s: number
-  codes?: Record<string, number>
-  p50_ms: number
-  p99_ms: number
+  calls_s: number;
+  errors_s: number;
+  codes?: Record<string, number>;
+  p50_ms: number;
+  p99_ms: number;
 }
 
 export interface Traffic {
-  served: Rates
-  made: Rates
+  served: Rates;
+  made: Rates;
 }
 
 export interface Method extends Traffic {
-  name: string
-  own?: boolean
+  name: string;
+  own?: boolean;
 }
 
 export interface Change {
-  at: string
-  owners: number
-  services?: string[]
-  joined?: string[]
-  left?: string[]
-  crashed?: string[]
-  changed?: string[]
-  cause?: string
-  moved: number
+  at: string;
+  owners: number;
+  services?: string[];
+  joined?: string[];
+  left?: string[];
+  crashed?: string[];
+  changed?: string[];
+  cause?: string;
+  moved: number;
 }
 
 export interface MeshEvent {
-  id: string
-  at: string
-  kind: string
-  member?: string
-  count?: number
-  conflicts?: number
-  change?: Change
-  by?: string
-  seen: number
+  id: string;
+  at: string;
+  kind: string;
+  member?: string;
+  count?: number;
+  conflicts?: number;
+  change?: Change;
+  by?: string;
+  seen: number;
 }
 
 export interface Rollout {
-  service: string
-  version: string
-  percent: number
-  versions: { version: string; members: string[]; share: number; served: Rates }[]
-  warning?: string
+  service: string;
+  version: string;
+  percent: number;
+  versions: { version: string; members: string[]; share: number; served: Rates }[];
+  warning?: string;
 }
 
 export interface Plan {
-  weights?: Record<string, number>
-  overrides?: { partition: number; member: string; reason: string; share: number }[]
+  weights?: Record<string, number>;
+  overrides?: { partition: number; member: string; reason: string; share: number }[];
 }
 
 export interface Mesh {
-  rollouts?: Rollout[]
-  plans?: Record<string, Plan>
-  planner?: string
-  paused?: boolean
-  hot_keys?: HotKey[]
-  at: string
-  node: string
-  cluster: string
-  agree: boolean
-  fingerprint: string
-  partitions: number
-  members: Member[]
-  silent: { node: string; error: string }[]
-  seconds: number
-  total: Traffic
-  methods: Method[]
-  transactions: Rates // the errors are conflicts, and the latency is the wait for loans
-  services: { name: string; members: number }[]
+  rollouts?: Rollout[];
+  plans?: Record<string, Plan>;
+  planner?: string;
+  paused?: boolean;
+  hot_keys?: HotKey[];
+  at: string;
+  node: string;
+  cluster: string;
+  agree: boolean;
+  fingerprint: string;
+  partitions: number;
+  members: Member[];
+  silent: { node: string; error: string }[];
+  seconds: number;
+  total: Traffic;
+  methods: Method[];
+  transactions: Rates; // the errors are conflicts, and the latency is the wait for loans
+  services: { name: string; members: number }[];
 }
 
 export interface KeyOwners {
-  key: string
-  partition: number
-  owners: string[]
-  fingerprint: string
+  key: string;
+  partition: number;
+  owners: string[];
+  fingerprint: string;
 }
 
 export interface Explanation {
-  key: string
-  agree: boolean
+  key: string;
+  agree: boolean;
   members: {
-    node: string
-    ready: boolean
-    why?: string
-    partition: number
-    owners: { name: string; zone?: string; passed?: boolean }[]
-    held: boolean
-    fingerprint: string
-    placement?: string[]
-    last_change?: Change
-    age_s: number
-  }[]
-  silent: { node: string; error: string }[]
+    node: string;
+    ready: boolean;
+    why?: string;
+    partition: number;
+    owners: { name: string; zone?: string; passed?: boolean }[];
+    held: boolean;
+    fingerprint: string;
+    placement?: string[];
+    last_change?: Change;
+    age_s: number;
+  }[];
+  silent: { node: string; error: string }[];
 }
 
 export interface Message {
-  id: string
-  method: string
-  key: string
-  timer?: string
-  state: string
-  due: string
-  blocked?: boolean
-  attempts: number
-  error?: string
+  id: string;
+  method: string;
+  key: string;
+  timer?: string;
+  state: string;
+  due: string;
+  blocked?: boolean;
+  attempts: number;
+  error?: string;
 }
 
 export interface QueuePage {
-  calls: Message[]
-  next?: number
+  calls: Message[];
+  next?: number;
 }
 
 export interface QueueStatus {
-  due: number
-  blocked: number
-  scheduled: number
-  dead: number
+  due: number;
+  blocked: number;
+  scheduled: number;
+  dead: number;
 }
 
 export interface StoreNode {
-  node: string
-  zone?: string
-  replica?: string
-  role: 'leader' | 'voter' | 'learner' | 'spare'
-  healthy: boolean
-  problem?: string
-  lag: number
-  bytes: number
-  free?: number
+  node: string;
+  zone?: string;
+  replica?: string;
+  role: "leader" | "voter" | "learner" | "spare";
+  healthy: boolean;
+  problem?: string;
+  lag: number;
+  bytes: number;
+  free?: number;
 }
 
 export interface StoreStatus {
-  id?: string
-  leader?: string
-  term: number
-  problem?: string
-  warnings?: string[]
-  skew_seconds: number
-  skew_of?: string
-  replicas: number // 0 unless the store is the built-in one
-  tolerates: number
-  nodes: StoreNode[]
+  id?: string;
+  leader?: string;
+  term: number;
+  problem?: string;
+  warnings?: string[];
+  skew_seconds: number;
+  skew_of?: string;
+  replicas: number; // 0 unless the store is the built-in one
+  tolerates: number;
+  nodes: StoreNode[];
 }
 
 export interface EntityMethod {
-  name: string
-  query?: boolean
-  participants?: { field: string; kind: string; optional?: boolean }[]
-  timeout_ns?: number
-  request_schema?: unknown
+  name: string;
+  query?: boolean;
+  participants?: { field: string; kind: string; optional?: boolean }[];
+  timeout_ns?: number;
+  request_schema?: unknown;
 }
 
 export interface Kind {
-  name: string
-  durable: boolean
-  app: boolean
-  workflow?: boolean
-  methods: EntityMethod[] | null
-  indexes?: Index[]
-  active: number
+  name: string;
+  durable: boolean;
+  app: boolean;
+  workflow?: boolean;
+  methods: EntityMethod[] | null;
+  indexes?: Index[];
+  active: number;
 }
 
 export interface Index {
-  name: string
-  version: number
-  filled?: number
-  missing?: number
-  error?: string
+  name: string;
+  version: number;
+  filled?: number;
+  missing?: number;
+  error?: string;
 }
 
 export interface Matches {
-  entities: { key: string; value: string | number }[]
-  next: string
-  incomplete: boolean
+  entities: { key: string; value: string | number }[];
+  next: string;
+  incomplete: boolean;
 }
 
 export interface Collection {
-  name: string
-  list: boolean
-  first?: number
-  length?: number
+  name: string;
+  list: boolean;
+  first?: number;
+  length?: number;
 }
 
 export interface EntitySummary {
-  key: string
-  version: number
-  schema: number
+  key: string;
+  version: number;
+  schema: number;
 }
 
 export interface EntityPage {
-  entities: EntitySummary[] | null
-  next: string
+  entities: EntitySummary[] | null;
+  next: string;
 }
 
 export interface EntityTimer {
-  name: string
-  method: string
-  due: string
-  schedule?: string
-  error?: string
-  dead?: boolean
+  name: string;
+  method: string;
+  due: string;
+  schedule?: string;
+  error?: string;
+  dead?: boolean;
 }

@@ -1,5 +1,5 @@
 // The compiler checks this file; it never runs.
-import { entity, type Client, type Outcome, type Participant } from "meshnode";
+import { type Client, entity, type Outcome, type Participant } from "meshnode";
 import { z } from "zod";
 import { stock, typeOf } from "./types.js";
 
@@ -13,7 +13,11 @@ declare module "meshnode" {
 export const account = entity("account", {
   state: 0,
   requests: { Buy: z.object({ items: z.array(z.string()), seller: z.string().transform(Number) }) },
-  participants: { Transfer: { to: "account", via: "bank" }, Buy: { items: stock, seller: "account" }, Total: { of: "account" } },
+  participants: {
+    Transfer: { to: "account", via: "bank" },
+    Buy: { items: stock, seller: "account" },
+    Total: { of: "account" },
+  },
   methods: {
     Deposit: (ctx, amount: number) => (ctx.state += amount),
     async Transfer(_, { amount }: { to: string; via: string; amount: number }, { to, via }) {
@@ -70,22 +74,48 @@ export const bank = entity("bank", {
 });
 
 export async function clients(client: Client<typeof account>) {
-  typeOf(await client.call("account.Buy", "k", { items: [], seller: "1" }, { independent: true })).is<number>();
+  typeOf(
+    await client.call("account.Buy", "k", { items: [], seller: "1" }, { independent: true }),
+  ).is<number>();
   // @ts-expect-error: the participants are missing
   await client.call("account.Transfer", "k", { amount: 1 });
 }
 
-entity("x", { state: 0, participants: { A: { to: "unlisted" } }, methods: { A: (_, { n }, { to }) => to.Anything(n) } });
-entity("x", { state: 0, participants: { A: { to: stock } }, methods: { A: (_, __, { to }: { to: Participant<typeof stock> }) => to.Level() } });
+entity("x", {
+  state: 0,
+  participants: { A: { to: "unlisted" } },
+  methods: { A: (_, { n }, { to }) => to.Anything(n) },
+});
+entity("x", {
+  state: 0,
+  participants: { A: { to: stock } },
+  methods: { A: (_, __, { to }: { to: Participant<typeof stock> }) => to.Level() },
+});
 // @ts-expect-error: there is no such method
 entity("x", { state: 0, participants: { B: { to: "x" } }, methods: { A: (ctx) => ctx.key } });
-// @ts-expect-error: there is no such field
-entity("x", { state: 0, participants: { A: { too: "x" } }, methods: { A: (_, request: { to: string }) => request } });
-// @ts-expect-error: the field holds no key
-entity("x", { state: 0, participants: { A: { to: "x" } }, methods: { A: (_, request: { to: number }) => request } });
-// @ts-expect-error: the field is optional
-entity("x", { state: 0, participants: { A: { to: "x" } }, methods: { A: (_, request: { to?: string }) => request } });
-entity("x", { state: 0, participants: { A: { "to?": stock } }, methods: { A: (_, __: { to?: string | null }, { to }) => to?.Level() } });
+entity("x", {
+  state: 0,
+  // @ts-expect-error: there is no such field
+  participants: { A: { too: "x" } },
+  methods: { A: (_, request: { to: string }) => request },
+});
+entity("x", {
+  state: 0,
+  // @ts-expect-error: the field holds no key
+  participants: { A: { to: "x" } },
+  methods: { A: (_, request: { to: number }) => request },
+});
+entity("x", {
+  state: 0,
+  // @ts-expect-error: the field is optional
+  participants: { A: { to: "x" } },
+  methods: { A: (_, request: { to?: string }) => request },
+});
+entity("x", {
+  state: 0,
+  participants: { A: { "to?": stock } },
+  methods: { A: (_, __: { to?: string | null }, { to }) => to?.Level() },
+});
 entity("x", {
   state: 0,
   requests: { A: z.object({ to: z.string().optional(), all: z.array(z.string()).nullish() }) },
@@ -97,9 +127,17 @@ entity("x", {
     },
   },
 });
-// @ts-expect-error: there is no such optional field
-entity("x", { state: 0, participants: { A: { "too?": "x" } }, methods: { A: (_, request: { to?: string }) => request } });
+entity("x", {
+  state: 0,
+  // @ts-expect-error: there is no such optional field
+  participants: { A: { "too?": "x" } },
+  methods: { A: (_, request: { to?: string }) => request },
+});
 // @ts-expect-error: the method has no participants
 entity("x", { state: 0, methods: { A: (_, __, { to }) => to } });
-// @ts-expect-error: the own kind's names are checked even without an entry in Kinds
-entity("x", { state: 0, participants: { A: { to: "x" } }, methods: { A: (_, __, { to }) => to.B() } });
+entity("x", {
+  state: 0,
+  participants: { A: { to: "x" } },
+  // @ts-expect-error: the own kind's names are checked even without an entry in Kinds
+  methods: { A: (_, __, { to }) => to.B() },
+});

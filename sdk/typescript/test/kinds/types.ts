@@ -1,5 +1,5 @@
 // The compiler checks this file; it never runs. It is a project of its own, because Kinds applies to a whole project.
-import { entity, type Client, type Context, type Entity, type QueryContext } from "meshnode";
+import { type Client, type Context, type Entity, entity, type QueryContext } from "meshnode";
 import { serve } from "meshnode/node";
 import { Harness } from "meshnode/testing";
 import * as v from "valibot";
@@ -13,12 +13,18 @@ declare module "meshnode" {
   }
 }
 
-type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
-export declare function typeOf<A>(value: A): { is<B>(...mismatch: Same<A, B> extends true ? [] : [never]): void };
+type Same<A, B> =
+  (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+export declare function typeOf<A>(value: A): {
+  is<B>(...mismatch: Same<A, B> extends true ? [] : [never]): void;
+};
 
 export const cart = entity("cart", {
   state: { items: [] as string[] },
-  requests: { Add: z.object({ item: z.string(), qty: z.number().default(1) }), Line: v.pipe(v.string(), v.transform(Number)) },
+  requests: {
+    Add: z.object({ item: z.string(), qty: z.number().default(1) }),
+    Line: v.pipe(v.string(), v.transform(Number)),
+  },
   timeouts: { Add: "1s", Line: "1s" },
   methods: {
     async Add(ctx, request) {

@@ -1,5 +1,5 @@
 // The compiler checks this file; it never runs.
-import { workflow, type Client, type Context } from "meshnode";
+import { type Client, type Context, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 import { Harness } from "meshnode/testing";
 import { z } from "zod";
@@ -11,7 +11,9 @@ declare module "meshnode" {
   }
 }
 
-const child = workflow("child", async (run, n) => (n > 0 ? run.continueAsNew(`${n - 1}`) : n), { input: z.string().transform(Number) });
+const child = workflow("child", async (run, n) => (n > 0 ? run.continueAsNew(`${n - 1}`) : n), {
+  input: z.string().transform(Number),
+});
 
 export const checkout = workflow("checkout", async (run, order: { item: string }) => {
   typeOf(await run.call("c", child, "k", "1")).is<number>();
@@ -30,7 +32,12 @@ export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
   typeOf(await client.workflow(checkout, "k").result()).is<string>();
   typeOf(await new Harness(child).workflow(child, "k").result()).is<number>();
   await client.workflow("other", "k").start();
-  await client.workflow(workflow("none", async (run) => run.id), "k").start();
+  await client
+    .workflow(
+      workflow("none", async (run) => run.id),
+      "k",
+    )
+    .start();
   workflow("untyped", async (_, order) => order.item);
   ctx.send("checkout.Start", "k", { item: "tea" });
   // @ts-expect-error: no input

@@ -1,9 +1,10 @@
 // Chat sessions by key: one turn at a time, a streamed answer, and expiry after idleness.
 import { setTimeout as sleep } from "node:timers/promises";
-import { entity, EntityError } from "meshnode";
+import { EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 
-async function* model(turns, text) { // stands in for a language model
+async function* model(turns, text) {
+  // stands in for a language model
   for (const word of `Turn ${turns.length + 1}: you said ${text}`.split(" ")) {
     await sleep(20);
     yield word + " ";

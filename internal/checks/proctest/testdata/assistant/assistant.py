@@ -1,4 +1,5 @@
 """Chat sessions by key: one turn at a time, a streamed answer, and expiry after idleness."""
+
 import asyncio
 import os
 
@@ -7,10 +8,12 @@ from meshnode import Entity, EntityError, serve
 IDLE = os.environ.get("IDLE", "30m")
 chat = Entity("chat", state={"turns": []}, storage=os.environ.get("STORAGE", "durable"))
 
+
 async def model(turns, text):  # stands in for a language model
     for word in f"Turn {len(turns) + 1}: you said {text}".split(" "):
         await asyncio.sleep(0.02)
         yield word + " "
+
 
 @chat.method("Say", timeout="2m")
 async def say(ctx, request):
@@ -25,9 +28,11 @@ async def say(ctx, request):
     ctx.set_timer("idle", "Expire", after=IDLE)  # replaces the previous turn's timer
     return len(ctx.state["turns"])
 
+
 @chat.query("History")
 async def history(ctx):
     return ctx.state["turns"]
+
 
 @chat.method("Expire")
 async def expire(ctx):
@@ -35,6 +40,7 @@ async def expire(ctx):
         ctx.send(archive, ctx.key, ctx.state["turns"])
     ctx.publish({"expired": True})
     ctx.delete()
+
 
 if __name__ == "__main__":
     serve(chat)

@@ -16,7 +16,7 @@ lock = threading.Lock()
 def add(customer, request):
     """Puts items into the cart, and returns its contents."""
     if not request.get("item"):
-        raise ValueError("want an item, such as {\"item\": \"tea\"}")
+        raise ValueError('want an item, such as {"item": "tea"}')
     with lock:
         cart = carts.setdefault(customer, {})
         cart[request["item"]] = cart.get(request["item"], 0) + request.get("n", 1)

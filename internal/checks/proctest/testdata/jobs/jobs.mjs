@@ -14,7 +14,11 @@ const job = entity("job", {
   methods: {
     Add: (ctx) => ++ctx.state.count,
     OldName: () => "old reply",
-    Where: () => ({ pid: process.pid, node: process.env.MESHNODE_NAME, worker: process.env.MESHNODE_APP_WORKER }),
+    Where: () => ({
+      pid: process.pid,
+      node: process.env.MESHNODE_NAME,
+      worker: process.env.MESHNODE_APP_WORKER,
+    }),
     async Hold(ctx, file) {
       await ctx.chunk(process.pid);
       while (!existsSync(file)) await sleep(10);
@@ -38,7 +42,10 @@ const job = entity("job", {
 });
 
 if (process.env.WEB) {
-  const server = createServer((request, response) => response.end(`page ${request.url}`)).listen(process.env.PORT, "127.0.0.1");
+  const server = createServer((request, response) => response.end(`page ${request.url}`)).listen(
+    process.env.PORT,
+    "127.0.0.1",
+  );
   process.on("SIGTERM", () => server.close());
 }
 await serve(job);

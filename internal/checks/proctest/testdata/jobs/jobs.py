@@ -1,4 +1,5 @@
 """The app of sdk_process_test.go. A request names a file, whose creation lets the call continue."""
+
 import asyncio
 import os
 import threading
@@ -10,7 +11,13 @@ from meshnode import Entity, serve
 waiting = set()
 job = Entity("job", state={"count": 0}, storage=os.getenv("STORAGE", "durable"))
 job.method("OldName")(lambda ctx: "old reply")
-job.method("Where")(lambda ctx: {"pid": os.getpid(), "node": os.getenv("MESHNODE_NAME"), "worker": os.getenv("MESHNODE_APP_WORKER")})
+job.method("Where")(
+    lambda ctx: {
+        "pid": os.getpid(),
+        "node": os.getenv("MESHNODE_NAME"),
+        "worker": os.getenv("MESHNODE_APP_WORKER"),
+    }
+)
 
 
 @job.method("Add")
@@ -57,5 +64,8 @@ class Page(BaseHTTPRequestHandler):
 
 
 if "WEB" in os.environ:
-    threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Page).serve_forever, daemon=True).start()
+    threading.Thread(
+        target=ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Page).serve_forever,
+        daemon=True,
+    ).start()
 serve(job)

@@ -9,18 +9,28 @@ function begin(run) {
   const execution = { run: run.id, began: Date.now(), node: MESHNODE_NAME, pid: process.pid };
   const receipts = {};
   async function step(name, options) {
-    receipts[name] = await run.step(name, async ({ id }) => {
-      const response = await fetch(SERVICE, { method: "POST", body: JSON.stringify({ ...execution, step: name, id }) });
-      if (name === "crash") process.exit(1);
-      if (name === "hang") await new Promise(() => {});
-      if (name === "hold") await fetch(`${MESHNODE_HTTP}/livez`); // a step may use its node
-      return response.json();
-    }, options);
+    receipts[name] = await run.step(
+      name,
+      async ({ id }) => {
+        const response = await fetch(SERVICE, {
+          method: "POST",
+          body: JSON.stringify({ ...execution, step: name, id }),
+        });
+        if (name === "crash") process.exit(1);
+        if (name === "hang") await new Promise(() => {});
+        if (name === "hold") await fetch(`${MESHNODE_HTTP}/livez`); // a step may use its node
+        return response.json();
+      },
+      options,
+    );
   }
   return { step, receipts };
 }
 
-const tally = entity("tally", { state: { count: 0 }, methods: { Add: (ctx, n) => (ctx.state.count += n) } });
+const tally = entity("tally", {
+  state: { count: 0 },
+  methods: { Add: (ctx, n) => (ctx.state.count += n) },
+});
 
 const order = workflow("order", async (run, amount) => {
   const { step, receipts } = begin(run);

@@ -1,4 +1,5 @@
 """The app of workflow_test.go. SERVICE is the URL of its external service, and PATCHED selects the second version."""
+
 import asyncio
 import json
 import os
@@ -10,18 +11,28 @@ from meshnode import Entity, EntityError, serve, workflow
 
 def begin(run):
     """Returns a function that runs a step, and the receipts of those steps."""
-    execution = {"run": run.id, "began": int(time.time() * 1000), "node": os.environ["MESHNODE_NAME"], "pid": os.getpid()}
+    execution = {
+        "run": run.id,
+        "began": int(time.time() * 1000),
+        "node": os.environ["MESHNODE_NAME"],
+        "pid": os.getpid(),
+    }
     receipts = {}
 
     async def step(name, **options):
         def request(attempt):
-            with urlopen(os.environ["SERVICE"], json.dumps({**execution, "step": name, "id": attempt.id}).encode()) as response:
+            with urlopen(
+                os.environ["SERVICE"],
+                json.dumps({**execution, "step": name, "id": attempt.id}).encode(),
+            ) as response:
                 if name == "crash":
                     os._exit(1)
                 if name == "hang":
                     time.sleep(3600)
                 if name == "hold":
-                    urlopen(os.environ["MESHNODE_HTTP"] + "/livez").close()  # a step may use its node
+                    urlopen(
+                        os.environ["MESHNODE_HTTP"] + "/livez"
+                    ).close()  # a step may use its node
                 return json.load(response)
 
         receipts[name] = await run.step(name, request, **options)
