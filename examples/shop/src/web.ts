@@ -12,7 +12,7 @@ const nodes = (
 const publicCalls =
   /^\/v1\/(call\/(cart\.(Get|Add|Checkout)|board\.Get)\?key=[\w-]{1,64}$|entities\/board\/shop\/events(\?|$))/;
 const publicHeaders = /^(accept|content-type|idempotency-key|mesh-(call-id|retry))$/;
-const scripts = /^\/(node_modules\/meshnode\/dist\/\w+|dist\/(page|catalog))\.js$/;
+const scripts = /^\/(node_modules\/meshnode\/dist\/(\w+\/)?\w+|dist\/(page|catalog))\.js$/;
 const client = new Client({ addresses: nodes });
 let next = 0;
 

@@ -141,7 +141,7 @@ func TestExampleShop(t *testing.T) {
 	startAppClient(t, "payments", "", "node", dir+"/dist/payments.js")
 	c := startAppCluster(t, "order", "node", dir+"/dist/app.js")
 	startAppClient(t, "web", "", "env", "NODES="+strings.Join(c.urls, ","), "node", dir+"/dist/web.js")
-	for _, path := range []string{"/", "/dist/page.js", "/node_modules/meshnode/dist/index.js"} {
+	for _, path := range []string{"/", "/dist/page.js", "/node_modules/meshnode/dist/index.js", "/node_modules/meshnode/dist/client/client.js"} {
 		awaitMatch(t, "^200", statusAndBody(web+path))
 	}
 	for _, path := range []string{"/v1/call/stock.Take?key=mug", "/v1/call/checkout.Signal?key=0-1", "/webhook"} {

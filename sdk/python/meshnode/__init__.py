@@ -1,18 +1,18 @@
 """Durable entities on meshnode: state, timers and subscriptions by key."""
 
-from ._client import AsyncClient, AsyncStream, Notice
-from ._collections import List, Map
-from ._context import Caller, Context
-from ._entity import Duration, Entity
-from ._errors import CallError, CallOutcome, Canceled, EffectError, EntityError, JsonError
-from ._handle import AsyncWorkflowHandle
-from ._index import Match, Page
-from ._outcome import Failure, Outcome
-from ._participants import AsyncParticipant, Participant
-from ._presence import PresenceEntry
-from ._serve import serve, serving
-from ._sync import Client, Stream, WorkflowHandle
-from ._workflow import Attempt, Run, Workflow, workflow
+from ._app.serve import serve, serving
+from ._client.client import AsyncClient, AsyncStream, Notice
+from ._client.handle import AsyncWorkflowHandle
+from ._client.sync import Client, Stream, WorkflowHandle
+from ._common.errors import CallError, CallOutcome, Canceled, EffectError, EntityError, JsonError
+from ._common.outcome import Failure, Outcome
+from ._entity.collections import List, Map
+from ._entity.context import Caller, Context
+from ._entity.entity import Duration, Entity
+from ._entity.index import Match, Page
+from ._entity.participants import AsyncParticipant, Participant
+from ._entity.presence import PresenceEntry
+from ._workflow.workflow import Attempt, Run, Workflow, workflow
 
 __all__ = [
     "AsyncClient",

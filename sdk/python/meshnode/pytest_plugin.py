@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from ._sync import Client
+from ._client.sync import Client
 
 
 @pytest.fixture

@@ -10,21 +10,21 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from ._codec import convert, dump_or_plain
-from ._context import Caller
-from ._entity import Duration, Entity, milliseconds
-from ._errors import CallError, EntityError
-from ._handle import AsyncWorkflowHandle
-from ._harness_node import APP, NODE, Call, Stored, failure_of
-from ._harness_rows import within
-from ._harness_workflows import Engine
-from ._hints import cached_codec_of
-from ._index import IndexValue, Match, Page, conditions
-from ._json import ABSENT, dumps
-from ._method import Method
-from ._presence import PresenceEntry
-from ._sync import WorkflowHandle
-from ._workflow import Workflow
+from ._client.handle import AsyncWorkflowHandle
+from ._client.sync import WorkflowHandle
+from ._common.codec import convert, dump_or_plain
+from ._common.errors import CallError, EntityError
+from ._common.hints import cached_codec_of
+from ._common.json import ABSENT, dumps
+from ._entity.context import Caller
+from ._entity.entity import Duration, Entity, milliseconds
+from ._entity.index import IndexValue, Match, Page, conditions
+from ._entity.method import Method
+from ._entity.presence import PresenceEntry
+from ._harness.node import APP, NODE, Call, Stored, failure_of
+from ._harness.rows import within
+from ._harness.workflows import Engine
+from ._workflow.workflow import Workflow
 
 __all__ = ["Harness"]
 

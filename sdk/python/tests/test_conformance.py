@@ -24,7 +24,7 @@ def matches(want: Any, got: Any) -> bool:
 
 
 class ConformanceTest(unittest.TestCase):
-    @mock.patch("meshnode._errors.log.disabled", True)  # some handlers crash on purpose
+    @mock.patch("meshnode._common.errors.log.disabled", True)  # some handlers crash on purpose
     def test_the_harness_passes_the_cases_of_a_node(self) -> None:
         kinds = {
             entity.kind: entity
@@ -58,7 +58,7 @@ class ConformanceTest(unittest.TestCase):
             reply = harness.call(method, *arguments)
             self.assertTrue(matches(want.get("reply", reply), reply), reply)
 
-    @mock.patch("meshnode._errors.log.disabled", True)
+    @mock.patch("meshnode._common.errors.log.disabled", True)
     def test_the_harness_runs_workflows_like_a_node(self) -> None:
         app = runpy.run_path(str(CONFORMANCE / "app.py"))
         for case in json.loads((CONFORMANCE / "cases/workflows.json").read_bytes()):

@@ -6,7 +6,8 @@ import uuid
 from importlib import import_module
 from unittest import mock
 
-from meshnode import JsonError, _json
+from meshnode import JsonError
+from meshnode._common import json as _json
 
 PADDING = "x" * _json.LARGE
 

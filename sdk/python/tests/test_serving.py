@@ -11,7 +11,7 @@ from typing import Any
 from unittest import mock
 
 from meshnode import Client, Context, EffectError, Entity, serve, serving
-from meshnode._connection import _Cache
+from meshnode._app.connection import _Cache
 
 kind = Entity[Any]("x", state=[])
 kind.method("Exit")(lambda ctx: [sys.exit(1)])
@@ -215,7 +215,7 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         await self.call("Stuck", [7])
         self.write({"id": 1, "cancel": True})
         await self.read()
-        with mock.patch("meshnode._run._MAX_THREADS", 1), self.assertLogs("meshnode"):
+        with mock.patch("meshnode._entity.run._MAX_THREADS", 1), self.assertLogs("meshnode"):
             self.assertRegex(str(await self.call("Thread")), "503.*threads are stuck")
         seen: queue.Queue[object] = queue.Queue()
         release.put(seen)

@@ -314,8 +314,8 @@ class TransactionTest(unittest.TestCase):
         kind.method("Ask")(lambda ctx: ctx.query("x.Key", "b", full.wait()))
         kind.query("Key")(lambda ctx: ctx.key)
         with (
-            mock.patch("meshnode._run._MAX_THREADS", 2),
-            mock.patch.dict("meshnode._run._pools", clear=True),
+            mock.patch("meshnode._entity.run._MAX_THREADS", 2),
+            mock.patch.dict("meshnode._entity.run._pools", clear=True),
         ):
             for method in ("Write", "Read"):
                 self.assertEqual(asyncio.run(fill(method)), ["b"] * 4)
@@ -411,7 +411,7 @@ class MessageTest(unittest.TestCase):
         kind.method("Use")(
             lambda ctx, use: list(getattr(Client(), use[0])("a.B", "k", independent=use[1]))
         )
-        with mock.patch("meshnode._client._attempt", attempt):
+        with mock.patch("meshnode._client.client._attempt", attempt):
             for use in (
                 ["call", False],
                 ["stream", False],

@@ -26,7 +26,7 @@ from meshnode import (
     WorkflowHandle,
     workflow,
 )
-from meshnode._instance import Instances
+from meshnode._workflow.instance import Instances
 from meshnode.testing import Harness
 
 
@@ -63,7 +63,7 @@ def start(function: Callable[..., Awaitable[Any]]) -> WorkflowHandle[Any]:
     return handle
 
 
-@mock.patch("meshnode._errors.log.disabled", True)
+@mock.patch("meshnode._common.errors.log.disabled", True)
 class WorkflowTest(unittest.TestCase):
     def test_a_signal_is_typed_and_times_out(self) -> None:
         harness = Harness(checkout, entities=[stock])
@@ -218,7 +218,7 @@ class WorkflowTest(unittest.TestCase):
 
 
 class InstanceTest(unittest.IsolatedAsyncioTestCase):
-    @mock.patch("meshnode._instance._MAX_IDLE", 0)
+    @mock.patch("meshnode._workflow.instance._MAX_IDLE", 0)
     async def test_an_idle_instance_is_freed_without_running_its_handlers(self) -> None:
         async def inner(run: Run) -> None:
             try:

@@ -7,7 +7,18 @@ export {
   type SendOptions,
   type Stream,
   type SubscribeOptions,
-} from "./client.js";
+} from "./client/client.js";
+export type { Filter, Page } from "./client/find.js";
+export type { PresenceNotice, Subscription } from "./client/subscription.js";
+export {
+  CallError,
+  type CallOutcome,
+  Canceled,
+  EffectError,
+  EntityError,
+  JsonError,
+} from "./common/errors.js";
+export { parse, stringify } from "./common/json.js";
 export type {
   Audience,
   Caller,
@@ -23,21 +34,10 @@ export type {
   RowList,
   RowMap,
   Schedule,
-} from "./context.js";
-export { type Definition, type Entity, entity, type IndexValue } from "./entity.js";
-export {
-  CallError,
-  type CallOutcome,
-  Canceled,
-  EffectError,
-  EntityError,
-  JsonError,
-} from "./errors.js";
-export type { Filter, Page } from "./find.js";
-export { parse, stringify } from "./json.js";
-export type { Schema } from "./schema.js";
-export type { PresenceNotice, Subscription } from "./subscription.js";
-export type { IndexValues, Participant, Signatures } from "./types.js";
+} from "./entity/context.js";
+export { type Definition, type Entity, entity, type IndexValue } from "./entity/entity.js";
+export type { Schema } from "./entity/schema.js";
+export type { IndexValues, Participant, Signatures } from "./entity/types.js";
 export {
   type Attempt,
   type OperationOptions,
@@ -48,7 +48,7 @@ export {
   type WorkflowOptions,
   type WorkflowRun,
   workflow,
-} from "./workflow.js";
+} from "./workflow/workflow.js";
 
 /**
  * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`

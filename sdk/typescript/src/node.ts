@@ -1,10 +1,10 @@
 import { readFileSync } from "node:fs";
 import { connect, type NetConnectOpts } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
-import { App } from "./app.js";
-import { Connection } from "./connection.js";
-import { type Entity, rejectOptions } from "./entity.js";
-import { register } from "./process.js";
+import { App } from "./app/app.js";
+import { Connection } from "./app/connection.js";
+import { register } from "./app/process.js";
+import { type Entity, rejectOptions } from "./entity/entity.js";
 
 const protocol = 1;
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];

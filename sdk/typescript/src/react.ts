@@ -1,12 +1,12 @@
 "use client";
 import { useCallback, useEffect, useMemo, useState } from "react";
-import type { Client, Notice } from "./client.js";
-import type { Entity } from "./entity.js";
-import { isError } from "./errors.js";
-import { stringify } from "./json.js";
-import type { PresenceNotice, Subscription } from "./subscription.js";
-import { isTransient } from "./transport.js";
-import type { HandlerOf, MethodName, ReplyOf, RequestOf } from "./types.js";
+import type { Client, Notice } from "./client/client.js";
+import type { PresenceNotice, Subscription } from "./client/subscription.js";
+import { isTransient } from "./client/transport.js";
+import { isError } from "./common/errors.js";
+import { stringify } from "./common/json.js";
+import type { Entity } from "./entity/entity.js";
+import type { HandlerOf, MethodName, ReplyOf, RequestOf } from "./entity/types.js";
 
 type Update = Notice | PresenceNotice | { type: "error"; error: Error };
 

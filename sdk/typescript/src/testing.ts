@@ -1,18 +1,25 @@
-import { App, type Route } from "./app.js";
-import { ListHandle, MapHandle, type RowChannel } from "./collections.js";
-import type { Audience, Caller, Duration, PresenceEntry, RowList, RowMap } from "./context.js";
-import { type Entity, milliseconds } from "./entity.js";
-import { CallError, EntityError, isError } from "./errors.js";
-import { type Filter, type Page, parametersOf } from "./find.js";
-import { Draft, failureOf, participantsOf, type Snapshot } from "./harness-node.js";
-import { TestRuns } from "./harness-workflows.js";
-import { indexValue } from "./indexes.js";
-import { parse, randomToken, stringify } from "./json.js";
-import { type Host, Run } from "./run.js";
-import { loadState } from "./state.js";
-import { compare, Table } from "./table.js";
-import type { ReplyOf, RequestOf } from "./types.js";
-import { isWorkflow, type Workflow, type WorkflowHandle } from "./workflow.js";
+import { App, type Route } from "./app/app.js";
+import { type Filter, type Page, parametersOf } from "./client/find.js";
+import { CallError, EntityError, isError } from "./common/errors.js";
+import { parse, randomToken, stringify } from "./common/json.js";
+import { ListHandle, MapHandle, type RowChannel } from "./entity/collections.js";
+import type {
+  Audience,
+  Caller,
+  Duration,
+  PresenceEntry,
+  RowList,
+  RowMap,
+} from "./entity/context.js";
+import { type Entity, milliseconds } from "./entity/entity.js";
+import { indexValue } from "./entity/indexes.js";
+import { type Host, Run } from "./entity/run.js";
+import { loadState } from "./entity/state.js";
+import type { ReplyOf, RequestOf } from "./entity/types.js";
+import { Draft, failureOf, participantsOf, type Snapshot } from "./harness/node.js";
+import { compare, Table } from "./harness/rows.js";
+import { TestRuns } from "./harness/workflows.js";
+import { isWorkflow, type Workflow, type WorkflowHandle } from "./workflow/workflow.js";
 
 const maxDeliveries = 10_000;
 const appCaller = { name: "app@test", role: "call", verified: true };

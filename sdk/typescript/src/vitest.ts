@@ -1,7 +1,7 @@
 import { spawn } from "node:child_process";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
-import { Client } from "./client.js";
+import { Client } from "./client/client.js";
 
 const maxOutput = 64 << 10;
 

@@ -1,6 +1,7 @@
 // Covers the parts that are specific to this SDK. sdk/conformance covers the protocol.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import { posix } from "node:path";
 import { test } from "node:test";
 import { Client, EntityError, entity, parse, stringify } from "meshnode";
 import { Harness } from "meshnode/testing";
@@ -93,15 +94,17 @@ test("durations are checked as on a node", async () => {
 });
 
 test("the main entry imports nothing from Node.js", () => {
-  const modules = new Set(["./index.js"]);
-  for (const name of modules) {
-    assert.match(name, /^\.\//);
-    for (const [, imported] of readFileSync(`dist/${name}`, "utf8").matchAll(
+  const modules = new Set(["dist/index.js"]);
+  for (const file of modules) {
+    const imports = readFileSync(file, "utf8").matchAll(
       /^(?:import|export) (?:.* from )?"(.+)";/gm,
-    ))
-      modules.add(imported!);
+    );
+    for (const [, imported = ""] of imports) {
+      assert.match(imported, /^\.\.?\//);
+      modules.add(posix.join(posix.dirname(file), imported));
+    }
   }
-  assert(modules.has("./transport.js"));
+  assert(modules.has("dist/client/transport.js"));
 });
 
 // The compiler checks this function; it never runs.

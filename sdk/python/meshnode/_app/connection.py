@@ -1,0 +1,310 @@
+"""The app's side of docs/reference/app-connection.md."""
+
+import asyncio
+import contextvars
+import json
+import re
+import time
+from collections import OrderedDict, deque
+from collections.abc import Mapping
+from typing import Any, cast
+
+from .._client.transport import problem_error
+from .._common import fork as _fork
+from .._common.errors import CallError, EffectError, EntityError, JsonError, log
+from .._common.hints import export
+from .._common.json import LARGE, dumps, loads
+from .._entity.entity import Entity
+from .._entity.run import Run, Until
+from .._workflow.instance import Instances
+from .._workflow.workflow import Attempt, Workflow
+
+_MAX_LINE = 64 << 20
+_WINDOW, _WINDOW_BYTES = 64, 1 << 20  # of a call's unanswered requests
+_MAX_QUEUED, _MAX_QUEUED_BYTES = 100_000, 16 << 20  # of its requests behind the window
+_MAX_CACHED, _CACHE_IDLE = 1000, 300.0  # entities; seconds
+_CALL = re.compile(rb'\{"id":(\d+),"call":')
+
+
+class Connection(asyncio.Protocol):
+    """One connection to a node. Invariant: each unfinished call is either in calls or in _deferred."""
+
+    def __init__(
+        self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]
+    ) -> None:
+        self.entities, self.loop, self.cache = entities, asyncio.get_running_loop(), _Cache()
+        self.instances = Instances(workflows, entities)
+        self.calls: dict[int, _Call] = {}
+        self.welcomed: asyncio.Future[None] = self.loop.create_future()
+        self.closed: asyncio.Future[dict[str, str]] = (
+            self.loop.create_future()
+        )  # with a reason and a detail
+        self.tasks: set[asyncio.Task[None]] = set()  # the loop refers to tasks only weakly
+        self.no_variables = (
+            contextvars.Context()
+        )  # for callbacks, which must not keep a handler's scope alive
+        self._deferred: dict[int, bytes] = {}  # large calls, in order
+        self._starter: asyncio.Task[None] | None = None
+        self._input = bytearray()  # an incomplete line
+        self._output: list[bytes] = []
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._socket = transport.get_extra_info("socket")
+        _fork.sockets.add(self._socket)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        _fork.sockets.discard(self._socket)
+        self.close("disconnected", str(error or "the node has closed the connection"))
+
+    def close(self, reason: str, detail: str = "") -> None:
+        if not self.closed.done():
+            self.closed.set_result({"reason": reason, "detail": detail})
+            self._transport.abort()
+            self._deferred.clear()
+            self.cache.entries.clear()
+            for call in list(self.calls.values()):
+                call.cancel()
+            self.instances.close()
+
+    def write(self, line: bytes) -> None:
+        if not self._output:
+            self.loop.call_soon(self._flush, context=self.no_variables)
+        self._output.append(line)
+
+    def _flush(self) -> None:
+        if self._output and not self._transport.is_closing():
+            self._transport.write(b"\n".join([*self._output, b""]))
+        self._output.clear()
+
+    def data_received(self, data: bytes) -> None:
+        *lines, rest = data.split(b"\n")
+        if lines and self._input:
+            lines[0], self._input = b"".join((self._input, lines[0])), bytearray()
+        self._input += rest
+        if len(self._input) > _MAX_LINE:
+            self.close("line-too-long", "the node's line exceeds 64 MiB")
+        for line in lines:
+            if len(line) > LARGE and (match := _CALL.match(line)):
+                self._deferred[int(match[1])] = line
+            else:
+                self._receive(line)
+        if self._deferred and (self._starter is None or self._starter.done()):
+            self._starter = self.loop.create_task(self._start_deferred())
+
+    async def _start_deferred(self) -> None:
+        # A small call takes several turns of the loop, and perhaps a thread, so one turn is too short a pause.
+        while await asyncio.sleep(0.001, True) and self._deferred:
+            self._flush()
+            self._receive(self._deferred.pop(next(iter(self._deferred))))
+            await asyncio.sleep(0)  # the call starts before the next pause does
+
+    def _receive(self, line: bytes) -> None:
+        try:
+            if not self.closed.done():
+                self._dispatch(loads(line), line)
+        except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+            self.close("invalid-line", f"cannot read the node's line: {error!r}")
+
+    def _dispatch(self, message: dict[str, Any], line: bytes) -> None:
+        id = message.get("id", -1)
+        if "call" in message:
+            self.calls[id] = _Call(self, id, message["call"], line)
+        elif "seq" in message and id in self.calls:
+            self.calls[id].answer(message)
+        elif "cancel" in message and id in self.calls:
+            self.calls[id].cancel()
+        elif "cancel" in message and id in self._deferred:
+            del self._deferred[id]
+            self.write(b'{"id":%d,"error":{"status":499}}' % id)
+        elif "ping" in message:
+            self.write(b'{"pong":true}')
+            self._flush()
+        elif "welcome" in message and not self.welcomed.done():
+            self.welcomed.set_result(None)
+        elif "close" in message:
+            self.close(message["close"].get("reason", ""), message["close"].get("detail", ""))
+
+
+class _Call:
+    """Invariant: it writes exactly one result, after its chunks, events and rows unless it is cancelled, and then no request."""
+
+    def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
+        self._connection, self._id = connection, id
+        self._run: Run | None = None
+        self._attempt: Attempt | None = None
+        self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = (
+            deque()
+        )  # a future completes when its line is written
+        self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
+        self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
+        self._seq = self._queued_bytes = 0
+        self._result: bytes | None = None
+        self._cancelled = False
+        self._task = connection.loop.create_task(self._serve(call, line))
+
+    async def _serve(self, call: dict[str, Any], line: bytes) -> None:
+        try:
+            is_workflow = call["method"].rpartition(".")[0] in self._connection.instances.workflows
+            result = await (
+                self._serve_workflow(call) if is_workflow else self._serve_entity(call, line)
+            )
+        except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
+            result = b"" if self._cancelled else b'"error":' + problem(error, call)
+        self._run = self._attempt = None  # frees the state without the cycle collector
+        if not self._cancelled:
+            self._finish(result)
+
+    async def _serve_workflow(self, call: dict[str, Any]) -> bytes:
+        if call["method"].endswith(".Step"):
+            self._attempt = Attempt(
+                call["request"]["id"],
+                call["request"]["attempt"],
+                lambda event: self.request("emit", event, "written"),
+                call.get("metadata"),
+            )
+        return b'"done":' + await self._connection.instances.serve(call, self._attempt)
+
+    async def _serve_entity(self, call: dict[str, Any], line: bytes) -> bytes:
+        connection = self._connection
+        run = self._run = Run(connection.entities, call, line, self)
+        key = (run.entity.kind, call["key"])
+        if not run.method.is_query:
+            run.cache = connection.cache.take(key, call.get("cache"))
+        result = b'"done":' + await run.execute()
+        if run.cache is not None and not self._cancelled:
+            connection.cache.put(key, self._id, run.cache)
+            result += b',"cache":true'
+        for future, until in self._replies.values():
+            if not future.done():
+                detail = "a task was still waiting for the node"
+                future.set_exception(
+                    run.late(detail, stack=False)
+                    if until == "reply"
+                    else EffectError(f"{detail} after the handler returned")
+                )
+                future.exception()  # asyncio then logs it only if it ends a task
+        return result
+
+    def cancel(self) -> None:
+        self._cancelled = True
+        if running := self._run or self._attempt:
+            running.cancelled = True
+        self._task.cancel()
+        self._connection.tasks.add(self._task)
+        self._task.add_done_callback(self._connection.tasks.discard)
+        while self._queued:
+            if future := self._queued.pop()[2]:
+                future.cancel()
+        self._finish(b'"error":{"status":499}')
+
+    def _finish(self, result: bytes) -> None:
+        self._result = result
+        for future, _ in self._replies.values():
+            future.cancel()
+        self._write_ready()
+
+    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
+        if len(self._queued) >= _MAX_QUEUED or self._queued_bytes >= _MAX_QUEUED_BYTES:
+            detail = f"{'a collection' if member == 'rows' else 'ctx.' + member} is too far ahead of the node; await it"
+            raise self._run.refusal(detail) if self._run else EffectError(detail)
+        self._seq += 1
+        future, has_reply = self._connection.loop.create_future(), until != "written"
+        if has_reply:
+            self._replies[self._seq] = future, until
+        line = b'{"id":%d,"seq":%d,"%b":%b}' % (self._id, self._seq, member.encode(), text)
+        self._queued.append((self._seq, line, None if has_reply else future))
+        self._queued_bytes += len(line)
+        self._write_ready()
+        return future
+
+    def answer(self, message: dict[str, Any]) -> None:
+        self._unanswered.pop(message["seq"], None)
+        future, _ = self._replies.pop(message["seq"], (None, None))
+        if future and not future.done():
+            if "error" in message:
+                future.set_exception(problem_error(message["error"], "answered"))
+            else:
+                future.set_result(message.get("reply"))
+        self._write_ready()
+
+    def _write_ready(self) -> None:
+        connection = self._connection
+        while (
+            self._queued
+            and len(self._unanswered) < _WINDOW
+            and sum(self._unanswered.values()) < _WINDOW_BYTES
+        ):
+            seq, line, future = self._queued.popleft()
+            self._queued_bytes -= len(line)
+            self._unanswered[seq] = len(line) + 1
+            connection.write(line)
+            if future:  # after the flush, so that a handler that never waits otherwise holds up neither its chunks nor other keys
+                connection.loop.call_soon(_complete, future, context=connection.no_variables)
+        if self._result and not self._queued:
+            del connection.calls[self._id]
+            connection.write(b'{"id":%d,%b}' % (self._id, self._result))
+
+    def report_late(self, report: dict[str, str]) -> None:
+        self._connection.write(dumps({"late": report}))
+
+
+def _complete(future: "asyncio.Future[Any]") -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+def problem(error: BaseException, call: dict[str, Any]) -> bytes:
+    """Return the JSON of a handler's error, and log it unless it has a status."""
+    causes = (
+        getattr(error, "exceptions") if type(error).__name__ == "ExceptionGroup" else [error]
+    )  # of a TaskGroup
+    if all(isinstance(cause, (EntityError, CallError)) for cause in causes):
+        cause = causes[0]
+        try:
+            data = b"" if cause.data is None else b',"data":' + export(cause.data, "data")
+            return b'{"status":%d,"detail":%b%b}' % (
+                cause.status if cause.status >= 400 else 503,
+                json.dumps(str(cause)).encode(),
+                data,
+            )
+        except Exception as invalid:
+            error = invalid
+    log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
+    detail = (
+        str(error)
+        if isinstance(error, (JsonError, EffectError))
+        else "the handler failed; see the app's log"
+    )
+    return b'{"status":500,"detail":%b}' % json.dumps(detail).encode()
+
+
+class _Cache:
+    """The values of ctx.cache by kind and key. Invariant: the entries are in the order of their expiry."""
+
+    def __init__(self) -> None:
+        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = (
+            OrderedDict()
+        )  # call id, value, expiry
+        self._timer: asyncio.TimerHandle | None = None
+
+    def take(self, key: tuple[str, str], predecessor: int | None) -> Any:
+        entry = self.entries.pop(key, None)
+        return entry[1] if entry and entry[0] == predecessor else None
+
+    def put(self, key: tuple[str, str], id: int, value: Any) -> None:
+        self.entries[key] = (id, value, time.monotonic() + _CACHE_IDLE)
+        self.entries.move_to_end(key)
+        if len(self.entries) > _MAX_CACHED:
+            self.entries.popitem(last=False)
+        if self._timer is None:
+            self._evict_idle()
+
+    def _evict_idle(self) -> None:
+        while self.entries and next(iter(self.entries.values()))[2] <= time.monotonic():
+            self.entries.popitem(last=False)
+        self._timer = (
+            asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)
+            if self.entries
+            else None
+        )

@@ -1,0 +1,1 @@
+"""Calls entities and workflows through a node's HTTP API."""

@@ -1,0 +1,81 @@
+"""A client's handle of one run of a workflow."""
+
+import math
+import time
+from collections.abc import AsyncGenerator
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from .._common.codec import convert
+from .._common.errors import CallError, Canceled
+from .._common.json import ABSENT, loads
+from .._entity.context import encode_request
+from .._workflow.workflow import Workflow
+
+if TYPE_CHECKING:
+    from .._harness.workflows import Engine
+    from .client import AsyncClient, Notice
+
+T = TypeVar("T")
+
+
+class AsyncWorkflowHandle(Generic[T]):
+    """One run of a workflow. start, signal and cancel return its status. All but start fail with the status 404 if it does not exist."""
+
+    def __init__(
+        self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str
+    ) -> None:
+        self.id, self._client = id, client
+        self._kind, self._declared = (
+            (workflow, None) if isinstance(workflow, str) else (workflow.kind, workflow._method)
+        )
+
+    async def _call(self, method: str, request: Any = ABSENT) -> dict[str, Any]:
+        return cast(
+            dict[str, Any], await self._client.call(f"{self._kind}.{method}", self.id, request)
+        )
+
+    async def start(self, input: Any = ABSENT) -> dict[str, Any]:
+        """Start the run, unless it exists."""
+        return await self._call(
+            "Start", loads(text) if (text := encode_request(self._declared, input)) else ABSENT
+        )
+
+    async def signal(self, name: str, value: Any = True) -> dict[str, Any]:
+        """Send a signal, which is kept until the function waits for it."""
+        return await self._call("Signal", {"name": name, "value": value})
+
+    async def cancel(self, *, force: bool = False) -> dict[str, Any]:
+        """Make the pending operations raise Canceled. force ends the run without letting it compensate."""
+        return await self._call("Cancel", {"force": force})
+
+    async def status(self) -> dict[str, Any]:
+        """Return the run's "status", such as "waiting", and any "detail"."""
+        return await self._call("Status")
+
+    async def result(self, *, timeout: float = math.inf) -> T:
+        """Wait for the result. Raise Canceled, or CallError if the run has failed, stays paused, or outlasts timeout seconds."""
+        deadline, failed = time.monotonic() + timeout, False
+        while True:
+            try:
+                reply = await self._client.call(
+                    f"{self._kind}.Result", self.id, timeout=min(deadline - time.monotonic(), 30)
+                )
+                return cast(
+                    T,
+                    convert(self._declared.reply.load, reply, "result")
+                    if self._declared
+                    else reply,
+                )
+            except CallError as error:
+                if error.status == 410:
+                    raise Canceled(str(error)) from None
+                lost = (
+                    error.status in (0, 502, 503) and not failed
+                )  # a node can fail after the call's own retries are over
+                if (error.status != 504 and not lost) or time.monotonic() >= deadline:
+                    raise
+                failed = lost
+
+    def events(self, *, after: str | None = None) -> AsyncGenerator["Notice", None]:
+        """Yield the run's events. See AsyncClient.subscribe."""
+        return self._client.subscribe(self._kind, self.id, after=after)

@@ -1,0 +1,259 @@
+import asyncio
+import functools
+import math
+import os
+import ssl
+import sys
+import threading
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
+from typing import Any, Generic, TypeVar, overload
+
+from .._common.json import ABSENT
+from .._entity.context import running_loop
+from .._entity.entity import Duration
+from .._entity.index import IndexValue, Page
+from .._entity.run import scope
+from .._workflow.instance import current_attempt
+from .._workflow.loop import Dropped, Loop
+from .._workflow.workflow import Workflow
+from .client import CLIENT_IN_WORKFLOW, AsyncClient, AsyncStream, Notice, Token
+from .handle import AsyncWorkflowHandle
+
+T = TypeVar("T")
+
+_starting = threading.Lock()
+
+
+@functools.cache
+def _loop(pid: int) -> asyncio.AbstractEventLoop:
+    """Return the event loop of all blocking clients. A forked process needs its own."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="meshnode-client", daemon=True).start()
+    return loop
+
+
+def _wait(awaitable: Awaitable[T]) -> T:
+    async def run() -> T:
+        return await awaitable
+
+    current, attempt, caller = scope.get(), current_attempt.get(), running_loop()
+    if (
+        current
+        and current.run.loop is caller
+        or attempt
+        and attempt._loop is caller
+        or isinstance(caller, Loop)
+    ):
+        if isinstance(awaitable, Coroutine):
+            awaitable.close()
+        if isinstance(caller, Loop):
+            caller.invalid(CLIENT_IN_WORKFLOW)
+            raise Dropped
+        raise RuntimeError(
+            "Client would block the event loop that serves the entities; in an async handler or step, use AsyncClient"
+        )
+    with _starting:
+        loop = _loop(os.getpid())
+    future = asyncio.run_coroutine_threadsafe(run(), loop)
+    try:
+        return future.result()
+    finally:
+        future.cancel()  # after KeyboardInterrupt
+
+
+def _iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    while True:
+        try:
+            item = _wait(anext(source))
+        except StopAsyncIteration:
+            return
+        try:
+            yield item
+        except GeneratorExit:
+            if not sys.is_finalizing():  # the loop's thread no longer runs then
+                # The garbage collector may get here on the loop's own thread, so this must not wait.
+                _loop(os.getpid()).call_soon_threadsafe(asyncio.ensure_future, source.aclose())
+            raise
+
+
+class Stream:
+    """The blocking form of AsyncStream."""
+
+    def __init__(self, stream: AsyncStream) -> None:
+        self._stream = stream
+
+    def __iter__(self) -> Generator[Any, None, None]:
+        return _iterate(self._stream.__aiter__())
+
+    @property
+    def reply(self) -> Any:
+        """The committed reply. Reading it raises until the iteration has completed."""
+        return self._stream.reply
+
+
+class WorkflowHandle(Generic[T]):
+    """The blocking form of AsyncWorkflowHandle, which describes the methods."""
+
+    def __init__(self, handle: AsyncWorkflowHandle[T]) -> None:
+        self.id, self._handle = handle.id, handle
+
+    def start(self, input: Any = ABSENT) -> dict[str, Any]:
+        return _wait(self._handle.start(input))
+
+    def signal(self, name: str, value: Any = True) -> dict[str, Any]:
+        return _wait(self._handle.signal(name, value))
+
+    def cancel(self, *, force: bool = False) -> dict[str, Any]:
+        return _wait(self._handle.cancel(force=force))
+
+    def status(self) -> dict[str, Any]:
+        return _wait(self._handle.status())
+
+    def result(self, *, timeout: float = math.inf) -> T:
+        return _wait(self._handle.result(timeout=timeout))
+
+    def events(self, *, after: str | None = None) -> Generator[Notice, None, None]:
+        return _iterate(self._handle.events(after=after))
+
+
+class Client:
+    """The blocking form of AsyncClient, for scripts and plain handlers. Threads can share it."""
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        token: Token | None = None,
+        timeout: float | None = None,
+        retry_for: float = 15,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self._client = AsyncClient(
+            addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls
+        )
+
+    @property
+    def addresses(self) -> list[str]:
+        """The URLs of the nodes."""
+        return self._client.addresses
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        _wait(self._client.aclose())
+
+    def call(
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
+        returns: Any = Any,
+        independent: bool = False,
+    ) -> Any:
+        """Call a method and return its reply. See AsyncClient.call."""
+        return _wait(
+            self._client.call(
+                method,
+                key,
+                request,
+                timeout=timeout,
+                idempotency_key=idempotency_key,
+                returns=returns,
+                independent=independent,
+            )
+        )
+
+    def stream(
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        timeout: float | None = None,
+        idempotency_key: str | None = None,
+        independent: bool = False,
+    ) -> Stream:
+        """Call a method and yield its chunks. See AsyncClient.stream."""
+        return Stream(
+            self._client.stream(
+                method,
+                key,
+                request,
+                timeout=timeout,
+                idempotency_key=idempotency_key,
+                independent=independent,
+            )
+        )
+
+    def send(
+        self,
+        method: str,
+        key: str,
+        request: Any = ABSENT,
+        *,
+        after: Duration | None = None,
+        id: str | None = None,
+        timeout: float | None = None,
+        independent: bool = False,
+    ) -> str:
+        """Send a message and return its id. See AsyncClient.send."""
+        return _wait(
+            self._client.send(
+                method, key, request, after=after, id=id, timeout=timeout, independent=independent
+            )
+        )
+
+    @overload
+    def workflow(self, workflow: Workflow[T], id: str) -> WorkflowHandle[T]: ...
+    @overload
+    def workflow(self, workflow: str, id: str) -> WorkflowHandle[Any]: ...
+
+    def workflow(self, workflow: Workflow[Any] | str, id: str) -> WorkflowHandle[Any]:
+        """Return the handle of a run, which need not exist yet."""
+        return WorkflowHandle(self._client.workflow(workflow, id))
+
+    def find(
+        self,
+        kind: str,
+        index: str,
+        *,
+        equals: IndexValue = ABSENT,
+        prefix: str | None = None,
+        from_: IndexValue | None = None,
+        to: IndexValue | None = None,
+        key_prefix: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        cursor: str | None = None,
+        timeout: float | None = None,
+    ) -> Page:
+        """Return a page of the entities whose value in an index matches. See AsyncClient.find."""
+        return _wait(
+            self._client.find(
+                kind,
+                index,
+                equals=equals,
+                prefix=prefix,
+                from_=from_,
+                to=to,
+                key_prefix=key_prefix,
+                reverse=reverse,
+                limit=limit,
+                cursor=cursor,
+                timeout=timeout,
+            )
+        )
+
+    def subscribe(
+        self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT
+    ) -> Generator[Notice, None, None]:
+        """Yield an entity's events. See AsyncClient.subscribe."""
+        return _iterate(self._client.subscribe(kind, key, after=after, presence=presence))

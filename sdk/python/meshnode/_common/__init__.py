@@ -1,0 +1,1 @@
+"""Errors, JSON and the codecs of type hints, which all other packages use."""

@@ -1,0 +1,91 @@
+"""Codecs for the types of pydantic 2, which is imported only if a hint uses it."""
+
+from importlib import import_module
+from typing import Any, Literal
+
+from .codec import MAX_ISSUES, Codec, Invalid, expect
+
+Use = Literal["request", "reply", "state"]
+
+
+def is_model(kind: Any) -> bool:
+    return hasattr(kind, "__get_pydantic_core_schema__") or hasattr(kind, "__pydantic_validator__")
+
+
+def is_constraint(annotation: Any) -> bool:
+    return is_model(annotation) or type(annotation).__module__.startswith(
+        ("pydantic", "annotated_types")
+    )
+
+
+def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
+    """Return a codec that follows the model's configuration, and add the schemas that it refers to."""
+    pydantic, to_json = import_module("pydantic"), import_module("pydantic_core").to_json
+    adapter = pydantic.TypeAdapter(hint)
+
+    def load(data: Any) -> Any:
+        try:
+            return adapter.validate_json(
+                to_json(data)
+            )  # strict models accept dates and enums only from JSON
+        except pydantic.ValidationError as error:
+            failure = Invalid("")
+            failure.issues = [
+                {"path": list(issue["loc"]), "message": issue["msg"]}
+                for issue in error.errors()[:MAX_ISSUES]
+            ]
+            raise failure from None
+
+    def dump(value: Any) -> Any:
+        if (
+            isinstance(hint, type)
+            and issubclass(hint, pydantic.BaseModel)
+            and not isinstance(value, hint)
+        ):
+            expect(hint, value)
+        try:
+            return adapter.dump_python(
+                value, mode="json", by_alias=True, round_trip=use != "reply", warnings="error"
+            )
+        except ValueError as error:
+            raise Invalid(" ".join(str(error).split())) from None
+
+    def load_state(data: Any) -> Any:
+        value = load(data)
+        _check_kept(data, dump(value))  # by default, a model drops unknown fields
+        return value
+
+    def dump_state(value: Any) -> Any:
+        data = dump(value)
+        if load(data) != value:  # by default, a model does not validate assignments
+            raise Invalid(
+                "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
+            )
+        return data
+
+    if use == "state":
+        return Codec(load_state, dump_state, {})
+    suffix = (
+        f"_{len(definitions)}" if definitions else ""
+    )  # two models may have parts of the same name
+    try:
+        schema = adapter.json_schema(
+            mode="serialization" if use == "reply" else "validation",
+            ref_template="#/$defs/{model}" + suffix,
+        )
+    except pydantic.PydanticInvalidForJsonSchema:
+        schema = {}
+    definitions.update((name + suffix, part) for name, part in schema.pop("$defs", {}).items())
+    return Codec(load, dump, schema)
+
+
+def _check_kept(stored: Any, kept: Any) -> None:
+    if type(stored) not in (dict, list) or type(kept) is not type(stored) or stored == kept:
+        return
+    for key in stored if type(stored) is dict else range(min(len(stored), len(kept))):
+        try:
+            _check_kept(stored[key], kept[key])
+        except KeyError:
+            raise Invalid("unknown field", key) from None
+        except Invalid as error:
+            raise error.under(key)

@@ -1,0 +1,1 @@
+"""Declares entities, and runs their handlers."""

@@ -1,0 +1,329 @@
+import copy
+import json
+import re
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from functools import cached_property
+from typing import Any, Generic, Literal, TypeVar, get_args
+
+from .._common.codec import Codec, Invalid, convert, dump_or_plain
+from .._common.errors import EntityError, JsonError, log
+from .._common.hints import codec_of, declares_type
+from .._common.json import dumps
+from .index import IndexValue, index_value
+from .method import Method
+
+S = TypeVar("S")
+F = TypeVar("F", bound=Callable[..., Any])
+I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
+
+_MAX_INDEXES = 8
+_HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
+_MILLISECONDS = {
+    "ns": 1e-6,
+    "us": 1e-3,
+    "µs": 1e-3,
+    "ms": 1,
+    "s": 1000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+}
+
+Participants = Mapping[str, "str | Entity[Any]"]
+
+Duration = float | timedelta | str
+"""Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
+
+
+def duration(value: Duration | None) -> str | None:
+    """Return a duration in the node's format. Raise ValueError if a node would reject it."""
+    if value is None:
+        return None
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    text = (
+        seconds
+        if isinstance(seconds, str)
+        else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    )
+    if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
+        raise ValueError(
+            f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
+        )
+    return text
+
+
+def milliseconds(value: Duration | None) -> int | None:
+    """Convert a duration. A negative one, such as the time until a past deadline, is 0."""
+    if isinstance(value, str):
+        return round(
+            sum(
+                float(number) * _MILLISECONDS[unit]
+                for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
+            )
+        )
+    return (
+        None
+        if value is None
+        else max(
+            round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0
+        )
+    )
+
+
+def present(**members: Any) -> dict[str, Any]:
+    return {name: value for name, value in members.items() if value is not None}
+
+
+class Entity(Generic[S]):
+    """A kind of entity. It holds no per-key state.
+
+    Each new entity gets a copy of state, which is one fixed value: a default_factory does not run again.
+
+    expire deletes an entity that has neither changed nor published
+    for that long. schema is the version of the state's shape. migrate(state, schema) converts a
+    state of an older schema, and runs on each call until one changes the state. The storage
+    "durable" needs a node with a store. With "memory", a crash loses the node's entities.
+
+    The state's type is T of Entity[T], or of the handlers' Context[T]. Otherwise it is the class of
+    state, if that is a dataclass, an enum or a pydantic model.
+    """
+
+    def __init__(
+        self,
+        kind: str,
+        *,
+        state: S,
+        storage: Literal["durable", "memory"] = "durable",
+        expire: Duration | None = None,
+        schema: int = 1,
+        migrate: Callable[[Any, int], S] | None = None,
+    ) -> None:
+        if storage not in ("durable", "memory"):
+            raise ValueError(f'{kind}: storage {storage}: want "durable" or "memory"')
+        if schema < 1:
+            raise ValueError(f"{kind}: schema {schema}: want an integer from 1")
+        if schema > 1 and migrate is None:
+            raise ValueError(f"{kind}: schema {schema} needs a migrate function")
+        self.kind, self.storage, self.schema = kind, storage, schema
+        self._template, self._expire, self._migrate = (
+            copy.deepcopy(state),
+            duration(expire),
+            migrate,
+        )
+        self._handlers: dict[
+            str, tuple[Callable[..., Any], dict[str, Any]]
+        ] = {}  # with their options, as in the manifest
+        self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
+
+    def method(
+        self,
+        name: str,
+        *,
+        participants: Participants | None = None,
+        timeout: Duration | None = None,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+    ) -> Callable[[F], F]:
+        """Register a handler, which takes a Context and optionally the request, and returns the reply.
+
+        A plain function runs in a thread, and a coroutine on the event loop. A generator of either
+        kind yields chunks. Type hints validate and convert the request and the reply. The default timeout is 5 s.
+
+        participants makes it a transaction. It maps fields of the request, which hold a key or a list of keys, to
+        kinds, by name or Entity. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
+        A field written as "to?" may be absent, None or empty, and the argument is then None.
+
+        A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
+        0.1 s and doubles. Unavailable nodes and the status 503 do not count.
+
+        The node calls a method named "PresenceChanged" after the presence set has changed.
+        """
+        return self._register(
+            name,
+            participants,
+            present(timeout=duration(timeout), attempts=attempts, backoff=duration(backoff)),
+        )
+
+    def query(
+        self,
+        name: str,
+        *,
+        participants: Participants | None = None,
+        timeout: Duration | None = None,
+    ) -> Callable[[F], F]:
+        """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
+
+        It reads its participants, which are declared as for a method, as one snapshot.
+
+        If it is named "Authorize", a user can subscribe only while it returns True. That does not guard calls.
+        """
+        return self._register(name, participants, present(query=True, timeout=duration(timeout)))
+
+    def index(self, name: str, *, version: int = 1) -> Callable[[I], I]:
+        """Register a function of the state, by whose result Client.find selects entities.
+
+        It returns a string, a number, an enum of those, or None to leave the entity out. It runs on the event
+        loop with each change of the state. Raise version when you change it, and the nodes index all entities again.
+        """
+        if not isinstance(name, str) or not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
+            raise ValueError(
+                f'{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, as in @entity.index("topic")'
+            )
+        if type(version) is not int or not 1 <= version < 2**32:
+            raise ValueError(
+                f"{self.kind}: index {name}: version {version}: want an integer from 1"
+            )
+        if self.storage != "durable":
+            raise ValueError(f"{self.kind}: index {name}: only a durable kind can have indexes")
+
+        def register(function: I) -> I:
+            self._check_new(f"{self.kind}: index {name}", name in self._indexes)
+            if len(self._indexes) == _MAX_INDEXES:
+                raise ValueError(
+                    f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes"
+                )
+            self._indexes[name] = (
+                function,
+                version + self.schema - 1,
+            )  # a migration may change the values
+            return function
+
+        return register
+
+    def _check_new(self, label: str, exists: bool) -> None:
+        if exists:
+            raise ValueError(f"{label} is defined twice")
+        if "_methods" in vars(self):
+            raise RuntimeError(f"{label} is defined after the kind was first used")
+
+    def _register(
+        self, name: str, participants: Participants | None, options: dict[str, Any]
+    ) -> Callable[[F], F]:
+        if not isinstance(name, str):
+            raise TypeError('give the method a name, as in @entity.method("Add")')
+        hook = _HOOKS.get(name.replace("_", "").lower())
+        if hook and hook != (
+            "query" if "query" in options else "method",
+            name,
+        ):  # without Authorize, subscriptions would be unguarded
+            raise ValueError(
+                f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name"
+            )
+        if participants:
+            if isinstance(participants, Mapping):
+                participants = {
+                    field: kind.kind if isinstance(kind, Entity) else kind
+                    for field, kind in participants.items()
+                }
+            if not isinstance(participants, Mapping) or not all(
+                isinstance(text, str) and text for pair in participants.items() for text in pair
+            ):
+                raise TypeError(
+                    f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}'
+                )
+            if self.storage != "durable":
+                raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
+            options["participants"] = [
+                present(
+                    field=field.removesuffix("?"), kind=kind, optional=field.endswith("?") or None
+                )
+                for field, kind in participants.items()
+            ]
+
+        def register(handler: F) -> F:
+            self._check_new(f"{self.kind}.{name}", name in self._handlers)
+            self._handlers[name] = handler, {"name": name, **options}
+            return handler
+
+        return register
+
+    @cached_property
+    def _methods(self) -> dict[str, Method]:
+        """Built on first use, because a hint may name a class that is defined after its handler."""
+        methods = {}
+        for name, (handler, options) in self._handlers.items():
+            try:
+                methods[name] = Method(handler, options)
+            except (NameError, TypeError) as error:
+                raise TypeError(f"the signature of {self.kind}.{name}: {error}") from error
+        return methods
+
+    @cached_property
+    def _codec(self) -> Codec:
+        hints = get_args(getattr(self, "__orig_class__", None)) or [
+            m.state_hint for m in self._methods.values() if m.state_hint is not Any
+        ]
+        if any(hint != hints[0] for hint in hints):
+            raise TypeError(
+                f"the handlers of {self.kind} disagree on the state's type; declare it with Entity[T]"
+            )
+        return codec_of(
+            hints[0] if hints else type(self._template) if declares_type(self._template) else Any,
+            "state",
+        )
+
+    @cached_property
+    def _initial(self) -> bytes:
+        return self._encode(self._template)
+
+    def _manifest(self) -> dict[str, Any]:
+        self._load(None, 0)  # an invalid initial state fails the start, and not the first call
+        indexes = [
+            {"name": name, "version": version} for name, (_, version) in self._indexes.items()
+        ] or None
+        methods = [m.manifest for m in self._methods.values()]
+        return present(
+            name=self.kind,
+            expire=self._expire,
+            storage=self.storage,
+            schema=self.schema,
+            methods=methods,
+            indexes=indexes,
+        )
+
+    def _index_entries(self, state: S) -> list[dict[str, Any]]:
+        entries = []
+        for name, (function, version) in self._indexes.items():
+            try:
+                value = function(state)
+            except Exception as error:  # also an EntityError, because the caller is not at fault
+                raise JsonError(f"index {name}: its function failed; see the app's log") from error
+            entries.append(
+                {
+                    "name": name,
+                    "version": version,
+                    "value": None if value is None else index_value(value, f"index {name}"),
+                }
+            )
+        return entries
+
+    def _encode(self, state: Any) -> bytes:
+        return dumps(convert(self._codec.dump, state, "state"), "state")
+
+    def _load(self, state: Any, schema: int) -> Any:
+        """Return the state that a handler sees: the initial one, or the stored one in the current schema."""
+        if schema > self.schema:
+            raise EntityError(
+                503,
+                f"the state has schema {schema}, and this version of {self.kind} knows only up to {self.schema}",
+            )
+        if schema == 0:
+            state = json.loads(self._initial)
+        elif schema < self.schema and self._migrate:
+            migrated = self._migrate(state, schema)
+            if migrated is None and state is not None:
+                raise TypeError(f"{self.kind}: migrate returned no state")
+            return convert(
+                self._codec.load,
+                json.loads(dumps(dump_or_plain(self._codec, migrated, "state"), "state")),
+                "state",
+            )
+        try:
+            return self._codec.load(state)
+        except (
+            Invalid
+        ) as error:  # another version of the app may read it, so messages must be retried
+            detail = f"the stored state does not fit this version of {self.kind}: {error.describe('state')}; raise the schema, and migrate it"
+            log.error("%s", detail)
+            raise EntityError(503, detail) from None

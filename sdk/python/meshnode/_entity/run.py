@@ -1,0 +1,337 @@
+"""One run of a handler, from the node's call to its result."""
+
+import asyncio
+import concurrent.futures
+import contextvars
+import inspect
+import weakref
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Generator, Mapping
+from contextlib import aclosing, closing, suppress
+from dataclasses import dataclass
+from typing import Any, Literal, Protocol
+
+from .._common.errors import EffectError, EntityError, log
+from .._common.json import ABSENT, LARGE, dumps, loads
+from .context import Context, running_loop
+from .entity import Entity
+from .method import Method
+from .participants import ParticipantCalls
+
+Until = Literal["written", "reply", "optional-reply"]
+"""When a request's future completes. A handler may return without waiting for an optional reply."""
+
+_WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
+_MAX_THREADS = 1024  # of each pool
+_INDEX_STATE = Method(lambda ctx: None, {"query": True})  # the node calls it to fill an index
+
+
+class _Pool:
+    """Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest."""
+
+    def __init__(self) -> None:
+        self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
+        self.runs: set[Run] = set()
+
+
+# By whether a handler has participants, and whether it is a query. Transactions wait for participants, which
+# have none of their own, and methods for queries. In one pool, the waiting handlers could hold all threads.
+_pools: defaultdict[tuple[bool, bool], _Pool] = defaultdict(_Pool)
+
+
+class Node(Protocol):
+    """What a run needs from its node. Use it only on the event loop."""
+
+    def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]": ...
+
+    def report_late(self, report: dict[str, str]) -> None: ...
+
+
+@dataclass
+class Scope:
+    """Invariant: only context variables refer to it, so it outlives its handler only if a task or a callback does."""
+
+    run: "Run"
+
+
+scope: contextvars.ContextVar[Scope | None] = contextvars.ContextVar("meshnode", default=None)
+
+
+class Run:
+    """Invariant: it accepts no effect once it has returned or is cancelled."""
+
+    def __init__(
+        self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node
+    ) -> None:
+        kind, _, name = call["method"].rpartition(".")
+        if kind not in entities or name not in entities[kind]._methods and name != "IndexState":
+            raise EntityError(501, f"this app has no method {call['method']}")
+        self.entities, self.entity, self.method = (
+            entities,
+            entities[kind],
+            entities[kind]._methods.get(name, _INDEX_STATE),
+        )
+        self.call, self.loop, self._line, self._node = call, asyncio.get_running_loop(), line, node
+        self.state: Any = None
+        self.cache: Any = None  # after execute, the value for the next run
+        self.timers: dict[str, bytes | None] = {}  # None cancels the timer
+        self.messages: list[bytes] = []
+        self.events: list[tuple[bytes, bytes | None]] = []  # with their audiences
+        self.state_at_delete = b""  # empty unless the handler has called delete
+        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = (
+            False
+        )
+        self.first_late: EffectError | None = None
+        self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
+        self.children: list[
+            asyncio.Future[Any]
+        ] = []  # their errors fail the call, unless they are retrieved
+
+    async def execute(self) -> bytes:
+        """Run the handler, and return the JSON of its result. Raise the handler's errors."""
+        ctx: Context[Any] = Context(self)
+        request, schema = self.call.pop("request", ABSENT), self.call["schema"]
+        calls = ParticipantCalls(self) if self.method.participants else None
+        handles = calls.handles(request) if calls else {}
+        arguments = self.method.arguments(request)
+        self.state = self.entity._load(self.call.pop("state", None), schema)
+        if self.method is _INDEX_STATE:
+            return dumps({"indexes": self.entity._index_entries(self.state)})
+        migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
+        token = scope.set(Scope(self))
+        self._scope = weakref.ref(scope.get())
+        try:
+            reply = await self._invoke(ctx, arguments, handles)
+        finally:
+            self.returned = True
+            scope.reset(token)
+        if calls:
+            await calls.settle()
+        while self.children:
+            # Only this private flag tells whether nobody has retrieved a task's exception.
+            if (task := self.children.pop()).done() and getattr(task, "_log_traceback", True):
+                task.result()
+        state = self.entity._encode(self.state)
+        before = self.state_at_delete or migrated
+        result = self._result(
+            reply, state, state != before if before else self._differs_from_stored(state)
+        )
+        if self._scope():
+            self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
+        return result
+
+    async def _invoke(
+        self, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
+    ) -> Any:
+        if self.method.is_async:
+            result = self.method.handler(ctx, *arguments, **handles)
+        else:
+            pool = _pools[bool(handles), self.method.is_query]
+            if len(pool.runs) >= _MAX_THREADS and all(run.cancelled for run in pool.runs.copy()):
+                detail = f"all {_MAX_THREADS} threads are stuck in cancelled handlers; give blocking calls a timeout, or poll ctx.cancelled"
+                log.error("%s: %s", self.call["method"], detail)
+                raise EntityError(503, detail)
+            variables = contextvars.copy_context()
+            # The executor's callbacks would otherwise keep the scope alive.
+            result = await contextvars.Context().run(
+                lambda: self.loop.run_in_executor(
+                    pool.threads, variables.run, self._in_thread, pool, ctx, arguments, handles
+                )
+            )
+        if inspect.isasyncgen(result):
+            async with aclosing(result):
+                async for chunk in result:
+                    await ctx.chunk(chunk)
+            return None
+        return await result if inspect.isawaitable(result) else result
+
+    def _in_thread(
+        self, pool: _Pool, ctx: Context[Any], arguments: tuple[Any, ...], handles: dict[str, Any]
+    ) -> Any:
+        pool.runs.add(self)
+        try:
+            result = self.method.handler(ctx, *arguments, **handles)
+            if not isinstance(result, Generator):
+                return result
+            with closing(result):
+                while True:
+                    try:
+                        ctx.chunk(next(result))
+                    except StopIteration as stop:
+                        return stop.value
+        except (
+            StopIteration,
+            GeneratorExit,
+            concurrent.futures.CancelledError,
+        ) as error:  # a future cannot carry these
+            raise RuntimeError(f"the handler raised {type(error).__name__}") from error
+        finally:
+            pool.runs.remove(self)
+            scope.set(None)
+
+    def _differs_from_stored(self, state: bytes) -> bool:
+        def reload() -> bytes:
+            return self.entity._encode(
+                self.entity._load(loads(self._line)["call"].get("state"), self.call["schema"])
+            )
+
+        same_text = (
+            self._line.endswith(b',"state":%b}}' % state)
+            if self.call["schema"]
+            else state == self.entity._initial
+        )
+        if same_text:
+            return False
+        if self.method.is_query:
+            stored = reload()
+            return (
+                state != stored and stored == reload()
+            )  # a missing field's default, such as the time, may differ with each load
+        return (
+            len(state) > LARGE or state != reload()
+        )  # another encoder's spelling costs a large state one write
+
+    def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
+        if changed and (self.method.is_query or self.state_at_delete):
+            raise EffectError(
+                "the state was changed "
+                + (
+                    "after ctx.delete()"
+                    if self.state_at_delete
+                    else "in a query, which cannot have effects"
+                )
+            )
+        if self.state_at_delete or (changed or self.wrote_rows) and not self.used_cache:
+            self.cache = None
+        text = self.method.encode_reply(reply)
+        members = [b'"reply":' + text] if text else []
+        lists = {b"send": self.messages, b"publish": [event for event, _ in self.events]}
+        if self.events and any(audience for _, audience in self.events):
+            lists[b"audiences"] = [audience or b"null" for _, audience in self.events]
+        if changed or self.call["schema"] < self.entity.schema and self._needs_state():
+            members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
+            if self.entity._indexes:
+                members.append(b'"indexes":' + dumps(self.entity._index_entries(self.state)))
+        if self.state_at_delete:
+            members.append(b'"delete":true')
+        elif self.timers:
+            lists[b"timers"] = [timer for timer in self.timers.values() if timer]
+            lists[b"cancel_timers"] = [
+                dumps(name, "cancel_timers") for name, timer in self.timers.items() if not timer
+            ]
+        members += [
+            b'"%b":[%b]' % (name, b",".join(items)) for name, items in lists.items() if items
+        ]
+        return b"{%b}" % b",".join(members)
+
+    def _needs_state(self) -> bool:
+        """Report whether the other effects need an initial or migrated state to be stored, although it is unchanged."""
+        creates_indexed = (
+            self.entity._indexes
+            and not self.call["schema"]
+            and (self.events or any(self.timers.values()))
+        )
+        return not self.state_at_delete and bool(self.wrote_rows or creates_indexed)
+
+    def _watch(self, state_hash: int, checks: int) -> None:
+        """Report a change through a reference that a task has kept. Plain lists and dicts cannot refuse it."""
+        with suppress(Exception):  # a state that has become invalid has changed too
+            if hash(self.entity._encode(self.state)) == state_hash:
+                if self._scope() and checks < len(_WATCH_DELAYS):
+                    self.loop.call_later(_WATCH_DELAYS[checks], self._watch, state_hash, checks + 1)
+                return
+        self.late("the state was changed", stack=False)
+
+    def late(self, what: str, stack: bool = True) -> Exception:
+        """Return the error of an effect after the handler has returned. Report only the first, because a loop would flood the logs."""
+        detail = f"{what} after the handler returned, which has no effect; await every task that the handler starts"
+        if self.first_late:
+            return EffectError(detail)
+        self.first_late = EffectError(detail)
+        log.error(
+            "%s for key %r: %s", self.call["method"], self.call["key"], detail, stack_info=stack
+        )
+        if not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(
+                self._node.report_late,
+                {"method": self.call["method"], "key": self.call["key"], "detail": detail},
+            )
+        return EffectError(detail)
+
+    def refusal(self, detail: str) -> EffectError:
+        """Return an error that fails the call even if it ends a task that nobody awaits."""
+        if running_loop() and (task := asyncio.current_task()):
+            self.children.append(task)
+        return EffectError(detail)
+
+    def check_running(self, name: str) -> None:
+        if self.cancelled:
+            raise EffectError(f"{name} was used after the call was cancelled")
+        if self.returned:
+            raise self.late(f"{name} was used")
+
+    def check_effect(self, name: str, stored: bool = False) -> None:
+        """Raise if an effect would be discarded. A deletion discards the stored ones."""
+        self.check_running(name)
+        if self.method.is_query:
+            raise self.refusal(f"{name} was used in a query, which cannot have effects")
+        if stored and self.state_at_delete:
+            raise self.refusal(f"{name} was used after ctx.delete(), which discards it")
+
+    def request(self, member: str, text: bytes, until: Until = "written") -> Any:
+        """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""
+        self.check_running(f"ctx.{member}")
+        loop = running_loop()
+        if loop is self.loop:
+            return self._node.request(member, text, until)
+
+        async def on_loop() -> Any:
+            return await self.request(member, text, until)
+
+        future = self.submit(on_loop())
+        return asyncio.wrap_future(future) if loop else future.result()
+
+    def submit(self, coroutine: Coroutine[Any, Any, Any]) -> "concurrent.futures.Future[Any]":
+        """Run a coroutine on the event loop from another thread, outside the handler's scope."""
+        return contextvars.Context().run(
+            lambda: asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        )
+
+    def ask(self, member: str, text: bytes, then: Callable[[Any], Any]) -> Any:
+        """Like request, but convert the reply, and return a coroutine instead of a future."""
+
+        async def wait() -> Any:
+            return then(await self.request(member, text, "reply"))
+
+        self.check_running(f"ctx.{member}")
+        return wait() if running_loop() else then(self.request(member, text, "reply"))
+
+    @staticmethod
+    def then(reply: Any, convert: Callable[[Any], Any]) -> Any:
+        """Like ask, for what request has already returned."""
+
+        async def read_rows() -> Any:  # the warning about a missing await shows this name
+            return convert(await reply if asyncio.isfuture(reply) else reply)
+
+        return read_rows() if running_loop() else convert(reply)
+
+    def committed(self) -> Any:
+        def remember(version: int | None) -> int:
+            self.is_committed = True
+            return version or 0
+
+        return self.ask("committed", b"true", remember)
+
+
+def current_run() -> Run | None:
+    """Return the run of the calling handler. A task that outlives the handler is no part of its call."""
+    current = scope.get()
+    return current.run if current and (current.run.cancelled or not current.run.returned) else None
+
+
+async def await_committed() -> None:
+    """Inside a handler, wait until its state is committed."""
+    if run := current_run():
+        run.check_running("a client")
+        if not run.is_committed:
+            await run.committed()

@@ -1,0 +1,1 @@
+"""Declares workflows, and runs their functions."""

@@ -1,0 +1,117 @@
+import { EffectError, EntityError, isError } from "../common/errors.js";
+import { parse } from "../common/json.js";
+import type { Entity, Handler } from "../entity/entity.js";
+import { jsonSchemaOf, validate } from "../entity/schema.js";
+import { isWorkflow, type Workflow } from "../workflow/workflow.js";
+
+/** A handler under its full name, such as "cart.Add". */
+export interface Route {
+  readonly name: string;
+  readonly entity: Entity;
+  readonly handler: Handler;
+}
+
+/** Handles the node's request for the index values of a stored state. */
+export const indexState: Handler = { run() {}, query: true };
+
+/** The entities of one process, whose kinds are distinct. It never changes. */
+export class App {
+  #entities = new Map<string, Entity>();
+  #routes = new Map<string, Route>();
+  #workflows = new Map<string, Workflow>(); // by the names of their instances' calls
+
+  constructor(entities: Entity | Entity[]) {
+    for (const entity of [entities].flat()) {
+      if (this.#entities.has(entity.kind))
+        throw new TypeError(`the kind ${entity.kind} is defined twice`);
+      this.#entities.set(entity.kind, entity);
+      if (isWorkflow(entity))
+        for (const method of ["Advance", "Step", "Close"])
+          this.#workflows.set(`${entity.kind}.${method}`, entity);
+      for (const [method, handler] of new Map(entity.handlers).set("IndexState", indexState)) {
+        const name = `${entity.kind}.${method}`;
+        this.#routes.set(name, { name, entity, handler });
+      }
+    }
+    for (const { name, handler } of this.#routes.values()) {
+      const hidden = handler.participants?.find(({ kind }) => this.#routes.has(`${kind}.key`));
+      if (hidden)
+        throw new TypeError(
+          `${name}: a participant's key would hide the method ${hidden.kind}.key; rename that method`,
+        );
+    }
+  }
+
+  /** Returns the kinds of the manifest. */
+  kinds(): unknown[] {
+    return Array.from(this.#entities.values(), (entity) => {
+      const { kind, expire, storage, schema, handlers, indexes } = entity;
+      if (isWorkflow(entity)) {
+        const { concurrency, cron, zone, input } = entity.workflow;
+        return {
+          name: kind,
+          expire,
+          workflow: { concurrency, cron, zone, input_schema: jsonSchemaOf(input) },
+        };
+      }
+      const methods = Array.from(
+        handlers,
+        ([name, { query, timeout, attempts, backoff, participants, request }]) => {
+          return {
+            name,
+            query: query || undefined,
+            timeout,
+            attempts,
+            backoff,
+            participants,
+            request_schema: jsonSchemaOf(request),
+          };
+        },
+      );
+      const versions =
+        indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
+      return { name: kind, expire, storage, schema, methods, indexes: versions };
+    });
+  }
+
+  entity(kind: string): Entity | undefined {
+    return this.#entities.get(kind);
+  }
+
+  /** Returns the workflow of a call to an instance, such as "checkout.Advance". */
+  workflowOf(name: string): Workflow | undefined {
+    return this.#workflows.get(name);
+  }
+
+  /** Reports whether the app has the kind of a full name. */
+  serves(name: string): boolean {
+    return this.#entities.has(name.slice(0, name.lastIndexOf(".")));
+  }
+
+  route(name: string): Route {
+    const route = this.#routes.get(name);
+    if (!route) throw new EntityError(501, `this app has no method ${name}`);
+    return route;
+  }
+
+  /** Throws if this app would reject an encoded message or timer, so that its sender fails instead of its delivery. */
+  checkDelivery(where: string, name: string, encoded: string) {
+    if (!name.includes("."))
+      throw new EffectError(`${where}: method ${name}: want a full name, such as "stock.Reserve"`);
+    if (!this.serves(name)) return;
+    const handler = this.#routes.get(name)?.handler;
+    if (!handler) throw new EffectError(`${where}: there is no method ${name}`);
+    if (handler.query)
+      throw new EffectError(
+        `${where}: ${name} is a query, which cannot receive messages or timers; name a method`,
+      );
+    try {
+      const output = handler.request && validate(handler.request, parse(encoded).request);
+      if (output instanceof Promise) output.catch(() => {}); // an asynchronous schema decides on delivery
+    } catch (error) {
+      throw isError(error, "EntityError")
+        ? new EffectError(`${where}: ${name}: ${error.message}`)
+        : error;
+    }
+  }
+}

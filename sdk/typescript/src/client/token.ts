@@ -1,0 +1,61 @@
+import { CallError } from "../common/errors.js";
+
+const maxWait = 10_000; // for the token function, before it is called again
+
+/** Returns when to renew a token that has `left` milliseconds. A background tab's timers may be a minute late. */
+export function renewalDelay(left: number): number {
+  return Math.min(Math.max(left / 2, left - 120_000, 500), 86_400_000);
+}
+
+/** A bearer token. Concurrent requests share one call of its function, and its result until that is due for renewal. */
+export class Token {
+  #cached: { value: Promise<string>; until: number; token?: string } | undefined;
+  readonly renewable: boolean;
+
+  constructor(private readonly source: string | (() => string | Promise<string>) | undefined) {
+    this.renewable = typeof source === "function";
+  }
+
+  async get(): Promise<string | undefined> {
+    if (typeof this.source !== "function") return this.source;
+    if (!this.#cached || Date.now() >= this.#cached.until)
+      this.#cached = { value: ask(this.source), until: Infinity };
+    const cached = this.#cached;
+    try {
+      const token = await cached.value;
+      if (cached.token === undefined)
+        cached.until = Date.now() + renewalDelay(expiryOf(token) - Date.now());
+      return (cached.token = token);
+    } catch (cause: any) {
+      cached.until = 0;
+      throw new CallError(`the token function failed: ${cause?.message}`, "not-executed", {
+        cause,
+      });
+    }
+  }
+
+  /** Drops a token that a node has refused or will soon refuse, unless it has been replaced already. */
+  discard(token: string | undefined) {
+    if (this.#cached?.token === token) this.#cached = undefined;
+  }
+}
+
+function ask(source: () => string | Promise<string>): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => reject(new Error("it timed out")), maxWait);
+    void (async () => source())()
+      .then(resolve, reject)
+      .finally(() => clearTimeout(timer));
+  });
+}
+
+function expiryOf(token: string): number {
+  try {
+    return (
+      JSON.parse(atob(token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000 ||
+      Infinity
+    );
+  } catch {
+    return Infinity; // not a JWT, so only a node's refusal tells
+  }
+}

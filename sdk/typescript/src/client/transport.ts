@@ -1,0 +1,223 @@
+import { CallError, type CallOutcome } from "../common/errors.js";
+import { parse, randomToken, stringify } from "../common/json.js";
+
+const maxLine = 64 << 20;
+const connectErrors = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
+const retryAfter = new WeakMap<CallError, number>(); // milliseconds
+
+/** Converts a problem. `outcome` applies if the problem states none. */
+export function problemError(problem: any, outcome: CallOutcome, retrySeconds = 0): CallError {
+  const error = new CallError(problem.detail, problem.outcome ?? outcome, problem);
+  retryAfter.set(error, retrySeconds * 1000);
+  return error;
+}
+
+export function closedError(outcome: CallOutcome): CallError {
+  return new CallError("the client is closed", outcome, { status: 499, code: "Canceled" });
+}
+
+/** Converts an exception that came before the request was sent. */
+export function unsent(cause: unknown, where: string): CallError {
+  const error = failure(cause, where);
+  return new CallError(error.message, "not-executed", error);
+}
+
+/** Converts an error response. */
+export async function errorOf(response: Response): Promise<CallError> {
+  const { status, headers } = response;
+  const text = await response.text();
+  // A problem without an outcome is the node's refusal of the request. Any other body is a proxy's.
+  const error = headers.get("content-type")?.startsWith("application/problem+json")
+    ? problemError({ ...parse(text), status }, "not-executed")
+    : new CallError(`HTTP ${status}: ${text.slice(0, 200)}`, "unknown", { status });
+  retryAfter.set(error, Number(headers.get("retry-after")) * 1000 || 0);
+  return error;
+}
+
+/** Converts an exception of an attempt. Browsers do not reveal whether the request was sent. */
+export function failure(cause: any, address: string): CallError {
+  if (cause instanceof CallError) return cause;
+  if (cause?.name === "TimeoutError")
+    return new CallError(`${address}: the call timed out`, "unknown", {
+      status: 504,
+      code: "DeadlineExceeded",
+    });
+  const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
+  return new CallError(
+    `${address}: ${cause?.cause?.message || cause?.message}`,
+    refused ? "not-executed" : "unknown",
+    { cause },
+  );
+}
+
+/**
+ * Reports whether another attempt may succeed. A restarted node answers 501 until its app is up.
+ * On a first attempt, a misspelled kind is the likelier cause.
+ */
+export function isTransient({ status, outcome }: CallError, retrying: boolean): boolean {
+  return (
+    outcome !== "answered" &&
+    ([0, 421, 429, 502, 503].includes(status) || (retrying && status === 501))
+  );
+}
+
+/** Waits before a retry. It returns false at once if the wait would exceed `limit` milliseconds. */
+export async function backoff(
+  round: number,
+  limit: number,
+  signal?: AbortSignal,
+  error?: CallError,
+): Promise<boolean> {
+  // Retry-After concerns one node, so it applies only once every address has failed.
+  const wait = Math.max(
+    Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2),
+    (round > 0 && error && retryAfter.get(error)) || 0,
+  );
+  if (wait >= limit) return false;
+  signal?.throwIfAborted();
+  const timer = new Watchdog(signal, wait);
+  await new Promise((resolve) => timer.signal.addEventListener("abort", resolve));
+  timer.close();
+  signal?.throwIfAborted();
+  return true;
+}
+
+const probeInterval = 750;
+const probeTick = 250; // a probe may take five; counting them keeps a blocked event loop from failing it
+const probeTicks = 5;
+
+/** Tells a frozen or cut-off node from a slow method: while requests wait, it asks whether the node is alive. */
+export class Monitor {
+  #waiting = new Set<() => void>();
+  #running = false;
+
+  constructor(private readonly address: string) {}
+
+  /** Calls `abort` if the node goes silent before the result is called. */
+  add(abort: () => void): () => void {
+    this.#waiting.add(abort);
+    if (!this.#running) this.#schedule();
+    return () => this.#waiting.delete(abort);
+  }
+
+  #schedule() {
+    this.#running = true;
+    const timer: any = setTimeout(() => void this.#probe(), probeInterval);
+    timer.unref?.();
+  }
+
+  async #probe() {
+    if (!(this.#running = this.#waiting.size > 0)) return;
+    const silent = new AbortController();
+    let ticks = 0;
+    const timer = setInterval(() => ++ticks === probeTicks && silent.abort(), probeTick);
+    // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
+    await fetch(`${this.address}/livez`, { signal: silent.signal })
+      .then((response) => response.text())
+      .catch(() => {});
+    clearInterval(timer);
+    const queued = !("process" in globalThis) && this.#waiting.size >= 6; // a browser has six connections to a host
+    if (silent.signal.aborted && !queued) this.#waiting.forEach((abort) => abort());
+    this.#schedule();
+  }
+}
+
+/** A signal that aborts with its parent, or after a timeout. Always close it. */
+export class Watchdog {
+  #controller = new AbortController();
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #abort = () => this.#controller.abort();
+  #unwatch: (() => void) | undefined;
+  readonly signal = this.#controller.signal;
+
+  constructor(
+    private readonly parent: AbortSignal | undefined,
+    timeout: number,
+    /** Holds the watchdog until it is closed. */
+    private readonly group?: Set<Watchdog>,
+  ) {
+    group?.add(this);
+    if (parent?.aborted) this.#abort();
+    parent?.addEventListener("abort", this.#abort);
+    this.reset(timeout);
+  }
+
+  /** Also aborts when the node at the monitored address goes silent. */
+  watch(monitor: Monitor | undefined): this {
+    this.#unwatch = monitor?.add(() =>
+      this.#controller.abort(new Error("the node does not respond")),
+    );
+    return this;
+  }
+
+  abort(reason: unknown) {
+    this.#controller.abort(reason);
+  }
+
+  /** Waits for something that a request needs before it is sent. */
+  before<T>(promise: Promise<T>, where: string): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const abort = () => reject(unsent(this.signal.reason, where));
+      if (this.signal.aborted) abort();
+      this.signal.addEventListener("abort", abort);
+      promise.then(resolve, reject);
+    });
+  }
+
+  reset(timeout: number) {
+    clearTimeout(this.#timer);
+    if (timeout < 2 ** 31)
+      this.#timer = setTimeout(
+        () => this.#controller.abort(new DOMException("timed out", "TimeoutError")),
+        timeout,
+      );
+  }
+
+  close() {
+    clearTimeout(this.#timer);
+    this.#unwatch?.();
+    this.group?.delete(this);
+    this.parent?.removeEventListener("abort", this.#abort);
+  }
+}
+
+/** Yields the complete lines of a body, and cancels the body if the consumer stops early. */
+export async function* lines(response: Response): AsyncGenerator<string> {
+  const reader = response.body!.getReader();
+  const decoder = new TextDecoder();
+  let rest = "";
+  try {
+    for (let part; !(part = await reader.read()).done; ) {
+      const complete = decoder.decode(part.value, { stream: true }).split("\n");
+      complete[0] = rest + complete[0];
+      rest = complete.pop()!;
+      if (rest.length > maxLine) throw new Error("a line of the response is too long");
+      yield* complete;
+    }
+  } finally {
+    await reader.cancel().catch(() => {}); // rejects if the body has already failed
+  }
+}
+
+/** Yields a successful response as the lines of a streamed call. */
+export async function* answersOf(response: Response): AsyncGenerator<unknown> {
+  if (response.headers.get("content-type")?.startsWith("application/x-ndjson")) {
+    for await (const line of lines(response)) if (line) yield parse(line);
+  } else
+    yield {
+      reply: parse(await response.text()),
+      absent: response.headers.get("mesh-reply") === "absent",
+    };
+}
+
+/** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */
+export function callId(lifetime: number): string {
+  return `${Math.ceil((Date.now() + lifetime) / 1000) + 60}:${randomToken()}`;
+}
+
+/** Percent-encodes text. It refuses lone surrogates by name. */
+export function escape(text: string, name: string): string {
+  if (typeof text !== "string") throw new TypeError(`${name}: want a string`);
+  stringify(text, name);
+  return encodeURIComponent(text);
+}

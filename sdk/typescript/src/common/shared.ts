@@ -1,0 +1,26 @@
+import type { Run } from "../entity/run.js";
+
+/** What a task belongs to: a handler's Run, a workflow's function, or a step. */
+export interface Scope {
+  /** Is false only while a handler runs. */
+  readonly returned: boolean;
+  readonly metadata?: Readonly<Record<string, string>>;
+  /** Handles an uncaught error of the task, and reports whether the process can go on. */
+  absorb(error: Error, isRejection: boolean): boolean;
+}
+
+/** What exists once per process, even if a bundler loads the SDK twice. It is empty until `serve` is called. */
+interface Shared {
+  /** An AsyncLocalStorage with the scope of the current task. */
+  current?: { getStore(): Scope | undefined; run<T>(scope: Scope, task: () => T): T };
+  /** Registers a server to be drained on SIGTERM, and returns the function that removes it. */
+  register?: (drain: () => Promise<void>) => () => void;
+}
+
+/** Returns the run whose handler the current task belongs to. */
+export function runningHandler(): Run | undefined {
+  const run = shared.current?.getStore();
+  return run?.returned ? undefined : (run as Run | undefined);
+}
+
+export const shared: Shared = ((globalThis as any)[Symbol.for("meshnode.shared")] ??= {});

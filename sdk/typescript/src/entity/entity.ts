@@ -1,0 +1,299 @@
+import { parse, stringify } from "../common/json.js";
+import type { Context, Duration, QueryContext } from "./context.js";
+import type { ParticipantField } from "./participants.js";
+import type { InputOf, OutputOf, Schema } from "./schema.js";
+import type { Handles, IndexValues, OwnHandle, Signatures, ValidParticipants } from "./types.js";
+
+const maxIndexes = 8;
+
+/** What an entity can be found by. */
+export type IndexValue = string | number;
+
+type IndexFunction<S> = (state: S) => IndexValue | null | undefined;
+type Indexes<S> = Record<string, IndexFunction<S> | { version?: number; value: IndexFunction<S> }>;
+type Participants = Record<string, Record<string, string | Entity>>;
+type Handlers<Ctx, Names extends string, R, P, K, Own> = {
+  [N in Names]: (
+    ctx: Ctx,
+    request: N extends keyof R ? OutputOf<R[N]> : any,
+    participants: N extends keyof P
+      ? Handles<P[N], N extends keyof R ? InputOf<R[N]> : unknown, K, NoInfer<Own>>
+      : undefined,
+  ) => N extends "Authorize" ? boolean | Promise<boolean> : unknown;
+};
+
+/**
+ * The state, handlers and options of a kind. The names of the methods M and the queries Q are the separate parameters
+ * MN and QN, because the compiler needs them for the handlers' arguments, before it can infer M and Q.
+ */
+export interface Definition<
+  S,
+  M,
+  Q = {},
+  R = {},
+  K extends string = string,
+  MN extends string = string,
+  QN extends string = string,
+  I = {},
+  P = {},
+> {
+  /** The state of a new entity. Each entity gets a copy. */
+  state: S;
+  /**
+   * Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. The
+   * node calls one named `PresenceChanged` after the presence set has changed.
+   */
+  methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R, P, K, OwnHandle<K, MN | QN, R>>;
+  /**
+   * Handlers that read an entity, concurrently and without waiting for its methods. If one is named `Authorize`, a user
+   * can subscribe only while it returns true. It does not guard calls.
+   */
+  queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
+  /**
+   * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
+   * their kind. The handler's third argument has a handle, or an array of them, per field. To type the handles of
+   * another kind, give its entity in place of its name. A field written as `"to?"` may be absent, null or empty, and
+   * its handle is then undefined.
+   */
+  participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
+  /**
+   * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When you change a
+   * function, raise its `version`, which starts at 1.
+   */
+  indexes?: I & Indexes<NoInfer<S>>;
+  /** Standard Schemas by method or query. The handler receives the output, and an invalid request fails with status 400. */
+  requests?: R & NoInfer<{ [N in keyof R]: N extends MN | QN ? Schema : never }>;
+  /** Time limits by method or query. The default is 5 s. */
+  timeouts?: NoInfer<{ [N in MN | QN]?: Duration }>;
+  /**
+   * How messages and timers are retried after the handler has failed, by method. The defaults are 12 `attempts`, and a
+   * `backoff` that starts at 100 ms and doubles. Unavailable nodes and the status 503 do not count.
+   */
+  retries?: NoInfer<{ [N in MN]?: { attempts?: number; backoff?: Duration } }>;
+  /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
+  storage?: "durable" | "memory";
+  /** Deletes an entity that has neither changed its state or rows nor published an event for this long. */
+  expire?: Duration;
+  /** The version of the state's shape. The default is 1. */
+  schema?: number;
+  /** Converts a state of an older schema. It runs on each call until one changes the state or a row. */
+  migrate?: (state: any, schema: number) => NoInfer<S>;
+}
+
+/** A method or a query, with its options. */
+export interface Handler {
+  readonly run: (ctx: any, request: unknown, participants: unknown) => any;
+  readonly query: boolean;
+  readonly participants?: readonly ParticipantField[];
+  readonly request?: Schema;
+  readonly timeout?: string;
+  readonly attempts?: number;
+  readonly backoff?: string;
+}
+
+/** A validated index. */
+export interface Index {
+  readonly name: string;
+  readonly version: number;
+  readonly value: (state: any) => unknown;
+}
+
+/** A validated kind of entity. It holds no per-key state. */
+export interface Entity<K extends string = string, S = any, M = any, Q = any, I = any> {
+  readonly kind: K;
+  readonly state: S;
+  readonly storage: "durable" | "memory";
+  readonly expire?: string;
+  readonly schema: number;
+  readonly migrate?: (state: any, schema: number) => S;
+  readonly handlers: ReadonlyMap<string, Handler>;
+  readonly indexes: readonly Index[];
+  /** Exists only for the compiler. */
+  readonly types?: { methods: M; queries: Q; indexes: I };
+}
+
+/** Defines a kind of entity. Pass the result to `serve`. */
+export function entity<
+  K extends string,
+  S,
+  M,
+  Q = {},
+  R = {},
+  MN extends string = never,
+  QN extends string = never,
+  I = {},
+  const P extends Participants = {},
+>(
+  kind: K,
+  definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
+): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
+  const { state, storage = "durable", expire, schema = 1, migrate } = definition;
+  if (storage !== "durable" && storage !== "memory")
+    throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
+  if (!Number.isInteger(schema) || schema < 1)
+    throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
+  if (schema > 1 && !migrate)
+    throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
+  const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) =>
+    indexOf(`${kind}: indexes.${name}`, name, index, schema),
+  );
+  if (indexes.length > maxIndexes)
+    throw new RangeError(`${kind}: ${indexes.length} indexes; want at most ${maxIndexes}`);
+  if (indexes.length > 0 && storage === "memory")
+    throw new TypeError(`${kind}: an in-memory kind cannot have indexes; make it durable`);
+  return {
+    kind,
+    state: parse(stringify(state, "state")),
+    storage,
+    expire: duration(expire),
+    schema,
+    migrate,
+    indexes,
+    handlers: handlersOf(kind, definition),
+  };
+}
+
+function indexOf(where: string, name: string, index: any, schema: number): Index {
+  const {
+    version = 1,
+    value,
+    ...unknown
+  } = typeof index === "function" ? { value: index } : { ...index };
+  if (typeof value !== "function")
+    throw new TypeError(`${where}: want a function of the state, or { version, value }`);
+  rejectOptions(where, unknown);
+  if (!/^[\w-]{1,48}$/.test(name))
+    throw new TypeError(`${where}: want a name of 1 to 48 letters, digits, _ and -`);
+  if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32)
+    throw new RangeError(`${where}: version ${version}: want a 32-bit integer from 1`);
+  return { name, version: version + schema - 1, value }; // a migration may change the values
+}
+
+function handlersOf(kind: string, definition: Record<string, any>): Map<string, Handler> {
+  const {
+    state,
+    storage,
+    expire,
+    schema,
+    migrate,
+    indexes,
+    methods = {},
+    queries = {},
+    requests = {},
+    timeouts = {},
+    retries = {},
+    participants = {},
+    ...unknown
+  } = definition;
+  rejectOptions(kind, unknown);
+  const handlers = new Map<string, Handler>();
+  for (const group of [methods, queries]) {
+    for (const name of Object.keys(group)) {
+      if (name === "IndexState") throw new TypeError(`${kind}: the name ${name} is reserved`);
+      checkHook(kind, name, group === queries);
+      if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
+      if (name in requests && !requests[name]?.["~standard"])
+        throw new TypeError(`${kind}: requests.${name}: want a Standard Schema`);
+      const { attempts, backoff, ...misspelled } = retries[name] ?? {};
+      rejectOptions(`${kind}: retries.${name}`, misspelled);
+      const options = {
+        request: requests[name],
+        timeout: duration(timeouts[name]),
+        attempts,
+        backoff: duration(backoff),
+      };
+      const fields = participantsOf(`${kind}: participants.${name}`, participants[name], storage);
+      handlers.set(name, {
+        run: group[name].bind(group),
+        query: group === queries,
+        participants: fields,
+        ...options,
+      });
+    }
+  }
+  for (const [option, byName] of Object.entries({ requests, timeouts, retries, participants })) {
+    for (const name of Object.keys(byName)) {
+      const handler = handlers.get(name);
+      if (!handler || (handler.query && option === "retries"))
+        throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
+    }
+  }
+  return handlers;
+}
+
+/** Throws for a hook that the node would never call. Without Authorize, subscriptions would be unguarded. */
+function checkHook(kind: string, name: string, query: boolean) {
+  for (const [hook, isQuery] of [
+    ["Authorize", true],
+    ["PresenceChanged", false],
+  ] as const) {
+    if (
+      name.replaceAll("_", "").toLowerCase() !== hook.toLowerCase() ||
+      (name === hook && query === isQuery)
+    )
+      continue;
+    throw new TypeError(
+      `${kind}: ${name}: the node calls only a ${isQuery ? "query" : "method"} named ${hook}; declare that, or choose another name`,
+    );
+  }
+}
+
+function participantsOf(
+  where: string,
+  fields: Participants[string] = {},
+  storage?: string,
+): Handler["participants"] {
+  if (typeof fields !== "object" || Array.isArray(fields))
+    throw new TypeError(`${where}: want kinds by field, such as { to: "account" }`);
+  const participants = Object.entries(fields).map(([field, value]) => {
+    const kind = typeof value === "string" ? value : value?.kind;
+    if (!kind) throw new TypeError(`${where}.${field}: want the name of a kind, or its entity`);
+    if (storage === "memory")
+      throw new TypeError(`${where}: an in-memory kind cannot have participants; make it durable`);
+    return field.endsWith("?")
+      ? { field: field.slice(0, -1), kind, optional: true }
+      : { field, kind };
+  });
+  return participants.length > 0 ? participants : undefined;
+}
+
+/** Throws for the options that remain after the known ones, because ignoring them would hide a mistake. */
+export function rejectOptions(where: string, unknown: object) {
+  for (const [name, value] of Object.entries(unknown)) {
+    if (value !== undefined)
+      throw new TypeError(
+        `${where}: there is no option ${name}${name === "delay" ? "; use after" : ""}`,
+      );
+  }
+}
+
+/** Returns a duration in the node's format. It throws if a node would reject it. */
+export function duration(value: Duration | undefined): string | undefined {
+  const text = typeof value === "number" ? `${Math.ceil(value)}ms` : value;
+  if (text === undefined || /^(0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+)$/.test(text)) return text;
+  throw new RangeError(
+    `duration ${value}: want milliseconds, or a string such as "90s", "1h30m" or "7d"`,
+  );
+}
+
+const units: Record<string, number> = {
+  ns: 1e-6,
+  us: 1e-3,
+  µs: 1e-3,
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+};
+
+/** Returns a duration in whole milliseconds. A negative number, such as the time until a past deadline, is 0. */
+export function milliseconds(value: Duration | undefined): number | undefined {
+  if (value === undefined) return undefined;
+  const parts = duration(typeof value === "number" ? Math.max(value, 0) : value)!.matchAll(
+    /([\d.]+)([^\d.]+)/g,
+  );
+  return Math.round(
+    [...parts].reduce((sum, [, count, unit]) => sum + Number(count) * units[unit!]!, 0),
+  );
+}

@@ -1,0 +1,28 @@
+import { EffectError } from "../common/errors.js";
+import { isText, stringify } from "../common/json.js";
+import type { Index, IndexValue } from "./entity.js";
+
+const maxIndexValue = 512; // bytes
+
+/** Returns the member of a result that has the values of all indexes. */
+export function encodeIndexes(indexes: readonly Index[], state: unknown): string {
+  return `"indexes":${stringify(indexes.map((index) => ({ name: index.name, version: index.version, value: indexValue(index, state) })))}`;
+}
+
+/** Returns a state's value in an index, or null if it has none. It throws an EffectError that names the index. */
+export function indexValue(index: Index, state: unknown): IndexValue | null {
+  let value: any;
+  try {
+    value = index.value(state) ?? null;
+  } catch (cause) {
+    throw new EffectError(`index ${index.name}: its function failed; see the app's log`, { cause });
+  }
+  if (value === null || isText(value, maxIndexValue)) return value;
+  if (Number.isFinite(value)) return value + 0; // -0 becomes 0
+  if (value instanceof Promise) value.catch(() => {});
+  const got =
+    typeof value === "number" ? value : `a value of type ${value.constructor?.name ?? "Object"}`;
+  throw new EffectError(
+    `index ${index.name}: its function returned ${got}; want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`,
+  );
+}

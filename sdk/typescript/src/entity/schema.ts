@@ -1,0 +1,70 @@
+import { EntityError } from "../common/errors.js";
+import { pathSegment } from "../common/json.js";
+
+const maxIssues = 20; // with maxText, this keeps an error below the node's limit
+const maxText = 300;
+
+type Issue = {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+};
+type Verdict = { readonly value?: unknown; readonly issues?: readonly Issue[] | undefined };
+
+/** A validator that implements Standard Schema, as those of zod and valibot do. */
+export interface Schema {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Verdict | Promise<Verdict>;
+    readonly types?: { readonly input: unknown; readonly output: unknown } | undefined;
+    readonly jsonSchema?: {
+      readonly input: (options: {
+        target: "draft-2020-12";
+        libraryOptions?: Record<string, unknown>;
+      }) => unknown;
+    };
+  };
+}
+
+export type InputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["input"] : never;
+export type OutputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["output"] : never;
+
+/** Returns the schema's output, or throws an EntityError with status 400. It returns a promise if the schema does. */
+export function validate(schema: Schema, request: unknown): unknown {
+  const verdict = schema["~standard"].validate(request);
+  return "then" in verdict ? Promise.resolve(verdict).then(outputOf) : outputOf(verdict);
+}
+
+function outputOf(verdict: Verdict): unknown {
+  if (!verdict.issues) return verdict.value;
+  const issues = [...verdict.issues].slice(0, maxIssues).map(({ path = [], message }) => ({
+    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)).map((key) =>
+      typeof key === "number" ? key : clip(key),
+    ),
+    message: clip(message),
+  }));
+  throw new EntityError(
+    400,
+    issues
+      .map(({ path, message }) => `request${path.map(pathSegment).join("")}: ${message}`)
+      .join("; "),
+    { issues },
+  );
+}
+
+/** Shortens text that may quote the request. */
+function clip(text: PropertyKey): string {
+  return String(text)
+    .slice(0, maxText)
+    .replace(/\p{Surrogate}/gu, "\ufffd");
+}
+
+/** Returns the JSON Schema of the input, if the library can express it. */
+export function jsonSchemaOf(schema: Schema | undefined): unknown {
+  try {
+    return schema?.["~standard"].jsonSchema?.input({
+      target: "draft-2020-12",
+      libraryOptions: { unrepresentable: "any" },
+    });
+  } catch {
+    return undefined; // it only documents the request, which is validated all the same
+  }
+}

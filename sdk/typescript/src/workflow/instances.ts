@@ -1,0 +1,63 @@
+import type { Call } from "../app/call.js";
+import { watchRejections } from "../app/process.js";
+import { Instance, StepAttempt } from "./instance.js";
+import type { Workflow } from "./workflow.js";
+
+const maxIdle = 60_000;
+
+/** The instances of one connection, by call id. Invariant: each has a running call or a pending timer, so none leaks. */
+export class Instances {
+  #all = new Map<string, { instance: Instance; calls: number; timer: NodeJS.Timeout }>();
+
+  /** Serves Advance, Step or Close. */
+  serve(workflow: Workflow, call: Call) {
+    const { method, key, call_id: id } = call.envelope;
+    const request: any = call.envelope.request;
+    const name = method.slice(workflow.kind.length + 1);
+    if (name === "Close") this.#drop(id);
+    else if (request.seed) this.#add(id, new Instance(workflow, key, request));
+    const held = this.#all.get(id);
+    if (!held) return call.finish(`"done":{}`);
+    const { instance } = held;
+    held.calls++;
+    call.onClose = () => {
+      held.calls--;
+      held.timer.refresh();
+    };
+    const finish = (reply?: string) => {
+      if (name === "Advance" && instance.over) this.#drop(id);
+      call.finish(reply ? `"done":{"reply":${reply}}` : `"done":{}`);
+    };
+    if (name === "Step")
+      call.run = new StepAttempt(
+        request.id,
+        request.attempt,
+        (event) => call.push("emit", event),
+        call.envelope.metadata,
+      );
+    const reply =
+      call.run instanceof StepAttempt
+        ? instance.attempt(request.op, call.run)
+        : instance.advance(request.events);
+    reply.then(finish, (error) => call.fail(error));
+  }
+
+  close() {
+    for (const id of this.#all.keys()) this.#drop(id);
+  }
+
+  #add(id: string, instance: Instance) {
+    watchRejections();
+    this.#drop(id);
+    this.#all.set(id, {
+      instance,
+      calls: 0,
+      timer: setTimeout(() => this.#all.get(id)?.calls || this.#drop(id), maxIdle).unref(),
+    });
+  }
+
+  #drop(id: string) {
+    clearTimeout(this.#all.get(id)?.timer);
+    this.#all.delete(id);
+  }
+}
