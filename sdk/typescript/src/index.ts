@@ -1,15 +1,14 @@
 // This entry imports nothing from Node.js, so that it runs in browsers.
-export {
-  type CallOptions,
-  Client,
-  type ClientOptions,
-  type Notice,
-  type SendOptions,
-  type Stream,
-  type SubscribeOptions,
-} from "./client/client.js";
+export { Client, type Stream } from "./client/client.js";
 export type { Filter, Page } from "./client/find.js";
-export type { PresenceNotice, Subscription } from "./client/subscription.js";
+export type {
+  CallOptions,
+  ClientOptions,
+  SendOptions,
+  SubscribeOptions,
+} from "./client/options.js";
+export type { Notice, PresenceNotice, Subscription } from "./client/subscription.js";
+export type { Duration } from "./common/duration.js";
 export {
   CallError,
   type CallOutcome,
@@ -23,7 +22,6 @@ export type {
   Audience,
   Caller,
   Context,
-  Duration,
   ListRange,
   MapRange,
   Outcome,

@@ -1,7 +1,7 @@
 "use client";
 import { useCallback, useEffect, useMemo, useState } from "react";
-import type { Client, Notice } from "./client/client.js";
-import type { PresenceNotice, Subscription } from "./client/subscription.js";
+import type { Client } from "./client/client.js";
+import type { Notice, PresenceNotice, Subscription } from "./client/subscription.js";
 import { isTransient } from "./client/transport.js";
 import { isError } from "./common/errors.js";
 import { stringify } from "./common/json.js";

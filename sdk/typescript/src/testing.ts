@@ -1,19 +1,14 @@
 import { App, type Route } from "./app/app.js";
 import { type Filter, type Page, parametersOf } from "./client/find.js";
+import { type Duration, milliseconds } from "./common/duration.js";
 import { CallError, EntityError, isError } from "./common/errors.js";
 import { parse, randomToken, stringify } from "./common/json.js";
 import { ListHandle, MapHandle, type RowChannel } from "./entity/collections.js";
-import type {
-  Audience,
-  Caller,
-  Duration,
-  PresenceEntry,
-  RowList,
-  RowMap,
-} from "./entity/context.js";
-import { type Entity, milliseconds } from "./entity/entity.js";
+import type { Audience, Caller, PresenceEntry, RowList, RowMap } from "./entity/context.js";
+import type { Entity } from "./entity/entity.js";
+import type { Host } from "./entity/host.js";
 import { indexValue } from "./entity/indexes.js";
-import { type Host, Run } from "./entity/run.js";
+import { Run } from "./entity/run.js";
 import { loadState } from "./entity/state.js";
 import type { ReplyOf, RequestOf } from "./entity/types.js";
 import { Draft, failureOf, participantsOf, type Snapshot } from "./harness/node.js";

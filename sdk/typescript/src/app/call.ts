@@ -2,7 +2,7 @@ import { problemError } from "../client/transport.js";
 import { EffectError, isDeliberate, problemOf } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Scope } from "../common/shared.js";
-import type { Envelope, Host } from "../entity/run.js";
+import type { Envelope, Host } from "../entity/host.js";
 
 // The protocol's window of unanswered requests, and the limits of the queue behind it.
 const windowCount = 64;

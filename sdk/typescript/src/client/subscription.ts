@@ -1,7 +1,14 @@
+import { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
-import type { Notice } from "./client.js";
+import type { Nodes } from "./nodes.js";
 import type { Operation, Socket } from "./socket.js";
-import { escape, lines, problemError, type Watchdog } from "./transport.js";
+import { backoff, isTransient, lines, percentEncode, problemError, Watchdog } from "./transport.js";
+
+/** "open" starts each connection, and "gap" reports missed events. Read the state after either. Emitted events and their gaps are `transient`. */
+export type Notice<T = any> =
+  | { type: "open"; id: string; seq: number; transient?: never }
+  | { type: "event"; id: string; seq: number; data: T; transient?: true }
+  | { type: "gap"; id: string; seq: number; missed?: number; transient?: true };
 
 /** Who is present now, which of these entries are new or changed, and which connections have left. */
 export interface PresenceNotice<P = any> {
@@ -18,8 +25,67 @@ export interface Subscription<T = any, P = any>
   setPresence(value: P | null): void;
 }
 
-export const maxSilence = 45_000; // three of the node's heartbeats
+// Times are in milliseconds.
+const maxSilence = 45_000; // three of the node's heartbeats
 const presenceInterval = 50;
+const maxTokenRefusals = 2; // the expiry, and then the cached token
+
+/** Makes the attempts of one subscription, and yields their notices. */
+export async function* follow(
+  nodes: Nodes,
+  subscriber: Subscriber,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<unknown, void> {
+  const { kind, key } = subscriber;
+  if (["", ".", ".."].includes(key)) {
+    throw new TypeError(`cannot subscribe to the key "${key}": a URL path cannot hold it`);
+  }
+  const path = `/v1/entities/${percentEncode(kind, "kind")}/${percentEncode(key, "key")}/events`;
+  let failures = 0; // since the last notice
+  let refusals = 0; // of the token, since the last notice
+  try {
+    for (let attempt = 0; !nodes.closed; attempt++) {
+      const index = nodes.current;
+      const watchdog = new Watchdog(signal, nodes.socket ? Infinity : maxSilence, nodes.watchdogs);
+      try {
+        const url = path + subscriber.query();
+        const notices = nodes.socket
+          ? subscriber.notices(nodes.socket, watchdog.signal)
+          : await noticesOverHttp(nodes, url, index, watchdog);
+        for await (const notice of notices) {
+          failures = 0;
+          refusals = 0;
+          yield subscriber.apply(notice);
+        }
+      } catch (cause) {
+        signal?.throwIfAborted();
+        if (nodes.closed) return;
+        const renewToken = nodes.needsToken(cause) && refusals++ < maxTokenRefusals;
+        if (!renewToken && !isResumable(cause, attempt > 0)) throw cause;
+      } finally {
+        watchdog.close();
+      }
+      nodes.moveOnFrom(index);
+      await backoff(failures, Infinity, signal);
+      failures++;
+    }
+  } finally {
+    subscriber.close();
+  }
+}
+
+function isResumable(cause: unknown, retrying: boolean): boolean {
+  if (!(cause instanceof CallError)) return true;
+  // A restarted cluster answers 404 until an app has announced the kind.
+  const restarting = retrying && cause.status === 404;
+  return restarting || cause.status === 504 || isTransient(cause, retrying);
+}
+
+async function noticesOverHttp(nodes: Nodes, path: string, index: number, watchdog: Watchdog) {
+  const headers = new Headers({ accept: "text/event-stream" });
+  const response = await nodes.fetch({ method: "GET", path }, headers, index, watchdog);
+  return serverSentNotices(response, watchdog);
+}
 
 /** What a subscription keeps between its attempts. */
 export class Subscriber {
@@ -55,21 +121,18 @@ export class Subscriber {
 
   /** Returns the query string of an attempt over HTTP. */
   query(): string {
-    const parameters = Object.entries({ after: this.after, presence: this.presence }).filter(
-      ([, value]) => value,
-    );
-    return parameters
-      .map(([name, value], i) => `${i ? "&" : "?"}${name}=${escape(value!, name)}`)
-      .join("");
+    const parameters = [];
+    if (this.after) parameters.push(`after=${percentEncode(this.after, "after")}`);
+    if (this.presence) parameters.push(`presence=${percentEncode(this.presence, "presence")}`);
+    return parameters.length > 0 ? `?${parameters.join("&")}` : "";
   }
 
   /** Yields the notices of one attempt over the socket. */
   async *notices(socket: Socket, signal: AbortSignal): AsyncGenerator<unknown> {
     const target = stringify({ kind: this.kind, key: this.key, after: this.after }).slice(1, -1);
     if (this.#attempt !== this.#established) this.#attempt?.close();
-    this.#attempt = socket.open(
-      "subscribe",
-      () => `{${target}${this.presence ? `,"presence":${this.presence}` : ""}}`,
+    this.#attempt = socket.open("subscribe", () =>
+      this.presence ? `{${target},"presence":${this.presence}}` : `{${target}}`,
     );
     for await (const { notice, error } of this.#attempt.lines(signal)) {
       if (error) throw problemError(error, "not-executed");
@@ -102,10 +165,7 @@ export class Subscriber {
 }
 
 /** Parses the server-sent events of a subscription. The watchdog runs only while it waits for the node. */
-export async function* serverSentNotices(
-  response: Response,
-  watchdog: Watchdog,
-): AsyncGenerator<unknown> {
+async function* serverSentNotices(response: Response, watchdog: Watchdog): AsyncGenerator<unknown> {
   let fields = new Map<string, string>();
   for await (const line of lines(response)) {
     watchdog.reset(Infinity);
@@ -113,11 +173,9 @@ export async function* serverSentNotices(
       const [, name, value] = /^([^:]*):? ?(.*)$/s.exec(line)!;
       fields.set(name!, value!);
     } else if (fields.has("data")) {
-      const [type, id = "", data] = [
-        fields.get("event"),
-        fields.get("id"),
-        parse(fields.get("data")!),
-      ];
+      const type = fields.get("event");
+      const id = fields.get("id") ?? "";
+      const data = parse(fields.get("data")!);
       fields = new Map();
       if (type === "error") throw problemError(data, "unknown");
       if (type === "open" || type === "gap" || type === "presence") yield { type, id, ...data };

@@ -1,6 +1,9 @@
 import { CallError, type CallOutcome } from "../common/errors.js";
 import { parse, randomToken, stringify } from "../common/json.js";
 
+/** The content type of a streamed call. */
+export const ndjson = "application/x-ndjson";
+
 const maxLine = 64 << 20;
 const connectErrors = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 const retryAfter = new WeakMap<CallError, number>(); // milliseconds
@@ -201,7 +204,7 @@ export async function* lines(response: Response): AsyncGenerator<string> {
 
 /** Yields a successful response as the lines of a streamed call. */
 export async function* answersOf(response: Response): AsyncGenerator<unknown> {
-  if (response.headers.get("content-type")?.startsWith("application/x-ndjson")) {
+  if (response.headers.get("content-type")?.startsWith(ndjson)) {
     for await (const line of lines(response)) if (line) yield parse(line);
   } else
     yield {
@@ -216,7 +219,7 @@ export function callId(lifetime: number): string {
 }
 
 /** Percent-encodes text. It refuses lone surrogates by name. */
-export function escape(text: string, name: string): string {
+export function percentEncode(text: string, name: string): string {
   if (typeof text !== "string") throw new TypeError(`${name}: want a string`);
   stringify(text, name);
   return encodeURIComponent(text);

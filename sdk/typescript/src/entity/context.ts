@@ -1,7 +1,5 @@
+import type { Duration } from "../common/duration.js";
 import type { Arguments, ReplyOf, ReplyTo, Target, TargetName, TimerRequest } from "./types.js";
-
-/** Milliseconds, or a string such as "90s", "1h30m" or "7d". */
-export type Duration = number | string;
 
 /** When a timer fires. `cron` has five fields, and `zone` is an IANA name. */
 export type Schedule =

@@ -1,5 +1,6 @@
+import { type Duration, duration } from "../common/duration.js";
 import { parse, stringify } from "../common/json.js";
-import type { Context, Duration, QueryContext } from "./context.js";
+import type { Context, QueryContext } from "./context.js";
 import type { ParticipantField } from "./participants.js";
 import type { InputOf, OutputOf, Schema } from "./schema.js";
 import type { Handles, IndexValues, OwnHandle, Signatures, ValidParticipants } from "./types.js";
@@ -265,35 +266,4 @@ export function rejectOptions(where: string, unknown: object) {
         `${where}: there is no option ${name}${name === "delay" ? "; use after" : ""}`,
       );
   }
-}
-
-/** Returns a duration in the node's format. It throws if a node would reject it. */
-export function duration(value: Duration | undefined): string | undefined {
-  const text = typeof value === "number" ? `${Math.ceil(value)}ms` : value;
-  if (text === undefined || /^(0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+)$/.test(text)) return text;
-  throw new RangeError(
-    `duration ${value}: want milliseconds, or a string such as "90s", "1h30m" or "7d"`,
-  );
-}
-
-const units: Record<string, number> = {
-  ns: 1e-6,
-  us: 1e-3,
-  µs: 1e-3,
-  ms: 1,
-  s: 1000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
-
-/** Returns a duration in whole milliseconds. A negative number, such as the time until a past deadline, is 0. */
-export function milliseconds(value: Duration | undefined): number | undefined {
-  if (value === undefined) return undefined;
-  const parts = duration(typeof value === "number" ? Math.max(value, 0) : value)!.matchAll(
-    /([\d.]+)([^\d.]+)/g,
-  );
-  return Math.round(
-    [...parts].reduce((sum, [, count, unit]) => sum + Number(count) * units[unit!]!, 0),
-  );
 }

@@ -1,3 +1,4 @@
+import type { App, Route } from "../app/app.js";
 import { EffectError, EntityError, isError } from "../common/errors.js";
 import type { Entity } from "./entity.js";
 
@@ -12,8 +13,42 @@ export function keysIn(request: any, { field, optional }: ParticipantField): unk
   return optional && value === "" ? undefined : [value].flat();
 }
 
+/** Sends a call of a handle. */
+type Send = (
+  call: { method: string; key: string; request: unknown },
+  isQuery: boolean,
+) => Promise<unknown>;
+
+/** Returns the handler's third argument. The node has checked the kinds and the keys. */
+export function handlesOf(app: App, route: Route, request: any, send: Send): object {
+  const fields = route.handler.participants!.map((participant) => {
+    const { field, kind } = participant;
+    const entity = app.entity(kind);
+    if (!entity) {
+      throw new EntityError(
+        501,
+        `${route.name} has participants of the kind ${kind}, which this app does not serve`,
+      );
+    }
+    if (!keysIn(request, participant)) return [field, undefined];
+    const keys: string | string[] = request[field];
+    const handle = (key: string) => handleOf(entity, key, send);
+    const handles = Array.isArray(keys) ? keys.map(handle) : handle(keys);
+    return [field, guardShape(handles, entity, `${route.name}: the field "${field}"`)];
+  });
+  return Object.fromEntries(fields);
+}
+
+function handleOf({ kind, handlers }: Entity, key: string, send: Send): object {
+  const handle: Record<string, unknown> = {};
+  for (const [name, { query }] of handlers) {
+    handle[name] = (request: unknown) => send({ method: `${kind}.${name}`, key, request }, query);
+  }
+  return Object.assign(handle, { key });
+}
+
 /** Wraps a field's handle, or its array of them, so that using it as the other blames the request. */
-export function guardShape(handles: object, { handlers }: Entity, where: string): object {
+function guardShape(handles: object, { handlers }: Entity, where: string): object {
   const isList = Array.isArray(handles);
   return new Proxy(handles, {
     get(target: any, name) {
@@ -30,6 +65,7 @@ export function guardShape(handles: object, { handlers }: Entity, where: string)
 class Reply extends Promise<unknown> {
   awaited = false;
 
+  // biome-ignore lint/suspicious/noThenProperty: it is a promise
   override then(onFulfilled?: any, onRejected?: any): Promise<any> {
     this.awaited = true;
     return super.then(onFulfilled, onRejected);

@@ -1,6 +1,43 @@
 import { EntityError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Entity } from "./entity.js";
+import type { Envelope, Host } from "./host.js";
+
+/**
+ * One run's copy of its entity's state.
+ *
+ * Invariant: without a baseline, the state was loaded as it is stored.
+ */
+export class WorkingState {
+  value: unknown;
+  #decoded: object[]; // excludes the objects that the handler adds, because it may share them with other code
+  #baseline?: string; // the unchanged state, if that is not the stored one: the initial, migrated or deleted state
+
+  constructor(entity: Entity, call: Envelope) {
+    this.value = loadState(entity, call);
+    this.#decoded = containersOf(this.value);
+    if (call.schema !== entity.schema) this.markUnchanged();
+  }
+
+  /** Makes `differs` compare with the current value. */
+  markUnchanged() {
+    this.#baseline = stringify(this.value, "state");
+  }
+
+  /** Reports whether the state has changed, given its JSON text. */
+  differs(text: string, host: Host, inQuery: boolean): boolean {
+    if (this.#baseline !== undefined) return text !== this.#baseline;
+    if (host.isStored(text)) return false;
+    // Another encoder may have spelled the same state differently. That costs a method one write, but must not fail a query.
+    return !inQuery || text !== stringify(host.stored());
+  }
+
+  /** Makes a late change throw, even through a reference that a task has kept. */
+  freeze() {
+    for (const container of this.#decoded) Object.freeze(container);
+    this.#decoded = [];
+  }
+}
 
 /** Returns the state that a handler sees: the initial one, or the stored one in the current schema. */
 export function loadState(
@@ -21,7 +58,7 @@ export function loadState(
 }
 
 /** Returns the objects and arrays of a decoded value. */
-export function containersOf(value: any, found: object[] = []): object[] {
+function containersOf(value: any, found: object[] = []): object[] {
   if (typeof value !== "object" || value === null) return found;
   found.push(value);
   if (Array.isArray(value)) for (let i = 0; i < value.length; i++) containersOf(value[i], found);
@@ -29,24 +66,21 @@ export function containersOf(value: any, found: object[] = []): object[] {
   return found;
 }
 
+const frozenMessage =
+  /read.?only property|not extensible|Cannot (delete|redefine) property|Cannot (add|remove)/;
+
 /** Reports whether an error is the engine's refusal to change a frozen object. */
 export function isFrozenError(error: any): boolean {
-  return (
-    error?.name === "TypeError" &&
-    /read.?only property|not extensible|Cannot (delete|redefine) property|Cannot (add|remove)/.test(
-      error.message,
-    )
-  );
+  return error?.name === "TypeError" && frozenMessage.test(error.message);
 }
 
 /** Returns a view of a value that calls `refuse` for any change, at any depth. */
 export function readOnly(value: any, refuse: () => never): any {
   if (typeof value !== "object" || value === null) return value;
   // A proxy of a frozen object could not return views of its members, so the target is a copy.
+  const view = (member: unknown) => readOnly(member, refuse);
   const copy = Array.isArray(value)
-    ? value.map((member) => readOnly(member, refuse))
-    : Object.fromEntries(
-        Object.entries(value).map(([key, member]) => [key, readOnly(member, refuse)]),
-      );
+    ? value.map(view)
+    : Object.fromEntries(Object.entries(value).map(([key, member]) => [key, view(member)]));
   return new Proxy(copy, { set: refuse, defineProperty: refuse, deleteProperty: refuse });
 }

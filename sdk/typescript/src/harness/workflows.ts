@@ -4,7 +4,8 @@ import type { App } from "../app/app.js";
 import { CallError, Canceled } from "../common/errors.js";
 import { parse, randomToken, stringify } from "../common/json.js";
 import { type Scope, shared } from "../common/shared.js";
-import { type Event, Instance, StepAttempt } from "../workflow/instance.js";
+import { StepAttempt } from "../workflow/attempt.js";
+import { type Event, Instance } from "../workflow/instance.js";
 import { isWorkflow, type RunStatus, type Workflow } from "../workflow/workflow.js";
 
 const { setTimeout, clearTimeout } = globalThis; // before a test fakes the timers

@@ -1,6 +1,7 @@
 import type { Call } from "../app/call.js";
 import { watchRejections } from "../app/process.js";
-import { Instance, StepAttempt } from "./instance.js";
+import { StepAttempt } from "./attempt.js";
+import { Instance } from "./instance.js";
 import type { Workflow } from "./workflow.js";
 
 const maxIdle = 60_000;

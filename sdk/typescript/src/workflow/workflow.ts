@@ -1,5 +1,6 @@
-import type { CallOptions, Notice, SubscribeOptions } from "../client/client.js";
-import type { Duration } from "../entity/context.js";
+import type { CallOptions, SubscribeOptions } from "../client/options.js";
+import type { Notice } from "../client/subscription.js";
+import type { Duration } from "../common/duration.js";
 import { type Entity, entity, rejectOptions } from "../entity/entity.js";
 import type { InputOf, OutputOf, Schema } from "../entity/schema.js";
 import type { Arguments, ReplyOf, Target, TargetName } from "../entity/types.js";

@@ -1,0 +1,42 @@
+// A client's handle of one run of a workflow.
+import { CallError, Canceled } from "../common/errors.js";
+import type { WorkflowHandle } from "../workflow/workflow.js";
+import type { Client } from "./client.js";
+import type { CallOptions } from "./options.js";
+import { isTransient } from "./transport.js";
+
+const resultTimeout = 30_000; // milliseconds, of the query Result
+const runCanceled = 410;
+
+export function workflowHandle(client: Client, kind: string, id: string): WorkflowHandle {
+  const call = (method: string, request: unknown, options?: CallOptions) =>
+    client.call(`${kind}.${method}`, id, request, options);
+  return {
+    start: (...args) => call("Start", args[0], args[1]),
+    signal: (name, value, options) => call("Signal", { name, value }, options),
+    cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
+    status: (options) => call("Status", undefined, options),
+    result: ({ timeout = Infinity, signal } = {}) =>
+      awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
+    events: (options) => client.subscribe(kind, id, options),
+  };
+}
+
+/** Repeats the query Result. One that fails late has no time left for its retries, so a transient failure gets a second call. */
+async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: number): Promise<any> {
+  const deadline = performance.now() + timeout;
+  let failedBefore = false;
+  for (;;) {
+    const left = deadline - performance.now();
+    try {
+      return await ask(left < resultTimeout ? left : undefined);
+    } catch (error) {
+      if (!(error instanceof CallError)) throw error;
+      if (error.status === runCanceled) throw new Canceled(error.message);
+      const stillRunning = error.status === 504;
+      const repeat = stillRunning || (!failedBefore && isTransient(error, false));
+      if (!repeat || performance.now() >= deadline) throw error;
+      failedBefore = !stillRunning;
+    }
+  }
+}

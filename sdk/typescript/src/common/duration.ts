@@ -1,0 +1,33 @@
+/** Milliseconds, or a string such as "90s", "1h30m" or "7d". */
+export type Duration = number | string;
+
+/** Returns a duration in the node's format. It throws if a node would reject it. */
+export function duration(value: Duration | undefined): string | undefined {
+  const text = typeof value === "number" ? `${Math.ceil(value)}ms` : value;
+  if (text === undefined || /^(0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+)$/.test(text)) return text;
+  throw new RangeError(
+    `duration ${value}: want milliseconds, or a string such as "90s", "1h30m" or "7d"`,
+  );
+}
+
+const units: Record<string, number> = {
+  ns: 1e-6,
+  us: 1e-3,
+  µs: 1e-3,
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+};
+
+/** Returns a duration in whole milliseconds. A negative number, such as the time until a past deadline, is 0. */
+export function milliseconds(value: Duration | undefined): number | undefined {
+  if (value === undefined) return undefined;
+  const parts = duration(typeof value === "number" ? Math.max(value, 0) : value)!.matchAll(
+    /([\d.]+)([^\d.]+)/g,
+  );
+  return Math.round(
+    [...parts].reduce((sum, [, count, unit]) => sum + Number(count) * units[unit!]!, 0),
+  );
+}

@@ -1,0 +1,93 @@
+// Encodes timers and messages. A mistake fails the sender, because a delivery has no caller to tell.
+import type { App } from "../app/app.js";
+import { type Duration, duration } from "../common/duration.js";
+import { EffectError } from "../common/errors.js";
+import { stringify } from "../common/json.js";
+import { type Entity, rejectOptions } from "./entity.js";
+import { keysIn } from "./participants.js";
+
+export interface MessageOptions {
+  after?: Duration;
+  replyTo?: string;
+}
+
+interface Message {
+  method: string;
+  key: string;
+  request: unknown;
+}
+
+/** The entity whose handler sends a message. */
+interface Sender {
+  entity: Entity;
+  key: string;
+}
+
+/** Returns the JSON of a timer that calls a method of the entity. */
+export function encodeTimer(
+  app: App,
+  { kind, handlers }: Entity,
+  name: string,
+  method: string,
+  options: Record<string, any>,
+): string {
+  const where = `timer ${name}`;
+  const { after, every, at, cron, zone, request, ...unknown } = options;
+  rejectOptions(where, unknown);
+  const schedules = [after, every, at, cron].filter((value) => value !== undefined);
+  if (schedules.length !== 1)
+    throw new TypeError(`${where}: want exactly one of after, every, at and cron`);
+  if (!handlers.has(method)) throw new EffectError(`${where}: ${kind} has no method ${method}`);
+  const when = {
+    after: duration(after),
+    every: duration(every),
+    at: at instanceof Date ? at.toISOString() : at,
+    cron,
+    zone,
+  };
+  const timer = stringify({ name, method, request, ...when }, "timer");
+  app.checkDelivery(where, `${kind}.${method}`, timer);
+  return timer;
+}
+
+/** Returns the JSON of a message. Errors name it by its `index` among the run's messages. */
+export function encodeMessage(
+  app: App,
+  sender: Sender,
+  index: number,
+  message: Message,
+  options: MessageOptions,
+): string {
+  const { after, replyTo, ...unknown } = options;
+  rejectOptions("ctx.send", unknown);
+  const text = stringify({ ...message, after: duration(after), reply_to: replyTo }, "message");
+  app.checkDelivery(`send[${index}]`, message.method, text);
+  if (replyTo !== undefined) checkReplyTo(app, sender, replyTo, message);
+  return text;
+}
+
+/** Throws if the method would reject the report of the message's failure, for which it could then never compensate. */
+function checkReplyTo(app: App, sender: Sender, method: string, message: Message) {
+  const where = "ctx.send: replyTo";
+  const { kind, handlers, storage } = sender.entity;
+  const handler = handlers.get(method);
+  if (!handler) {
+    const hint = /[.]/.test(method) ? "; name one of its own, without a prefix" : "";
+    throw new EffectError(`${where}: ${kind} has no method ${method}${hint}`);
+  }
+  if (storage === "memory")
+    throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
+  const error = { status: 500, code: "Internal", detail: "failed" };
+  const failed = { id: "id", ...message, error };
+  app.checkDelivery(where, `${kind}.${method}`, stringify({ request: failed }));
+  for (const participant of handler.participants ?? []) {
+    const isSender = (key: unknown) => participant.kind === kind && key === sender.key;
+    const isOtherEntity = (key: unknown) => typeof key === "string" && key !== "" && !isSender(key);
+    const keys = keysIn(failed, participant) ?? [];
+    if (!keys.every(isOtherEntity)) {
+      throw new EffectError(
+        `${where}: ${method} has participants in the field "${participant.field}", where the outcome would name no other entity; "key" names the receiver`,
+      );
+    }
+  }
+}
