@@ -16,9 +16,10 @@ async function type() {
   process.exit();
 }
 
-let typing;
+let typing = false;
 for await (const _ of copy.follow()) {
   console.clear();
   process.stdout.write(text.toString().slice(-1000));
-  typing ??= type();
+  if (!typing) type();
+  typing = true;
 }

@@ -22,7 +22,9 @@ const invalid = {
   function: () => {},
 };
 const effects = {
-  state: (ctx) => void (ctx.state.value = 1),
+  state: (ctx) => {
+    ctx.state.value = 1;
+  },
   send: (ctx) => ctx.send("probe.Get", "k"),
   publish: (ctx) => ctx.publish(1),
   timer: (ctx) => ctx.setTimer("t", "Get", { after: "1s" }),
@@ -30,7 +32,9 @@ const effects = {
   emit: (ctx) => ctx.emit(1),
   chunk: (ctx) => ctx.chunk(1),
   rows: (ctx) => ctx.map("m").set("k", 1),
-  cache: (ctx) => void (ctx.cache = 1),
+  cache: (ctx) => {
+    ctx.cache = 1;
+  },
 };
 
 function noteInterruption(ctx, message) {
@@ -50,7 +54,7 @@ const probe = entity("probe", {
   queries: {
     Peek: (ctx) => ctx.state.value,
     InQuery: (ctx, effect) => effects[effect](ctx),
-    Refuse(ctx, status) {
+    Refuse(_ctx, status) {
       throw new EntityError(status, "refused", [status]);
     },
   },
@@ -61,7 +65,9 @@ const probe = entity("probe", {
     Info: (ctx) => [ctx.key, ctx.callId, ctx.caller, ctx.metadata],
     Key: (ctx) => ctx.key,
     Delete: (ctx) => ctx.delete(),
-    Publish: (ctx, events) => events.forEach((event) => ctx.publish(event)),
+    Publish: (ctx, events) => {
+      for (const event of events) ctx.publish(event);
+    },
     Send: (ctx, { method, key, request, after, reply_to }) =>
       ctx.send(method, key ?? ctx.key, request, { after, replyTo: reply_to }),
     Timers(ctx, changes) {
@@ -91,10 +97,10 @@ const probe = entity("probe", {
     Interrupted: (ctx) => interrupted.has(ctx.key),
     AwaitCanceled: () => sleep(60_000, null, { signal: AbortSignal.abort() }),
     Default: (ctx, value = "absent") => (ctx.state.value = value),
-    Order: (ctx, { items }) => items.reduce((sum, item) => sum + item.qty, 0),
+    Order: (_ctx, { items }) => items.reduce((sum, item) => sum + item.qty, 0),
     Version: (ctx) => ctx.committed(),
     Ask: (ctx, { method, key, request }) => ctx.query(method, key, request),
-    Call: (ctx, { address, method, key, request, independent }) =>
+    Call: (_ctx, { address, method, key, request, independent }) =>
       new Client({ addresses: address && [address], retryFor: 0 }).call(method, key, request, {
         independent,
       }),
@@ -179,7 +185,9 @@ const shelf = entity("shelf", {
   methods: {
     Run: program,
     Get: (ctx) => ctx.state.value,
-    Set: (ctx, value) => void (ctx.state.value = value),
+    Set: (ctx, value) => {
+      ctx.state.value = value;
+    },
     Effect: (ctx, effect) => void effects[effect](ctx),
   },
 });
@@ -189,7 +197,7 @@ function caught(error) {
   return [error.status, error.message, error.data];
 }
 
-async function callParticipants(ctx, { calls, fail }, { to, shelf }) {
+async function callParticipants(_ctx, { calls, fail }, { to, shelf }) {
   const handles = [to, shelf].flat();
   const results = [];
   for (const { at = 0, method, request, mode } of calls) {
@@ -230,7 +238,7 @@ const deal = entity("deal", {
     Both: transact,
     Add: (ctx) => ++ctx.state.value,
     Maybe: (_, __, { to }) => (to === undefined ? "nobody" : to.Add(1)),
-    async Pause(ctx, file) {
+    async Pause(_ctx, file) {
       console.error(`paused ${process.pid}.`);
       while (!existsSync(file)) await sleep(10);
     },

@@ -20,12 +20,15 @@ await serve(
     participants: { Whisper: { to: "room" } },
     methods: {
       Caller: ({ caller }) => [caller.name, caller.role, caller.verified, caller.claims.orgs],
-      Admit: (ctx, admitted) => void (ctx.state.admitted = admitted),
+      Admit: (ctx, admitted) => {
+        ctx.state.admitted = admitted;
+      },
       Publish: sendWith("publish"),
       Emit: sendWith("emit"),
-      Whisper: (ctx, request, { to }) => to.Publish([[1, { to: { user: "alice" } }]]),
-      PresenceChanged: async (ctx) =>
-        void (ctx.state.seen = (await ctx.presence()).map(({ user }) => user).sort()),
+      Whisper: (_ctx, _request, { to }) => to.Publish([[1, { to: { user: "alice" } }]]),
+      PresenceChanged: async (ctx) => {
+        ctx.state.seen = (await ctx.presence()).map(({ user }) => user).sort();
+      },
     },
     queries: {
       Authorize: (ctx) => ctx.state.admitted[ctx.caller.claims.sub] ?? true,

@@ -55,10 +55,11 @@ export async function oidcAuth(settings: NonNullable<Config["oidc"]>): Promise<A
   let renewal: Promise<unknown> | undefined; // shared, because a refresh token may work only once
   async function token() {
     if ((user!.expires_in ?? 0) < 120) {
-      await (renewal ??= users
+      renewal ??= users
         .signinSilent()
         .then((renewed) => (user = renewed ?? user))
-        .finally(() => (renewal = undefined)));
+        .finally(() => (renewal = undefined));
+      await renewal;
     }
     return user!.access_token;
   }

@@ -38,6 +38,7 @@ export function Canvas(props: BoardProps) {
     <section className="board" aria-label="Notes">
       <div className="tools">
         <button
+          type="button"
           className="primary"
           onClick={() =>
             client
@@ -85,7 +86,9 @@ function Sticky({ client, board, session, onError, note }: BoardProps & { note: 
   const [text, setText] = useState<string>();
   const [position, setPosition] = useState<Point>();
   const [grip, setGrip] = useState<Point & { clientX: number; clientY: number }>();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new text replaces the draft
   useEffect(() => setText(undefined), [note.text]);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: so does a new position
   useEffect(() => setPosition(undefined), [note.x, note.y]);
   const { x, y } = position ?? note;
 
@@ -134,6 +137,7 @@ function Sticky({ client, board, session, onError, note }: BoardProps & { note: 
       />
       {note.user === session.user && (
         <button
+          type="button"
           aria-label="Remove"
           onClick={() => client.call("board.Remove", board, note.id).catch(onError)}
         >

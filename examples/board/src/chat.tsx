@@ -69,7 +69,9 @@ export function Chat(props: BoardProps) {
           maxLength={500}
           autoComplete="off"
         />
-        <button className="primary">Send</button>
+        <button type="submit" className="primary">
+          Send
+        </button>
       </form>
     </section>
   );

@@ -44,10 +44,13 @@ function SignIn() {
           pattern="[^\/*]+"
           maxLength={40}
           required
+          // biome-ignore lint/a11y/noAutofocus: it is the page's only field
           autoFocus
         />
       )}
-      <button className="primary">Sign in</button>
+      <button type="submit" className="primary">
+        Sign in
+      </button>
       {error && <p role="alert">{error}</p>}
     </form>
   );
@@ -65,14 +68,21 @@ function Boards({ client, session }: Pick<BoardProps, "client" | "session">) {
         <nav>
           {["lobby", "ideas", "design", "roadmap", "retro", `private/${session.user}`].map(
             (key) => (
-              <button key={key} aria-current={key === board} onClick={() => setBoard(key)}>
+              <button
+                type="button"
+                key={key}
+                aria-current={key === board}
+                onClick={() => setBoard(key)}
+              >
                 {key.split("/")[0]} <Visitors {...props} board={key} />
               </button>
             ),
           )}
         </nav>
         <b>{session.name}</b>
-        <button onClick={signOut}>Sign out</button>
+        <button type="button" onClick={signOut}>
+          Sign out
+        </button>
       </header>
       <main key={board}>
         <Canvas {...props} />
@@ -81,7 +91,7 @@ function Boards({ client, session }: Pick<BoardProps, "client" | "session">) {
       {error && (
         <p className="toast" role="alert">
           {error}{" "}
-          <button aria-label="Dismiss" onClick={() => setError("")}>
+          <button type="button" aria-label="Dismiss" onClick={() => setError("")}>
             ×
           </button>
         </p>

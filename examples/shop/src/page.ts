@@ -4,7 +4,8 @@ import type { Board, Shop } from "./app.js";
 import { catalog, type Item, type Product, total } from "./catalog.js";
 
 const client = new Client<Shop>({ addresses: location.origin });
-const customer: string = (sessionStorage.customer ??= crypto.randomUUID().slice(0, 6));
+sessionStorage.customer ??= crypto.randomUUID().slice(0, 6);
+const customer: string = sessionStorage.customer;
 const element = (id: string) => document.getElementById(id)!;
 const describe = (items: Item[]) =>
   items.map((item) => `${item.quantity} × ${item.product}`).join(", ");

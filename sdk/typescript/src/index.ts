@@ -56,4 +56,5 @@ export {
  *       interface Kinds { cart: typeof cart; stock: typeof stock }
  *     }
  */
+// biome-ignore lint/suspicious/noEmptyInterface: apps add to it
 export interface Kinds {}

@@ -8,7 +8,7 @@ import { type Entity, rejectOptions } from "./entity/entity.js";
 
 const protocol = 1;
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
-const minBackoff = 50;
+const minBackoff = 50; // milliseconds
 const maxBackoff = 1000;
 
 /** How to reach the node. A node sets the defaults for the command that it starts. */
@@ -80,7 +80,8 @@ class Dialer {
 
   start(onWelcome: () => void): Promise<void> {
     const unregister = register(() => this.drain());
-    return (this.stopped = this.#redial(onWelcome).finally(unregister));
+    this.stopped = this.#redial(onWelcome).finally(unregister);
+    return this.stopped;
   }
 
   drain(): Promise<void> {
@@ -96,7 +97,9 @@ class Dialer {
     for (let wait = minBackoff; !signal.aborted; wait = Math.min(2 * wait, maxBackoff)) {
       this.#connection = new Connection(this.app, connect(endpoint(this.address)), () => {
         if (logged) console.error(`meshnode: connected to the node at ${this.address}`);
-        [this.#welcomed, logged, wait] = [true, "", minBackoff];
+        this.#welcomed = true;
+        logged = "";
+        wait = minBackoff;
         onWelcome();
       });
       this.#connection.write(`${this.hello}\n`);
@@ -107,7 +110,8 @@ class Dialer {
       if (fatalReasons.includes(reason))
         throw new Error(`the node at ${this.address} has refused this app: ${failure}`);
       if (failure !== logged)
-        console.error(`meshnode: waiting for the node at ${this.address}: ${(logged = failure)}`);
+        console.error(`meshnode: waiting for the node at ${this.address}: ${failure}`);
+      logged = failure;
       await sleep(wait, undefined, { signal }).catch(() => {}); // rejects on drain
     }
   }

@@ -21,7 +21,7 @@ interface Feed {
 
 const feeds = new WeakMap<object, Map<string, Feed>>();
 const nobody: never[] = [];
-const retryDelay = 2000;
+const retryDelay = 2000; // milliseconds
 
 /** Listens to an entity until `signal` aborts. Queries and presence have a feed each, so that queries get no cursors. */
 function listen(
@@ -34,21 +34,19 @@ function listen(
 ): Feed {
   const open = feeds.get(client) ?? new Map<string, Feed>();
   const name = JSON.stringify([kind, key, presence === undefined]);
-  const feed =
-    open.get(name) ??
-    openFeed(
-      client,
-      kind,
-      key,
-      presence,
-      (): unknown => open.get(name) === feed && open.delete(name),
-    );
+  const forget = () => {
+    if (open.get(name) === feed) open.delete(name);
+  };
+  const feed: Feed = open.get(name) ?? openFeed(client, kind, key, presence, forget);
   feeds.set(client, open.set(name, feed));
   feed.listeners.add(listener);
   if (feed.presence) listener(feed.presence);
   signal.addEventListener("abort", () => {
     feed.listeners.delete(listener);
-    queueMicrotask(() => feed.listeners.size === 0 && feed.close()); // an effect that runs again keeps its feed
+    // An effect that runs again keeps its feed.
+    queueMicrotask(() => {
+      if (feed.listeners.size === 0) feed.close();
+    });
   });
   return feed;
 }
@@ -66,16 +64,19 @@ function openFeed(
     subscription,
     listeners: new Set(),
     values: new Map(),
-    close: () => (forget(), stop.abort()),
+    close() {
+      forget();
+      stop.abort();
+    },
   };
   void (async () => {
     try {
       for await (const notice of subscription) {
         if (notice.type === "presence") feed.presence = notice;
-        feed.listeners.forEach((listener) => listener(notice));
+        for (const listener of feed.listeners) listener(notice);
       }
     } catch (error: any) {
-      feed.listeners.forEach((listener) => listener({ type: "error", error }));
+      for (const listener of feed.listeners) listener({ type: "error", error });
     }
     feed.close();
   })();
@@ -91,20 +92,27 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
     ? [request?: RequestOf<HandlerOf<E, N>>]
     : [request: RequestOf<HandlerOf<E, N>>]
 ): { data: ReplyOf<HandlerOf<E, N>> | undefined; error: Error | undefined; loading: boolean } {
+  const requestText = request === undefined ? "" : stringify(request, "request");
   // The state names its target, so that no render shows the data of a previous key.
-  const target = useMemo(
-    () => ({}),
-    [client, query, key, request === undefined ? "" : stringify(request, "request")],
-  );
+  // biome-ignore lint/correctness/useExhaustiveDependencies: only the identity matters
+  const target = useMemo(() => ({}), [client, query, key, requestText]);
   const [state, setState] = useState<{ target?: object; data?: any; error?: Error }>({});
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the target changes with them
   useEffect(() => {
     const stop = new AbortController();
-    let data: unknown, refused: Error | undefined, retry: ReturnType<typeof setTimeout> | undefined;
-    let [stale, running] = [false, false];
-    const show = (error = refused) => stop.signal.aborted || setState({ target, data, error });
+    let data: unknown;
+    let refused: Error | undefined;
+    let retry: ReturnType<typeof setTimeout> | undefined;
+    let stale = false;
+    let running = false;
+    const show = (error = refused) => {
+      if (!stop.signal.aborted) setState({ target, data, error });
+    };
     const refresh = async () => {
-      for (stale = true; stale && !running && !stop.signal.aborted; running = false) {
-        [stale, running] = [false, true];
+      stale = true;
+      while (stale && !running && !stop.signal.aborted) {
+        stale = false;
+        running = true;
         clearTimeout(retry);
         try {
           data = await (client as Client<any> as Client).call(query as string, key, request, {
@@ -116,19 +124,16 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
           if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504))
             retry = setTimeout(refresh, retryDelay);
         }
+        running = false;
       }
     };
-    listen(
-      client,
-      query.slice(0, query.lastIndexOf(".")),
-      key,
-      undefined,
-      stop.signal,
-      (update) => {
-        if (update.type === "error") show((refused = update.error));
-        else if (update.type !== "presence" && !update.transient) void refresh();
-      },
-    );
+    const kind = query.slice(0, query.lastIndexOf("."));
+    listen(client, kind, key, undefined, stop.signal, (update) => {
+      if (update.type === "error") {
+        refused = update.error;
+        show();
+      } else if (update.type !== "presence" && !update.transient) void refresh();
+    });
     void refresh();
     return () => stop.abort();
   }, [target]);
@@ -148,6 +153,7 @@ export function usePresence<P = any>(
   setMine: (value: P | null) => void,
   error: Error | undefined,
 ] {
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `initial` applies once per entity
   const target = useMemo<{ value: P | null; feed?: Feed }>(
     () => ({ value: initial }),
     [client, kind, key],
@@ -157,17 +163,21 @@ export function usePresence<P = any>(
     everyone: PresenceNotice<P>["presence"];
     error?: Error;
   }>({ everyone: nobody });
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the target changes with them
   useEffect(() => {
     const stop = new AbortController();
-    const feed = (target.feed = listen(client, kind, key, target.value, stop.signal, (update) => {
+    const feed = listen(client, kind, key, target.value, stop.signal, (update) => {
       if (update.type === "presence") setState({ target, everyone: update.presence });
       if (update.type === "error") setState({ target, everyone: nobody, error: update.error });
-    }));
+    });
+    target.feed = feed;
     share(feed, target, target.value);
     return () => {
       target.feed = undefined;
       stop.abort();
-      queueMicrotask(() => target.feed || share(feed, target, null));
+      queueMicrotask(() => {
+        if (!target.feed) share(feed, target, null);
+      });
     };
   }, [target]);
   const setMine = useCallback(

@@ -10,7 +10,7 @@ import type { Host } from "./entity/host.js";
 import { indexValue } from "./entity/indexes.js";
 import { Run } from "./entity/run.js";
 import { loadState } from "./entity/state.js";
-import type { ReplyOf, RequestOf } from "./entity/types.js";
+import type { Empty, ReplyOf, RequestOf } from "./entity/types.js";
 import { Draft, failureOf, participantsOf, type Snapshot } from "./harness/node.js";
 import { compare, Table } from "./harness/rows.js";
 import { TestRuns } from "./harness/workflows.js";
@@ -77,7 +77,7 @@ export interface HarnessOptions {
  * One entity without a node, for unit tests. Values make the same JSON round trip as in
  * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Methods run one at a time.
  */
-export class Harness<S, M, Q = {}, I = any> {
+export class Harness<S, M, Q = Empty, I = any> {
   /** The pending timers by name. */
   readonly timers = new Map<string, Timer>();
   /** The messages of all calls. Only `deliver` delivers them. */
@@ -332,9 +332,9 @@ export class Harness<S, M, Q = {}, I = any> {
         copy(request, "request"),
       );
     const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
-    return route.handler.query
-      ? transact()
-      : (this.#cluster.turn = this.#cluster.turn.then(transact, transact));
+    if (route.handler.query) return transact();
+    this.#cluster.turn = this.#cluster.turn.then(transact, transact);
+    return this.#cluster.turn;
   }
 
   async #transact(route: Route, request: unknown, caller?: Partial<Caller>): Promise<unknown> {

@@ -11,10 +11,10 @@ const maxOutput = 64 << 10;
  *     const test = base.extend<{ client: Client<typeof cart> }>({ client: meshnodeClient });
  */
 export async function meshnodeClient(
+  // biome-ignore lint/correctness/noEmptyPattern: Vitest reads a fixture's dependencies from it
   {}: object,
   use: (client: Client<any>) => Promise<void>,
 ): Promise<void> {
-  // Vitest reads a fixture's dependencies from the pattern of its first parameter, so that must stay.
   const [program, ...args] = command();
   const dev = spawn(program, [...args, "dev", "--test"]);
   let output = "";
@@ -23,7 +23,9 @@ export async function meshnodeClient(
     if (client) console.error(text.trimEnd());
     else output = (output + text).slice(-maxOutput);
   });
-  dev.on("error", (error) => (output += `${error.message}; install the meshnode command`));
+  dev.on("error", (error) => {
+    output += `${error.message}; install the meshnode command`;
+  });
   const closed = new Promise<void>((resolve) => dev.on("close", () => resolve()));
   try {
     const url = await Promise.race([
@@ -31,7 +33,8 @@ export async function meshnodeClient(
       new Promise<string>((resolve) => createInterface(dev.stdout).once("line", resolve)),
     ]);
     if (!url) throw new Error(`the node or its app did not start:\n${output}`);
-    await use((client = new Client({ addresses: url })));
+    client = new Client({ addresses: url });
+    await use(client);
   } finally {
     client?.close();
     dev.stdin.destroy(); // dev stops when this pipe closes, so it cannot outlive a killed test either

@@ -57,7 +57,7 @@ test("events wait behind the window, and precede the result", async (t) => {
   ] as const) {
     node.send(call(id, "Emit", { request: { count: window + 1, size } }));
     assert.deepEqual(
-      (await node.rest()).map((line) => parseInt(line.emit)),
+      (await node.rest()).map((line) => parseInt(line.emit, 10)),
       [...Array(window).keys()],
     );
     assert.deepEqual(await node.rest(), []);
@@ -108,9 +108,10 @@ test("a cached value reaches only the direct successor, unless it is evicted", a
   let now = 0;
   t.mock.method(Date, "now", () => now);
   const { node } = await connect(t, x);
-  const count = async (id: number, cache?: number, key = "k") => (
-    node.send(call(id, "Count", { cache, key })), (await node.next()).done.reply
-  );
+  const count = async (id: number, cache?: number, key = "k") => {
+    node.send(call(id, "Count", { cache, key }));
+    return (await node.next()).done.reply;
+  };
   assert.deepEqual(
     [await count(1), await count(2, 1), await count(3, 1), await count(4)],
     [1, 2, 1, 1],

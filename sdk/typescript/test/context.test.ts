@@ -41,7 +41,9 @@ const effects = stored.concat(
 
 test("an effect throws after the return, in a query, and if a deletion discards it", async () => {
   let late!: Ctx;
-  await harness((ctx) => void (late = ctx)).call("Method");
+  await harness((ctx) => {
+    late = ctx;
+  }).call("Method");
   for (const effect of effects) {
     await harness(effect).call("Method");
     assert.throws(() => effect(late), /EffectError: .* has returned/);
@@ -53,17 +55,26 @@ test("an effect throws after the return, in a query, and if a deletion discards 
   assert.equal(JSON.stringify(late.state), '{"items":[]}');
   for (const effect of stored) {
     await assert.rejects(
-      harness((ctx) => (ctx.delete(), effect(ctx))).call("Method"),
+      harness((ctx) => {
+        ctx.delete();
+        return effect(ctx);
+      }).call("Method"),
       /EffectError: .* ctx.delete/,
     );
-    await harness((ctx) => (effect(ctx), ctx.delete())).call("Method");
+    await harness((ctx) => {
+      effect(ctx);
+      ctx.delete();
+    }).call("Method");
   }
 });
 
 test("the decoded state is frozen after the return, but not the app's own objects", async () => {
   const own = {};
   let items!: unknown[];
-  await harness((ctx) => (items = ctx.state.items).push(own)).call("Method");
+  await harness((ctx) => {
+    items = ctx.state.items;
+    return items.push(own);
+  }).call("Method");
   const migrating = entity("x", {
     state: {},
     schema: 2,
@@ -104,7 +115,12 @@ test("zod and valibot validate and convert requests, asynchronously too", async 
       entity("x", {
         state: 0,
         requests: { Add },
-        methods: { Add: (_, { items }) => (runs++, items) },
+        methods: {
+          Add: (_, { items }) => {
+            runs++;
+            return items;
+          },
+        },
       }),
     );
     assert.deepEqual(await h.call("Add", { items: [{}] }), [{ qty: 1 }]);

@@ -25,7 +25,7 @@ export class Peer {
   async rest(): Promise<any[]> {
     this.send({ ping: true });
     const lines = [];
-    for (let line; !(line = await this.next()).pong; ) lines.push(line);
+    for (let line = await this.next(); !line.pong; line = await this.next()) lines.push(line);
     return lines;
   }
 }

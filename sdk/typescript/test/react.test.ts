@@ -10,6 +10,7 @@ Object.assign(globalThis, { IS_REACT_ACT_ENVIRONMENT: true });
 test("hooks share subscriptions, coalesce refreshes and follow their key under StrictMode", async (t) => {
   const { client, at, advance } = scripted(t);
   const renders: string[] = [];
+  // biome-ignore lint/correctness/noComponentHookFactories: the test defines it only once
   function Board({ id }: { id: string }) {
     const { data } = useQuery(client, "board.History", id, { last: 5 });
     const [everyone] = usePresence(client, "board", id);

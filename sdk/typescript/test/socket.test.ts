@@ -147,7 +147,8 @@ test("a socket renews its token before it expires, although the function fails o
   const { done } = collect(client.subscribe("c", "k"));
   await advance(7000);
   assert.deepEqual(at(0).sent("token"), ["t3"]);
-  at(0).say((node.hello = { error: { status: 401 } }));
+  node.hello = { error: { status: 401 } };
+  at(0).say(node.hello);
   await advance(3000);
   assert.equal(at(1).sent("hello")[0].token, "t4");
   assert.equal(await done, "401 not-executed");

@@ -20,7 +20,7 @@ const account = entity("account", {
   },
   queries: {
     Balance: (ctx) => ctx.state.balance,
-    Total: async (ctx, _: { of: string[] }, { of }): Promise<number> =>
+    Total: async (_ctx, _: { of: string[] }, { of }): Promise<number> =>
       (await Promise.all(of.map((a) => a.Balance()))).reduce((a, b) => a + b, 0),
   },
 });
@@ -84,7 +84,9 @@ const target = entity("target", {
       ctx.state += text;
       if (text === "!") throw new EntityError(402, "refused");
     },
-    Fill: (ctx) => void (ctx.state = "x".repeat(6 << 20)),
+    Fill: (ctx) => {
+      ctx.state = "x".repeat(6 << 20);
+    },
   },
 });
 

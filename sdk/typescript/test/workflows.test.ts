@@ -41,7 +41,10 @@ test("an operation outside Advance is invalid", async (t) => {
   let leaked!: WorkflowRun;
   const { node } = await connect(
     t,
-    workflow("x", (run) => (leaked = run).signal("a")),
+    workflow("x", (run) => {
+      leaked = run;
+      return run.signal("a");
+    }),
   );
   await ask(node, "Advance", first);
   void leaked.sleep("s", 1);
@@ -56,7 +59,10 @@ test("Close frees the function without resuming it", async (t) => {
   const resumed = t.mock.fn();
   const { node } = await connect(
     t,
-    workflow("x", (run) => (instance = new WeakRef(run)).deref()!.signal("a").finally(resumed)),
+    workflow("x", (run) => {
+      instance = new WeakRef(run);
+      return run.signal("a").finally(resumed);
+    }),
   );
   await ask(node, "Advance", first);
   await ask(node, "Close", {});
@@ -147,7 +153,9 @@ test("the harness skips time, and connects runs with handlers", async () => {
 test("the harness exposes a step that passes a value on through a variable", async () => {
   const leaky = async (run: WorkflowRun) => {
     let name = "old";
-    await run.step("a", () => void (name = "new"));
+    await run.step("a", () => {
+      name = "new";
+    });
     await run.signal(name);
   };
   await assert.rejects(
@@ -195,7 +203,7 @@ test("a mistake in an operation pauses the run", async () => {
     /paused: sleep:s:1: duration soon/,
   );
   await assert.rejects(
-    handleOf((run) => run.step("s", () => 1, { retries: 1 } as {})).start(),
+    handleOf((run) => run.step("s", () => 1, { retries: 1 } as object)).start(),
     /no option retries/,
   );
   await assert.rejects(

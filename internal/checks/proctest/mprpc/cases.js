@@ -3,7 +3,7 @@
 // What every client must be able to do. A client is {request(method, params), notify(method, params), close()}, where
 // request gives a promise that fails with the error of the answer.
 
-const assert = require("assert");
+const assert = require("node:assert");
 
 const PIPELINED = 1000;
 
@@ -67,7 +67,7 @@ function cases(client, other) {
       const replies = await Promise.all(
         Array.from({ length: PIPELINED }, (_, i) => echo(Buffer.from(`${i}`), { key: `key-${i}` })),
       );
-      replies.forEach((reply, i) => assert.strictEqual(String(reply.data), `${i}`));
+      for (const [i, reply] of replies.entries()) assert.strictEqual(String(reply.data), `${i}`);
       assert.ok(new Set(replies.map((reply) => reply.node)).size > 1, "one node answered all");
     },
     "a notification": async () => {
@@ -96,7 +96,7 @@ async function run(connect) {
       console.log(`ok ${name}`);
     } catch (error) {
       failed++;
-      console.log(`FAIL ${name}: ${error && error.stack ? error.stack : JSON.stringify(error)}`);
+      console.log(`FAIL ${name}: ${error?.stack || JSON.stringify(error)}`);
     } finally {
       clearTimeout(timer);
     }

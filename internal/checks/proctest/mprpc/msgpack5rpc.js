@@ -1,6 +1,6 @@
 "use strict";
 
-const net = require("net");
+const net = require("node:net");
 const Session = require("msgpack5rpc");
 const { run } = require("./cases");
 

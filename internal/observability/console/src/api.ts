@@ -21,7 +21,7 @@ export class Refused extends Error {
 }
 
 async function send(path: string, init: RequestInit = {}): Promise<Response> {
-  const headers: Record<string, string> = token ? { Authorization: "Bearer " + token } : {};
+  const headers: Record<string, string> = token ? { Authorization: `Bearer ${token}` } : {};
   if (init.body !== undefined) headers["Content-Type"] = "application/json";
   const response = await fetch(path, { ...init, headers, cache: "no-store" });
   if (response.ok) return response;
@@ -40,7 +40,7 @@ export const post = (path: string, body?: string) => send(path, { method: "POST"
 export const getText = async (path: string, signal?: AbortSignal) =>
   (await send(path, { signal })).text();
 export const remove = (path: string) => send(path, { method: "DELETE" });
-export const query = (values: Record<string, string>) => "?" + new URLSearchParams(values);
+export const query = (values: Record<string, string>) => `?${new URLSearchParams(values)}`;
 
 // patience is how long the stream may be silent. The node sends something every few seconds.
 const patience = 30_000;
@@ -71,7 +71,7 @@ export async function follow(
         const field = (name: string) =>
           event
             .split("\n")
-            .find((line) => line.startsWith(name + ": "))
+            .find((line) => line.startsWith(`${name}: `))
             ?.slice(name.length + 2);
         const data = field("data");
         if (data !== undefined) told(field("event") ?? "message", data, field("id"));

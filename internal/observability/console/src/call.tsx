@@ -53,7 +53,7 @@ function Request({ kind, id, method, changed }: Target & { method: EntityMethod 
       .map((f) => ({ path: f.path, message: "This is not valid JSON." }));
     if (issues.length > 0) throw new Refused(400, "a field is invalid", { issues });
     const response = await post(
-      `v1/call/${encodeURIComponent(kind + "." + method.name)}` + query({ key: id }),
+      `v1/call/${encodeURIComponent(`${kind}.${method.name}`)}${query({ key: id })}`,
       request.trim(),
     );
     if (!method.query) changed();
@@ -61,7 +61,7 @@ function Request({ kind, id, method, changed }: Target & { method: EntityMethod 
       response.headers.get("Mesh-Reply") === "absent"
         ? ""
         : indent(await response.text(), maxReply);
-    return reply.length > maxReply ? reply.slice(0, maxReply) + "…" : reply;
+    return reply.length > maxReply ? `${reply.slice(0, maxReply)}…` : reply;
   };
   const submit = (e: Event) => {
     e.preventDefault();
@@ -114,6 +114,8 @@ function Request({ kind, id, method, changed }: Target & { method: EntityMethod 
           (result ? "The call succeeded." : "The call succeeded without a reply.")}
       </p>
       {typeof result === "string" && result && (
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it
+        // biome-ignore lint/a11y/useSemanticElements: the region is preformatted text
         <pre class="value" tabIndex={0} role="region" aria-label="Reply">
           {result}
         </pre>
@@ -135,7 +137,7 @@ function Input({
 }) {
   const [id, name] = [useId(), field.path.join(".") || "request"];
   // It has no name, which could shadow a property of the form element.
-  const common = { id, value: text, "aria-invalid": !!issue, "aria-describedby": id + "-note" };
+  const common = { id, value: text, "aria-invalid": !!issue, "aria-describedby": `${id}-note` };
   return (
     <div class="field" data-field={name}>
       <label for={id}>
@@ -161,7 +163,7 @@ function Input({
           onInput={(e) => set(e.currentTarget.value)}
         />
       )}
-      <small id={id + "-note"}>{issue || field.description}</small>
+      <small id={`${id}-note`}>{issue || field.description}</small>
     </div>
   );
 }

@@ -54,7 +54,7 @@ export function Chart({ title, points, lines, format }: Props) {
           {lines.map((l) => (
             <div key={l.name}>
               <dt>
-                <i class={"swatch " + l.tone} />
+                <i class={`swatch ${l.tone}`} />
                 {l.name}
               </dt>
               <dd>{shown ? format(l.of(shown)) : "–"}</dd>
@@ -80,12 +80,12 @@ export function Chart({ title, points, lines, format }: Props) {
           ))}
           {points.length > 1 && (
             <path
-              class={"area " + lines[0]!.tone}
+              class={`area ${lines[0]!.tone}`}
               d={`${path(lines[0]!.of)}V${height}H${x(points[0]!).toFixed(1)}Z`}
             />
           )}
           {points.length > 1 &&
-            lines.map((l) => <path key={l.name} class={"line " + l.tone} d={path(l.of)} />)}
+            lines.map((l) => <path key={l.name} class={`line ${l.tone}`} d={path(l.of)} />)}
           {points[at] && (
             <line class="cursor" x1={x(points[at]!)} x2={x(points[at]!)} y1="0" y2={height} />
           )}
@@ -118,7 +118,7 @@ export function Spark({ points, of }: { points: Point[]; of: (p: Point) => numbe
     .join("");
   return (
     <svg class="spark" viewBox="0 0 100 24" preserveAspectRatio="none" aria-hidden="true">
-      <path class="area" d={line + "V24H0Z"} />
+      <path class="area" d={`${line}V24H0Z`} />
       <path class="line" d={line} />
     </svg>
   );

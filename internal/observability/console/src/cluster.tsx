@@ -65,7 +65,7 @@ function Figures({ mesh, points }: Pick<State, "points"> & { mesh: Mesh }) {
       <div>
         <dt>Members</dt>
         <dd>{count(live.length)}</dd>
-        <dd class={"note" + (serving < live.length || gone ? " warn" : "")}>
+        <dd class={`note${serving < live.length || gone ? " warn" : ""}`}>
           {serving === live.length ? "all serving" : `${count(serving)} serving`}
           {gone > 0 && `, ${count(gone)} dead`}
         </dd>
@@ -84,8 +84,8 @@ function Figures({ mesh, points }: Pick<State, "points"> & { mesh: Mesh }) {
           {known ? rate(errors) : "–"}
           <small>/s</small>
         </dd>
-        <dd class={"note" + (errors > 0 ? " bad" : "")}>
-          {errors > 0 ? percent(Math.min(errors / calls, 1)) + " of calls" : "none"}
+        <dd class={`note${errors > 0 ? " bad" : ""}`}>
+          {errors > 0 ? `${percent(Math.min(errors / calls, 1))} of calls` : "none"}
         </dd>
       </div>
       <div>
@@ -96,7 +96,7 @@ function Figures({ mesh, points }: Pick<State, "points"> & { mesh: Mesh }) {
       <div>
         <dt>Ownership</dt>
         <dd>{mesh.agree ? "Agreed" : "Settling"}</dd>
-        <dd class={"note" + (mesh.agree ? "" : " warn")}>
+        <dd class={`note${mesh.agree ? "" : " warn"}`}>
           {mesh.silent.length > 0 ? (
             `${count(mesh.silent.length)} silent`
           ) : (
@@ -255,7 +255,7 @@ function Row({
     <tr data-member={m.name} class={live ? "" : "gone"}>
       <th scope="row">
         <div class="who">
-          <i class={"swatch " + (colour ?? "")} />
+          <i class={`swatch ${colour ?? ""}`} />
           <span>
             <button type="button" aria-haspopup="dialog" onClick={() => open(m.name)}>
               <b>
@@ -267,7 +267,7 @@ function Row({
         </div>
       </th>
       <td>
-        <span class={"state " + standing.tone} title={m.why ?? m.app?.reason}>
+        <span class={`state ${standing.tone}`} title={m.why ?? m.app?.reason}>
           {standing.text}
         </span>
       </td>

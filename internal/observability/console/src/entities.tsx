@@ -10,7 +10,7 @@ import type { EntityPage, Kind, Rates } from "./types";
 
 const pollInterval = 3000; // of the kinds, in milliseconds
 
-const linkTo = (values: Record<string, string>) => "#entities" + query(values);
+const linkTo = (values: Record<string, string>) => `#entities${query(values)}`;
 
 // useKinds polls the kinds. It keeps the latest list while requests fail.
 function useKinds() {
@@ -71,7 +71,7 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
   ];
   return (
     <div class="split entities">
-      <section class={"panel" + (key === null ? "" : " wide")}>
+      <section class={`panel${key === null ? "" : " wide"}`}>
         <h2>Kinds</h2>
         {failure}
         <ul class="kinds">
@@ -83,9 +83,9 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
       {shown?.workflow && (
         <div>
           {key === null ? (
-            <Runs key={kind + " " + status} kind={kind} status={status} />
+            <Runs key={`${kind} ${status}`} kind={kind} status={status} />
           ) : (
-            <Run key={kind + " " + key} kind={kind} id={key} back={linkTo({ kind, status })} />
+            <Run key={`${kind} ${key}`} kind={kind} id={key} back={linkTo({ kind, status })} />
           )}
         </div>
       )}
@@ -95,13 +95,13 @@ export function Entities({ words, transactions }: { words: URLSearchParams; tran
             <Transactions rates={transactions} />
           )}
           {key === null && shown?.indexes && (
-            <Find key={"find " + kind} kind={kind} indexes={shown.indexes} words={words} />
+            <Find key={`find ${kind}`} kind={kind} indexes={shown.indexes} words={words} />
           )}
           {key === null ? (
             !(find && shown?.indexes) && <KeyList key={kind} kind={kind} initialPrefix={prefix} />
           ) : (
             <Entity
-              key={kind + " " + key}
+              key={`${kind} ${key}`}
               kind={kind}
               id={key}
               methods={shown?.methods ?? []}
@@ -155,7 +155,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
       <a href={linkTo({ kind: kind.name })} aria-current={current || undefined}>
         <span>
           <b class="cut">{kind.name}</b>{" "}
-          <span class={"state" + (kind.durable ? " good" : "")}>
+          <span class={`state${kind.durable ? " good" : ""}`}>
             {kind.workflow ? "workflow" : kind.durable ? "durable" : "in memory"}
           </span>
         </span>
@@ -166,7 +166,7 @@ function KindLink({ kind, current }: { kind: Kind; current: boolean }) {
         {kind.methods?.map(
           (m) =>
             m.participants && (
-              <small key={"method " + m.name}>
+              <small key={`method ${m.name}`}>
                 Participants of {m.name}:{" "}
                 {m.participants
                   .map((p) => `${p.field} (${p.kind}${p.optional ? ", optional" : ""})`)

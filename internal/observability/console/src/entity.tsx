@@ -171,10 +171,10 @@ function Inspector({
         )}
       </section>
       {details?.collections && (
-        <Collections path={path + "/rows"} all={details.collections} revision={revision} />
+        <Collections path={`${path}/rows`} all={details.collections} revision={revision} />
       )}
       {methods.length > 0 && <Call kind={kind} id={id} methods={methods} changed={changed} />}
-      <LiveEvents path={path + "/events"} changed={changed} />
+      <LiveEvents path={`${path}/events`} changed={changed} />
     </>
   );
 }
@@ -256,7 +256,7 @@ function useEvents(path: string, changed: () => void) {
         name === "gap"
           ? describeGap(JSON.parse(data).missed)
           : data.length > maxEvent
-            ? data.slice(0, maxEvent) + "…"
+            ? `${data.slice(0, maxEvent)}…`
             : data;
       latest = [
         { serial: serial++, at: new Date().toISOString(), gap: name === "gap", text },
@@ -300,7 +300,7 @@ function LiveEvents({ path, changed }: { path: string; changed: () => void }) {
       <header>
         <h2 id="published">Events</h2>
         {typeof status === "string" && (
-          <span class={"state" + (status === "live" ? " good" : "")} role="status">
+          <span class={`state${status === "live" ? " good" : ""}`} role="status">
             {status}
           </span>
         )}
@@ -310,6 +310,7 @@ function LiveEvents({ path, changed }: { path: string; changed: () => void }) {
         <p class="empty">Events appear here as the entity publishes them.</p>
       )}
       {events.length > 0 && (
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it
         <ol class="events" tabIndex={0} aria-labelledby="published">
           {events.map((e) => (
             <li key={e.serial} class={e.gap ? "warn" : "good"}>

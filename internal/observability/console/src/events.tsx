@@ -88,7 +88,7 @@ function detail(e: MeshEvent): string {
 export function EventList({ events, short }: { events: MeshEvent[]; short?: boolean }) {
   let last = "";
   return (
-    <ol class={"events" + (short ? " short" : "")}>
+    <ol class={`events${short ? " short" : ""}`}>
       {events.map((e) => {
         const today = day(e.at);
         const heading = !short && today !== last;

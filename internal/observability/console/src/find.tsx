@@ -44,13 +44,13 @@ export function Find({
     e.preventDefault();
     const find = String(new URLSearchParams(Object.entries(draft).filter(([, value]) => value)));
     if (find === words.get("find")) setRevision(revision + 1);
-    else location.hash = "#entities" + query({ kind, find });
+    else location.hash = `#entities${query({ kind, find })}`;
   };
   return (
     <section class="panel" data-find>
       <header>
         <h2>Find in {kind}</h2>
-        {filter.index && <a href={"#entities" + query({ kind })}>All keys</a>}
+        {filter.index && <a href={`#entities${query({ kind })}`}>All keys</a>}
       </header>
       <form class="filter" onSubmit={submit}>
         <label class="field">
@@ -121,7 +121,7 @@ function Results({ kind, filter, index }: { kind: string; filter: Filter; index?
       {page?.incomplete && (
         <p class="problem" role="alert">
           <b>The index is incomplete, so matches may be missing.</b>{" "}
-          {index?.missing ? progress(index) + "." : "Try again shortly."}
+          {index?.missing ? `${progress(index)}.` : "Try again shortly."}
         </p>
       )}
       {!error && !page?.entities.length && (
@@ -139,7 +139,7 @@ function Results({ kind, filter, index }: { kind: string; filter: Filter; index?
             {page.entities.map(({ key, value }) => (
               <tr key={key} data-match={key}>
                 <th scope="row">
-                  <a class="cut" href={"#entities" + query({ kind, find, key })}>
+                  <a class="cut" href={`#entities${query({ kind, find, key })}`}>
                     {key.trim() ? key : JSON.stringify(key)}
                   </a>
                 </th>

@@ -114,7 +114,7 @@ export function issueOf(field: Field, data: unknown): string {
   if (!issue) return "";
   const part = issue.path
     .slice(field.path.length)
-    .map((step: unknown) => (typeof step === "string" ? "." + step : `[${JSON.stringify(step)}]`))
+    .map((step: unknown) => (typeof step === "string" ? `.${step}` : `[${JSON.stringify(step)}]`))
     .join("");
-  return (part && part + ": ") + issue.message;
+  return (part && `${part}: `) + issue.message;
 }

@@ -22,7 +22,7 @@ export function byName(a: string, b: string): number {
   return x.length - y.length;
 }
 
-export const plural = (n: number, one: string, many = one + "s") =>
+export const plural = (n: number, one: string, many = `${one}s`) =>
   `${count(n)} ${n === 1 ? one : many}`;
 
 // rate formats a number of calls in a second with three digits: 0, 0.42, 7.1, 812, 12.4k.
@@ -31,16 +31,16 @@ export function rate(n: number): string {
   if (n < 0.01) return "<0.01";
   if (n < 10) return String(+n.toPrecision(2));
   if (n < 1000) return count(n);
-  if (n < 1e6) return +(n / 1e3).toPrecision(3) + "k";
-  return +(n / 1e6).toPrecision(3) + "M";
+  if (n < 1e6) return `${+(n / 1e3).toPrecision(3)}k`;
+  return `${+(n / 1e6).toPrecision(3)}M`;
 }
 
 // millis formats a duration given in milliseconds. 0 means that there is none.
 export function millis(ms: number): string {
   if (ms === 0) return "–";
-  if (ms < 1) return count(ms * 1000) + " µs";
-  if (ms < 1000) return +ms.toPrecision(3) + " ms";
-  return +(ms / 1000).toPrecision(3) + " s";
+  if (ms < 1) return `${count(ms * 1000)} µs`;
+  if (ms < 1000) return `${+ms.toPrecision(3)} ms`;
+  return `${+(ms / 1000).toPrecision(3)} s`;
 }
 
 // size formats a number of bytes: 512 B, 1.5 KiB, 20.0 MiB.
@@ -49,15 +49,15 @@ export function size(bytes: number): string {
   return unit === 0 ? `${bytes} B` : `${(bytes / 1024 ** unit).toFixed(1)} ${" KMGTP"[unit]}iB`;
 }
 
-export const percent = (fraction: number) => (100 * fraction).toFixed(1) + "%";
+export const percent = (fraction: number) => `${(100 * fraction).toFixed(1)}%`;
 
 // age formats seconds: 42s, 3m, 5h 7m, 12d.
 export function age(seconds: number): string {
   const s = Math.max(0, Math.round(seconds));
-  if (s < 60) return s + "s";
-  if (s < 3600) return Math.floor(s / 60) + "m";
+  if (s < 60) return `${s}s`;
+  if (s < 3600) return `${Math.floor(s / 60)}m`;
   if (s < 86400) return `${Math.floor(s / 3600)}h ${Math.floor((s % 3600) / 60)}m`;
-  return Math.floor(s / 86400) + "d";
+  return `${Math.floor(s / 86400)}d`;
 }
 
 export const list = (all: string[], most = 3) =>

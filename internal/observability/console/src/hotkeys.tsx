@@ -36,7 +36,7 @@ export function HotKeys({ keys }: { keys: HotKey[] }) {
         </thead>
         <tbody>
           {rows.map((k) => (
-            <tr key={k.service + " " + k.key} data-hot-key={k.key}>
+            <tr key={`${k.service} ${k.key}`} data-hot-key={k.key}>
               <th scope="row">
                 <b>
                   <Name of={k.key || '""'} />

@@ -35,7 +35,7 @@ export function indent(text: string, limit: number): string {
   let [depth, out] = [0, ""];
   for (const [t] of text.matchAll(token)) {
     depth += nesting(t);
-    const line = "\n" + "  ".repeat(depth);
+    const line = `\n${"  ".repeat(depth)}`;
     out +=
       nesting(t) < 0 ? line + t : nesting(t) > 0 || t === "," ? t + line : t === ":" ? ": " : t;
     if (out.length > limit) break;

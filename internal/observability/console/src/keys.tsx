@@ -23,14 +23,14 @@ function useAnswer(key: string, service: string, table: string): [Answer | undef
       if (!key) return setAnswer(undefined);
       try {
         const [owners] = await get<[KeyOwners]>(
-          "v1/owner" + query({ key, service, n: "4" }),
+          `v1/owner${query({ key, service, n: "4" })}`,
           stop.signal,
         );
         setAnswer({ owners });
         setProblem("");
         setAnswer({
           owners,
-          explanation: await get<Explanation>("v1/explain" + query({ key, service }), stop.signal),
+          explanation: await get<Explanation>(`v1/explain${query({ key, service })}`, stop.signal),
         });
       } catch (e) {
         if (!stop.signal.aborted) setProblem((e as Error).message);
@@ -58,7 +58,7 @@ export function Keys({ mesh, words }: { mesh: Mesh; words: URLSearchParams }) {
   );
   useEffect(() => {
     const asked = { ...(key && { key }), ...(service && { service }) };
-    history.replaceState(null, "", "#keys" + (key || service ? query(asked) : ""));
+    history.replaceState(null, "", `#keys${key || service ? query(asked) : ""}`);
   }, [key, service]);
   return (
     <div class="split keys">
@@ -131,7 +131,7 @@ function Owners({ mesh, owners }: { mesh: Mesh; owners: KeyOwners }) {
           <li key={name} data-rank={i}>
             <small>{i === 0 ? "Owner" : `Replica ${i}`}</small>
             <b>
-              <i class={"swatch " + (colour.get(name) ?? "")} />
+              <i class={`swatch ${colour.get(name) ?? ""}`} />
               <Name of={name} />
             </b>
             <small class="cut">{zone(name) || "no zone"}</small>

@@ -50,6 +50,7 @@ function App() {
   document.title = `${view.title} · ${mesh?.cluster ?? "meshnode"}`;
   return (
     <>
+      {/* biome-ignore lint/a11y/useValidAnchor: a skip link, whose hash would change the view */}
       <a
         class="skip"
         href="#content"
@@ -70,7 +71,7 @@ function App() {
         </div>
         <nav aria-label="Views">
           {views.map((v) => (
-            <a key={v.name} href={"#" + v.name} aria-current={v === view ? "page" : undefined}>
+            <a key={v.name} href={`#${v.name}`} aria-current={v === view ? "page" : undefined}>
               <svg viewBox="0 0 24 24" aria-hidden="true">
                 <path d={v.icon} />
               </svg>
@@ -78,7 +79,7 @@ function App() {
             </a>
           ))}
         </nav>
-        <span class={"link " + link} role="status">
+        <span class={`link ${link}`} role="status">
           {
             {
               connecting: "Connecting",

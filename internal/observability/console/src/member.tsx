@@ -29,8 +29,8 @@ export function MemberDialog({ member: m, closed }: { member: Member; closed: ()
       <p>
         {[
           standingOf(m).text,
-          m.version && "meshnode " + m.version,
-          m.app_version && "app " + m.app_version,
+          m.version && `meshnode ${m.version}`,
+          m.app_version && `app ${m.app_version}`,
           processesOf(m),
         ]
           .filter(Boolean)
@@ -41,7 +41,7 @@ export function MemberDialog({ member: m, closed }: { member: Member; closed: ()
           class="buttons"
           onSubmit={(e) => {
             e.preventDefault();
-            change("weight" + query({ to: weight }));
+            change(`weight${query({ to: weight })}`);
           }}
         >
           <input

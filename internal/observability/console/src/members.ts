@@ -40,7 +40,7 @@ export function lookOf(members: Member[]): Look {
     (a, b) => (zoned ? byName(a.zone, b.zone) : 0) || byName(a.name, b.name),
   );
   const colour = new Map(
-    order.map((m, i) => [m.name, "c" + ((zoned ? zones.indexOf(m.zone) : i) % colours)]),
+    order.map((m, i) => [m.name, `c${(zoned ? zones.indexOf(m.zone) : i) % colours}`]),
   );
   return { order, zones: zoned ? zones : [], colour };
 }

@@ -57,7 +57,7 @@ function useMessages(tab: Tab, revision: number, limit: number) {
           tab,
           status,
           page: await get<QueuePage>(
-            "v1/queue/calls" + query({ state: tab, limit: String(limit) }),
+            `v1/queue/calls${query({ state: tab, limit: String(limit) })}`,
             stop.signal,
           ),
         });
@@ -87,7 +87,7 @@ export function Messages() {
   const apply = async ({ verb, call }: Action) => {
     setAction(undefined);
     try {
-      await post(`v1/queue/${verb}` + query({ id: call.id }));
+      await post(`v1/queue/${verb}${query({ id: call.id })}`);
       setNotice(`${call.id} ${verbs[verb].done}.`);
     } catch (e) {
       setNotice((e as Error).message);

@@ -41,6 +41,8 @@ export function Value({ json, label }: { json: string; label: string }) {
   const page = Math.min(starts.length, last);
   return (
     <>
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
+      {/* biome-ignore lint/a11y/useSemanticElements: the region is preformatted text */}
       <pre key={page} class="value" tabIndex={0} role="region" aria-label={label}>
         {text.slice(page * textPage, end)}
       </pre>

@@ -18,7 +18,7 @@ export function Rollouts({ mesh }: { mesh: Mesh }) {
     ask({
       service,
       label: "Set",
-      path: "set" + query(to),
+      path: `set${query(to)}`,
       effect: `The members with version ${to.version} get ${to.percent}% of its keys.`,
     });
   };
@@ -119,9 +119,7 @@ function Versions({ rollout: r, clear }: { rollout: Rollout; clear: () => void }
                 <Bar part={share} />
               </td>
               <td class="number">{rate(served.calls_s)}</td>
-              <td class={"number" + (served.errors_s > 0 ? " bad" : "")}>
-                {rate(served.errors_s)}
-              </td>
+              <td class={`number${served.errors_s > 0 ? " bad" : ""}`}>{rate(served.errors_s)}</td>
               <td class="number roomy">{millis(served.p50_ms)}</td>
               <td class="number">{millis(served.p99_ms)}</td>
             </tr>

@@ -66,9 +66,9 @@ export function Ring({ look, partitions, marked }: Props) {
       <figcaption>
         <strong>{shown ? shown.name : count(owners.length)}</strong>
         <span>
-          {shown ? percent(shown.share) + " of the keys" : owners.length === 1 ? "owner" : "owners"}
+          {shown ? `${percent(shown.share)} of the keys` : owners.length === 1 ? "owner" : "owners"}
         </span>
-        <small>{shown ? rate(shown.calls_s) + " calls/s" : plural(partitions, "partition")}</small>
+        <small>{shown ? `${rate(shown.calls_s)} calls/s` : plural(partitions, "partition")}</small>
       </figcaption>
     </figure>
   );
@@ -81,7 +81,7 @@ export function Legend({ look }: { look: Look }) {
     <ul class="legend">
       {look.zones.map((zone, i) => (
         <li key={zone}>
-          <i class={"swatch c" + (i % 8)} />
+          <i class={`swatch c${i % 8}`} />
           <span class="cut">{zone || "no zone"}</span>{" "}
           <small>{look.order.filter((m) => m.zone === zone).length}</small>
         </li>

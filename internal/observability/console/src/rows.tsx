@@ -44,7 +44,7 @@ export function Collections({
         >
           {all.map((c) => (
             <option key={c.name} value={c.name}>
-              {c.name} ({c.list ? "list, " + plural(c.length ?? 0, "row") : "map"})
+              {c.name} ({c.list ? `list, ${plural(c.length ?? 0, "row")}` : "map"})
             </option>
           ))}
         </select>

@@ -19,7 +19,7 @@ const tones: Record<string, string> = {
 };
 
 const Badge = ({ status }: { status: string }) => (
-  <span class={"state " + tones[status]}>{status}</span>
+  <span class={`state ${tones[status]}`}>{status}</span>
 );
 
 // Runs lists a workflow's runs with one status, or with any if that is empty. The reverse order puts unfinished runs first.
@@ -36,7 +36,7 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
     limit: pageSize,
   };
   const { value: page, error } = useGet<Matches>(
-    `v1/entities/${encodeURIComponent(kind)}` + query(filter),
+    `v1/entities/${encodeURIComponent(kind)}${query(filter)}`,
     JSON.parse,
     revision,
   );
@@ -65,7 +65,7 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
           <a
             key={s}
             class="state"
-            href={"#entities" + query({ kind, status: s })}
+            href={`#entities${query({ kind, status: s })}`}
             aria-current={s === status || undefined}
           >
             {s || "all"}
@@ -88,7 +88,7 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
             {page.entities.map(({ key, value }) => (
               <tr key={key} data-key={key}>
                 <th scope="row">
-                  <a class="cut" href={"#entities" + query({ kind, status, key })}>
+                  <a class="cut" href={`#entities${query({ kind, status, key })}`}>
                     {key.trim() ? key : JSON.stringify(key)}
                   </a>
                 </th>
@@ -166,7 +166,7 @@ const actions = [
 
 export function Run({ kind, id, back }: { kind: string; id: string; back: string }) {
   const call = async (method: string, body?: string) =>
-    (await post(`v1/call/${encodeURIComponent(kind)}.${method}` + query({ key: id }), body)).text();
+    (await post(`v1/call/${encodeURIComponent(kind)}.${method}${query({ key: id })}`, body)).text();
   const { status, journal, error } = useRun(call);
   const [asking, setAsking] = useState<(typeof actions)[number]>();
   const [outcome, setOutcome] = useState<ComponentChildren>();
@@ -260,7 +260,7 @@ export function Run({ kind, id, back }: { kind: string; id: string; back: string
       )}
       {asking && (
         <Confirm
-          question={asking.label + "?"}
+          question={`${asking.label}?`}
           effect={asking.effect}
           label={asking.label}
           danger={asking.method === "Cancel"}

@@ -136,7 +136,7 @@ function Replication({ status }: { status: StoreStatus }) {
         <dd>
           {voters.length} of {status.replicas}
         </dd>
-        <dd class={"note" + (healthy < status.replicas ? " warn" : "")}>{healthy} healthy</dd>
+        <dd class={`note${healthy < status.replicas ? " warn" : ""}`}>{healthy} healthy</dd>
       </div>
       <div>
         <dt>Size</dt>
@@ -156,7 +156,7 @@ function Row({ n }: { n: StoreNode }) {
         {n.zone && <small class="cut">{n.zone}</small>}
       </th>
       <td>
-        <span class={"state " + tone}>{n.role}</span>
+        <span class={`state ${tone}`}>{n.role}</span>
         {n.problem && <small>{n.problem}</small>}
       </td>
       <td class="number">{n.replica && n.bytes ? count(n.lag) : "–"}</td>

@@ -32,7 +32,7 @@ const pageRows = 100;
 function parseEntry(text: string): Entry {
   const [entry, value] = [JSON.parse(text), member(text, "value")];
   return "value" in entry
-    ? { ...entry, value: value.length > maxValue ? value.slice(0, maxValue) + "…" : value }
+    ? { ...entry, value: value.length > maxValue ? `${value.slice(0, maxValue)}…` : value }
     : entry;
 }
 

@@ -20,7 +20,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
         <Chart
           title="Calls"
           points={points}
-          format={(v) => rate(v) + "/s"}
+          format={(v) => `${rate(v)}/s`}
           lines={[
             { name: "served", tone: "c0", of: (p) => p.calls },
             { name: "errors", tone: "bad", of: (p) => p.errors },
@@ -87,7 +87,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
                   {rate(r.calls_s)}
                   <Bar part={r.calls_s / most} />
                 </td>
-                <td class={"number" + (r.errors_s > 0 ? " bad" : "")}>
+                <td class={`number${r.errors_s > 0 ? " bad" : ""}`}>
                   {rate(r.errors_s)}
                   {r.codes && <small>{Object.keys(r.codes).join(", ")}</small>}
                 </td>

@@ -44,34 +44,7 @@ export class App {
 
   /** Returns the kinds of the manifest. */
   kinds(): unknown[] {
-    return Array.from(this.#entities.values(), (entity) => {
-      const { kind, expire, storage, schema, handlers, indexes } = entity;
-      if (isWorkflow(entity)) {
-        const { concurrency, cron, zone, input } = entity.workflow;
-        return {
-          name: kind,
-          expire,
-          workflow: { concurrency, cron, zone, input_schema: jsonSchemaOf(input) },
-        };
-      }
-      const methods = Array.from(
-        handlers,
-        ([name, { query, timeout, attempts, backoff, participants, request }]) => {
-          return {
-            name,
-            query: query || undefined,
-            timeout,
-            attempts,
-            backoff,
-            participants,
-            request_schema: jsonSchemaOf(request),
-          };
-        },
-      );
-      const versions =
-        indexes.length > 0 ? indexes.map(({ name, version }) => ({ name, version })) : undefined;
-      return { name: kind, expire, storage, schema, methods, indexes: versions };
-    });
+    return Array.from(this.#entities.values(), manifestOf);
   }
 
   entity(kind: string): Entity | undefined {
@@ -114,4 +87,25 @@ export class App {
         : error;
     }
   }
+}
+
+function manifestOf(entity: Entity): unknown {
+  const { kind, expire, storage, schema, handlers } = entity;
+  if (isWorkflow(entity)) {
+    const { concurrency, cron, zone, input } = entity.workflow;
+    const workflow = { concurrency, cron, zone, input_schema: jsonSchemaOf(input) };
+    return { name: kind, expire, workflow };
+  }
+  const methods = Array.from(handlers, ([name, handler]) => ({
+    name,
+    query: handler.query || undefined,
+    timeout: handler.timeout,
+    attempts: handler.attempts,
+    backoff: handler.backoff,
+    participants: handler.participants,
+    request_schema: jsonSchemaOf(handler.request),
+  }));
+  const versions = entity.indexes.map(({ name, version }) => ({ name, version }));
+  const indexes = versions.length > 0 ? versions : undefined;
+  return { name: kind, expire, storage, schema, methods, indexes };
 }

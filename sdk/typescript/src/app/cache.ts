@@ -1,5 +1,5 @@
 const maxEntries = 1000;
-const maxIdle = 300_000;
+const maxIdle = 300_000; // milliseconds
 
 /** The values of `ctx.cache` on one connection. Invariant: entries are in the order of their last use. */
 export class Cache {

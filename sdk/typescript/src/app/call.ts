@@ -75,14 +75,8 @@ export class Call implements Host {
     this.#queuedBytes += bytes;
     if (type === "committed") this.#awaitsCommit = true;
     return new Promise((resolve, reject) => {
-      (this.#requests ??= new Map()).set(this.#seq, {
-        type,
-        hasReply,
-        line,
-        bytes,
-        resolve,
-        reject,
-      });
+      this.#requests ??= new Map();
+      this.#requests.set(this.#seq, { type, hasReply, line, bytes, resolve, reject });
       this.#advance();
     });
   }
@@ -140,12 +134,12 @@ export class Call implements Host {
     this.run?.cancel();
   }
 
+  get #windowHasRoom(): boolean {
+    return this.#sentCount < windowCount && this.#sentBytes < windowBytes;
+  }
+
   #advance() {
-    while (
-      this.#sent < this.#seq &&
-      this.#sentCount < windowCount &&
-      this.#sentBytes < windowBytes
-    ) {
+    while (this.#sent < this.#seq && this.#windowHasRoom) {
       const request = this.#requests!.get(++this.#sent)!;
       this.#sentCount++;
       this.#sentBytes += request.bytes;
@@ -179,5 +173,6 @@ function nameOf(type: Request["type"]): string {
 }
 
 function problem(status: number, detail: string, data?: unknown): string {
-  return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${data === undefined ? "" : `,"data":${stringify(data, "data")}`}}`;
+  const dataMember = data === undefined ? "" : `,"data":${stringify(data, "data")}`;
+  return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${dataMember}}`;
 }

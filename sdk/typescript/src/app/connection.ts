@@ -85,8 +85,8 @@ export class Connection implements Output {
         this.#receive(data.toString("utf8", start, end));
       } else {
         this.#partial.push(data.subarray(start, end));
-        if ((this.#partialBytes += end - start) > maxLine)
-          throw new RangeError("it exceeds 64 MiB");
+        this.#partialBytes += end - start;
+        if (this.#partialBytes > maxLine) throw new RangeError("it exceeds 64 MiB");
         if (found >= 0) this.#completeLine();
       }
       start = end + 1;
@@ -132,7 +132,8 @@ export class Connection implements Output {
       const cached = route.handler.query
         ? undefined
         : this.#cache.take(route.entity.kind, key, envelope.cache);
-      const run = (call.run = new Run(this.app, route, envelope, call, cached));
+      const run = new Run(this.app, route, envelope, call, cached);
+      call.run = run;
       const succeed = ({ text, cache }: Result) => {
         if (cache === undefined || call.finished) return call.finish(`"done":${text}`);
         this.#cache.put(route.entity.kind, key, id, cache);
@@ -163,9 +164,10 @@ export class Connection implements Output {
     this.#flush();
     const [next] = this.#deferred;
     if (!next) return;
-    this.#deferred.delete(next[0]);
+    const [id, parts] = next;
+    this.#deferred.delete(id);
     this.#schedule();
-    this.#guard(() => this.#receive(Buffer.concat(next[1]).toString()));
+    this.#guard(() => this.#receive(Buffer.concat(parts).toString()));
   }
 
   #flush() {

@@ -30,11 +30,8 @@ export function watchRejections() {
 }
 
 function absorbRejection(error: unknown) {
-  if (
-    !shared.current!.getStore()?.absorb(error as Error, true) &&
-    process.listenerCount("unhandledRejection") === 1
-  )
-    throw error;
+  if (shared.current!.getStore()?.absorb(error as Error, true)) return;
+  if (process.listenerCount("unhandledRejection") === 1) throw error;
 }
 
 function drainOnSignal() {

@@ -11,18 +11,18 @@ const maxUnread = 8 << 20; // characters per operation
 const maxBatch = 64 << 10;
 const maxUnavailable = 20_000; // longer than a failover, during which every node answers 503
 // Silence is counted in ticks and not by the clock, so a throttled or suspended tab gets to read its pong.
-const tick = 1000;
+const tick = 1000; // milliseconds
 const pingTicks = 5;
 const silentTicks = 10;
 
 /** Encodes a call with the parameters that HTTP has in headers. `request` is JSON already. */
 export function callLine(call: object, headers: Headers, request: string | undefined): string {
   const params: Record<string, string> = {};
-  headers.forEach(
-    (value, name) =>
-      /^(mesh|idempotency)-/.test(name) && (params[name.replace("mesh-", "")] = value),
-  );
-  return `${JSON.stringify({ ...call, params }).slice(0, -1)}${request ? `,"request":${request}` : ""}}`;
+  headers.forEach((value, name) => {
+    if (/^(mesh|idempotency)-/.test(name)) params[name.replace("mesh-", "")] = value;
+  });
+  const line = JSON.stringify({ ...call, params });
+  return request ? `${line.slice(0, -1)},"request":${request}}` : line;
 }
 
 /** One attempt of a call or subscription. It yields the node's lines in order and without holes, and then throws. Always close it. */
@@ -79,7 +79,9 @@ export class Operation {
       }
       if (this.#unread.length > 0) continue;
       if (this.#error) throw this.#error;
-      await new Promise<void>((resolve) => (this.#wake = resolve));
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
     }
   }
 }
@@ -134,10 +136,11 @@ class Link {
 
   close(cause: unknown = new Error("the socket has closed")) {
     if (this.#closed) return;
-    this.#closed = this.retired = true;
+    this.#closed = true;
+    this.retired = true;
     clearTimeout(this.#timer);
     clearInterval(this.#ticker);
-    this.#operations.forEach((operation) => operation.fail(this.errorOf(cause)));
+    for (const operation of this.#operations.values()) operation.fail(this.errorOf(cause));
     this.#operations.clear();
     this.#webSocket?.close();
   }
@@ -145,17 +148,17 @@ class Link {
   async #connect() {
     this.#token = await this.socket.token.get();
     if (this.#closed) return;
-    const webSocket = (this.#webSocket = new this.socket.WebSocket(
-      `${this.address.replace("http", "ws")}/v1/connect`,
-    ) as WebSocket);
+    const url = `${this.address.replace("http", "ws")}/v1/connect`;
+    const webSocket = new this.socket.WebSocket(url) as WebSocket;
+    this.#webSocket = webSocket;
     webSocket.onopen = () =>
       this.#send(JSON.stringify({ hello: { token: this.#token, client: this.socket.client } }));
-    webSocket.onerror = webSocket.onclose = () =>
-      this.close(
-        this.#greeted
-          ? undefined
-          : new Error("cannot connect; check the address, and the node's --http-origin"),
-      );
+    const onClose = () => {
+      if (this.#greeted) this.close();
+      else this.close(new Error("cannot connect; check the address, and the node's --http-origin"));
+    };
+    webSocket.onclose = onClose;
+    webSocket.onerror = onClose;
     webSocket.onmessage = ({ data }) => {
       this.#quietTicks = 0;
       try {
@@ -173,25 +176,33 @@ class Link {
   }
 
   #receive(line: any, size: number) {
-    if (line.error?.status === 401 && line.error.outcome !== "answered")
-      this.socket.token.discard(this.#token);
+    const refusal = line.error?.outcome === "answered" ? undefined : line.error?.status;
+    if (refusal === 401) this.socket.token.discard(this.#token);
     if (line.id) {
       this.#operations.get(line.id)?.push(line, size);
       if ("reply" in line || line.error) this.remove(line.id);
-      // A node that is cut off from its cluster still answers pings.
-      if (line.error?.status !== 503 || line.error.outcome === "answered")
-        this.#unavailableSince = undefined;
-      else if (Date.now() - (this.#unavailableSince ??= Date.now()) > maxUnavailable)
-        this.#retire();
+      if (refusal === 503) this.#noteUnavailable();
+      else this.#unavailableSince = undefined;
     } else if (line.hello) {
-      this.socket.connection = line.hello.connection;
-      if (this.socket.token.renewable)
-        this.#renewBefore(Date.now() + (line.hello.expires_in ?? Infinity) * 1000);
-      if (this.#greeted) return;
-      this.#greeted = true;
-      this.#operations.forEach((operation) => this.#start(operation));
+      this.#onHello(line.hello);
     } else if (line.move) this.#retire();
     else if (line.error) this.close(problemError(line.error, "not-executed"));
+  }
+
+  /** A node that is cut off from its cluster still answers pings, so only its refusals tell. */
+  #noteUnavailable() {
+    this.#unavailableSince ??= Date.now();
+    if (Date.now() - this.#unavailableSince > maxUnavailable) this.#retire();
+  }
+
+  /** The node also answers a renewed token with a hello. */
+  #onHello({ connection, expires_in }: { connection: string; expires_in?: number }) {
+    this.socket.connection = connection;
+    if (this.socket.token.renewable)
+      this.#renewBefore(Date.now() + (expires_in ?? Infinity) * 1000);
+    if (this.#greeted) return;
+    this.#greeted = true;
+    for (const operation of this.#operations.values()) this.#start(operation);
   }
 
   /** Lets the calls finish here, and makes the subscriptions reopen elsewhere. */
@@ -204,17 +215,16 @@ class Link {
   }
 
   #renewBefore(expiry: number) {
+    const renew = async () => {
+      this.#renewBefore(expiry); // in case the function fails, or returns the same token
+      this.socket.token.discard(this.#token);
+      const token = await this.socket.token.get().catch(() => this.#token);
+      if (!token || token === this.#token) return;
+      this.#token = token;
+      this.#send(JSON.stringify({ token }));
+    };
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(
-      async () => {
-        this.#renewBefore(expiry); // in case the function fails, or returns the same token
-        this.socket.token.discard(this.#token);
-        const token = await this.socket.token.get().catch(() => this.#token);
-        if (token && token !== this.#token)
-          this.#send(JSON.stringify({ token: (this.#token = token) }));
-      },
-      renewalDelay(expiry - Date.now()),
-    );
+    this.#timer = setTimeout(renew, renewalDelay(expiry - Date.now()));
   }
 
   #start(operation: Operation) {
@@ -266,12 +276,16 @@ export class Socket {
     const entity = `${method.slice(0, method.lastIndexOf("."))}/${key}`;
     const ready = this.#lastTurns.get(entity);
     let done!: () => void;
-    const turn: Promise<unknown> = Promise.all([
-      ready,
-      new Promise<void>((resolve) => (done = resolve)),
-    ]).then(() => this.#lastTurns.get(entity) === turn && this.#lastTurns.delete(entity));
+    const finished = new Promise<void>((resolve) => {
+      done = resolve;
+    });
+    const turn: Promise<void> = Promise.all([ready, finished]).then(() => {
+      if (this.#lastTurns.get(entity) === turn) this.#lastTurns.delete(entity);
+    });
     this.#lastTurns.set(entity, turn);
-    void ready?.then(() => this.queries.has(method) && done());
+    void ready?.then(() => {
+      if (this.queries.has(method)) done();
+    });
     return { ready, done };
   }
 

@@ -25,7 +25,8 @@ export class Token {
       const token = await cached.value;
       if (cached.token === undefined)
         cached.until = Date.now() + renewalDelay(expiryOf(token) - Date.now());
-      return (cached.token = token);
+      cached.token = token;
+      return token;
     } catch (cause: any) {
       cached.until = 0;
       throw new CallError(`the token function failed: ${cause?.message}`, "not-executed", {
@@ -51,10 +52,8 @@ function ask(source: () => string | Promise<string>): Promise<string> {
 
 function expiryOf(token: string): number {
   try {
-    return (
-      JSON.parse(atob(token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/"))).exp * 1000 ||
-      Infinity
-    );
+    const payload = token.split(".")[1]!.replaceAll("-", "+").replaceAll("_", "/");
+    return JSON.parse(atob(payload)).exp * 1000 || Infinity;
   } catch {
     return Infinity; // not a JWT, so only a node's refusal tells
   }

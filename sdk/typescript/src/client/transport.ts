@@ -46,11 +46,8 @@ export function failure(cause: any, address: string): CallError {
       code: "DeadlineExceeded",
     });
   const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
-  return new CallError(
-    `${address}: ${cause?.cause?.message || cause?.message}`,
-    refused ? "not-executed" : "unknown",
-    { cause },
-  );
+  const message = cause?.cause?.message || cause?.message;
+  return new CallError(`${address}: ${message}`, refused ? "not-executed" : "unknown", { cause });
 }
 
 /**
@@ -58,10 +55,8 @@ export function failure(cause: any, address: string): CallError {
  * On a first attempt, a misspelled kind is the likelier cause.
  */
 export function isTransient({ status, outcome }: CallError, retrying: boolean): boolean {
-  return (
-    outcome !== "answered" &&
-    ([0, 421, 429, 502, 503].includes(status) || (retrying && status === 501))
-  );
+  if (outcome === "answered") return false;
+  return [0, 421, 429, 502, 503].includes(status) || (retrying && status === 501);
 }
 
 /** Waits before a retry. It returns false at once if the wait would exceed `limit` milliseconds. */
@@ -71,11 +66,10 @@ export async function backoff(
   signal?: AbortSignal,
   error?: CallError,
 ): Promise<boolean> {
+  const jittered = Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2);
   // Retry-After concerns one node, so it applies only once every address has failed.
-  const wait = Math.max(
-    Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2),
-    (round > 0 && error && retryAfter.get(error)) || 0,
-  );
+  const requested = round > 0 && error ? retryAfter.get(error) : undefined;
+  const wait = Math.max(jittered, requested || 0);
   if (wait >= limit) return false;
   signal?.throwIfAborted();
   const timer = new Watchdog(signal, wait);
@@ -110,17 +104,20 @@ export class Monitor {
   }
 
   async #probe() {
-    if (!(this.#running = this.#waiting.size > 0)) return;
+    this.#running = this.#waiting.size > 0;
+    if (!this.#running) return;
     const silent = new AbortController();
     let ticks = 0;
-    const timer = setInterval(() => ++ticks === probeTicks && silent.abort(), probeTick);
+    const timer = setInterval(() => {
+      if (++ticks === probeTicks) silent.abort();
+    }, probeTick);
     // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
     await fetch(`${this.address}/livez`, { signal: silent.signal })
       .then((response) => response.text())
       .catch(() => {});
     clearInterval(timer);
     const queued = !("process" in globalThis) && this.#waiting.size >= 6; // a browser has six connections to a host
-    if (silent.signal.aborted && !queued) this.#waiting.forEach((abort) => abort());
+    if (silent.signal.aborted && !queued) for (const abort of this.#waiting) abort();
     this.#schedule();
   }
 }
@@ -190,7 +187,9 @@ export async function* lines(response: Response): AsyncGenerator<string> {
   const decoder = new TextDecoder();
   let rest = "";
   try {
-    for (let part; !(part = await reader.read()).done; ) {
+    for (;;) {
+      const part = await reader.read();
+      if (part.done) return;
       const complete = decoder.decode(part.value, { stream: true }).split("\n");
       complete[0] = rest + complete[0];
       rest = complete.pop()!;

@@ -10,7 +10,7 @@ export function duration(value: Duration | undefined): string | undefined {
   );
 }
 
-const units: Record<string, number> = {
+const unitMilliseconds: Record<string, number> = {
   ns: 1e-6,
   us: 1e-3,
   µs: 1e-3,
@@ -24,10 +24,9 @@ const units: Record<string, number> = {
 /** Returns a duration in whole milliseconds. A negative number, such as the time until a past deadline, is 0. */
 export function milliseconds(value: Duration | undefined): number | undefined {
   if (value === undefined) return undefined;
-  const parts = duration(typeof value === "number" ? Math.max(value, 0) : value)!.matchAll(
-    /([\d.]+)([^\d.]+)/g,
-  );
-  return Math.round(
-    [...parts].reduce((sum, [, count, unit]) => sum + Number(count) * units[unit!]!, 0),
-  );
+  const text = duration(typeof value === "number" ? Math.max(value, 0) : value)!;
+  let total = 0;
+  for (const [, count, unit] of text.matchAll(/([\d.]+)([^\d.]+)/g))
+    total += Number(count) * unitMilliseconds[unit!]!;
+  return Math.round(total);
 }

@@ -77,13 +77,8 @@ export function problemOf(error: unknown): { status: number; detail: string; dat
       detail: error.message,
       data: error.data,
     };
-  return {
-    status: 500,
-    detail:
-      isError(error, "JsonError") || isError(error, "EffectError")
-        ? error.message
-        : "the handler failed; see the app's log",
-  };
+  const isOurs = isError(error, "JsonError") || isError(error, "EffectError");
+  return { status: 500, detail: isOurs ? error.message : "the handler failed; see the app's log" };
 }
 
 /** Reports whether an error is an answer to the caller, and not a bug to log. */
@@ -91,12 +86,7 @@ export function isDeliberate(error: unknown): error is EntityError | CallError {
   return isError(error, "EntityError") || isError(error, "CallError");
 }
 
-for (const [value, { prototype }] of Object.entries({
-  EntityError,
-  JsonError,
-  EffectError,
-  CallError,
-  Canceled,
-})) {
+const classes = { EntityError, JsonError, EffectError, CallError, Canceled };
+for (const [value, { prototype }] of Object.entries(classes)) {
   Object.defineProperty(prototype, brand, { value });
 }

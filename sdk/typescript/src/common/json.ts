@@ -57,10 +57,8 @@ function checkContainer(value: any, depth: number, strings: boolean): boolean {
     ? Array.isArray(prototype)
     : prototype === Object.prototype || !prototype || !Object.getPrototypeOf(prototype);
   if (!plain) {
-    const hint =
-      ArrayBuffer.isView(value) || value instanceof ArrayBuffer
-        ? "encode it as base64"
-        : "convert it to plain data";
+    const isBinary = ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
+    const hint = isBinary ? "encode it as base64" : "convert it to plain data";
     throw new Refusal(`JSON cannot hold a value of type ${value.constructor?.name}; ${hint}`);
   }
   if (typeof (value as any).toJSON === "function")
@@ -97,9 +95,8 @@ function encodeExactly(value: unknown): string {
   const mark = randomToken();
   const text = JSON.stringify(value, (_, v) => {
     if (typeof v === "bigint") return mark + v;
-    return typeof v === "number" && resemblesInteger(v)
-      ? mark + (v === 0 ? "-0.0" : v.toExponential())
-      : v;
+    if (typeof v !== "number" || !resemblesInteger(v)) return v;
+    return mark + (v === 0 ? "-0.0" : v.toExponential());
   });
   return text.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
 }
@@ -123,9 +120,10 @@ export function parse(text: string): any {
   if (!hasUnsafeNumber(value)) return value;
   // Revivers see the source text only from Node.js 21, so long integers pass as marked strings.
   const mark = randomToken();
-  const marked = text.replace(stringOrNumber, (token) =>
-    /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${mark}${token}"` : token,
-  );
+  const marked = text.replace(stringOrNumber, (token) => {
+    const isLongInteger = /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLongInteger ? `"${mark}${token}"` : token;
+  });
   return JSON.parse(marked, (_, v) =>
     typeof v === "string" && v.startsWith(mark) ? BigInt(v.slice(mark.length)) : v,
   );
@@ -141,7 +139,6 @@ function hasUnsafeNumber(value: any): boolean {
 
 /** Returns 128 random bits in hex. Browsers have crypto.randomUUID only on secure origins. */
 export function randomToken(): string {
-  return Array.from(crypto.getRandomValues(new Uint32Array(4)), (n) =>
-    n.toString(16).padStart(8, "0"),
-  ).join("");
+  const words = crypto.getRandomValues(new Uint32Array(4));
+  return Array.from(words, (word) => word.toString(16).padStart(8, "0")).join("");
 }

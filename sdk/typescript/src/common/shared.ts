@@ -23,4 +23,8 @@ export function runningHandler(): Run | undefined {
   return run?.returned ? undefined : (run as Run | undefined);
 }
 
-export const shared: Shared = ((globalThis as any)[Symbol.for("meshnode.shared")] ??= {});
+const slot = Symbol.for("meshnode.shared");
+const globals = globalThis as { [slot]?: Shared };
+globals[slot] ??= {};
+
+export const shared: Shared = globals[slot];

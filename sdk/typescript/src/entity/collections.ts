@@ -46,7 +46,8 @@ class Collection {
   }
 
   protected send(op: string, members: object = {}, row = ""): Promise<any> {
-    const request = `{${this.#member},${JSON.stringify({ op, ...members }).slice(1, -1)}${row}}`;
+    const operation = JSON.stringify({ op, ...members }).slice(1, -1);
+    const request = `{${this.#member},${operation}${row}}`;
     return handled(this.#channel(`${this.#where}.${op}`, op, request));
   }
 
@@ -79,9 +80,8 @@ class Collection {
   }
 
   protected integer(what: string, value: number, min = 0, max = Number.MAX_SAFE_INTEGER): number {
-    return Number.isInteger(value) && value >= min && value <= max
-      ? value
-      : this.refuse(`${what} ${value}: want an integer from ${min} to ${max}`);
+    if (Number.isInteger(value) && value >= min && value <= max) return value;
+    return this.refuse(`${what} ${value}: want an integer from ${min} to ${max}`);
   }
 
   protected refuse(reason: string): never {
@@ -114,9 +114,8 @@ export class MapHandle extends Collection implements RowMap {
   }
 
   #key(what: string, key: string): string {
-    return key && isText(key, maxKey)
-      ? key
-      : this.refuse(`${what}: want a string of 1 to ${maxKey} bytes of UTF-8 without NUL`);
+    if (key && isText(key, maxKey)) return key;
+    return this.refuse(`${what}: want a string of 1 to ${maxKey} bytes of UTF-8 without NUL`);
   }
 }
 
@@ -136,11 +135,8 @@ export class ListHandle extends Collection implements RowList {
 
   last(n: number) {
     if (this.integer("last", n, 0, maxRows) === 0) return Promise.resolve([]);
-    return handled(
-      this.range({ limit: n, reverse: true }).then((rows) =>
-        rows.map(([, value]) => value).reverse(),
-      ),
-    );
+    const newestFirst = this.range({ limit: n, reverse: true });
+    return handled(newestFirst.then((rows) => rows.map(([, value]) => value).reverse()));
   }
 
   length() {

@@ -3,9 +3,22 @@ import { parse, stringify } from "../common/json.js";
 import type { Context, QueryContext } from "./context.js";
 import type { ParticipantField } from "./participants.js";
 import type { InputOf, OutputOf, Schema } from "./schema.js";
-import type { Handles, IndexValues, OwnHandle, Signatures, ValidParticipants } from "./types.js";
+import type {
+  Empty,
+  Handles,
+  IndexValues,
+  OwnHandle,
+  Signatures,
+  ValidParticipants,
+} from "./types.js";
 
 const maxIndexes = 8;
+
+/** The handlers that the node calls by itself, by their names in lower case. */
+const hooks = new Map([
+  ["authorize", { name: "Authorize", type: "query" }],
+  ["presencechanged", { name: "PresenceChanged", type: "method" }],
+]);
 
 /** What an entity can be found by. */
 export type IndexValue = string | number;
@@ -30,13 +43,13 @@ type Handlers<Ctx, Names extends string, R, P, K, Own> = {
 export interface Definition<
   S,
   M,
-  Q = {},
-  R = {},
+  Q = Empty,
+  R = Empty,
   K extends string = string,
   MN extends string = string,
   QN extends string = string,
-  I = {},
-  P = {},
+  I = Empty,
+  P = Empty,
 > {
   /** The state of a new entity. Each entity gets a copy. */
   state: S;
@@ -118,12 +131,12 @@ export function entity<
   K extends string,
   S,
   M,
-  Q = {},
-  R = {},
+  Q = Empty,
+  R = Empty,
   MN extends string = never,
   QN extends string = never,
-  I = {},
-  const P extends Participants = {},
+  I = Empty,
+  const P extends Participants = Empty,
 >(
   kind: K,
   definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
@@ -155,11 +168,8 @@ export function entity<
 }
 
 function indexOf(where: string, name: string, index: any, schema: number): Index {
-  const {
-    version = 1,
-    value,
-    ...unknown
-  } = typeof index === "function" ? { value: index } : { ...index };
+  const options = typeof index === "function" ? { value: index } : { ...index };
+  const { version = 1, value, ...unknown } = options;
   if (typeof value !== "function")
     throw new TypeError(`${where}: want a function of the state, or { version, value }`);
   rejectOptions(where, unknown);
@@ -224,19 +234,12 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
 
 /** Throws for a hook that the node would never call. Without Authorize, subscriptions would be unguarded. */
 function checkHook(kind: string, name: string, query: boolean) {
-  for (const [hook, isQuery] of [
-    ["Authorize", true],
-    ["PresenceChanged", false],
-  ] as const) {
-    if (
-      name.replaceAll("_", "").toLowerCase() !== hook.toLowerCase() ||
-      (name === hook && query === isQuery)
-    )
-      continue;
-    throw new TypeError(
-      `${kind}: ${name}: the node calls only a ${isQuery ? "query" : "method"} named ${hook}; declare that, or choose another name`,
-    );
-  }
+  const hook = hooks.get(name.replaceAll("_", "").toLowerCase());
+  const type = query ? "query" : "method";
+  if (!hook || (hook.name === name && hook.type === type)) return;
+  throw new TypeError(
+    `${kind}: ${name}: the node calls only a ${hook.type} named ${hook.name}; declare that, or choose another name`,
+  );
 }
 
 function participantsOf(
@@ -261,9 +264,8 @@ function participantsOf(
 /** Throws for the options that remain after the known ones, because ignoring them would hide a mistake. */
 export function rejectOptions(where: string, unknown: object) {
   for (const [name, value] of Object.entries(unknown)) {
-    if (value !== undefined)
-      throw new TypeError(
-        `${where}: there is no option ${name}${name === "delay" ? "; use after" : ""}`,
-      );
+    if (value === undefined) continue;
+    const hint = name === "delay" ? "; use after" : "";
+    throw new TypeError(`${where}: there is no option ${name}${hint}`);
   }
 }

@@ -6,7 +6,12 @@ const maxIndexValue = 512; // bytes
 
 /** Returns the member of a result that has the values of all indexes. */
 export function encodeIndexes(indexes: readonly Index[], state: unknown): string {
-  return `"indexes":${stringify(indexes.map((index) => ({ name: index.name, version: index.version, value: indexValue(index, state) })))}`;
+  const entries = indexes.map((index) => ({
+    name: index.name,
+    version: index.version,
+    value: indexValue(index, state),
+  }));
+  return `"indexes":${stringify(entries)}`;
 }
 
 /** Returns a state's value in an index, or null if it has none. It throws an EffectError that names the index. */

@@ -4,9 +4,10 @@ import { pathSegment } from "../common/json.js";
 const maxIssues = 20; // with maxText, this keeps an error below the node's limit
 const maxText = 300;
 
+type PathStep = PropertyKey | { readonly key: PropertyKey };
 type Issue = {
   readonly message: string;
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+  readonly path?: readonly PathStep[] | undefined;
 };
 type Verdict = { readonly value?: unknown; readonly issues?: readonly Issue[] | undefined };
 
@@ -36,18 +37,18 @@ export function validate(schema: Schema, request: unknown): unknown {
 function outputOf(verdict: Verdict): unknown {
   if (!verdict.issues) return verdict.value;
   const issues = [...verdict.issues].slice(0, maxIssues).map(({ path = [], message }) => ({
-    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)).map((key) =>
-      typeof key === "number" ? key : clip(key),
-    ),
+    path: Array.from(path, keyOf),
     message: clip(message),
   }));
-  throw new EntityError(
-    400,
-    issues
-      .map(({ path, message }) => `request${path.map(pathSegment).join("")}: ${message}`)
-      .join("; "),
-    { issues },
+  const texts = issues.map(
+    ({ path, message }) => `request${path.map(pathSegment).join("")}: ${message}`,
   );
+  throw new EntityError(400, texts.join("; "), { issues });
+}
+
+function keyOf(step: PathStep): string | number {
+  const key = typeof step === "object" ? step.key : step;
+  return typeof key === "number" ? key : clip(key);
 }
 
 /** Shortens text that may quote the request. */

@@ -5,6 +5,9 @@ import type { Outcome } from "./context.js";
 import type { Entity, IndexValue } from "./entity.js";
 import type { InputOf } from "./schema.js";
 
+// biome-ignore lint/complexity/noBannedTypes: it vanishes from intersections, and so from the compiler's messages
+export type Empty = {};
+
 type AnyHandler = (request: any) => any;
 type IsAny<T> = 0 extends 1 & T ? true : false;
 type Group = "methods" | "queries";

@@ -53,7 +53,8 @@ export class Draft {
 
   /** Runs a call to a participant after the earlier ones. */
   inTurn(call: () => Promise<unknown>): Promise<unknown> {
-    return (this.#turn = this.#turn.then(call, call));
+    this.#turn = this.#turn.then(call, call);
+    return this.#turn;
   }
 
   /** Adds a run's result and rows, and returns the entity's new snapshot. If it throws, it has added nothing. */

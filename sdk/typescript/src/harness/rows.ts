@@ -27,7 +27,7 @@ export class Table {
   #size = 0;
 
   constructor(base?: Table) {
-    this.#collections = new Map(base && base.#collections);
+    this.#collections = new Map(base ? base.#collections : []);
   }
 
   get changed(): boolean {
@@ -66,7 +66,7 @@ export class Table {
     name: string,
     original: Collection,
     { op, keep, key = original.next, value, bytes }: any,
-  ): number | void {
+  ): number | undefined {
     const adds = op === "set" || op === "push";
     if (!this.#collections.has(name)) {
       if (!adds) return;

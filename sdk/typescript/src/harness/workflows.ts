@@ -92,14 +92,20 @@ export class TestRuns {
     this.wake();
     const scope = shared.current?.getStore();
     if (scope instanceof StepAttempt && !scope.ended) return; // the loop waits for this step
-    return (this.#loop ??= Promise.resolve().then(() => this.#drive()));
+    this.#loop ??= Promise.resolve().then(() => this.#drive());
+    return this.#loop;
   }
 
   async #drive() {
     try {
       for (let changed = true; changed; ) {
         changed = false;
-        const woken = new Promise((resolve) => (this.wake = () => resolve((changed = true))));
+        const woken = new Promise((resolve) => {
+          this.wake = () => {
+            changed = true;
+            resolve(undefined);
+          };
+        });
         for (const run of this.#runs.values()) if (await run.proceed()) changed = true;
         if (!changed && [...this.#runs.values()].some((run) => run.pending.some((o) => o.stop)))
           await woken;
@@ -197,7 +203,7 @@ class TestRun {
     if (used >= 0) this.#inbox.splice(used, 1);
     const due = this.pending.filter((o) => o.due <= this.runs.now);
     const ready =
-      this.pending.find((o) => (o.outcome ??= o.child && o.child.#reported())) ??
+      this.pending.find((o) => (o.outcome ??= o.child ? o.child.#reported() : undefined)) ??
       due.find((o) => !o.op.startsWith("step:"));
     if (ready) await this.#advance(ready.op, ready.outcome ?? {});
     else for (const o of due) this.#attempt(o);
@@ -278,7 +284,10 @@ class TestRun {
       due: this.runs.now + (op.startsWith("step:") ? 0 : timeout_ms),
     };
     this.pending.push(o);
-    if (target?.workflow) (o.child = this.runs.get(target.workflow, target.key)).start(request);
+    if (target?.workflow) {
+      o.child = this.runs.get(target.workflow, target.key);
+      o.child.start(request);
+    }
     if (target?.method) {
       const scope = new StepAttempt(op, 1, async () => {}); // a call to another run must not wait for the loop either
       o.outcome = await shared.current!.run(scope, () =>
@@ -294,11 +303,12 @@ class TestRun {
       o.failures + 1,
       async (event) => void this.emitted.push(parse(event)),
     );
-    const stop = (o.stop = () => {
+    const stop = () => {
       o.stop = undefined;
       clearTimeout(timer);
       if (!attempt.ended) attempt.cancel();
-    });
+    };
+    o.stop = stop;
     const finish = (outcome: Outcome) => {
       if (o.stop !== stop) return;
       stop();

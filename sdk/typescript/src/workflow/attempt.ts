@@ -27,12 +27,14 @@ export class StepAttempt implements Attempt, Scope {
   }
 
   get signal() {
-    return (this.#abort ??= new AbortController()).signal;
+    this.#abort ??= new AbortController();
+    return this.#abort.signal;
   }
 
   cancel() {
     this.ended = true;
-    (this.#abort ??= new AbortController()).abort();
+    this.#abort ??= new AbortController();
+    this.#abort.abort();
   }
 
   absorb(error: unknown, isRejection: boolean) {

@@ -23,11 +23,19 @@ export interface Event {
 
 type StepFunction = (attempt: Attempt) => unknown;
 
+/** An operation that has not ended. Only a step has `fn`. */
+interface Pending {
+  resolve(value: unknown): void;
+  reject?(error: Error): void;
+  fn?: StepFunction;
+}
+
 /** A promise that notices its use: `await` calls the `then` of a subclass. */
 class Operation extends Promise<any> {
   static override readonly [Symbol.species] = Promise;
   onAwait?: () => void;
 
+  // biome-ignore lint/suspicious/noThenProperty: it is a promise
   override then(resolved?: any, rejected?: any): Promise<any> {
     this.onAwait?.();
     return super.then(resolved, rejected);
@@ -47,10 +55,7 @@ export class Instance implements WorkflowRun, Scope {
   #event?: Event; // the latest
   #draws = 0; // of random values since then
   #counts = new Map<string, number>(); // by type and name
-  #pending = new Map<
-    string | undefined,
-    { resolve(value: unknown): void; reject?(error: Error): void; fn?: StepFunction }
-  >();
+  #pending = new Map<string | undefined, Pending>();
   #unawaited = new Set<string>(); // steps
   #progress?: { commands: string[]; patches: string[] }; // set during advance
   #wake?: () => void;
@@ -75,13 +80,12 @@ export class Instance implements WorkflowRun, Scope {
     { timeout, attempts, backoff, ...options }: StepOptions = {},
   ) {
     if (typeof fn !== "function") this.#invalid(`run.step: want a name and a function`);
-    return this.#begin(
-      "step",
-      name,
-      options,
-      () => ({ timeout_ms: milliseconds(timeout), attempts, backoff_ms: milliseconds(backoff) }),
-      fn,
-    );
+    const members = () => ({
+      timeout_ms: milliseconds(timeout),
+      attempts,
+      backoff_ms: milliseconds(backoff),
+    });
+    return this.#begin("step", name, options, members, fn);
   }
 
   call(
@@ -91,11 +95,9 @@ export class Instance implements WorkflowRun, Scope {
     ...[request, options]: [unknown?, OperationOptions?]
   ) {
     const method = typeof callee === "string" ? callee : callee.kind;
-    return this.#begin("call", name, options, () => ({
-      target:
-        method === callee && method.includes(".") ? { method, key } : { workflow: method, key },
-      request,
-    }));
+    const isMethod = typeof callee === "string" && callee.includes(".");
+    const target = isMethod ? { method, key } : { workflow: method, key };
+    return this.#begin("call", name, options, () => ({ target, request }));
   }
 
   sleep(name: string, duration: Duration, options?: OperationOptions) {
@@ -143,7 +145,8 @@ export class Instance implements WorkflowRun, Scope {
 
   /** Returns the reply to Advance. */
   async advance(events: Event[]): Promise<string> {
-    const { commands, patches } = (this.#progress = { commands: [], patches: [] });
+    this.#progress = { commands: [], patches: [] };
+    const { commands, patches } = this.#progress;
     let consumed = 0;
     for (const event of events) {
       const { op, value, error } = event;
@@ -154,16 +157,13 @@ export class Instance implements WorkflowRun, Scope {
       this.#draws = 0;
       consumed++;
       if (this.#end) continue;
-      if (error)
-        pending.reject!(
-          error.canceled
-            ? new Canceled(error.detail)
-            : new EntityError(error.status, error.detail, error.data),
-        );
+      if (error) pending.reject!(errorOf(error));
       else pending.resolve(value);
       await new Promise((resolve) => setImmediate(resolve)); // after all microtasks
       if (!this.#end && this.#pending.size === 0)
-        await new Promise((resolve) => (this.#wake = () => setImmediate(resolve)));
+        await new Promise((resolve) => {
+          this.#wake = () => setImmediate(resolve);
+        });
       this.#wake = undefined;
     }
     this.#progress = undefined;
@@ -243,10 +243,10 @@ export class Instance implements WorkflowRun, Scope {
   /** Checks the caller of a method, and reports whether the function goes on. */
   #enter(method: string): boolean {
     const scope = shared.current!.getStore();
-    if (scope instanceof StepAttempt)
-      throw new EffectError(
-        (scope.invalid = `run.${method} was used inside a step; use it before or after the step`),
-      );
+    if (scope instanceof StepAttempt) {
+      scope.invalid = `run.${method} was used inside a step; use it before or after the step`;
+      throw new EffectError(scope.invalid);
+    }
     if (!this.#progress)
       this.#invalid(
         `run.${method} was used after awaiting something that is no operation of the run; move timers and I/O into a step`,
@@ -281,19 +281,18 @@ export class Instance implements WorkflowRun, Scope {
       });
     if (!quiet)
       console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
-    return encode({
-      error: {
-        status: 500,
-        detail: textOf(
-          error?.message === undefined ? error : `${error.name ?? "Error"}: ${error.message}`,
-        ),
-      },
-    });
+    const hasMessage = error?.message !== undefined;
+    const detail = textOf(hasMessage ? `${error.name ?? "Error"}: ${error.message}` : error);
+    return encode({ error: { status: 500, detail } });
   }
 }
 
 class Continuation {
   constructor(readonly input: unknown) {}
+}
+
+function errorOf({ status, detail, data, canceled }: NonNullable<Event["error"]>): Error {
+  return canceled ? new Canceled(detail) : new EntityError(status, detail, data);
 }
 
 function encode(outcome: object): string {

@@ -4,7 +4,7 @@ import { StepAttempt } from "./attempt.js";
 import { Instance } from "./instance.js";
 import type { Workflow } from "./workflow.js";
 
-const maxIdle = 60_000;
+const maxIdle = 60_000; // milliseconds
 
 /** The instances of one connection, by call id. Invariant: each has a running call or a pending timer, so none leaks. */
 export class Instances {
@@ -29,18 +29,15 @@ export class Instances {
       if (name === "Advance" && instance.over) this.#drop(id);
       call.finish(reply ? `"done":{"reply":${reply}}` : `"done":{}`);
     };
-    if (name === "Step")
-      call.run = new StepAttempt(
-        request.id,
-        request.attempt,
-        (event) => call.push("emit", event),
-        call.envelope.metadata,
-      );
-    const reply =
-      call.run instanceof StepAttempt
-        ? instance.attempt(request.op, call.run)
-        : instance.advance(request.events);
-    reply.then(finish, (error) => call.fail(error));
+    const fail = (error: unknown) => call.fail(error);
+    if (name === "Step") {
+      const emit = (event: string) => call.push("emit", event);
+      const attempt = new StepAttempt(request.id, request.attempt, emit, call.envelope.metadata);
+      call.run = attempt;
+      instance.attempt(request.op, attempt).then(finish, fail);
+    } else {
+      instance.advance(request.events).then(finish, fail);
+    }
   }
 
   close() {
@@ -50,11 +47,10 @@ export class Instances {
   #add(id: string, instance: Instance) {
     watchRejections();
     this.#drop(id);
-    this.#all.set(id, {
-      instance,
-      calls: 0,
-      timer: setTimeout(() => this.#all.get(id)?.calls || this.#drop(id), maxIdle).unref(),
-    });
+    const dropIfIdle = () => {
+      if (!this.#all.get(id)?.calls) this.#drop(id);
+    };
+    this.#all.set(id, { instance, calls: 0, timer: setTimeout(dropIfIdle, maxIdle).unref() });
   }
 
   #drop(id: string) {

@@ -3,7 +3,7 @@ import type { Notice } from "../client/subscription.js";
 import type { Duration } from "../common/duration.js";
 import { type Entity, entity, rejectOptions } from "../entity/entity.js";
 import type { InputOf, OutputOf, Schema } from "../entity/schema.js";
-import type { Arguments, ReplyOf, Target, TargetName } from "../entity/types.js";
+import type { Arguments, Empty, ReplyOf, Target, TargetName } from "../entity/types.js";
 
 export interface WorkflowOptions {
   /** Deletes a run this long after its end. The default is 7 days. */
@@ -114,7 +114,7 @@ type Methods<Input> = {
   Start: (input: Input) => RunStatus;
   Signal: (request: { name: string; value?: unknown }) => RunStatus;
   Cancel: (request?: { force?: boolean }) => RunStatus;
-  Retry: (request?: {}) => RunStatus;
+  Retry: (request?: Empty) => RunStatus;
 };
 
 /** A kind whose entities are runs. The node implements its handlers; they are declared so that messages to them are checked. */
@@ -123,7 +123,7 @@ export interface Workflow<K extends string = string, Input = any, Result = any>
     K,
     null,
     Methods<Input>,
-    { Status: (request?: {}) => RunStatus; Result: (request?: {}) => Result },
+    { Status: (request?: Empty) => RunStatus; Result: (request?: Empty) => Result },
     { status: RunStatus["status"] }
   > {
   readonly workflow: WorkflowOptions & { run: (run: WorkflowRun, input: any) => unknown };

@@ -68,7 +68,10 @@ export const cart = entity("cart", {
     },
   },
   queries: {
-    Line: (ctx, index) => (typeOf(index).is<number>(), ctx.state.items[index]),
+    Line: (ctx, index) => {
+      typeOf(index).is<number>();
+      return ctx.state.items[index];
+    },
     Size: (ctx) => size(ctx),
     Mistake(ctx) {
       // @ts-expect-error: a query has no effects
@@ -93,7 +96,8 @@ export const stock = entity("stock", {
   methods: {
     Reserve(ctx, qty: number) {
       ctx.send("cart.Reserved", "k", qty <= ctx.state);
-      return (ctx.state -= qty);
+      ctx.state -= qty;
+      return ctx.state;
     },
     Release: (ctx, qty: number): void => ctx.setTimer("t", "Reserve", { after: 1, request: -qty }),
   },

@@ -7,7 +7,7 @@ async function* model(turns, text) {
   // stands in for a language model
   for (const word of `Turn ${turns.length + 1}: you said ${text}`.split(" ")) {
     await sleep(20);
-    yield word + " ";
+    yield `${word} `;
   }
 }
 

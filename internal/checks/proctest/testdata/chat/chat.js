@@ -1,10 +1,11 @@
 // A chat room for each name, in the memory of one process. All clients of a room reach that process through
 // any node. It needs no packages.
+// biome-ignore lint/suspicious/noRedundantUseStrict: this is a CommonJS script
 "use strict";
 
-const { createHash } = require("crypto");
-const fs = require("fs");
-const http = require("http");
+const { createHash } = require("node:crypto");
+const fs = require("node:fs");
+const http = require("node:http");
 
 const rooms = new Map(); // by name: the sockets in the room
 
@@ -68,7 +69,9 @@ server.on("upgrade", (request, socket) => {
   );
   if (!rooms.has(room)) rooms.set(room, new Set());
   const members = rooms.get(room).add(socket);
-  const say = (text) => members.forEach((member) => member.write(frame(text)));
+  const say = (text) => {
+    for (const member of members) member.write(frame(text));
+  };
   say(`${members.size} here, in process ${process.pid}`);
   let data = Buffer.alloc(0);
   socket.on("data", (more) => {

@@ -29,7 +29,7 @@ const job = entity("job", {
       await sleep(existsSync(file) ? 20 : 60_000);
       return ++ctx.state.count;
     },
-    async Crash(ctx, file) {
+    async Crash(_ctx, file) {
       while (waiting < 499 && !existsSync(file)) await sleep(10);
       writeFileSync(file, "");
       process.exit(1);
