@@ -1,14 +1,16 @@
 """Durable entities on meshnode: state, timers and subscriptions by key."""
 
 from ._app.serve import serve, serving
-from ._client.client import AsyncClient, AsyncStream, Notice
+from ._client.client import AsyncClient, AsyncStream
 from ._client.handle import AsyncWorkflowHandle
+from ._client.subscription import Notice
 from ._client.sync import Client, Stream, WorkflowHandle
+from ._common.duration import Duration
 from ._common.errors import CallError, CallOutcome, Canceled, EffectError, EntityError, JsonError
 from ._common.outcome import Failure, Outcome
 from ._entity.collections import List, Map
 from ._entity.context import Caller, Context
-from ._entity.entity import Duration, Entity
+from ._entity.entity import Entity
 from ._entity.index import Match, Page
 from ._entity.participants import AsyncParticipant, Participant
 from ._entity.presence import PresenceEntry

@@ -13,11 +13,12 @@ from weakref import WeakKeyDictionary
 from ._client.handle import AsyncWorkflowHandle
 from ._client.sync import WorkflowHandle
 from ._common.codec import convert, dump_or_plain
+from ._common.duration import Duration, milliseconds
 from ._common.errors import CallError, EntityError
 from ._common.hints import cached_codec_of
 from ._common.json import ABSENT, dumps
 from ._entity.context import Caller
-from ._entity.entity import Duration, Entity, milliseconds
+from ._entity.entity import Entity
 from ._entity.index import IndexValue, Match, Page, conditions
 from ._entity.method import Method
 from ._entity.presence import PresenceEntry

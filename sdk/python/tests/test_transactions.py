@@ -411,7 +411,7 @@ class MessageTest(unittest.TestCase):
         kind.method("Use")(
             lambda ctx, use: list(getattr(Client(), use[0])("a.B", "k", independent=use[1]))
         )
-        with mock.patch("meshnode._client.client._attempt", attempt):
+        with mock.patch("meshnode._client.requests._attempt", attempt):
             for use in (
                 ["call", False],
                 ["stream", False],

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from .._client.transport import problem_error
-from .._common import fork as _fork
+from .._common import fork
 from .._common.errors import CallError, EffectError, EntityError, JsonError, log
 from .._common.hints import export
 from .._common.json import LARGE, dumps, loads
@@ -51,10 +51,10 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._socket = transport.get_extra_info("socket")
-        _fork.sockets.add(self._socket)
+        fork.sockets.add(self._socket)
 
     def connection_lost(self, error: Exception | None) -> None:
-        _fork.sockets.discard(self._socket)
+        fork.sockets.discard(self._socket)
         self.close("disconnected", str(error or "the node has closed the connection"))
 
     def close(self, reason: str, detail: str = "") -> None:

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from .._common import fork as _fork
+from .._common import fork
 from .._common.errors import log
 from .._common.json import dumps
 from .._entity.entity import Entity, present
@@ -44,13 +44,13 @@ def serve(
         else ()
     )
     handlers = {number: signal.getsignal(number) for number in numbers}
-    _fork.handlers.update(handlers)
+    fork.handlers.update(handlers)
     try:
         asyncio.run(main())
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler or signal.SIG_DFL)
-            _fork.handlers.pop(number, None)
+            fork.handlers.pop(number, None)
 
 
 @asynccontextmanager

@@ -13,7 +13,8 @@ from .._workflow.workflow import Workflow
 
 if TYPE_CHECKING:
     from .._harness.workflows import Engine
-    from .client import AsyncClient, Notice
+    from .client import AsyncClient
+    from .subscription import Notice
 
 T = TypeVar("T")
 

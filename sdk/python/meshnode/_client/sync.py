@@ -8,16 +8,19 @@ import threading
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Generator, Sequence
 from typing import Any, Generic, TypeVar, overload
 
+from .._common.duration import Duration
 from .._common.json import ABSENT
 from .._entity.context import running_loop
-from .._entity.entity import Duration
 from .._entity.index import IndexValue, Page
 from .._entity.run import scope
 from .._workflow.instance import current_attempt
 from .._workflow.loop import Dropped, Loop
 from .._workflow.workflow import Workflow
-from .client import CLIENT_IN_WORKFLOW, AsyncClient, AsyncStream, Notice, Token
+from .client import AsyncClient, AsyncStream
 from .handle import AsyncWorkflowHandle
+from .nodes import Token
+from .requests import CLIENT_IN_WORKFLOW
+from .subscription import Notice
 
 T = TypeVar("T")
 

@@ -2,15 +2,17 @@
 
 import asyncio
 import json
+import random
 import re
 import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Any, TypeVar
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from .._common.errors import CallError, CallOutcome
+from .._common.json import dumps
 from .http import BROKEN, MAX_BODY, MAX_HEAD, read_body, read_head, read_parts
 
 T = TypeVar("T")
@@ -45,6 +47,32 @@ def _error_of(status: int, headers: dict[str, str], body: bytes) -> CallError:
     if headers.get("retry-after", "").isdecimal():
         error._retry_after = float(headers["retry-after"])
     return error
+
+
+def parse_json(text: bytes) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError as error:
+        raise CallError(f"the response is not JSON: {error}") from None
+
+
+def percent_encode(text: object, name: str) -> str:
+    """Percent-encode text. Refuse lone surrogates by name."""
+    if not isinstance(text, str):
+        raise TypeError(f"{name}: want a string")
+    dumps(text, name)
+    return quote(text, safe="")
+
+
+def is_transient(error: CallError, retrying: bool) -> bool:
+    # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the likelier cause.
+    return error.outcome != "answered" and (
+        error.status in (0, 421, 429, 502, 503) or (retrying and error.status == 501)
+    )
+
+
+def backoff(rounds: int) -> float:
+    return min(0.02 * 2.0 ** min(rounds, 10), 1) * random.uniform(0.5, 1)
 
 
 class Endpoint:

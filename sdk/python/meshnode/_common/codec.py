@@ -1,10 +1,9 @@
-"""Converts between typed values and plain data. _hints builds these codecs from type hints."""
+"""Converts between typed values and plain data. The module hints builds these codecs from type hints."""
 
 import dataclasses
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from contextvars import ContextVar
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import reduce
@@ -12,14 +11,12 @@ from itertools import repeat
 from typing import Any
 
 from .errors import JsonError
-from .json import Pair, dumps, python_name, step
+from .json import Pair, dumps, step
 
 Convert = Callable[[Any], Any]
 
 MAX_ISSUES = 20
 _MAX_EXPONENT = 1000  # of a Decimal; int() of a huge one would hang
-# The outcomes of the unions inside the outermost one. Without them, recursive types backtrack exponentially.
-_tried: ContextVar[dict[tuple[int, int], Any] | None] = ContextVar("meshnode.unions", default=None)
 
 
 class Invalid(Exception):
@@ -243,198 +240,3 @@ def mapping(key: Codec, item: Codec) -> Codec:
         each(key.dump, item.dump),
         {"type": "object", "additionalProperties": item.schema},
     )
-
-
-def record(fields: dict[str, Codec], required: set[str]) -> Codec:
-    """A TypedDict. It refuses unknown fields, which would otherwise be lost."""
-    plain = {name: field.plain for name, field in fields.items()}
-
-    def each(functions: dict[str, Convert]) -> Convert:
-        def run(value: Any) -> Any:
-            result = (value if type(value) is dict else expect(dict, value)).copy()
-            for name, member in value.items():
-                if type(member) is not plain.get(name):
-                    if name not in functions:
-                        raise Invalid("unknown field", name)
-                    try:
-                        result[name] = functions[name](member)
-                    except Invalid as error:
-                        raise error.under(name)
-            if len(value) < len(fields) and (missing := required.difference(value)):
-                raise Invalid("required", min(missing))
-            return result
-
-        return run
-
-    properties = {name: field.schema for name, field in fields.items()}
-    schema = {
-        "type": "object",
-        "properties": properties,
-        "required": sorted(required),
-        "additionalProperties": False,
-    }
-    return Codec(
-        each({name: field.load for name, field in fields.items()}),
-        each({name: field.dump for name, field in fields.items()}),
-        schema,
-    )
-
-
-def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
-    """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
-    declared, validates = dataclasses.fields(kind), hasattr(kind, "__post_init__")
-    to_json = {name: name[:-1] for name in fields if python_name(name[:-1]) == name}
-    required = [
-        f.name
-        for f in declared
-        if f.init and f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING
-    ]
-    members = record(
-        {to_json.get(name, name): field for name, field in fields.items()},
-        {to_json.get(name, name) for name in required},
-    )
-    assigned, names = [f.name for f in declared if not f.init], fields.keys()
-
-    def load(data: Any) -> Any:
-        if to_json and type(data) is dict:  # earlier versions stored from_ under that name
-            data = {
-                name if to_json.get(name) in data else to_json.get(name, name): member
-                for name, member in data.items()
-            }
-        arguments = members.load(data)
-        if to_json:
-            arguments = {python_name(name): member for name, member in arguments.items()}
-        rest = (
-            [(name, arguments.pop(name)) for name in assigned if name in arguments]
-            if assigned
-            else []
-        )
-        try:
-            value = kind(**arguments)
-        except ValueError as error:
-            raise Invalid(str(error)) from None
-        for name, member in rest:
-            object.__setattr__(value, name, member)
-        return value
-
-    def dump(value: Any) -> Any:
-        attributes = getattr(expect(kind, value), "__dict__", {})
-        if (
-            attributes.keys() != names
-        ):  # slots, a cached property, or an attribute that would be lost
-            attributes = {
-                name: getattr(value, name)
-                for name in (*names, *attributes)
-                if name in names or not hasattr(kind, name)
-            }
-        data = members.dump(
-            {to_json.get(name, name): member for name, member in attributes.items()}
-            if to_json
-            else attributes
-        )
-        if validates:
-            loaded = load(data)
-            for name, field in fields.items():
-                if (member := getattr(loaded, name)) != attributes[name] and field.dump(
-                    member
-                ) != data[to_json.get(name, name)]:  # a class may lack __eq__
-                    raise Invalid(
-                        f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere",
-                        name,
-                    )
-        return data
-
-    return Codec(load, dump, members.schema)
-
-
-def ignoring_unknown(inner: Codec) -> Codec:
-    """A dataclass that drops unknown fields."""
-
-    def load(data: Any) -> Any:
-        return inner.load(
-            {
-                name: member
-                for name, member in expect(dict, data).items()
-                if name in inner.schema["properties"]
-            }
-        )
-
-    return Codec(load, inner.dump, {**inner.schema, "additionalProperties": True})
-
-
-def optional(inner: Codec) -> Codec:
-    def skip_none(function: Convert) -> Convert:
-        return lambda value: None if value is None else function(value)
-
-    return Codec(
-        skip_none(inner.load),
-        skip_none(inner.dump),
-        {"anyOf": [inner.schema, {"type": "null"}]},
-        inner.plain,
-    )
-
-
-def union(members: list[Codec]) -> Codec:
-    """A scalar keeps its type if that is a member. Any other value takes the first member that fits."""
-    plain, loaders, dumpers = (
-        {member.plain for member in members},
-        [member.load for member in members],
-        [member.dump for member in members],
-    )
-
-    def first(functions: list[Convert], value: Any) -> Any:
-        if type(value) in plain:
-            return value
-        if (tried := _tried.get()) is None:
-            token = _tried.set({})
-            try:
-                result, issues = _first_fit(functions, value)
-            finally:
-                _tried.reset(token)
-        else:
-            if (key := (id(functions), id(value))) not in tried:
-                tried[key] = (
-                    _first_fit(functions, value),
-                    value,
-                )  # keeping the value reserves its id
-            result, issues = tried[key][0]
-        if not issues:
-            return result
-        failure = Invalid("")
-        failure.issues = [{"path": list(path), "message": message} for path, message in issues]
-        raise failure
-
-    def dump(value: Any) -> Any:
-        data = first(dumpers, value)
-        loaded = first(loaders, data)
-        if not _same_types(value, loaded):
-            raise Invalid(
-                "it would come back as another member of its union; tell them apart, as with a Literal field"
-            )
-        return data
-
-    return Codec(
-        lambda data: first(loaders, data), dump, {"anyOf": [member.schema for member in members]}
-    )
-
-
-def _first_fit(functions: list[Convert], value: Any) -> tuple[Any, list[tuple[Any, str]]]:
-    """Return the first result, or else the paths and messages of the closest matches."""
-    issues = []
-    for function in functions:
-        try:
-            return function(value), []
-        except Invalid as error:
-            issues += [(tuple(issue["path"]), issue["message"]) for issue in error.issues]
-    depth = max(len(path) for path, _ in issues)
-    return None, [issue for issue in dict.fromkeys(issues) if len(issue[0]) == depth][:MAX_ISSUES]
-
-
-def _same_types(value: Any, loaded: Any) -> bool:
-    if type(value) is not type(loaded):
-        return {type(value), type(loaded)} == {int, float}
-    if type(value) is dict:
-        return _same_types(list(value.items()), list(loaded.items()))
-    if type(value) in (set, frozenset):
-        return set(map(type, value)) == set(map(type, loaded))
-    return type(value) not in (list, tuple) or all(map(_same_types, value, loaded))

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from . import codec as _codec
 from . import pydantic as _pydantic
+from . import records, unions
 from .codec import ANY, Codec, Invalid, convert
 from .errors import JsonError
 from .json import dumps
@@ -129,8 +130,8 @@ class _Builder:
             return _codec.choice(list(args or hint))
         if kind in (typing.Union, types.UnionType):
             members = [self.build(arg, variables) for arg in args if arg is not type(None)]
-            codec = _codec.union(members) if len(members) > 1 else members[0]
-            return _codec.optional(codec) if len(members) < len(args) else codec
+            codec = unions.union(members) if len(members) > 1 else members[0]
+            return unions.optional(codec) if len(members) < len(args) else codec
         items = [self.build(arg, variables) for arg in args if arg is not ...]
         if kind is tuple and args and args[-1] is not ...:
             return _codec.fixed_tuple(items)
@@ -176,7 +177,7 @@ class _Builder:
         if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
             raise TypeError(f"{kind.__name__} has an InitVar, so it could not be decoded again")
         if not hasattr(kind, "__required_keys__"):
-            codec = _codec.instance(
+            codec = records.instance(
                 kind,
                 {
                     field.name: self.build(hints[field.name], variables)
@@ -184,14 +185,14 @@ class _Builder:
                 },
             )
             return (
-                _codec.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec
+                records.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec
             )  # a newer node may add fields
         # __required_keys__ misses the qualifiers in string annotations.
         required = {
             name for name in kind.__required_keys__ if _qualifier(hints[name]) != "NotRequired"
         }
         required.update(name for name in hints if _qualifier(hints[name]) == "Required")
-        return _codec.record(
+        return records.record(
             {name: self.build(hint, variables) for name, hint in hints.items()}, required
         )
 

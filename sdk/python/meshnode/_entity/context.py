@@ -6,11 +6,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from .._common.codec import convert
+from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError
 from .._common.hints import cached_codec_of, export
 from .._common.json import ABSENT, dumps
 from .collections import List, Map
-from .entity import Duration, duration, present
+from .entity import present
 from .method import Method
 from .presence import encode_audience, entries_of
 

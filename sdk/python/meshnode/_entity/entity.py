@@ -2,11 +2,11 @@ import copy
 import json
 import re
 from collections.abc import Callable, Mapping
-from datetime import timedelta
 from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar, get_args
 
 from .._common.codec import Codec, Invalid, convert, dump_or_plain
+from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError, log
 from .._common.hints import codec_of, declares_type
 from .._common.json import dumps
@@ -19,56 +19,7 @@ I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
 
 _MAX_INDEXES = 8
 _HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
-_MILLISECONDS = {
-    "ns": 1e-6,
-    "us": 1e-3,
-    "µs": 1e-3,
-    "ms": 1,
-    "s": 1000,
-    "m": 60_000,
-    "h": 3_600_000,
-    "d": 86_400_000,
-}
-
 Participants = Mapping[str, "str | Entity[Any]"]
-
-Duration = float | timedelta | str
-"""Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
-
-
-def duration(value: Duration | None) -> str | None:
-    """Return a duration in the node's format. Raise ValueError if a node would reject it."""
-    if value is None:
-        return None
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    text = (
-        seconds
-        if isinstance(seconds, str)
-        else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
-    )
-    if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
-        raise ValueError(
-            f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
-        )
-    return text
-
-
-def milliseconds(value: Duration | None) -> int | None:
-    """Convert a duration. A negative one, such as the time until a past deadline, is 0."""
-    if isinstance(value, str):
-        return round(
-            sum(
-                float(number) * _MILLISECONDS[unit]
-                for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
-            )
-        )
-    return (
-        None
-        if value is None
-        else max(
-            round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0
-        )
-    )
 
 
 def present(**members: Any) -> dict[str, Any]:

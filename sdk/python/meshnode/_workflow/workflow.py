@@ -9,11 +9,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from uuid import UUID
 
+from .._common.duration import Duration, duration, milliseconds
 from .._common.errors import EffectError, JsonError
 from .._common.hints import cached_codec_of, export
 from .._common.json import ABSENT, loads
 from .._entity.context import encode_request, running_loop
-from .._entity.entity import Duration, duration, milliseconds, present
+from .._entity.entity import present
 from .._entity.method import Method, result_hint
 from .loop import Operation
 

@@ -1,0 +1,51 @@
+import re
+from datetime import timedelta
+
+_MILLISECONDS = {
+    "ns": 1e-6,
+    "us": 1e-3,
+    "µs": 1e-3,
+    "ms": 1,
+    "s": 1000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+}
+
+Duration = float | timedelta | str
+"""Seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"."""
+
+
+def duration(value: Duration | None) -> str | None:
+    """Return a duration in the node's format. Raise ValueError if a node would reject it."""
+    if value is None:
+        return None
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    text = (
+        seconds
+        if isinstance(seconds, str)
+        else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
+    )
+    if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
+        raise ValueError(
+            f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
+        )
+    return text
+
+
+def milliseconds(value: Duration | None) -> int | None:
+    """Convert a duration. A negative one, such as the time until a past deadline, is 0."""
+    if isinstance(value, str):
+        return round(
+            sum(
+                float(number) * _MILLISECONDS[unit]
+                for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
+            )
+        )
+    return (
+        None
+        if value is None
+        else max(
+            round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0
+        )
+    )
