@@ -215,7 +215,7 @@ async def late(ctx, effect) -> None:
             note_interruption(ctx, f"refused {effect}")
             raise
 
-    asyncio.create_task(task())
+    asyncio.create_task(task())  # noqa: RUF006 (the mistake under test)
 
 
 probe.query("Peek")(lambda ctx: ctx.state["value"])

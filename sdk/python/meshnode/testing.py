@@ -33,6 +33,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 _MAX_DELIVERIES = 10_000
+_DEFAULT_CALLER = Caller("test", "call", True)
 
 
 @dataclass
@@ -45,7 +46,7 @@ class _App:
     engine: Engine
     messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(
         default_factory=list
-    )  # undelivered, with their senders
+    )  # the undelivered messages, with their senders
     turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(
         default_factory=WeakKeyDictionary
     )  # a lock works on only one loop
@@ -73,7 +74,7 @@ class Harness(Generic[S]):
         entities: Iterable[Entity[Any] | Workflow[Any]] = (),
         replay: bool = True,
         queries: Mapping[str, Callable[..., Any]] | None = None,
-        caller: Caller = Caller("test", "call", True),
+        caller: Caller = _DEFAULT_CALLER,
         metadata: dict[str, str] | None = None,
     ) -> None:
         self.caller, self.metadata = caller, metadata or {}
@@ -211,8 +212,7 @@ class Harness(Generic[S]):
         if (
             value is None
             or not self._key.startswith(key_prefix)
-            or given
-            and isinstance(value, str) != (given["type"] == "string")
+            or (given and isinstance(value, str) != (given["type"] == "string"))
         ):
             return Page([])
         return Page(

@@ -123,7 +123,7 @@ class HintsTest(unittest.TestCase):
 
     def test_refuses_a_state_that_would_not_come_back(self) -> None:
         typo, invalid = Line(1), Line(1)
-        setattr(typo, "qyt", 2)
+        typo.qyt = 2  # type: ignore[attr-defined]
         invalid.qty = 0
         for hint, value, message in (
             ("Line", Gift(1), "want Line, got Gift"),

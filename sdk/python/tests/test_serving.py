@@ -63,7 +63,7 @@ async def leak(ctx: Context[Any]) -> None:
     async def change(items: list[int]) -> None:
         items.append(1)
 
-    asyncio.create_task(change(ctx.state))
+    asyncio.create_task(change(ctx.state))  # noqa: RUF006 (the mistake under test)
 
 
 @kind.query("Stray")

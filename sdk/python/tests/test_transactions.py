@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 from unittest import mock
 
 from meshnode import (
@@ -322,7 +322,7 @@ class TransactionTest(unittest.TestCase):
 
 
 class MessageTest(unittest.TestCase):
-    message: dict[str, Any] = {
+    message: ClassVar[dict[str, Any]] = {
         "method": "account.Add",
         "key": "a",
         "request": Money(2),

@@ -10,7 +10,7 @@ import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 from unittest import mock
 
 from meshnode import (
@@ -174,7 +174,7 @@ class WorkflowTest(unittest.TestCase):
     @unittest.skipIf(sys.version_info < (3, 11), "TaskGroup")
     def test_a_task_group_is_canceled(self) -> None:
         async def function(run: Run) -> None:
-            async with getattr(asyncio, "TaskGroup")() as group:
+            async with cast(Any, asyncio).TaskGroup() as group:
                 for name in "ab":
                     group.create_task(run.signal(name))
 

@@ -15,17 +15,17 @@ request = session.request
 
 def same(got, want):
     if got != want:
-        raise AssertionError("got %r, want %r" % (got, want))
+        raise AssertionError(f"got {got!r}, want {want!r}")
 
 
 def fails(code, *call):
     try:
         request(*call)
-    except Exception as error:  # noqa: BLE001
+    except Exception as error:
         same(str(error).split(": ")[0], code)
         assert request("mesh.Ping")["node"], "the connection lives on"
         return
-    raise AssertionError("%r did not fail" % (call,))
+    raise AssertionError(f"{call!r} did not fail")
 
 
 def peer():
@@ -34,7 +34,7 @@ def peer():
 
 def owner():
     own = request("mesh.Ping")["node"]
-    keys = ["key-%d" % i for i in range(50)]
+    keys = [f"key-{i}" for i in range(50)]
     found = request("mesh.Owner", {"keys": keys, "n": 1})["owners"]
     one = next(o for o in found if o["owners"][0] != own)
     reply = request("mesh.Echo", {"data": b"hello"}, {"key": one["key"]})
@@ -58,7 +58,7 @@ def pipelined():
         return done
 
     for i in range(PIPELINED):
-        args = [{"data": b"%d" % i}, {"key": "key-%d" % i}]
+        args = [{"data": b"%d" % i}, {"key": f"key-{i}"}]
         inner.request("mesh.Echo", args, take(i))
     inner.run(lambda *_: None, lambda *_: None)
     same(replies, {i: b"%d" % i for i in range(PIPELINED)})
@@ -80,7 +80,7 @@ CASES = {
     "an unknown method": lambda: fails("Unimplemented", "no.Such"),
     "an unknown option": lambda: fails("InvalidArgument", "mesh.Ping", {}, {"color": "red"}),
     "an unknown peer": lambda: fails("NotFound", "mesh.Ping", {}, {"peer": "nobody"}),
-    "%d requests at once" % PIPELINED: pipelined,
+    f"{PIPELINED} requests at once": pipelined,
     "a notification": notification,
 }
 
@@ -89,9 +89,9 @@ for name, case in CASES.items():
     try:
         case()
         print("ok", name)
-    except Exception as error:  # noqa: BLE001
+    except Exception as error:
         failed += 1
-        print("FAIL %s: %s: %s" % (name, type(error).__name__, error))
-print("%d passed, %d failed" % (len(CASES) - failed, failed))
+        print(f"FAIL {name}: {type(error).__name__}: {error}")
+print(f"{len(CASES) - failed} passed, {failed} failed")
 sys.stdout.flush()
 sys.exit(1 if failed else 0)

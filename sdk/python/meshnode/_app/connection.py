@@ -20,9 +20,13 @@ from .._workflow.instance import Instances
 from .._workflow.workflow import Attempt, Workflow
 
 _MAX_LINE = 64 << 20
-_WINDOW, _WINDOW_BYTES = 64, 1 << 20  # of a call's unanswered requests
-_MAX_QUEUED, _MAX_QUEUED_BYTES = 100_000, 16 << 20  # of its requests behind the window
-_MAX_CACHED, _CACHE_IDLE = 1000, 300.0  # entities; seconds
+# The limits of a call's unanswered requests, and of the queue behind them.
+_WINDOW = 64
+_WINDOW_BYTES = 1 << 20
+_MAX_QUEUED = 100_000
+_MAX_QUEUED_BYTES = 16 << 20
+_MAX_CACHED = 1000  # entities
+_CACHE_IDLE = 300.0  # seconds
 _CALL = re.compile(rb'\{"id":(\d+),"call":')
 
 
@@ -32,17 +36,17 @@ class Connection(asyncio.Protocol):
     def __init__(
         self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]
     ) -> None:
-        self.entities, self.loop, self.cache = entities, asyncio.get_running_loop(), _Cache()
+        self.entities = entities
+        self.loop = asyncio.get_running_loop()
+        self.cache = _Cache()
         self.instances = Instances(workflows, entities)
         self.calls: dict[int, _Call] = {}
         self.welcomed: asyncio.Future[None] = self.loop.create_future()
-        self.closed: asyncio.Future[dict[str, str]] = (
-            self.loop.create_future()
-        )  # with a reason and a detail
+        # Its result has a reason and a detail.
+        self.closed: asyncio.Future[dict[str, str]] = self.loop.create_future()
         self.tasks: set[asyncio.Task[None]] = set()  # the loop refers to tasks only weakly
-        self.no_variables = (
-            contextvars.Context()
-        )  # for callbacks, which must not keep a handler's scope alive
+        # Callbacks run in this context, because they must not keep a handler's scope alive.
+        self.no_variables = contextvars.Context()
         self._deferred: dict[int, bytes] = {}  # large calls, in order
         self._starter: asyncio.Task[None] | None = None
         self._input = bytearray()  # an incomplete line
@@ -80,7 +84,8 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         *lines, rest = data.split(b"\n")
         if lines and self._input:
-            lines[0], self._input = b"".join((self._input, lines[0])), bytearray()
+            lines[0] = b"".join((self._input, lines[0]))
+            self._input = bytearray()
         self._input += rest
         if len(self._input) > _MAX_LINE:
             self.close("line-too-long", "the node's line exceeds 64 MiB")
@@ -130,12 +135,12 @@ class _Call:
     """Invariant: it writes exactly one result, after its chunks, events and rows unless it is cancelled, and then no request."""
 
     def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
-        self._connection, self._id = connection, id
+        self._connection = connection
+        self._id = id
         self._run: Run | None = None
         self._attempt: Attempt | None = None
-        self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = (
-            deque()
-        )  # a future completes when its line is written
+        # Each has a seq, a line, and a future that completes when the line is written.
+        self._queued: deque[tuple[int, bytes, asyncio.Future[Any] | None]] = deque()
         self._unanswered: dict[int, int] = {}  # the sizes of the written lines, by seq
         self._replies: dict[int, tuple[asyncio.Future[Any], Until]] = {}
         self._seq = self._queued_bytes = 0
@@ -149,7 +154,8 @@ class _Call:
             result = await (
                 self._serve_workflow(call) if is_workflow else self._serve_entity(call, line)
             )
-        except BaseException as error:  # also a child's CancelledError, or SystemExit: neither concerns the other calls
+        except BaseException as error:
+            # Even a child's CancelledError, or SystemExit, does not concern the other calls.
             result = b"" if self._cancelled else b'"error":' + problem(error, call)
         self._run = self._attempt = None  # frees the state without the cycle collector
         if not self._cancelled:
@@ -206,10 +212,12 @@ class _Call:
 
     def request(self, member: str, text: bytes, until: Until) -> "asyncio.Future[Any]":
         if len(self._queued) >= _MAX_QUEUED or self._queued_bytes >= _MAX_QUEUED_BYTES:
-            detail = f"{'a collection' if member == 'rows' else 'ctx.' + member} is too far ahead of the node; await it"
+            source = "a collection" if member == "rows" else f"ctx.{member}"
+            detail = f"{source} is too far ahead of the node; await it"
             raise self._run.refusal(detail) if self._run else EffectError(detail)
         self._seq += 1
-        future, has_reply = self._connection.loop.create_future(), until != "written"
+        future = self._connection.loop.create_future()
+        has_reply = until != "written"
         if has_reply:
             self._replies[self._seq] = future, until
         line = b'{"id":%d,"seq":%d,"%b":%b}' % (self._id, self._seq, member.encode(), text)
@@ -239,7 +247,8 @@ class _Call:
             self._queued_bytes -= len(line)
             self._unanswered[seq] = len(line) + 1
             connection.write(line)
-            if future:  # after the flush, so that a handler that never waits otherwise holds up neither its chunks nor other keys
+            if future:
+                # It completes after the flush, so that a handler that never waits otherwise holds up neither its chunks nor other keys.
                 connection.loop.call_soon(_complete, future, context=connection.no_variables)
         if self._result and not self._queued:
             del connection.calls[self._id]
@@ -256,26 +265,20 @@ def _complete(future: "asyncio.Future[Any]") -> None:
 
 def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     """Return the JSON of a handler's error, and log it unless it has a status."""
-    causes = (
-        getattr(error, "exceptions") if type(error).__name__ == "ExceptionGroup" else [error]
-    )  # of a TaskGroup
+    causes = [error]
+    if type(error).__name__ == "ExceptionGroup":  # of a TaskGroup
+        causes = cast(Any, error).exceptions
     if all(isinstance(cause, (EntityError, CallError)) for cause in causes):
-        cause = causes[0]
+        cause = cast(EntityError | CallError, causes[0])
         try:
             data = b"" if cause.data is None else b',"data":' + export(cause.data, "data")
-            return b'{"status":%d,"detail":%b%b}' % (
-                cause.status if cause.status >= 400 else 503,
-                json.dumps(str(cause)).encode(),
-                data,
-            )
+            status = cause.status if cause.status >= 400 else 503
+            return b'{"status":%d,"detail":%b%b}' % (status, json.dumps(str(cause)).encode(), data)
         except Exception as invalid:
             error = invalid
     log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
-    detail = (
-        str(error)
-        if isinstance(error, (JsonError, EffectError))
-        else "the handler failed; see the app's log"
-    )
+    is_ours = isinstance(error, (JsonError, EffectError))
+    detail = str(error) if is_ours else "the handler failed; see the app's log"
     return b'{"status":500,"detail":%b}' % json.dumps(detail).encode()
 
 
@@ -283,9 +286,8 @@ class _Cache:
     """The values of ctx.cache by kind and key. Invariant: the entries are in the order of their expiry."""
 
     def __init__(self) -> None:
-        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = (
-            OrderedDict()
-        )  # call id, value, expiry
+        # Each entry has a call id, a value and an expiry.
+        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = OrderedDict()
         self._timer: asyncio.TimerHandle | None = None
 
     def take(self, key: tuple[str, str], predecessor: int | None) -> Any:
@@ -303,8 +305,6 @@ class _Cache:
     def _evict_idle(self) -> None:
         while self.entries and next(iter(self.entries.values()))[2] <= time.monotonic():
             self.entries.popitem(last=False)
-        self._timer = (
-            asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)
-            if self.entries
-            else None
-        )
+        self._timer = None
+        if self.entries:
+            self._timer = asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)

@@ -15,7 +15,10 @@ from .._workflow.workflow import Workflow
 from .connection import Connection
 
 _FATAL = ("wrong-secret", "unsupported-protocol", "invalid-hello")
-_MIN_BACKOFF, _MAX_BACKOFF, _MAX_STARTUP_DELAY = 0.05, 1.0, 5.0  # seconds
+# Times are in seconds.
+_MIN_BACKOFF = 0.05
+_MAX_BACKOFF = 1.0
+_MAX_STARTUP_DELAY = 5.0
 
 
 def serve(
@@ -28,7 +31,8 @@ def serve(
     """
 
     async def main() -> None:
-        loop, worker = asyncio.get_running_loop(), _Dialer(entities, socket, secret)
+        loop = asyncio.get_running_loop()
+        worker = _Dialer(entities, socket, secret)
         for number in handlers:
             try:
                 loop.add_signal_handler(number, worker.stop)
@@ -38,11 +42,8 @@ def serve(
         if not worker.task.cancelled():
             worker.task.result()
 
-    numbers = (
-        (signal.SIGTERM, signal.SIGINT)
-        if threading.current_thread() is threading.main_thread()
-        else ()
-    )
+    in_main_thread = threading.current_thread() is threading.main_thread()
+    numbers = (signal.SIGTERM, signal.SIGINT) if in_main_thread else ()
     handlers = {number: signal.getsignal(number) for number in numbers}
     fork.handlers.update(handlers)
     try:
@@ -95,26 +96,24 @@ class _Dialer:
         self._socket = socket or os.environ.get("MESHNODE_APP_SOCKET") or ""
         secret = secret or os.environ.get("MESHNODE_APP_SECRET")
         if not self._socket or not secret:
+            name = "MESHNODE_APP_SECRET" if self._socket else "MESHNODE_APP_SOCKET"
             raise RuntimeError(
-                f"MESHNODE_APP_{'SECRET' if self._socket else 'SOCKET'} is not set: start this app with `meshnode dev --app-command` "
-                "or `meshnode run --`, or set it for both the node and the app"
+                f"{name} is not set: start this app with `meshnode dev --app-command` or `meshnode run --`, or set it for both the node and the app"
             )
         if "/" not in self._socket and not self._socket.rpartition(":")[2].isdecimal():
             raise ValueError(
                 f"socket {self._socket}: want a path with a /, or an address such as 127.0.0.1:7190"
             )
-        self._hello = dumps(
-            {
-                "hello": present(
-                    protocol=1,
-                    secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
-                    worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None,
-                    kinds=[entity._manifest() for entity in entities],
-                )
-            }
+        hello = present(
+            protocol=1,
+            secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
+            worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None,
+            kinds=[entity._manifest() for entity in entities],
         )
+        self._hello = dumps({"hello": hello})
         self._loop = asyncio.get_running_loop()
-        self._backoff, self._last_failure = _MIN_BACKOFF, ""
+        self._backoff = _MIN_BACKOFF
+        self._last_failure = ""
         self._stopping: asyncio.Future[None] = self._loop.create_future()
         self.attempted: asyncio.Future[None] = self._loop.create_future()
         self.task = self._loop.create_task(self._run())

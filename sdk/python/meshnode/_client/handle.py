@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+_RESULT_TIMEOUT = 30  # seconds, of the query Result
+_RUN_CANCELED = 410
+
 
 class AsyncWorkflowHandle(Generic[T]):
     """One run of a workflow. start, signal and cancel return its status. All but start fail with the status 404 if it does not exist."""
@@ -25,21 +28,19 @@ class AsyncWorkflowHandle(Generic[T]):
     def __init__(
         self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str
     ) -> None:
-        self.id, self._client = id, client
-        self._kind, self._declared = (
-            (workflow, None) if isinstance(workflow, str) else (workflow.kind, workflow._method)
-        )
+        self.id = id
+        self._client = client
+        self._kind = workflow if isinstance(workflow, str) else workflow.kind
+        self._declared = None if isinstance(workflow, str) else workflow._method
 
     async def _call(self, method: str, request: Any = ABSENT) -> dict[str, Any]:
-        return cast(
-            dict[str, Any], await self._client.call(f"{self._kind}.{method}", self.id, request)
-        )
+        status = await self._client.call(f"{self._kind}.{method}", self.id, request)
+        return cast(dict[str, Any], status)
 
     async def start(self, input: Any = ABSENT) -> dict[str, Any]:
         """Start the run, unless it exists."""
-        return await self._call(
-            "Start", loads(text) if (text := encode_request(self._declared, input)) else ABSENT
-        )
+        text = encode_request(self._declared, input)
+        return await self._call("Start", loads(text) if text else ABSENT)
 
     async def signal(self, name: str, value: Any = True) -> dict[str, Any]:
         """Send a signal, which is kept until the function waits for it."""
@@ -55,20 +56,17 @@ class AsyncWorkflowHandle(Generic[T]):
 
     async def result(self, *, timeout: float = math.inf) -> T:
         """Wait for the result. Raise Canceled, or CallError if the run has failed, stays paused, or outlasts timeout seconds."""
-        deadline, failed = time.monotonic() + timeout, False
+        deadline = time.monotonic() + timeout
+        failed = False
         while True:
             try:
-                reply = await self._client.call(
-                    f"{self._kind}.Result", self.id, timeout=min(deadline - time.monotonic(), 30)
-                )
-                return cast(
-                    T,
-                    convert(self._declared.reply.load, reply, "result")
-                    if self._declared
-                    else reply,
-                )
+                wait = min(deadline - time.monotonic(), _RESULT_TIMEOUT)
+                reply = await self._client.call(f"{self._kind}.Result", self.id, timeout=wait)
+                if self._declared:
+                    reply = convert(self._declared.reply.load, reply, "result")
+                return cast(T, reply)
             except CallError as error:
-                if error.status == 410:
+                if error.status == _RUN_CANCELED:
                     raise Canceled(str(error)) from None
                 lost = (
                     error.status in (0, 502, 503) and not failed

@@ -15,7 +15,8 @@ async def read_head(reader: asyncio.StreamReader) -> tuple[str, dict[str, str]]:
     headers: dict[str, str] = {}
     for line in lines:
         name, value = line.split(":", 1)
-        name, value = name.lower(), value.strip()
+        name = name.lower()
+        value = value.strip()
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     return first, headers
 

@@ -39,14 +39,12 @@ def _wait(awaitable: Awaitable[T]) -> T:
     async def run() -> T:
         return await awaitable
 
-    current, attempt, caller = scope.get(), current_attempt.get(), running_loop()
-    if (
-        current
-        and current.run.loop is caller
-        or attempt
-        and attempt._loop is caller
-        or isinstance(caller, Loop)
-    ):
+    current = scope.get()
+    attempt = current_attempt.get()
+    caller = running_loop()
+    in_async_handler = current and current.run.loop is caller
+    in_async_step = attempt and attempt._loop is caller
+    if in_async_handler or in_async_step or isinstance(caller, Loop):
         if isinstance(awaitable, Coroutine):
             awaitable.close()
         if isinstance(caller, Loop):
@@ -98,7 +96,8 @@ class WorkflowHandle(Generic[T]):
     """The blocking form of AsyncWorkflowHandle, which describes the methods."""
 
     def __init__(self, handle: AsyncWorkflowHandle[T]) -> None:
-        self.id, self._handle = handle.id, handle
+        self.id = handle.id
+        self._handle = handle
 
     def start(self, input: Any = ABSENT) -> dict[str, Any]:
         return _wait(self._handle.start(input))

@@ -17,12 +17,15 @@ from .http import BROKEN, MAX_BODY, MAX_HEAD, read_body, read_head, read_parts
 
 T = TypeVar("T")
 
+# Times are in seconds.
 _CONNECT_TIMEOUT = 3.0
 _PROBE_INTERVAL = 0.75
-_PROBE_TICK, _PROBE_TICKS = 0.25, 5  # counting them keeps a blocked event loop from failing a probe
+_PROBE_TICK = 0.25
+_PROBE_TICKS = 5  # counting them keeps a blocked event loop from failing a probe
 _MAX_SILENCE = _PROBE_INTERVAL + _PROBE_TICK * _PROBE_TICKS
 _MAX_IDLE_TIME = 10.0  # below the node's idle timeout, so that a call does not race with its close
 _MAX_IDLE_CONNECTIONS = 64
+_STREAM_TYPES = ("application/x-ndjson", "text/event-stream")
 
 
 def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
@@ -66,9 +69,9 @@ def percent_encode(text: object, name: str) -> str:
 
 def is_transient(error: CallError, retrying: bool) -> bool:
     # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the likelier cause.
-    return error.outcome != "answered" and (
-        error.status in (0, 421, 429, 502, 503) or (retrying and error.status == 501)
-    )
+    restarting = retrying and error.status == 501
+    unavailable = error.status in (0, 421, 429, 502, 503)
+    return error.outcome != "answered" and (unavailable or restarting)
 
 
 def backoff(rounds: int) -> float:
@@ -83,7 +86,8 @@ class Endpoint:
     """
 
     def __init__(self, address: str, tls: ssl.SSLContext | None, monitored: bool) -> None:
-        self.address, self._url = address, urlsplit(address)
+        self.address = address
+        self._url = urlsplit(address)
         if self._url.scheme not in ("http", "https") or not self._url.hostname:
             raise ValueError(f"address {address}: want a URL such as http://127.0.0.1:7180")
         self._tls = (tls or ssl.create_default_context()) if self._url.scheme == "https" else None
@@ -125,9 +129,8 @@ class Endpoint:
                 probe.cancel()
 
     async def _probe(self) -> None:
-        with suppress(
-            CallError
-        ):  # also a sign of life: a draining node refuses connections, but completes its calls
+        # An error is a sign of life too: a draining node refuses connections, but completes its calls.
+        with suppress(CallError):
             async for _ in self.request("GET", "/livez", {}, b"", lambda: None, probe=True):
                 pass
 
@@ -138,11 +141,8 @@ class Endpoint:
             reader, writer, loop, since = self._idle.pop()
             if loop is not asyncio.get_running_loop():  # left by an earlier asyncio.run
                 continue
-            if (
-                not reader.at_eof()
-                and not writer.is_closing()
-                and time.monotonic() - since < _MAX_IDLE_TIME
-            ):
+            is_open = not reader.at_eof() and not writer.is_closing()
+            if is_open and time.monotonic() - since < _MAX_IDLE_TIME:
                 return reader, writer
             writer.close()
         try:
@@ -157,6 +157,18 @@ class Endpoint:
                 f"{self.address}: cannot connect: {str(error) or 'timed out'}", "not-executed"
             ) from error
 
+    def _encode(self, verb: str, path: str, headers: dict[str, str], body: bytes) -> bytes:
+        lines = [
+            f"{verb} {self._url.path.rstrip('/')}{path} HTTP/1.1",
+            f"host: {self._url.netloc}",
+            f"content-length: {len(body)}",
+        ]
+        for name, value in headers.items():
+            if re.search("[\0\r\n]", value):
+                raise ValueError(f"the header {name} contains a control character")
+            lines.append(f"{name}: {value}")
+        return "\r\n".join(lines).encode() + b"\r\n\r\n" + body
+
     async def request(
         self,
         verb: str,
@@ -167,13 +179,7 @@ class Endpoint:
         probe: bool = False,
     ) -> AsyncGenerator[bytes, None]:
         """Yield the lines of a streamed response, or else its whole body. timeout limits each read."""
-        for name, value in headers.items():
-            if re.search("[\0\r\n]", value):
-                raise ValueError(f"the header {name} contains a control character")
-        head = f"{verb} {self._url.path.rstrip('/')}{path} HTTP/1.1\r\nhost: {self._url.netloc}\r\ncontent-length: {len(body)}\r\n"
-        data = (
-            head + "".join(f"{name}: {value}\r\n" for name, value in headers.items()) + "\r\n"
-        ).encode() + body
+        data = self._encode(verb, path, headers, body)
         watched = self._monitored and not probe
         reader, writer = await self._connect(
             min(timeout() or _MAX_SILENCE, _MAX_SILENCE) if watched else timeout()
@@ -194,9 +200,7 @@ class Endpoint:
             async with aclosing(read_parts(reader, fields)) as parts:
                 if status >= 300:
                     raise _error_of(status, fields, await limited(read_body(parts)))
-                if fields.get("content-type", "").startswith(
-                    ("application/x-ndjson", "text/event-stream")
-                ):
+                if fields.get("content-type", "").startswith(_STREAM_TYPES):
                     rest = b""
                     while part := await limited(anext(parts, b"")):
                         *lines, rest = (rest + part).split(b"\n")

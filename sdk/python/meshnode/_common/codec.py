@@ -25,10 +25,10 @@ class Invalid(Exception):
     def __init__(self, message: str, *path: Any) -> None:
         self.issues: list[dict[str, Any]] = [{"path": list(path), "message": message}]
 
-    def under(self, key: Any) -> "Invalid":
+    def prepend(self, key: Any) -> None:
+        """Add a step to the start of each issue's path."""
         for issue in self.issues:
             issue["path"].insert(0, key)
-        return self
 
     def describe(self, root: str) -> str:
         return "; ".join(
@@ -83,20 +83,16 @@ def expect(kind: Any, value: Any) -> Any:
     """Return a value of exactly this type. A subclass would lose its type."""
     if type(value) is not kind and not (kind is tuple and type(value) is Pair):
         names: dict[Any, str] = {**SCALARS, list: "array", dict: "object"}
-        raise Invalid(
-            f"want {names.get(kind, kind.__name__)}, got {names.get(type(value), type(value).__name__)}"
-        )
+        want = names.get(kind, kind.__name__)
+        got = names.get(type(value), type(value).__name__)
+        raise Invalid(f"want {want}, got {got}")
     return value
 
 
 def scalar(kind: type) -> Codec:
     def check(value: Any) -> Any:
-        if (
-            kind in (int, float)
-            and type(value) in (int, float)
-            and abs(value) < 2**64
-            and kind(value) == value
-        ):
+        is_number = kind in (int, float) and type(value) in (int, float)
+        if is_number and abs(value) < 2**64 and kind(value) == value:
             return kind(value)  # JSON does not tell 3 from 3.0
         return expect(kind, value)
 
@@ -116,15 +112,13 @@ def text(kind: type, name: str, parse: Convert, show: Convert) -> Codec:
 
 
 def decimal(data: str) -> Decimal:
-    if (
-        not re.fullmatch(r"[-+.0-9eE]+", data)
-        or not (value := Decimal(data)).is_finite()
-        or abs(value.adjusted()) > _MAX_EXPONENT
-    ):
-        raise Invalid(
-            f"want a finite decimal with an exponent from -{_MAX_EXPONENT} to {_MAX_EXPONENT}"
-        )
-    return value
+    if re.fullmatch(r"[-+.0-9eE]+", data):
+        value = Decimal(data)
+        if value.is_finite() and abs(value.adjusted()) <= _MAX_EXPONENT:
+            return value
+    raise Invalid(
+        f"want a finite decimal with an exponent from -{_MAX_EXPONENT} to {_MAX_EXPONENT}"
+    )
 
 
 def _integer_key(data: str) -> int:
@@ -150,7 +144,8 @@ def choice(values: list[Any]) -> Codec:
     """A Literal or an enum."""
 
     def lookup(sources: list[Any], targets: list[Any]) -> Convert:
-        table = {(type(source), source): target for source, target in zip(sources, targets)}
+        pairs = zip(sources, targets, strict=True)
+        table = {(type(source), source): target for source, target in pairs}
 
         def find(value: Any) -> Any:
             try:
@@ -171,10 +166,11 @@ def _each(
 ) -> list[Any]:
     results: list[Any] = []
     try:
-        for function, value in zip(functions, values):
+        for function, value in zip(functions, values, strict=False):  # functions may be endless
             results.append(function(value))
     except Invalid as error:
-        raise error.under(len(results) if keys is None else list(keys)[len(results)])
+        error.prepend(len(results) if keys is None else list(keys)[len(results)])
+        raise
     return results
 
 
@@ -182,11 +178,9 @@ def array(kind: type, item: Codec) -> Codec:
     """A list, a set, or a tuple of any length."""
 
     def each(function: Convert, values: Any) -> list[Any]:
-        return (
-            list(values)
-            if item.plain and set(map(type, values)) == {item.plain}
-            else _each(repeat(function), values)
-        )
+        if item.plain and set(map(type, values)) == {item.plain}:
+            return list(values)
+        return _each(repeat(function), values)
 
     def load(data: Any) -> Any:
         items = each(item.load, expect(list, data))
@@ -197,9 +191,9 @@ def array(kind: type, item: Codec) -> Codec:
 
     def dump(value: Any) -> Any:
         items = each(item.dump, expect(kind, value))
-        return (
-            sorted(items, key=repr) if kind in (set, frozenset) else items
-        )  # so that an unchanged set is not written
+        if kind in (set, frozenset):
+            items.sort(key=repr)  # so that an unchanged set is not written
+        return items
 
     return Codec(load, dump, {"type": "array", "items": item.schema})
 
@@ -210,7 +204,8 @@ def fixed_tuple(items: list[Codec]) -> Codec:
             raise Invalid(f"want {len(items)} items, got {len(values)}")
         return _each(functions, values)
 
-    loaders, dumpers = [item.load for item in items], [item.dump for item in items]
+    loaders = [item.load for item in items]
+    dumpers = [item.dump for item in items]
     schema = {
         "type": "array",
         "prefixItems": [item.schema for item in items],
@@ -226,12 +221,12 @@ def fixed_tuple(items: list[Codec]) -> Codec:
 
 def mapping(key: Codec, item: Codec) -> Codec:
     def each(convert_key: Convert, convert_item: Convert) -> Convert:
-        return lambda value: dict(
-            zip(
-                _each(repeat(convert_key), expect(dict, value), value),
-                _each(repeat(convert_item), value.values(), value),
-            )
-        )
+        def run(value: Any) -> Any:
+            keys = _each(repeat(convert_key), expect(dict, value), value)
+            items = _each(repeat(convert_item), value.values(), value)
+            return dict(zip(keys, items, strict=True))
+
+        return run
 
     if key.plain is int:
         key = text(int, "integer", _integer_key, str)

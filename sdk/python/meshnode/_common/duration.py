@@ -21,11 +21,10 @@ def duration(value: Duration | None) -> str | None:
     if value is None:
         return None
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    text = (
-        seconds
-        if isinstance(seconds, str)
-        else f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
-    )
+    if isinstance(seconds, str):
+        text = seconds
+    else:
+        text = f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
     if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
         raise ValueError(
             f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
@@ -35,17 +34,10 @@ def duration(value: Duration | None) -> str | None:
 
 def milliseconds(value: Duration | None) -> int | None:
     """Convert a duration. A negative one, such as the time until a past deadline, is 0."""
+    if value is None:
+        return None
     if isinstance(value, str):
-        return round(
-            sum(
-                float(number) * _MILLISECONDS[unit]
-                for number, unit in re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
-            )
-        )
-    return (
-        None
-        if value is None
-        else max(
-            round(1000 * (value.total_seconds() if isinstance(value, timedelta) else value)), 0
-        )
-    )
+        parts = re.findall(r"([\d.]+)([^\d.]+)", duration(value) or "")
+        return round(sum(float(number) * _MILLISECONDS[unit] for number, unit in parts))
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    return max(round(1000 * seconds), 0)

@@ -14,7 +14,8 @@ class EntityError(Exception):
         if not 400 <= status <= 599:
             raise ValueError(f"status {status}: want 400 to 599")
         super().__init__(message)
-        self.status, self.data = int(status), data
+        self.status = int(status)
+        self.data = data
 
 
 class Canceled(Exception):
@@ -45,6 +46,9 @@ class CallError(Exception):
         data: Any = None,
     ) -> None:
         super().__init__(message)
-        self.outcome, self.status, self.code, self.data = outcome, status, code, data
+        self.outcome = outcome
+        self.status = status
+        self.code = code
+        self.data = data
         self._retry_after = 0.0
         self._silent = False  # the node has not even reported its timeout

@@ -6,16 +6,14 @@ import threading
 from typing import Any
 
 sockets: set[Any] = set()  # to the node; a child's copy would hide the parent's death
-handlers: dict[
-    signal.Signals, Any
-] = {}  # those that serve has replaced; its own would stop the parent
+# The handlers that serve has replaced. Its own would stop the parent.
+handlers: dict[signal.Signals, Any] = {}
 _forking = threading.local()
 
 
 def _block_signals() -> None:
-    _forking.mask = signal.pthread_sigmask(
-        signal.SIG_BLOCK, list(handlers)
-    )  # one may arrive before _detach has run
+    # A signal may arrive before _detach has run.
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(handlers))
 
 
 def _unblock_signals() -> None:

@@ -50,11 +50,9 @@ def codec_of(hint: Any, use: _pydantic.Use) -> Codec:
     """Return the codec of a type hint. Raise TypeError if JSON cannot hold that type."""
     builder = _Builder(use)
     codec = builder.build(hint, {})
-    return (
-        dataclasses.replace(codec, schema={**codec.schema, "$defs": builder.definitions})
-        if builder.definitions
-        else codec
-    )
+    if not builder.definitions:
+        return codec
+    return dataclasses.replace(codec, schema={**codec.schema, "$defs": builder.definitions})
 
 
 cached_codec_of: abc.Callable[[Any, _pydantic.Use], Codec] = functools.lru_cache(1024)(codec_of)
@@ -80,15 +78,16 @@ def export(value: Any, root: str) -> bytes:
 
 def _to_plain(value: Any) -> Any:
     if type(value) not in (list, dict):
-        return (
-            cached_codec_of(type(value), "request").dump(value) if declares_type(value) else value
-        )
+        if declares_type(value):
+            return cached_codec_of(type(value), "request").dump(value)
+        return value
     result = value.copy()
     for key in value if type(value) is dict else range(len(value)):
         try:
             result[key] = _to_plain(value[key])
         except Invalid as error:
-            raise error.under(key)
+            error.prepend(key)
+            raise
     return result
 
 
@@ -102,23 +101,13 @@ class _Builder:
         self._building: dict[Any, str] = {}  # the name that each would have in definitions
 
     def build(self, hint: Any, variables: dict[Any, Codec]) -> Codec:
-        kind, args = get_origin(hint) or hint, get_args(hint)
+        kind = get_origin(hint) or hint
+        args = get_args(hint)
         if kind in _SIMPLE:
             return _SIMPLE[kind]
         if isinstance(hint, typing.TypeVar):
             return variables.get(hint, ANY)
-        if (
-            _pydantic.is_model(kind)
-            or kind is typing.Annotated
-            and any(map(_pydantic.is_constraint, args[1:]))
-        ):
-            return _pydantic.codec_of(hint, self._use, self.definitions)
-        if (
-            self._use == "state"
-            and args
-            and (kind, *args[:-1]) in ((list,), (dict, str))
-            and _pydantic.is_model(args[-1])
-        ):  # faster than one model at a time
+        if self._is_for_pydantic(kind, args):
             return _pydantic.codec_of(hint, self._use, self.definitions)
         if kind is typing.Annotated or _qualifier(hint):
             return self.build(args[0], variables)
@@ -126,7 +115,7 @@ class _Builder:
             return self.build(hint.__supertype__, variables)
         if isinstance(kind, type) and issubclass(kind, Flag):
             return _codec.flags(kind)
-        if kind is typing.Literal or isinstance(kind, type) and issubclass(kind, Enum):
+        if kind is typing.Literal or (isinstance(kind, type) and issubclass(kind, Enum)):
             return _codec.choice(list(args or hint))
         if kind in (typing.Union, types.UnionType):
             members = [self.build(arg, variables) for arg in args if arg is not type(None)]
@@ -139,19 +128,27 @@ class _Builder:
             return _codec.array(_ARRAYS[kind], *(items or [ANY]))
         if kind in (dict, abc.Mapping):
             return _codec.mapping(*(items or [ANY, ANY]))
-        if (
-            dataclasses.is_dataclass(kind)
-            or hasattr(kind, "__required_keys__")
-            or hasattr(kind, "__value__")
-        ):
+        is_typed_dict = hasattr(kind, "__required_keys__")
+        is_alias = hasattr(kind, "__value__")
+        if dataclasses.is_dataclass(kind) or is_typed_dict or is_alias:
             return self._build_named(kind, items)
         raise TypeError(
             f"JSON cannot hold the type {hint!r}; use plain data, a dataclass, an enum or a pydantic model"
         )
 
+    def _is_for_pydantic(self, kind: Any, args: tuple[Any, ...]) -> bool:
+        if _pydantic.is_model(kind):
+            return True
+        if kind is typing.Annotated:
+            return any(map(_pydantic.is_constraint, args[1:]))
+        # It converts a state's list or dict of models faster than one model at a time.
+        is_collection = bool(args) and (kind, *args[:-1]) in ((list,), (dict, str))
+        return self._use == "state" and is_collection and _pydantic.is_model(args[-1])
+
     def _build_named(self, kind: Any, items: list[Codec]) -> Codec:
         """Build a dataclass, a TypedDict or a type alias, which may refer to itself."""
-        key, named = (kind, *(item.load for item in items)), self._named
+        key = (kind, *(item.load for item in items))
+        named = self._named
         if key in named:
             return named[key]
         if name := self._building.get(key):
@@ -162,12 +159,11 @@ class _Builder:
                 {"$ref": f"#/$defs/{name}"},
             )
         name = self._building[key] = f"{kind.__name__}{len(self._building) or ''}"
-        variables = dict(zip(getattr(kind, "__parameters__", ()), items))
-        named[key] = (
-            self._build_class(kind, variables)
-            if isinstance(kind, type)
-            else self.build(kind.__value__, variables)
-        )
+        variables = dict(zip(getattr(kind, "__parameters__", ()), items, strict=False))
+        if isinstance(kind, type):
+            named[key] = self._build_class(kind, variables)
+        else:
+            named[key] = self.build(kind.__value__, variables)
         if name in self.definitions:
             self.definitions[name] = named[key].schema
         return named[key]
@@ -177,16 +173,12 @@ class _Builder:
         if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
             raise TypeError(f"{kind.__name__} has an InitVar, so it could not be decoded again")
         if not hasattr(kind, "__required_keys__"):
-            codec = records.instance(
-                kind,
-                {
-                    field.name: self.build(hints[field.name], variables)
-                    for field in dataclasses.fields(kind)
-                },
-            )
-            return (
-                records.ignoring_unknown(codec) if kind in (Outcome, Failure) else codec
-            )  # a newer node may add fields
+            names = [field.name for field in dataclasses.fields(kind)]
+            fields = {name: self.build(hints[name], variables) for name in names}
+            codec = records.instance(kind, fields)
+            if kind in (Outcome, Failure):  # a newer node may add fields
+                return records.ignoring_unknown(codec)
+            return codec
         # __required_keys__ misses the qualifiers in string annotations.
         required = {
             name for name in kind.__required_keys__ if _qualifier(hints[name]) != "NotRequired"
@@ -198,7 +190,6 @@ class _Builder:
 
 
 def _qualifier(hint: Any) -> str | None:
-    name = getattr(
-        get_origin(hint), "_name", None
-    )  # by name, because older Pythons take them from typing_extensions
+    # Older Pythons take the qualifiers from typing_extensions, so compare their names.
+    name = getattr(get_origin(hint), "_name", None)
     return name if name in ("Required", "NotRequired", "ReadOnly", "Final") else None

@@ -46,18 +46,17 @@ def dumps(value: Any, root: str = "value") -> bytes:
         text = _encode(value).encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise JsonError(root + (_check(value, 0) or f": {error}")) from None
-    if (
-        len(text) < _SHORT
-        or not _is_plain(value, partial(_has_valid_keys_and_integers, _has_long_digits(text)))
-    ) and (refusal := _check(value, 0)):
+    surely_valid = len(text) >= _SHORT and _is_plain(
+        value, partial(_has_valid_keys_and_integers, _has_long_digits(text))
+    )
+    if not surely_valid and (refusal := _check(value, 0)):
         raise JsonError(root + refusal)
     return text
 
 
 def loads(text: bytes) -> Any:
-    if (
-        _orjson and len(text) > LARGE and not _has_long_digits(text)
-    ):  # it would round integers beyond 64 bits
+    # orjson would round integers beyond 64 bits.
+    if _orjson and len(text) > LARGE and not _has_long_digits(text):
         with suppress(ValueError):
             return _orjson.loads(text)
     return json.loads(text.decode())
@@ -80,7 +79,8 @@ def _is_plain(value: Any, accept: Callable[[list[Any], set[Any]], bool]) -> bool
         kinds = set(map(type, level))
         if not kinds <= _PLAIN or not accept(level, kinds):
             return False
-        dicts, lists = _select(dict, level, kinds), _select(list, level, kinds)
+        dicts = _select(dict, level, kinds)
+        lists = _select(list, level, kinds)
         if not (level := list(chain.from_iterable(chain(map(dict.values, dicts), lists)))):
             return True
     return False
@@ -112,11 +112,8 @@ def _check(value: Any, depth: int) -> str | None:
     """Return the path and the reason if the value is invalid. Subclasses would lose their type."""
     kind = type(value)
     if kind is str:
-        return (
-            ": a lone surrogate is not valid Unicode"
-            if not value.isascii() and _SURROGATE.search(value)
-            else None
-        )
+        is_valid = value.isascii() or not _SURROGATE.search(value)
+        return None if is_valid else ": a lone surrogate is not valid Unicode"
     if kind is int:
         return None if -(2**63) <= value < 2**64 else ": the integer does not fit in 64 bits"
     if kind is float:
@@ -124,11 +121,9 @@ def _check(value: Any, depth: int) -> str | None:
     if kind is bool or value is None:
         return None
     if kind is not list and kind is not dict and kind is not Pair:
-        hint = (
-            "encode it as base64"
-            if kind in (bytes, bytearray, memoryview)
-            else "convert it to plain data, or declare its type"
-        )
+        hint = "convert it to plain data, or declare its type"
+        if kind in (bytes, bytearray, memoryview):
+            hint = "encode it as base64"
         return f": JSON cannot hold a value of type {kind.__name__}; {hint}"
     if depth == _MAX_DEPTH:
         return f": the value is cyclic, or nests deeper than {_MAX_DEPTH} levels"

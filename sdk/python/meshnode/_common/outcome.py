@@ -1,8 +1,11 @@
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar
 
 Req = TypeVar("Req")
 Reply = TypeVar("Reply")
+
+
+_NO_REQUEST: Any = None
 
 
 @dataclass(frozen=True)
@@ -24,7 +27,7 @@ class Outcome(Generic[Req, Reply]):
 
     method: str
     key: str
-    request: Req = cast(Any, None)
+    request: Req = _NO_REQUEST
     reply: Reply | None = None
     error: Failure | None = None
     truncated: bool = False

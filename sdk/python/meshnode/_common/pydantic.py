@@ -13,14 +13,14 @@ def is_model(kind: Any) -> bool:
 
 
 def is_constraint(annotation: Any) -> bool:
-    return is_model(annotation) or type(annotation).__module__.startswith(
-        ("pydantic", "annotated_types")
-    )
+    module = type(annotation).__module__
+    return is_model(annotation) or module.startswith(("pydantic", "annotated_types"))
 
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
     """Return a codec that follows the model's configuration, and add the schemas that it refers to."""
-    pydantic, to_json = import_module("pydantic"), import_module("pydantic_core").to_json
+    pydantic = import_module("pydantic")
+    to_json = import_module("pydantic_core").to_json
     adapter = pydantic.TypeAdapter(hint)
 
     def load(data: Any) -> Any:
@@ -37,11 +37,8 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
             raise failure from None
 
     def dump(value: Any) -> Any:
-        if (
-            isinstance(hint, type)
-            and issubclass(hint, pydantic.BaseModel)
-            and not isinstance(value, hint)
-        ):
+        wants_model = isinstance(hint, type) and issubclass(hint, pydantic.BaseModel)
+        if wants_model and not isinstance(value, hint):
             expect(hint, value)
         try:
             return adapter.dump_python(
@@ -88,4 +85,5 @@ def _check_kept(stored: Any, kept: Any) -> None:
         except KeyError:
             raise Invalid("unknown field", key) from None
         except Invalid as error:
-            raise error.under(key)
+            error.prepend(key)
+            raise

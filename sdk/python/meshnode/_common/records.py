@@ -21,7 +21,8 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
                     try:
                         result[name] = functions[name](member)
                     except Invalid as error:
-                        raise error.under(name)
+                        error.prepend(name)
+                        raise
             if len(value) < len(fields) and (missing := required.difference(value)):
                 raise Invalid("required", min(missing))
             return result
@@ -44,7 +45,8 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
 
 def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
     """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
-    declared, validates = dataclasses.fields(kind), hasattr(kind, "__post_init__")
+    declared = dataclasses.fields(kind)
+    validates = hasattr(kind, "__post_init__")
     to_json = {name: name[:-1] for name in fields if python_name(name[:-1]) == name}
     required = [
         f.name
@@ -55,7 +57,8 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
         {to_json.get(name, name): field for name, field in fields.items()},
         {to_json.get(name, name) for name in required},
     )
-    assigned, names = [f.name for f in declared if not f.init], fields.keys()
+    assigned = [f.name for f in declared if not f.init]
+    names = fields.keys()
 
     def load(data: Any) -> Any:
         if to_json and type(data) is dict:  # earlier versions stored from_ under that name
@@ -66,11 +69,9 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
         arguments = members.load(data)
         if to_json:
             arguments = {python_name(name): member for name, member in arguments.items()}
-        rest = (
-            [(name, arguments.pop(name)) for name in assigned if name in arguments]
-            if assigned
-            else []
-        )
+        rest = []
+        if assigned:  # after __init__, which does not take them
+            rest = [(name, arguments.pop(name)) for name in assigned if name in arguments]
         try:
             value = kind(**arguments)
         except ValueError as error:
@@ -81,25 +82,24 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
 
     def dump(value: Any) -> Any:
         attributes = getattr(expect(kind, value), "__dict__", {})
-        if (
-            attributes.keys() != names
-        ):  # slots, a cached property, or an attribute that would be lost
+        # They differ with slots, a cached property, or an attribute that would be lost.
+        if attributes.keys() != names:
             attributes = {
                 name: getattr(value, name)
                 for name in (*names, *attributes)
                 if name in names or not hasattr(kind, name)
             }
-        data = members.dump(
-            {to_json.get(name, name): member for name, member in attributes.items()}
-            if to_json
-            else attributes
-        )
+        renamed = attributes
+        if to_json:
+            renamed = {to_json.get(name, name): member for name, member in attributes.items()}
+        data = members.dump(renamed)
         if validates:
             loaded = load(data)
             for name, field in fields.items():
-                if (member := getattr(loaded, name)) != attributes[name] and field.dump(
-                    member
-                ) != data[to_json.get(name, name)]:  # a class may lack __eq__
+                member = getattr(loaded, name)
+                stored = data[to_json.get(name, name)]
+                # A class may lack __eq__, so the encodings decide.
+                if member != attributes[name] and field.dump(member) != stored:
                     raise Invalid(
                         f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere",
                         name,
@@ -113,12 +113,8 @@ def ignoring_unknown(inner: Codec) -> Codec:
     """A dataclass that drops unknown fields."""
 
     def load(data: Any) -> Any:
-        return inner.load(
-            {
-                name: member
-                for name, member in expect(dict, data).items()
-                if name in inner.schema["properties"]
-            }
-        )
+        known = inner.schema["properties"]
+        members = expect(dict, data).items()
+        return inner.load({name: member for name, member in members if name in known})
 
     return Codec(load, inner.dump, {**inner.schema, "additionalProperties": True})

@@ -23,11 +23,9 @@ def optional(inner: Codec) -> Codec:
 
 def union(members: list[Codec]) -> Codec:
     """A scalar keeps its type if that is a member. Any other value takes the first member that fits."""
-    plain, loaders, dumpers = (
-        {member.plain for member in members},
-        [member.load for member in members],
-        [member.dump for member in members],
-    )
+    plain = {member.plain for member in members}
+    loaders = [member.load for member in members]
+    dumpers = [member.dump for member in members]
 
     def first(functions: list[Convert], value: Any) -> Any:
         if type(value) in plain:
@@ -40,10 +38,8 @@ def union(members: list[Codec]) -> Codec:
                 _tried.reset(token)
         else:
             if (key := (id(functions), id(value))) not in tried:
-                tried[key] = (
-                    _first_fit(functions, value),
-                    value,
-                )  # keeping the value reserves its id
+                # Keeping the value reserves its id.
+                tried[key] = (_first_fit(functions, value), value)
             result, issues = tried[key][0]
         if not issues:
             return result

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 V = TypeVar("V")
 
 MAX_ROWS = 10_000  # of a range, and of a call's writes
-_MAX_NAME, _MAX_KEY, _MAX_ROW = 128, 1024, 1 << 20  # bytes
+# Sizes are in bytes.
+_MAX_NAME = 128
+_MAX_KEY = 1024
+_MAX_ROW = 1 << 20
 _BYTES = Codec(partial(expect, bytes), partial(expect, bytes), {})
 
 
@@ -25,12 +28,12 @@ class _Collection:
     """Invariant: an operation that raises when it is called has sent nothing."""
 
     def __init__(self, run: "Run", shape: str, name: str, hint: Any) -> None:
-        self._run, self._shape, self._label = run, shape, f"ctx.{shape}"
+        self._run = run
+        self._shape = shape
+        self._label = f"ctx.{shape}"
         quoted = dumps(self._text("name", name, 1, _MAX_NAME))
-        self._head, self._label = (
-            b'{"%b":%b,' % (shape.encode(), quoted),
-            f"{shape} {quoted.decode()}",
-        )
+        self._head = b'{"%b":%b,' % (shape.encode(), quoted)
+        self._label = f"{shape} {quoted.decode()}"
         self._codec = _BYTES if hint is bytes else cached_codec_of(hint, "state")
 
     def clear(self) -> Any:
@@ -54,9 +57,8 @@ class _Collection:
 
     def _read(self, members: dict[str, Any], then: Callable[[Any], Any]) -> Any:
         self._run.check_running(f"ctx.{self._shape}")
-        return self._run.then(
-            self._run.request("rows", self._head + dumps(members)[1:], "reply"), then
-        )
+        reply = self._run.request("rows", self._head + dumps(members)[1:], "reply")
+        return self._run.then(reply, then)
 
     def _write(self, members: dict[str, Any], row: bytes = b"") -> Any:
         self._run.check_effect(f"ctx.{self._shape}", stored=True)
@@ -81,7 +83,8 @@ class _Collection:
             if "bytes" in row and self._codec not in (ANY, _BYTES):
                 raise Invalid("want JSON, got bytes")
             return self._codec.load(b64decode(row["bytes"]) if "bytes" in row else row.get("value"))
-        except Invalid as error:  # as for a state: another version of the app may read it, so messages must be retried
+        except Invalid as error:
+            # As for a state: another version of the app may read it, so messages must be retried.
             detail = f"{self._label}: row {dumps(row['key']).decode()} does not fit its type: {error.describe('value')}; declare a type that covers all stored rows"
             log.error("%s for key %r: %s", self._run.call["method"], self._run.call["key"], detail)
             raise EntityError(503, detail) from None
@@ -136,9 +139,8 @@ class Map(_Collection, Generic[V]):
         Raise CallError if the result would exceed 10,000 rows or 8 MiB.
         """
         bounds = present(**{"prefix": prefix, "from": from_, "to": to, "after": after})
-        return self._range(
-            {name: self._text(name, bound, 0) for name, bound in bounds.items()}, limit, reverse
-        )
+        checked = {name: self._text(name, bound, 0) for name, bound in bounds.items()}
+        return self._range(checked, limit, reverse)
 
 
 class List(_Collection, Generic[V]):
@@ -161,14 +163,9 @@ class List(_Collection, Generic[V]):
         reverse: bool = False,
     ) -> Any:
         """Return a list of (index, value). See Map.range."""
-        return self._range(
-            {
-                name: self._integer(name, bound)
-                for name, bound in present(**{"from": from_, "to": to}).items()
-            },
-            limit,
-            reverse,
-        )
+        bounds = present(**{"from": from_, "to": to})
+        checked = {name: self._integer(name, bound) for name, bound in bounds.items()}
+        return self._range(checked, limit, reverse)
 
     def last(self, n: int) -> Any:
         """Return the last n values, oldest first."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
-from .._common.codec import convert
+from .._common.codec import Codec, convert
 from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError
 from .._common.hints import cached_codec_of, export
@@ -43,7 +43,7 @@ class Context(Generic[S]):
     operations of a collection. In a plain function, they block.
     """
 
-    __slots__ = ("key", "call_id", "_run")
+    __slots__ = ("_run", "call_id", "key")
 
     def __init__(self, run: "Run") -> None:
         self.key: str = run.call["key"]
@@ -73,7 +73,8 @@ class Context(Generic[S]):
     @cache.setter
     def cache(self, value: Any) -> None:
         self._run.check_effect("ctx.cache")
-        self._run.cache, self._run.used_cache = value, True
+        self._run.cache = value
+        self._run.used_cache = True
 
     @property
     def caller(self) -> Caller:
@@ -146,9 +147,8 @@ class Context(Generic[S]):
         if len(when) != 1:
             raise ValueError(f"timer {name}: want exactly one of after, every, at and cron")
         text = self._deliverable(f"timer {name}", f"{self._run.entity.kind}.{method}", request)
-        self._run.timers[name] = with_request(
-            dumps(present(name=name, method=method, zone=zone, **when), "timer"), text
-        )
+        timer = dumps(present(name=name, method=method, zone=zone, **when), "timer")
+        self._run.timers[name] = with_request(timer, text)
 
     def cancel_timer(self, name: str) -> None:
         """Cancel the timer of that name, if there is one."""
@@ -172,20 +172,10 @@ class Context(Generic[S]):
         effect = f"send[{len(self._run.messages)}]"
         text = self._deliverable(effect, method, request)
         if reply_to is not None:
-            self._check_reply_to(
-                f"{effect}: reply_to",
-                reply_to,
-                with_request(dumps({"method": method, "key": key}, "message"), text),
-            )
-        self._run.messages.append(
-            with_request(
-                dumps(
-                    present(method=method, key=key, after=duration(after), reply_to=reply_to),
-                    "message",
-                ),
-                text,
-            )
-        )
+            message = with_request(dumps({"method": method, "key": key}, "message"), text)
+            self._check_reply_to(f"{effect}: reply_to", reply_to, message)
+        members = present(method=method, key=key, after=duration(after), reply_to=reply_to)
+        self._run.messages.append(with_request(dumps(members, "message"), text))
 
     def publish(
         self,
@@ -228,9 +218,10 @@ class Context(Generic[S]):
             except_user=except_user,
             except_connection=except_connection,
         )
-        return self._run.request(
-            "emit", export(event, "event") + (b',"audience":' + audience if audience else b"")
-        )
+        text = export(event, "event")
+        if audience:
+            text += b',"audience":' + audience
+        return self._run.request("emit", text)
 
     def chunk(self, value: Any) -> Any:
         """Send a provisional part of the reply at once."""
@@ -240,9 +231,8 @@ class Context(Generic[S]):
     def delete(self) -> None:
         """Delete the state, all rows and all timers. Afterwards, this call cannot change them."""
         self._run.check_effect("ctx.delete")
-        self._run.state_at_delete = self._run.state_at_delete or self._run.entity._encode(
-            self._run.state
-        )
+        if not self._run.state_at_delete:
+            self._run.state_at_delete = self._run.entity._encode(self._run.state)
 
     def query(self, method: str, key: str, request: Any = ABSENT, *, returns: Any = None) -> Any:
         """Run a query such as "stock.Level", and return its reply. Raise CallError if it fails.
@@ -250,12 +240,9 @@ class Context(Generic[S]):
         The reply has the type returns, or else the declared one if this app serves the kind.
         """
         target = self._target(method)
-        codec = (
-            target.reply if target and returns is None else cached_codec_of(returns or Any, "reply")
-        )
-        text = with_request(
-            dumps({"method": method, "key": _key(key)}, "query"), encode_request(target, request)
-        )
+        codec = reply_codec(target, returns)
+        query = dumps({"method": method, "key": _key(key)}, "query")
+        text = with_request(query, encode_request(target, request))
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
 
     def presence(self) -> Any:
@@ -280,10 +267,8 @@ class Context(Generic[S]):
         if entity.storage != "durable":
             raise self._run.refusal(f"{effect} needs a durable kind")
         if name not in entity._methods:
-            raise self._run.refusal(
-                f"{effect}: {entity.kind} has no method {name}"
-                + ("; name one of its own, without a prefix" if "." in str(name) else "")
-            )
+            hint = "; name one of its own, without a prefix" if "." in str(name) else ""
+            raise self._run.refusal(f"{effect}: {entity.kind} has no method {name}{hint}")
         failed = {
             "id": "id",
             **json.loads(message),
@@ -295,28 +280,28 @@ class Context(Generic[S]):
             raise JsonError(
                 f"{error}; the reply_to method must take the Outcome of {failed['method']}"
             ) from None
-        for field, kind in entity._methods[name].participants.items():
-            keys = entity._methods[name].keys_in(failed, field) or []
-            if any(
-                not isinstance(key, str) or not key or (kind, key) == (entity.kind, self.key)
-                for key in keys
-            ):
+        method = entity._methods[name]
+        for member, kind in method.participants.items():
+            keys = method.keys_in(failed, member) or []
+            names_sender = kind == entity.kind and self.key in keys
+            if names_sender or not all(isinstance(key, str) and key for key in keys):
                 raise self._run.refusal(
-                    f'{effect}: {name} has participants in the field "{field}", where the outcome would name no other entity; "key" names the receiver'
+                    f'{effect}: {name} has participants in the field "{member}", where the outcome would name no other entity; "key" names the receiver'
                 )
 
     def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:
         """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
-        target, (kind, _, name) = self._target(method), method.rpartition(".")
+        target = self._target(method)
+        kind, _, name = method.rpartition(".")
         if not kind:
             raise self._run.refusal(
                 f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"'
             )
-        if kind in self._run.entities and (target is None or target.is_query):
+        if kind in self._run.entities and target is None:
+            raise self._run.refusal(f"{effect}: {kind} has no method {name}")
+        if target and target.is_query:
             raise self._run.refusal(
                 f"{effect}: {method} is a query, which cannot receive messages or timers"
-                if target
-                else f"{effect}: {kind} has no method {name}"
             )
         text = encode_request(target, request)
         try:
@@ -344,6 +329,13 @@ def encode_request(target: Method | None, request: Any) -> bytes | None:
     if request is ABSENT:
         return None
     return target.encode_request(request) if target else export(request, "request")
+
+
+def reply_codec(target: Method | None, returns: Any) -> Codec:
+    """Return the codec of the type returns, or else that of the target's declared reply."""
+    if target and returns is None:
+        return target.reply
+    return cached_codec_of(returns or Any, "reply")
 
 
 def with_request(members: bytes, request: bytes | None) -> bytes:

@@ -15,7 +15,7 @@ from .method import Method
 
 S = TypeVar("S")
 F = TypeVar("F", bound=Callable[..., Any])
-I = TypeVar("I", bound=Callable[[Any], IndexValue | None])
+IndexFunction = TypeVar("IndexFunction", bound=Callable[[Any], IndexValue | None])
 
 _MAX_INDEXES = 8
 _HOOKS = {"authorize": ("query", "Authorize"), "presencechanged": ("method", "PresenceChanged")}
@@ -56,15 +56,14 @@ class Entity(Generic[S]):
             raise ValueError(f"{kind}: schema {schema}: want an integer from 1")
         if schema > 1 and migrate is None:
             raise ValueError(f"{kind}: schema {schema} needs a migrate function")
-        self.kind, self.storage, self.schema = kind, storage, schema
-        self._template, self._expire, self._migrate = (
-            copy.deepcopy(state),
-            duration(expire),
-            migrate,
-        )
-        self._handlers: dict[
-            str, tuple[Callable[..., Any], dict[str, Any]]
-        ] = {}  # with their options, as in the manifest
+        self.kind = kind
+        self.storage = storage
+        self.schema = schema
+        self._template = copy.deepcopy(state)
+        self._expire = duration(expire)
+        self._migrate = migrate
+        # Each handler has its options, as in the manifest.
+        self._handlers: dict[str, tuple[Callable[..., Any], dict[str, Any]]] = {}
         self._indexes: dict[str, tuple[Callable[[S], Any], int]] = {}  # with their versions
 
     def method(
@@ -111,7 +110,7 @@ class Entity(Generic[S]):
         """
         return self._register(name, participants, present(query=True, timeout=duration(timeout)))
 
-    def index(self, name: str, *, version: int = 1) -> Callable[[I], I]:
+    def index(self, name: str, *, version: int = 1) -> Callable[[IndexFunction], IndexFunction]:
         """Register a function of the state, by whose result Client.find selects entities.
 
         It returns a string, a number, an enum of those, or None to leave the entity out. It runs on the event
@@ -128,16 +127,14 @@ class Entity(Generic[S]):
         if self.storage != "durable":
             raise ValueError(f"{self.kind}: index {name}: only a durable kind can have indexes")
 
-        def register(function: I) -> I:
+        def register(function: IndexFunction) -> IndexFunction:
             self._check_new(f"{self.kind}: index {name}", name in self._indexes)
             if len(self._indexes) == _MAX_INDEXES:
                 raise ValueError(
                     f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes"
                 )
-            self._indexes[name] = (
-                function,
-                version + self.schema - 1,
-            )  # a migration may change the values
+            # A migration may change the values.
+            self._indexes[name] = (function, version + self.schema - 1)
             return function
 
         return register
@@ -154,33 +151,14 @@ class Entity(Generic[S]):
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
         hook = _HOOKS.get(name.replace("_", "").lower())
-        if hook and hook != (
-            "query" if "query" in options else "method",
-            name,
-        ):  # without Authorize, subscriptions would be unguarded
+        handler_type = "query" if "query" in options else "method"
+        # Without Authorize, subscriptions would be unguarded.
+        if hook and hook != (handler_type, name):
             raise ValueError(
                 f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name"
             )
         if participants:
-            if isinstance(participants, Mapping):
-                participants = {
-                    field: kind.kind if isinstance(kind, Entity) else kind
-                    for field, kind in participants.items()
-                }
-            if not isinstance(participants, Mapping) or not all(
-                isinstance(text, str) and text for pair in participants.items() for text in pair
-            ):
-                raise TypeError(
-                    f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}'
-                )
-            if self.storage != "durable":
-                raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
-            options["participants"] = [
-                present(
-                    field=field.removesuffix("?"), kind=kind, optional=field.endswith("?") or None
-                )
-                for field, kind in participants.items()
-            ]
+            options["participants"] = self._participant_fields(name, participants)
 
         def register(handler: F) -> F:
             self._check_new(f"{self.kind}.{name}", name in self._handlers)
@@ -188,6 +166,24 @@ class Entity(Generic[S]):
             return handler
 
         return register
+
+    def _participant_fields(self, name: str, participants: Participants) -> list[dict[str, Any]]:
+        """Check a handler's participants, and return them as in the manifest."""
+        invalid = TypeError(
+            f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}'
+        )
+        if not isinstance(participants, Mapping):
+            raise invalid
+        fields = []
+        for field, target in participants.items():
+            kind = target.kind if isinstance(target, Entity) else target
+            if not all(isinstance(text, str) and text for text in (field, kind)):
+                raise invalid
+            optional = field.endswith("?") or None
+            fields.append(present(field=field.removesuffix("?"), kind=kind, optional=optional))
+        if self.storage != "durable":
+            raise ValueError(f"{self.kind}.{name}: only a durable kind can have participants")
+        return fields
 
     @cached_property
     def _methods(self) -> dict[str, Method]:
@@ -209,10 +205,9 @@ class Entity(Generic[S]):
             raise TypeError(
                 f"the handlers of {self.kind} disagree on the state's type; declare it with Entity[T]"
             )
-        return codec_of(
-            hints[0] if hints else type(self._template) if declares_type(self._template) else Any,
-            "state",
-        )
+        if hints:
+            return codec_of(hints[0], "state")
+        return codec_of(type(self._template) if declares_type(self._template) else Any, "state")
 
     @cached_property
     def _initial(self) -> bytes:
@@ -240,13 +235,9 @@ class Entity(Generic[S]):
                 value = function(state)
             except Exception as error:  # also an EntityError, because the caller is not at fault
                 raise JsonError(f"index {name}: its function failed; see the app's log") from error
-            entries.append(
-                {
-                    "name": name,
-                    "version": version,
-                    "value": None if value is None else index_value(value, f"index {name}"),
-                }
-            )
+            if value is not None:
+                value = index_value(value, f"index {name}")
+            entries.append({"name": name, "version": version, "value": value})
         return entries
 
     def _encode(self, state: Any) -> bytes:
@@ -265,16 +256,12 @@ class Entity(Generic[S]):
             migrated = self._migrate(state, schema)
             if migrated is None and state is not None:
                 raise TypeError(f"{self.kind}: migrate returned no state")
-            return convert(
-                self._codec.load,
-                json.loads(dumps(dump_or_plain(self._codec, migrated, "state"), "state")),
-                "state",
-            )
+            text = dumps(dump_or_plain(self._codec, migrated, "state"), "state")
+            return convert(self._codec.load, json.loads(text), "state")
         try:
             return self._codec.load(state)
-        except (
-            Invalid
-        ) as error:  # another version of the app may read it, so messages must be retried
+        except Invalid as error:
+            # Another version of the app may read it, so messages must be retried.
             detail = f"the stored state does not fit this version of {self.kind}: {error.describe('state')}; raise the schema, and migrate it"
             log.error("%s", detail)
             raise EntityError(503, detail) from None

@@ -56,6 +56,6 @@ def conditions(equals: object, prefix: str | None, from_: object, to: object) ->
     types = {"string" if type(value) is str else "number" for value in given.values()}
     if "equals" in given and len(given) > 1:
         raise ValueError("find: give either equals, or any of prefix, from_ and to")
-    if len(types) > 1 or "prefix" in given and "number" in types:
+    if len(types) > 1 or ("prefix" in given and "number" in types):
         raise TypeError("find: want only strings, or only numbers without a prefix")
     return {**given, "type": types.pop()} if given else {}

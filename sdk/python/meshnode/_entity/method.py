@@ -24,7 +24,8 @@ class Method:
     """The handler of a method or a query, and the types that its signature declares."""
 
     def __init__(self, handler: abc.Callable[..., Any], options: dict[str, Any]) -> None:
-        self.handler, self.is_query = handler, "query" in options
+        self.handler = handler
+        self.is_query = "query" in options
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
         self.participants: dict[str, str] = {
             p["field"]: p["kind"] for p in options.get("participants", ())
@@ -46,12 +47,10 @@ class Method:
             ) from None
         self.handle_hints: dict[str, Any] = {}
         for field in self.participants:
-            with suppress(
-                KeyError, NameError
-            ):  # it is in **kwargs, or its type is imported only for a checker
-                self.handle_hints[field] = _resolve(
-                    signature.parameters[python_name(field)].annotation, handler
-                )
+            # The field may be in **kwargs, or its type may be imported only for a checker.
+            with suppress(KeyError, NameError):
+                parameter = signature.parameters[python_name(field)]
+                self.handle_hints[field] = _resolve(parameter.annotation, handler)
         request = parameters[1] if len(parameters) > 1 else None
         self._takes_request = request is not None
         self.needs_request = (
@@ -64,7 +63,8 @@ class Method:
             _resolve(request.annotation, handler) if request else Any, "request"
         )
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
-        self._chunk, self.reply = codec_of(chunk, "reply"), codec_of(reply, "reply")
+        self._chunk = codec_of(chunk, "reply")
+        self.reply = codec_of(reply, "reply")
         self._has_reply = self.reply.plain is not type(None)
         schemas = {"request_schema": self._request.schema, "reply_schema": self.reply.schema}
         self.manifest = {**options, **{name: schema for name, schema in schemas.items() if schema}}
@@ -74,11 +74,9 @@ class Method:
         try:
             if request is ABSENT and self.needs_request:
                 raise Invalid("required")
-            return (
-                (self._request.load(request),)
-                if self._takes_request and request is not ABSENT
-                else ()
-            )
+            if request is ABSENT or not self._takes_request:
+                return ()
+            return (self._request.load(request),)
         except Invalid as error:
             raise EntityError(400, error.describe("request"), {"issues": error.issues}) from None
 
@@ -102,14 +100,12 @@ class Method:
 
 def result_hint(function: abc.Callable[..., Any]) -> Any:
     """Return the type that a function declares for its result, once that is awaited."""
-    annotations = getattr(
-        function.func if isinstance(function, functools.partial) else function,
-        "__annotations__",
-        {},
-    )
-    return (
-        _results(_resolve(annotations["return"], function))[1] if "return" in annotations else Any
-    )
+    declared = function.func if isinstance(function, functools.partial) else function
+    annotations = getattr(declared, "__annotations__", {})
+    if "return" not in annotations:
+        return Any
+    _, reply = _results(_resolve(annotations["return"], function))
+    return reply
 
 
 def _resolve(annotation: Any, handler: Any) -> Any:
@@ -124,7 +120,8 @@ def _resolve(annotation: Any, handler: Any) -> Any:
 
 def _results(hint: Any) -> tuple[Any, Any]:
     """Split a return type into those of the chunks and of the reply."""
-    kind, args = get_origin(hint) or hint, get_args(hint) or (Any,)
+    kind = get_origin(hint) or hint
+    args = get_args(hint) or (Any,)
     if kind in _STREAMS:
         return args[0], args[2] if len(args) == 3 else Any
     if kind in (abc.Awaitable, abc.Coroutine):

@@ -25,7 +25,9 @@ class _Handle:
         self, calls: "ParticipantCalls", entity: Entity[Any], field: str, key: str
     ) -> None:
         self.key = key
-        self._calls, self._entity, self._field = calls, entity, field
+        self._calls = calls
+        self._entity = entity
+        self._field = field
 
     if not TYPE_CHECKING:  # which must still reject the use as a list
 
@@ -110,7 +112,9 @@ class _Handles(list[_Handle]):
         self, calls: "ParticipantCalls", entity: Entity[Any], field: str, handles: Iterable[_Handle]
     ) -> None:
         super().__init__(handles)
-        self._calls, self._entity, self._field = calls, entity, field
+        self._calls = calls
+        self._entity = entity
+        self._field = field
 
     def __getattr__(self, name: str) -> Any:
         if not name.startswith("_") and name in ("key", "call", *self._entity._methods):
@@ -137,19 +141,15 @@ class ParticipantCalls:
             if self.run.method.keys_in(request, field) is None:
                 handles[python_name(field)] = None
                 continue
-            entity, keys, hint = (
-                self.run.entities[kind],
-                request[field],
-                self.run.method.handle_hints.get(field),
-            )
+            entity = self.run.entities[kind]
+            keys = request[field]
+            hint = self.run.method.handle_hints.get(field)
             is_list = isinstance(keys, list)
-            if (get_origin(hint) or hint) in (
-                (Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)
-            ):
+            wrong_hints = (Participant, AsyncParticipant) if is_list else (list, Sequence, Iterable)
+            if (get_origin(hint) or hint) in wrong_hints:
                 raise self.wrong_shape(field, is_list)
-            handle = partial(
-                AsyncParticipant if self.run.method.is_async else Participant, self, entity, field
-            )
+            handle_type = AsyncParticipant if self.run.method.is_async else Participant
+            handle = partial(handle_type, self, entity, field)
             handles[python_name(field)] = (
                 _Handles(self, entity, field, map(handle, keys)) if is_list else handle(keys)
             )
@@ -170,9 +170,8 @@ class ParticipantCalls:
         async def call_participant() -> Any:  # the warning about a missing await shows this name
             run.children.extend(_awaiting())
             if not answer.done():
-                await asyncio.wait(
-                    [answer]
-                )  # unlike await, it does not cancel the answer with this task
+                # Unlike await, this does not cancel the answer with this task.
+                await asyncio.wait([answer])
             self._unseen.pop(answer, None)
             return decode(_reply(answer))
 
@@ -205,12 +204,8 @@ class ParticipantCalls:
             _reply(answer)
         if self.run.first_late:  # a task has done only a part of its work
             raise self.run.first_late
-        if any(
-            isinstance(child, asyncio.Task)
-            and not child.done()
-            and child is not asyncio.current_task()
-            for child in self.run.children
-        ):
+        tasks = (child for child in self.run.children if isinstance(child, asyncio.Task))
+        if any(not task.done() and task is not asyncio.current_task() for task in tasks):
             raise self.run.late("a task of the transaction was still running", stack=False)
 
 
@@ -225,9 +220,8 @@ def _awaiting() -> Iterator["asyncio.Future[Any]"]:
     """Yield the current task, and any gather or shield of it. Those retrieve its error even if nobody awaits them."""
     if task := asyncio.current_task():
         yield task
-        for callback, _ in (
-            getattr(task, "_callbacks", None) or ()
-        ):  # asyncio has no public way to find them
+        # asyncio has no public way to find them.
+        for callback, _ in getattr(task, "_callbacks", None) or ():
             if getattr(callback, "__module__", None) == "asyncio.tasks":
                 cells = getattr(callback, "__closure__", None) or ()
                 yield from (

@@ -24,7 +24,7 @@ def encode_audience(where: str, **options: object) -> bytes | None:
     """Return an audience as JSON, or None for everyone. An option that is None is an error, because ignoring it would reveal a private event."""
     audience: dict[str, dict[str, str]] = {}
     for option, value in options.items():
-        if value is ABSENT or value is None and option == "except_connection":
+        if value is ABSENT or (value is None and option == "except_connection"):
             continue
         if not isinstance(value, str) or not value:
             raise ValueError(f"{where}: {option}: want a string that is not empty")

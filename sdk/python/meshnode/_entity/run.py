@@ -64,33 +64,36 @@ class Run:
         self, entities: Mapping[str, Entity[Any]], call: dict[str, Any], line: bytes, node: Node
     ) -> None:
         kind, _, name = call["method"].rpartition(".")
-        if kind not in entities or name not in entities[kind]._methods and name != "IndexState":
+        if kind not in entities or (name not in entities[kind]._methods and name != "IndexState"):
             raise EntityError(501, f"this app has no method {call['method']}")
-        self.entities, self.entity, self.method = (
-            entities,
-            entities[kind],
-            entities[kind]._methods.get(name, _INDEX_STATE),
-        )
-        self.call, self.loop, self._line, self._node = call, asyncio.get_running_loop(), line, node
+        self.entities = entities
+        self.entity = entities[kind]
+        self.method = entities[kind]._methods.get(name, _INDEX_STATE)
+        self.call = call
+        self.loop = asyncio.get_running_loop()
+        self._line = line
+        self._node = node
         self.state: Any = None
         self.cache: Any = None  # after execute, the value for the next run
         self.timers: dict[str, bytes | None] = {}  # None cancels the timer
         self.messages: list[bytes] = []
         self.events: list[tuple[bytes, bytes | None]] = []  # with their audiences
         self.state_at_delete = b""  # empty unless the handler has called delete
-        self.cancelled = self.returned = self.used_cache = self.wrote_rows = self.is_committed = (
-            False
-        )
+        self.cancelled = False
+        self.returned = False
+        self.used_cache = False
+        self.wrote_rows = False
+        self.is_committed = False
         self.first_late: EffectError | None = None
         self._scope: Callable[[], Scope | None] = lambda: None  # a weak reference
-        self.children: list[
-            asyncio.Future[Any]
-        ] = []  # their errors fail the call, unless they are retrieved
+        # The errors of these tasks fail the call, unless they are retrieved.
+        self.children: list[asyncio.Future[Any]] = []
 
     async def execute(self) -> bytes:
         """Run the handler, and return the JSON of its result. Raise the handler's errors."""
         ctx: Context[Any] = Context(self)
-        request, schema = self.call.pop("request", ABSENT), self.call["schema"]
+        request = self.call.pop("request", ABSENT)
+        schema = self.call["schema"]
         calls = ParticipantCalls(self) if self.method.participants else None
         handles = calls.handles(request) if calls else {}
         arguments = self.method.arguments(request)
@@ -113,9 +116,8 @@ class Run:
                 task.result()
         state = self.entity._encode(self.state)
         before = self.state_at_delete or migrated
-        result = self._result(
-            reply, state, state != before if before else self._differs_from_stored(state)
-        )
+        changed = state != before if before else self._differs_from_stored(state)
+        result = self._result(reply, state, changed)
         if self._scope():
             self.loop.call_later(_WATCH_DELAYS[0], self._watch, hash(state), 1)
         return result
@@ -159,11 +161,8 @@ class Run:
                         ctx.chunk(next(result))
                     except StopIteration as stop:
                         return stop.value
-        except (
-            StopIteration,
-            GeneratorExit,
-            concurrent.futures.CancelledError,
-        ) as error:  # a future cannot carry these
+        except (StopIteration, GeneratorExit, concurrent.futures.CancelledError) as error:
+            # A future cannot carry these.
             raise RuntimeError(f"the handler raised {type(error).__name__}") from error
         finally:
             pool.runs.remove(self)
@@ -171,44 +170,36 @@ class Run:
 
     def _differs_from_stored(self, state: bytes) -> bool:
         def reload() -> bytes:
-            return self.entity._encode(
-                self.entity._load(loads(self._line)["call"].get("state"), self.call["schema"])
-            )
+            stored = loads(self._line)["call"].get("state")
+            return self.entity._encode(self.entity._load(stored, self.call["schema"]))
 
-        same_text = (
-            self._line.endswith(b',"state":%b}}' % state)
-            if self.call["schema"]
-            else state == self.entity._initial
-        )
+        if self.call["schema"]:
+            same_text = self._line.endswith(b',"state":%b}}' % state)
+        else:
+            same_text = state == self.entity._initial
         if same_text:
             return False
         if self.method.is_query:
             stored = reload()
-            return (
-                state != stored and stored == reload()
-            )  # a missing field's default, such as the time, may differ with each load
-        return (
-            len(state) > LARGE or state != reload()
-        )  # another encoder's spelling costs a large state one write
+            # A missing field's default, such as the time, may differ with each load.
+            return state != stored and stored == reload()
+        # Another encoder's spelling costs a large state one write.
+        return len(state) > LARGE or state != reload()
 
     def _result(self, reply: Any, state: bytes, changed: bool) -> bytes:
-        if changed and (self.method.is_query or self.state_at_delete):
-            raise EffectError(
-                "the state was changed "
-                + (
-                    "after ctx.delete()"
-                    if self.state_at_delete
-                    else "in a query, which cannot have effects"
-                )
-            )
-        if self.state_at_delete or (changed or self.wrote_rows) and not self.used_cache:
+        if changed and self.state_at_delete:
+            raise EffectError("the state was changed after ctx.delete()")
+        if changed and self.method.is_query:
+            raise EffectError("the state was changed in a query, which cannot have effects")
+        cache_is_outdated = (changed or self.wrote_rows) and not self.used_cache
+        if self.state_at_delete or cache_is_outdated:
             self.cache = None
         text = self.method.encode_reply(reply)
         members = [b'"reply":' + text] if text else []
         lists = {b"send": self.messages, b"publish": [event for event, _ in self.events]}
         if self.events and any(audience for _, audience in self.events):
             lists[b"audiences"] = [audience or b"null" for _, audience in self.events]
-        if changed or self.call["schema"] < self.entity.schema and self._needs_state():
+        if changed or (self.call["schema"] < self.entity.schema and self._needs_state()):
             members.append(b'"state":%b,"schema":%d' % (state, self.entity.schema))
             if self.entity._indexes:
                 members.append(b'"indexes":' + dumps(self.entity._index_entries(self.state)))

@@ -71,14 +71,14 @@ class Call:
         self._name, self._method = f"{harness._entity.kind}.{name}", harness._method(name)
         self._stored: Stored = (
             parent._views[harness] if parent else harness._stored
-        )  # after execute, with this call's writes
+        )  # after execute, it has this call's writes
         self._rows = Rows(self._stored.collections)
         self._failed_write: CallError | None = None
         self._done: dict[str, Any] = {}
         self._cache: Any = None
         self._emitted: list[
             tuple[Any, Any]
-        ] = []  # with their audiences; by a participant, whose events wait for the commit
+        ] = []  # a participant's events wait here for the commit, with their audiences
         # Of the whole transaction, in the root:
         self._views: dict[Harness[Any], Stored] = {}
         self._staged: list[Call] = []

@@ -268,7 +268,7 @@ class _Run:
     def _read_inbox(self) -> bool:
         shielded = any(operation.command.get("shield") for operation in self.pending.values())
         for item in self.inbox:
-            for op, operation in list(self.pending.items()):
+            for op in list(self.pending):
                 if item and op.rpartition(":")[0] == f"signal:{item['name']}":
                     self._resolve(op, {"value": item.get("value", True)})
                 elif not item and not shielded:

@@ -22,9 +22,8 @@ from .workflow import Attempt, Continue, Run, Workflow
 Json = dict[str, Any]
 
 _MAX_IDLE = 60.0  # seconds
-_threads = concurrent.futures.ThreadPoolExecutor(
-    1024, "meshnode-step"
-)  # not the handlers' pool, because steps may wait for handlers
+# Steps may wait for handlers, so they cannot share their pool.
+_threads = concurrent.futures.ThreadPoolExecutor(1024, "meshnode-step")
 
 current_attempt: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar(
     "meshnode.attempt", default=None
@@ -41,8 +40,11 @@ class Instance:
         first_turn: Json,
         entities: Mapping[str, Entity[Any]],
     ) -> None:
-        self.entities, self.loop = entities, Loop(first_turn["seed"])
-        self._workflow, self._id, self._seed = workflow, id, first_turn["seed"]
+        self.entities = entities
+        self.loop = Loop(first_turn["seed"])
+        self._workflow = workflow
+        self._id = id
+        self._seed = first_turn["seed"]
         self._patches = dict.fromkeys(first_turn.get("patches", ()), True)
         self.children: dict[str, Workflow[Any]] = {}  # those that it has called, for the harness
         self._counts: Counter[tuple[str, str]] = Counter()
@@ -58,7 +60,8 @@ class Instance:
             for event in events:
                 if self._event and event["op"] not in self._pending:
                     break
-                self._event, self._draws = event, 0
+                self._event = event
+                self._draws = 0
                 progress["consumed"] += 1
                 self.loop.run(self._deliver, event)
 
@@ -78,12 +81,10 @@ class Instance:
                 return
             if "error" in event:
                 future.set_exception(_error_of(event["error"]))
+            elif is_signal and "value" not in event:
+                future.set_result(None)
             else:
-                future.set_result(
-                    None
-                    if is_signal and "value" not in event
-                    else convert(codec.load, event.get("value"), "value")
-                )
+                future.set_result(convert(codec.load, event.get("value"), "value"))
         except Exception as error:
             if is_signal:  # its sender's fault
                 future.set_exception(
@@ -95,10 +96,8 @@ class Instance:
     async def _main(self, input: Any) -> None:
         method = self._workflow._method
         try:
-            result = await method.handler(
-                Run(self._id, self),
-                *method.arguments(ABSENT if input is None and not method.needs_request else input),
-            )
+            request = ABSENT if input is None and not method.needs_request else input
+            result = await method.handler(Run(self._id, self), *method.arguments(request))
         except BaseException as error:
             if self.loop.end is None:
                 self.loop.end = self._failure(error, "the function")
@@ -119,10 +118,8 @@ class Instance:
     def current_event(self) -> Json:
         """Return the latest event. Refuse any caller but the function, which the garbage collector may resume after its end."""
         if running_loop() is not self.loop and (self.loop.end is None or current_attempt.get()):
-            self.loop.invalid(
-                detail
-                := "run was used inside a step, or outside its function; operations cannot nest, so return a value from the step"
-            )
+            detail = "run was used inside a step, or outside its function; operations cannot nest, so return a value from the step"
+            self.loop.invalid(detail)
             raise EffectError(detail)
         return self._event
 
@@ -155,11 +152,8 @@ class Instance:
         return hashlib.sha256(f"{self._seed}:{op}:{self._draws}".encode()).digest()
 
     def patched(self, name: str) -> bool:
-        if (
-            not self.current_event().get("replay")
-            and name not in self._patches
-            and self.loop.end is None
-        ):
+        replaying = self.current_event().get("replay")
+        if not replaying and name not in self._patches and self.loop.end is None:
             self._patches[name] = True
             self._progress.setdefault("patches", []).append(name)
         return self._patches.setdefault(name, False)
@@ -184,7 +178,7 @@ class Instance:
 
     def _failure(self, error: BaseException, where: str) -> Json:
         while type(error).__name__.endswith("ExceptionGroup"):  # of a TaskGroup
-            error = getattr(error, "exceptions")[0]
+            error = cast(Any, error).exceptions[0]
         detail = str(error).encode(errors="replace").decode()
         if isinstance(error, Canceled):
             return {"error": {"status": 499, "detail": detail, "canceled": True}}
@@ -192,14 +186,11 @@ class Instance:
             if not isinstance(error, GeneratorExit):  # of an instance that was dropped
                 log.error("%s %r: %s failed", self._workflow.kind, self._id, where, exc_info=error)
             return {"error": {"status": 500, "detail": f"{type(error).__name__}: {detail}"}}
+        failure = {"status": error.status, "detail": detail}
         try:
-            return {
-                "error": {
-                    "status": error.status,
-                    "detail": detail,
-                    **({} if error.data is None else {"data": loads(export(error.data, "data"))}),
-                }
-            }
+            if error.data is not None:
+                failure["data"] = loads(export(error.data, "data"))
+            return {"error": failure}
         except Exception as invalid:
             return {"invalid": f"the error cannot be encoded: {invalid}"}
 
@@ -209,11 +200,9 @@ class Instance:
 
 
 def _error_of(failure: Json) -> Exception:
-    return (
-        Canceled(failure["detail"])
-        if failure.get("canceled")
-        else EntityError(failure["status"], failure["detail"], failure.get("data"))
-    )
+    if failure.get("canceled"):
+        return Canceled(failure["detail"])
+    return EntityError(failure["status"], failure["detail"], failure.get("data"))
 
 
 def _success(encode: Callable[[], bytes | None]) -> Json:
@@ -236,13 +225,11 @@ async def _invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
             p.default is p.empty and p.kind <= p.POSITIONAL_OR_KEYWORD
             for p in inspect.signature(function).parameters.values()
         )
-    result = (
-        call()
-        if inspect.iscoroutinefunction(function)
-        else await asyncio.get_running_loop().run_in_executor(
-            _threads, contextvars.copy_context().run, call
-        )
-    )
+    if inspect.iscoroutinefunction(function):
+        result = call()
+    else:
+        loop = asyncio.get_running_loop()
+        result = await loop.run_in_executor(_threads, contextvars.copy_context().run, call)
     return await result if inspect.isawaitable(result) else result
 
 
@@ -252,18 +239,17 @@ class Instances:
     def __init__(
         self, workflows: Mapping[str, Workflow[Any]], entities: Mapping[str, Entity[Any]]
     ) -> None:
-        self.workflows, self._entities = workflows, entities
+        self.workflows = workflows
+        self._entities = entities
         self._open: dict[str, Instance] = {}
         self._calls: Counter[str] = Counter()
         self._timers: dict[str, asyncio.TimerHandle] = {}
 
     async def serve(self, call: Json, attempt: Attempt | None) -> bytes:
         """Return the JSON of the result of Advance, Close or, with an attempt, Step."""
-        (kind, _, method), id, request = (
-            call["method"].rpartition("."),
-            call["call_id"],
-            call.get("request") or {},
-        )
+        kind, _, method = call["method"].rpartition(".")
+        id = call["call_id"]
+        request = call.get("request") or {}
         if method == "Close" or "seed" in request:
             self._drop(id)
         if "seed" in request:
@@ -274,11 +260,10 @@ class Instances:
             timer.cancel()
         self._calls[id] += 1
         try:
-            reply = await (
-                instance.step(request["op"], attempt)
-                if attempt
-                else instance.advance(request["events"])
-            )
+            if attempt:
+                reply = await instance.step(request["op"], attempt)
+            else:
+                reply = await instance.advance(request["events"])
             if reply and "end" in reply and not request["events"][-1].get("replay"):
                 self._drop(id)
             return b"{}" if reply is None else dumps({"reply": reply})

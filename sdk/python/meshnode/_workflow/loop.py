@@ -52,7 +52,8 @@ if TYPE_CHECKING:
 
     _Base = Any  # the stubs would require all methods of a loop
 else:
-    Operation, _Base = Future, asyncio.AbstractEventLoop
+    Operation = Future
+    _Base = asyncio.AbstractEventLoop
 
 
 class Loop(_Base):  # type: ignore[misc]
@@ -60,9 +61,8 @@ class Loop(_Base):  # type: ignore[misc]
 
     def __init__(self, seed: str) -> None:
         self.end: dict[str, Any] | None = None  # the function's outcome
-        self.numbers = itertools.count(
-            zlib.crc32(seed.encode()) << 16
-        )  # asyncio keeps the tasks of all loops in one set
+        # The seed keeps the hashes apart, because asyncio keeps the tasks of all loops in one set.
+        self.numbers = itertools.count(zlib.crc32(seed.encode()) << 16)
         self._ready: deque[asyncio.Handle] = deque()
         self._tasks: dict[_Task, Any] = {}  # the unfinished ones, with their coroutines
 
@@ -124,9 +124,8 @@ class Loop(_Base):  # type: ignore[misc]
             return await awaitable
 
         frame: Any = sys._getframe(1)
-        while frame.f_globals is vars(
-            asyncio.tasks
-        ):  # these start coroutines in the order of their addresses, which would mix up results
+        # These start coroutines in the order of their addresses, which would mix up results.
+        while frame.f_globals is vars(asyncio.tasks):
             if frame.f_code.co_name in ("wait", "as_completed", "__init__"):
                 self.invalid(
                     "asyncio.as_completed and asyncio.wait start coroutines in a random order; pass each to asyncio.create_task first"
@@ -160,10 +159,13 @@ class Loop(_Base):  # type: ignore[misc]
     def run_in_executor(self, *_: Any, **__: Any) -> Any:
         return self.invalid("the function uses a thread or I/O; do that in a step")
 
-    is_closed, call_at = get_debug, call_later
-    call_soon_threadsafe = getaddrinfo = create_connection = create_unix_connection = (
-        create_datagram_endpoint
-    ) = create_server = run_in_executor
-    add_reader = add_writer = sock_connect = sock_recv = sock_sendall = subprocess_exec = (
-        subprocess_shell
-    ) = run_in_executor
+    def is_closed(self) -> bool:
+        return False
+
+    call_at = call_later
+    call_soon_threadsafe = getaddrinfo = run_in_executor
+    create_connection = create_unix_connection = run_in_executor
+    create_datagram_endpoint = create_server = run_in_executor
+    add_reader = add_writer = run_in_executor
+    sock_connect = sock_recv = sock_sendall = run_in_executor
+    subprocess_exec = subprocess_shell = run_in_executor

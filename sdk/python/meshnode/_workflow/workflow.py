@@ -13,7 +13,7 @@ from .._common.duration import Duration, duration, milliseconds
 from .._common.errors import EffectError, JsonError
 from .._common.hints import cached_codec_of, export
 from .._common.json import ABSENT, loads
-from .._entity.context import encode_request, running_loop
+from .._entity.context import encode_request, reply_codec, running_loop
 from .._entity.entity import present
 from .._entity.method import Method, result_hint
 from .loop import Operation
@@ -36,7 +36,10 @@ class Workflow(Generic[T]):
     ) -> None:
         if not inspect.iscoroutinefunction(function):
             raise TypeError(f"the workflow {name} needs an async function")
-        self.kind, self._function, self._expire, self._options = name, function, expire, options
+        self.kind = name
+        self._function = function
+        self._expire = expire
+        self._options = options
 
     @cached_property
     def _method(self) -> Method:
@@ -86,8 +89,12 @@ class Attempt:
         emit: Callable[[bytes], Awaitable[None]],
         metadata: dict[str, str] | None = None,
     ) -> None:
-        self.id, self.attempt, self.cancelled, self.metadata = id, attempt, False, metadata or {}
-        self._emit, self._loop = emit, asyncio.get_running_loop()
+        self.id = id
+        self.attempt = attempt
+        self.cancelled = False
+        self.metadata = metadata or {}
+        self._emit = emit
+        self._loop = asyncio.get_running_loop()
 
     def __str__(self) -> str:
         return self.id  # so that it stays stable if it is mistaken for the id
@@ -119,7 +126,8 @@ class Run:
     """
 
     def __init__(self, id: str, instance: "Instance") -> None:
-        self.id, self._instance = id, instance
+        self.id = id
+        self._instance = instance
 
     @overload
     def step(
@@ -210,29 +218,22 @@ class Run:
         """Call a method such as "stock.Reserve" exactly once, or run a child workflow. returns is as for Context.query."""
         declared: Method | None
         if isinstance(method, Workflow):
-            declared, target = method._method, {"workflow": method.kind}
+            declared = method._method
+            target = {"workflow": method.kind}
             self._instance.children[method.kind] = method
         else:
             kind, _, member = method.rpartition(".")
             entity = self._instance.entities.get(kind)
-            declared, target = (
-                entity._methods.get(member) if entity else None,
-                {"method" if kind else "workflow": method},
-            )
+            declared = entity._methods.get(member) if entity else None
+            target = {"method" if kind else "workflow": method}
         try:
             text = encode_request(declared, request)
         except JsonError as error:
-            text, _ = (
-                None,
-                self._instance.loop.invalid(
-                    f"the request of the call {name} cannot be encoded: {error}"
-                ),
+            text = None
+            self._instance.loop.invalid(
+                f"the request of the call {name} cannot be encoded: {error}"
             )
-        codec = (
-            declared.reply
-            if declared and returns is None
-            else cached_codec_of(returns or Any, "reply")
-        )
+        codec = reply_codec(declared, returns)
         return self._instance.begin(
             "call",
             name,
