@@ -21,12 +21,15 @@ const sections = [
   [
     "How to build",
     "how-to",
-    "install test use-collections find-entities use-transactions set-timers send-messages run-workflows subscribe serve-browsers stream migrate-state write-go-service tune-calls state-handoff",
+    "install test use-collections find-entities use-transactions set-timers send-messages " +
+      "run-workflows subscribe serve-browsers stream migrate-state write-go-service tune-calls " +
+      "state-handoff",
   ],
   [
     "How to operate",
     "how-to",
-    "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes",
+    "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up " +
+      "secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes",
   ],
   [
     "How to troubleshoot",
@@ -36,7 +39,8 @@ const sections = [
   [
     "Reference",
     "reference",
-    "configuration commands http connect sdks app-protocol app-connection proxy errors types scenarios metrics logs protocol msgpack-rpc glossary",
+    "configuration commands http connect sdks app-protocol app-connection proxy errors types " +
+      "scenarios metrics logs protocol msgpack-rpc glossary",
   ],
 ];
 
@@ -54,8 +58,9 @@ const sidebar = sections.map(([text, dir, names]) => ({
 const listed = sidebar.flatMap((section) => section.items.map((item) => item.link));
 for (const [, dir] of sections) {
   for (const file of readdirSync(path.join(docs, dir))) {
-    if (file.endsWith(".md") && !listed.includes(`/${dir}/${file}`))
+    if (file.endsWith(".md") && !listed.includes(`/${dir}/${file}`)) {
       throw new Error(`the sidebar lacks ${dir}/${file}`);
+    }
   }
 }
 
@@ -84,8 +89,9 @@ function checkAnchors({ pages, outDir }) {
       /href="(\.[^"#]*)?#([^"]+)"/g,
     )) {
       const target = href ? path.resolve(path.dirname(file), href) : file;
-      if (!readFileSync(target, "utf8").includes(`id="${anchor}"`))
+      if (!readFileSync(target, "utf8").includes(`id="${anchor}"`)) {
         throw new Error(`dead link ${href ?? ""}#${anchor} in ${page}`);
+      }
     }
   }
 }

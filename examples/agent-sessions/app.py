@@ -1,4 +1,7 @@
-"""One durable entity per conversation. It keeps the history, and starts the agent for each prompt."""
+"""One durable entity per conversation.
+
+It keeps the history, and starts the agent for each prompt.
+"""
 
 from dataclasses import dataclass, field
 
@@ -11,9 +14,8 @@ RECENT_TURNS = 100  # that the model and a new client see
 
 @dataclass
 class Session:
-    open: dict[str, Turn] = field(
-        default_factory=dict
-    )  # the answered turns are in the list "history"
+    # The answered turns are in the list "history".
+    open: dict[str, Turn] = field(default_factory=dict)
     idle_seconds: int = 0
 
 

@@ -13,7 +13,9 @@ DEV_NODES = [f"http://127.0.0.1:{port}" for port in (7180, 7181, 7182)]
 
 
 async def follow(nodes: list[str], turn: Turn, live: bool) -> Turn:
-    """Print a turn's answer, as it grows if live, until the session stores a newer version of the turn."""
+    """Print a turn's answer, as it grows if live, until the session stores a newer version of the
+    turn.
+    """
     printed = ""
 
     async def stream() -> None:
@@ -22,9 +24,8 @@ async def follow(nodes: list[str], turn: Turn, live: bool) -> Turn:
             if live and notice.type == "event":
                 printed = show(printed, notice.data)
 
-    async with AsyncClient(
-        nodes
-    ) as client:  # if a node fails, its subscriptions resume at the next
+    # If a node fails, its subscriptions resume at the next.
+    async with AsyncClient(nodes) as client:
         streaming = asyncio.create_task(stream())
         try:
             async for _ in client.subscribe("session", turn.session):

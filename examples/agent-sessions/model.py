@@ -1,4 +1,7 @@
-"""A stand-in for a language model and its tools. It runs locally, and mostly repeats your messages."""
+"""A stand-in for a language model and its tools.
+
+It runs locally, and mostly repeats your messages.
+"""
 
 import asyncio
 import re
@@ -25,7 +28,10 @@ class Turn:
 
 
 async def choose_tool(turns: list[Turn]) -> ToolCall | None:
-    """Return the last turn's next tool call, if it needs one. Replace the body with a call to your model."""
+    """Return the last turn's next tool call, if it needs one.
+
+    Replace the body with a call to your model.
+    """
     wanted = re.findall(r"\b(search|email) (\w+)", turns[-1].prompt)[len(turns[-1].tools) :]
     return ToolCall(*wanted[0]) if wanted else None
 
@@ -37,7 +43,10 @@ async def use_tool(call: ToolCall, idempotency_key: str) -> str:
 
 
 async def generate(turns: list[Turn]) -> AsyncIterator[str]:
-    """Yield the answer to the last turn, token by token. Replace the body with a call to your model."""
+    """Yield the answer to the last turn, token by token.
+
+    Replace the body with a call to your model.
+    """
     prompts = [turn.prompt for turn in turns]
     answer = f'Message {len(prompts)} is "{prompts[-1]}".'
     if len(prompts) > 1:

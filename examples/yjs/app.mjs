@@ -1,4 +1,5 @@
-// Stores each Yjs document as a list of updates. Requests, replies and events are JSON, so they carry base64.
+// Stores each Yjs document as a list of updates. Requests, replies and events are JSON, so they
+// carry base64.
 import { EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import * as Y from "yjs";
@@ -8,7 +9,8 @@ const rowOverhead = 200; // limits a page to 5,000 rows
 const maxEventLength = 100_000;
 
 const doc = entity("doc", {
-  // An update is a keystroke or a paste, so a fixed number of rows would not bound the size of a page.
+  // An update is a keystroke or a paste, so a fixed number of rows would not bound the size of a
+  // page.
   state: { pageEnds: [], lastPageBytes: 0 },
   methods: {
     async Edit(ctx, update) {

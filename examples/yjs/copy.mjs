@@ -11,10 +11,11 @@ export class Copy {
     this.client = client;
     this.key = key;
     this.doc.on("update", (update, origin) => {
-      if (origin !== this)
+      if (origin !== this) {
         this.saved = this.saved.then(() =>
           client.call("doc.Edit", key, Buffer.from(update).toString("base64")),
         );
+      }
     });
   }
 
@@ -22,8 +23,11 @@ export class Copy {
   async *follow() {
     for await (const { data } of this.client.subscribe("doc", this.key)) {
       if (data?.index < this.next) continue; // a page has included it
-      if (data?.index === this.next && data.update) this.#apply(data.update);
-      else await this.#catchUp(); // a new connection, a gap, or a large update
+      if (data?.index === this.next && data.update) {
+        this.#apply(data.update);
+      } else {
+        await this.#catchUp(); // a new connection, a gap, or a large update
+      }
       yield;
     }
   }

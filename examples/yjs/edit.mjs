@@ -1,4 +1,5 @@
-// Appends each line of input to a shared text, and shows its end. Usage: node edit.mjs [KEY [NODE_URL...]]
+// Appends each line of input to a shared text, and shows its end. Usage: node edit.mjs [KEY
+// [NODE_URL...]]
 import { createInterface } from "node:readline";
 import { Client } from "meshnode";
 import { Copy } from "./copy.mjs";
@@ -10,8 +11,9 @@ const copy = new Copy(new Client({ addresses, retryFor: 60_000 }), key);
 const text = copy.doc.getText();
 
 async function type() {
-  for await (const line of createInterface({ input: process.stdin }))
+  for await (const line of createInterface({ input: process.stdin })) {
     text.insert(text.length, `${line}\n`);
+  }
   await copy.saved;
   process.exit();
 }

@@ -71,8 +71,9 @@ const probe = entity("probe", {
     Send: (ctx, { method, key, request, after, reply_to }) =>
       ctx.send(method, key ?? ctx.key, request, { after, replyTo: reply_to }),
     Timers(ctx, changes) {
-      for (const { cancel, name, method, ...options } of changes)
+      for (const { cancel, name, method, ...options } of changes) {
         cancel ? ctx.cancelTimer(cancel) : ctx.setTimer(name, method, options);
+      }
     },
     Invalid(ctx, name) {
       ctx.state.value = [invalid[name]];
@@ -141,13 +142,15 @@ function printable(value) {
 function instruction(ctx, [verb, ...rest], n = 0) {
   if (verb === "fail") throw new EntityError(409, "refused");
   if (verb === "delete") return ctx.delete();
-  if (verb === "count")
+  if (verb === "count") {
     return instruction(ctx, rest).then(
       (rows) => rows.length,
       () => "failed",
     );
-  if (verb === "start")
+  }
+  if (verb === "start") {
     return void Array.from({ length: rest[0] }, (_, i) => instruction(ctx, rest.slice(1), i));
+  }
   const [name, op, ...args] = rest.map((value) => (value === "$I" ? `${n}` : argument(value)));
   return ctx[verb](name)[op](...args);
 }

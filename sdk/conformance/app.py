@@ -319,9 +319,8 @@ async def call_participant(handle, call):
     method = getattr(handle, call["method"])
     reply = method(call["request"]) if "request" in call else method()
     try:
-        return (
-            reply.close() if call.get("mode") == "forget" else await reply
-        )  # close only silences Python's warning
+        # Closing only silences Python's warning.
+        return reply.close() if call.get("mode") == "forget" else await reply
     except EntityError as error:
         if call.get("mode") != "catch":
             raise

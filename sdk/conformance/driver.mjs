@@ -29,8 +29,9 @@ async function run(step, result) {
         socket: step.socket,
       });
     clients = { "": connect(step.token) };
-    for (const [user, token] of Object.entries(step.users ?? {}))
+    for (const [user, token] of Object.entries(step.users ?? {})) {
       clients[user] = connect(async () => token);
+    }
   } else if (op === "call") {
     result.reply = await client.call(method, key, request, options);
   } else if (op === "send") {
@@ -53,7 +54,9 @@ async function run(step, result) {
   } else if (op === "stream") {
     const stream = client.stream(method, key, request, options);
     result.chunks = [];
-    for await (const chunk of stream) if (result.chunks.push(chunk) === take) return;
+    for await (const chunk of stream) {
+      if (result.chunks.push(chunk) === take) return;
+    }
     result.reply = stream.reply;
   } else if (op === "hold") {
     held = client.stream(method, key, request, options)[Symbol.asyncIterator]();
@@ -62,17 +65,20 @@ async function run(step, result) {
     await subscriptions.get(step.as).return();
   } else if (op === "presence") {
     let notice;
-    do notice = (await subscriptions.get(step.as).next()).value;
-    while (notice.type !== "presence" || notice.presence.length !== take);
+    do {
+      notice = (await subscriptions.get(step.as).next()).value;
+    } while (notice.type !== "presence" || notice.presence.length !== take);
     result.presence = Object.fromEntries(notice.presence.map(({ user, value }) => [user, value]));
   } else {
-    if (op === "subscribe")
+    if (op === "subscribe") {
       subscriptions.set(step.as, client.subscribe(step.kind, key, { presence: step.presence }));
+    }
     for (result.notices = []; result.notices.length < take; ) {
       const { type, seq, data, missed, transient } = (await subscriptions.get(step.as).next())
         .value;
-      if (type !== "presence")
+      if (type !== "presence") {
         result.notices.push([transient ? `transient ${type}` : type, seq, data ?? missed ?? null]);
+      }
     }
   }
 }

@@ -1,4 +1,5 @@
-// Checks that the collections, transactions, replies and workflows of the TypeScript test harness behave like those of a node.
+// Checks that the collections, transactions, replies and workflows of the TypeScript test harness
+// behave like those of a node.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
@@ -42,8 +43,9 @@ for (const { name, steps } of cases) {
                 `$KEY${suffix}`,
               )
               .call(name, request);
-      if (!want.error) checkReply(await reply, want.reply);
-      else {
+      if (!want.error) {
+        checkReply(await reply, want.reply);
+      } else {
         const {
           message,
           status = 500,

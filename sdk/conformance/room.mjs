@@ -1,14 +1,16 @@
-// The app of cases/users.json in JavaScript. In its requests, a user's name stands for their connection.
+// The app of cases/users.json in JavaScript. In its requests, a user's name stands for their
+// connection.
 import { entity } from "meshnode";
 import { serve } from "meshnode/node";
 
 const sendWith = (operation) => async (ctx, events) => {
   for (const [event, audience] of events) {
     for (const selector of Object.values(audience)) {
-      if (selector.connection)
+      if (selector.connection) {
         selector.connection = (await ctx.presence()).find(
           ({ user }) => user === selector.connection,
         )?.connection;
+      }
     }
     await ctx[operation](event, audience);
   }

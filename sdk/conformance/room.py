@@ -1,4 +1,7 @@
-"""The app of cases/users.json in Python. In its requests, a user's name stands for their connection."""
+"""The app of cases/users.json in Python.
+
+In its requests, a user's name stands for their connection.
+"""
 
 from meshnode import Entity, serve
 

@@ -17,7 +17,8 @@ function findBinary() {
     return createRequire(import.meta.url).resolve(`${name}/bin/meshnode${windows ? ".exe" : ""}`);
   } catch {
     fail(
-      `the package ${name} is missing; reinstall meshnode with its optional dependencies, from a build that includes this platform`,
+      `the package ${name} is missing; reinstall meshnode with its optional dependencies, ` +
+        "from a build that includes this platform",
     );
   }
 }
@@ -29,7 +30,8 @@ const signals = windows
 for (const signal of signals) process.on(signal, () => windows || child.kill(signal));
 
 const child = spawn(findBinary(), process.argv.slice(2), { stdio: "inherit" });
-// npm forwards a signal only to the shell that runs its script, and some shells exit without passing it on.
+// npm forwards a signal only to the shell that runs its script, and some shells exit without
+// passing it on.
 const isForegroundScript = /^["']?meshnode\b[^&]*$/.test(process.env.npm_lifecycle_script ?? "");
 if (isForegroundScript && !windows) {
   const parent = process.ppid;
@@ -45,5 +47,6 @@ child.on("exit", (status, signal) => {
     process.removeAllListeners(signal);
     process.kill(process.pid, signal);
   }
-  process.exit(status ?? 128 + constants.signals[signal]); // Node.js survives some signals, such as SIGPIPE
+  // Node.js survives some signals, such as SIGPIPE.
+  process.exit(status ?? 128 + constants.signals[signal]);
 });

@@ -1,4 +1,5 @@
-// The whole server. The nodes verify each user's token, and policy.yaml decides who may open which board.
+// The whole server. The nodes verify each user's token, and policy.yaml decides who may open which
+// board.
 import { type Caller, EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import { z } from "zod";
@@ -31,8 +32,9 @@ const board = entity("board", {
   },
   methods: {
     Add(ctx, note) {
-      if (ctx.state.notes.length >= maxNotes)
+      if (ctx.state.notes.length >= maxNotes) {
         throw new EntityError(409, "The board is full. Remove a note first.");
+      }
       const id = ++ctx.state.lastNote;
       ctx.state.notes.push({ ...note, ...author(ctx.caller), id });
       ctx.publish({ note: id });
@@ -42,8 +44,9 @@ const board = entity("board", {
       ctx.publish({ note: change.id });
     },
     Remove(ctx, id) {
-      if (find(ctx.state.notes, id).user !== ctx.caller.name)
+      if (find(ctx.state.notes, id).user !== ctx.caller.name) {
         throw new EntityError(403, "Only its author can remove a note.");
+      }
       ctx.state.notes = ctx.state.notes.filter((note) => note.id !== id);
       ctx.publish({ note: id });
     },

@@ -32,7 +32,10 @@ export function devAuth(addresses: string[]): Auth {
   };
 }
 
-/** Signs in by the authorization code flow with PKCE, and renews the access token with the refresh token. */
+/**
+ * Signs in by the authorization code flow with PKCE, and renews the access token with the refresh
+ * token.
+ */
 export async function oidcAuth(settings: NonNullable<Config["oidc"]>): Promise<Auth> {
   const users = new UserManager({
     redirect_uri: location.origin + location.pathname,

@@ -4,7 +4,9 @@ import { Avatar, type BoardProps } from "./shared.js";
 
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
-/** Returns each message once and in order. Unlike useQuery, it reads only those that it has missed. */
+/**
+ * Returns each message once and in order. Unlike useQuery, it reads only those that it has missed.
+ */
 function useMessages({ client, board, onError }: BoardProps): Message[] {
   const [messages, setMessages] = useState<Message[]>([]);
   useEffect(() => {
@@ -18,8 +20,12 @@ function useMessages({ client, board, onError }: BoardProps): Message[] {
     }
     async function follow() {
       for await (const notice of client.subscribe<BoardEvent>("board", board, { signal })) {
-        if (notice.type === "event") append(notice.data.message);
-        else (await client.call("board.History", board, next, { signal })).forEach(append); // "open" or "gap"
+        if (notice.type === "event") {
+          append(notice.data.message);
+        } else {
+          // "open" or "gap".
+          (await client.call("board.History", board, next, { signal })).forEach(append);
+        }
       }
     }
     setMessages([]);

@@ -1,4 +1,5 @@
-// The shop's entities. Messages and transactions are applied exactly once, so nothing here retries or compensates.
+// The shop's entities. Messages and transactions are applied exactly once, so nothing here retries
+// or compensates.
 import { EntityError, entity } from "meshnode";
 import { serve } from "meshnode/node";
 import { catalog, type Item, type Product } from "./catalog.js";
@@ -28,11 +29,15 @@ const cart = entity("cart", {
   queries: { Get: (ctx) => ctx.state },
   methods: {
     Add({ state }, product: Product) {
-      if (typeof product !== "string" || !Object.hasOwn(catalog, product))
+      if (typeof product !== "string" || !Object.hasOwn(catalog, product)) {
         throw new EntityError(400, "unknown product");
+      }
       const item = state.items.find((item) => item.product === product);
-      if (item) item.quantity++;
-      else state.items.push({ product, quantity: 1 });
+      if (item) {
+        item.quantity++;
+      } else {
+        state.items.push({ product, quantity: 1 });
+      }
     },
     Checkout(ctx) {
       const { items } = ctx.state;
@@ -51,8 +56,9 @@ const stock = entity("stock", {
   queries: { Get: (ctx) => ctx.state.sold },
   methods: {
     Take(ctx, quantity: number) {
-      if (ctx.state.sold + quantity > catalog[ctx.key as Product].supply)
+      if (ctx.state.sold + quantity > catalog[ctx.key as Product].supply) {
         throw new EntityError(409, "out of stock");
+      }
       ctx.state.sold += quantity;
       ctx.send("board.SetSold", "shop", { [ctx.key]: ctx.state.sold });
     },

@@ -18,7 +18,8 @@ export const checkout = workflow(
         items,
       });
     } catch (error) {
-      // Even a charge that has failed may have been applied. If it was not, the refund does nothing.
+      // Even a charge that has failed may have been applied. If it was not, the refund does
+      // nothing.
       await run.step("refund", (attempt) => post("/refund", payment, attempt), { shield: true });
       status = (error as Error).message;
     }

@@ -52,9 +52,13 @@ function showBoard({ sold, orders }: Board) {
 window.onunhandledrejection = (event) => (element("error").textContent = event.reason.message);
 element("checkout").onclick = () => client.call("cart.Checkout", customer).then(showCart);
 
-// The subscription reconnects by itself. After a reconnection or missed events, read the state again.
+// The subscription reconnects by itself. After a reconnection or missed events, read the state
+// again.
 for await (const notice of client.subscribe<Board>("board", "shop")) {
-  if (notice.type === "event") showBoard(notice.data);
-  else await client.call("board.Get", "shop").then(showBoard, console.error);
+  if (notice.type === "event") {
+    showBoard(notice.data);
+  } else {
+    await client.call("board.Get", "shop").then(showBoard, console.error);
+  }
   void showCart();
 }

@@ -1,4 +1,5 @@
-// A stand-in for an external payment provider. It applies each request, but fails its first attempt.
+// A stand-in for an external payment provider. It applies each request, but fails its first
+// attempt.
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
@@ -21,13 +22,15 @@ async function charge(payment: Payment) {
       headers: { authorization: webhookSecret },
       body,
     });
-  do await setTimeout(1000);
-  while (!(await notify().catch(() => undefined))?.ok);
+  do {
+    await setTimeout(1000);
+  } while (!(await notify().catch(() => undefined))?.ok);
 }
 
 createServer(async (req, res) => {
-  if (req.url!.startsWith("/balance/"))
+  if (req.url!.startsWith("/balance/")) {
     return res.end(`${balance(req.url!.slice("/balance/".length))}`);
+  }
   const payment = (await json(req).catch(() => undefined)) as Payment | undefined;
   if (!payment) return res.writeHead(400).end();
   if (seen.has(req.headers["idempotency-key"])) return res.end();

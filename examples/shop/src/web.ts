@@ -1,4 +1,5 @@
-// Serves the page and the payment webhook, and forwards the page's calls to the nodes. Browsers reach only the public methods.
+// Serves the page and the payment webhook, and forwards the page's calls to the nodes. Browsers
+// reach only the public methods.
 import { readFile } from "node:fs/promises";
 import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { pipeline } from "node:stream";
@@ -16,7 +17,9 @@ const scripts = /^\/(node_modules\/meshnode\/dist\/(\w+\/)?\w+|dist\/(page|catal
 const client = new Client({ addresses: nodes });
 let next = 0;
 
-/** If a node is down, the SDK's client retries after the 502, and the retry goes to the next node. */
+/**
+ * If a node is down, the SDK's client retries after the 502, and the retry goes to the next node.
+ */
 function forward(req: IncomingMessage, res: ServerResponse, to = nodes[next++ % nodes.length]!) {
   const headers = Object.fromEntries(
     Object.entries(req.headers).filter(([name]) => publicHeaders.test(name)),
@@ -31,7 +34,10 @@ function forward(req: IncomingMessage, res: ServerResponse, to = nodes[next++ % 
   req.pipe(upstream);
 }
 
-/** The provider repeats a webhook until it succeeds, so it succeeds only once the signal is stored, or the run has ended. */
+/**
+ * The provider repeats a webhook until it succeeds, so it succeeds only once the signal is stored,
+ * or the run has ended.
+ */
 async function webhook(req: IncomingMessage, res: ServerResponse) {
   try {
     const { order, paid } = (await json(req)) as { order: string; paid: boolean };
@@ -49,10 +55,12 @@ async function sendFile(res: ServerResponse, path: string, type: string) {
 
 createServer((req, res) => {
   if (publicCalls.test(req.url!)) return forward(req, res);
-  if (/^\/balance\/\w+$/.test(req.url!))
+  if (/^\/balance\/\w+$/.test(req.url!)) {
     return forward(req, res, `http://127.0.0.1:${paymentsPort}`);
-  if (req.url === "/webhook" && req.headers.authorization === webhookSecret)
+  }
+  if (req.url === "/webhook" && req.headers.authorization === webhookSecret) {
     return webhook(req, res);
+  }
   if (scripts.test(req.url!)) return sendFile(res, req.url!, "text/javascript");
   if (req.url === "/") return sendFile(res, "/index.html", "text/html");
   res.writeHead(404).end();

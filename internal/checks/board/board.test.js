@@ -1,7 +1,10 @@
-// Runs examples/board in Chromium; see run_board in .ci/docs.sh. The tests share one cluster, and run in order.
+// Runs examples/board in Chromium; see run_board in .ci/docs.sh. The tests share one cluster, and
+// run in order.
 //
-//   BOARD_MESHNODE  the binary          BOARD_EXAMPLE  the built example
-//   BOARD_CHROMIUM  the browser         BOARD_OUTPUT   optional: a directory for screenshots and logs
+//   BOARD_MESHNODE  the binary
+//   BOARD_EXAMPLE   the built example
+//   BOARD_CHROMIUM  the browser
+//   BOARD_OUTPUT    optional: a directory for screenshots and logs
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -74,8 +77,9 @@ const storeIsHealthy = () =>
 async function chatFlows(ahead = 3) {
   const texts = [`Alice ${(await alice.said()) + ahead}`, `Bob ${(await bob.said()) + ahead}`];
   for (const tab of [alice, bob]) {
-    for (const text of texts)
+    for (const text of texts) {
       await until(`${tab.name} shows "${text}"`, async () => (await tab.messages()).includes(text));
+    }
   }
 }
 
@@ -91,9 +95,11 @@ function step(name, run) {
         tabs.flatMap((tab) => tab.problems),
         [],
       );
-      for (const tab of tabs)
-        if (!tab.closed)
+      for (const tab of tabs) {
+        if (!tab.closed) {
           assert.deepEqual(await tab.page.locator("[role=alert]").allTextContents(), []);
+        }
+      }
     }
     failed = false;
   });
@@ -110,8 +116,11 @@ after(async () => {
   await Promise.all([browser?.close(), ...nodes.map((node) => node.stop("SIGKILL"))]);
   rmSync(dir, { recursive: true });
   for (const { name, log } of [...nodes, ...tabs]) {
-    if (output) writeFileSync(join(output, `${name}.log`), log);
-    else if (failed) console.log(`${name}:\n${log.slice(-4000)}`);
+    if (output) {
+      writeFileSync(join(output, `${name}.log`), log);
+    } else if (failed) {
+      console.log(`${name}:\n${log.slice(-4000)}`);
+    }
   }
 });
 
@@ -214,11 +223,12 @@ step("the chat continues through a rolling restart", async () => {
     await node.start();
     await storeIsHealthy();
     await chatFlows();
-    for (const { received } of sockets)
+    for (const { received } of sockets) {
       assert(
         received.some((line) => line.move),
         `${node.name} did not ask its client to move`,
       );
+    }
   }
 });
 
@@ -298,8 +308,11 @@ for (const [fault, signal, node, names] of [
       "the message arrives",
       async () => (await bob.messages()).at(-1) === `The node is ${fault}.`,
     );
-    if (signal === "SIGKILL") await node.start();
-    else node.signal("SIGCONT");
+    if (signal === "SIGKILL") {
+      await node.start();
+    } else {
+      node.signal("SIGCONT");
+    }
     await until(`${stranded.name} is back`, () => bob.sees(stranded.name));
     await until(
       `${stranded.name} has caught up`,

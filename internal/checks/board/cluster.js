@@ -12,7 +12,9 @@ import Provider from "oidc-provider";
 export const audience = "https://mesh.example.com";
 const tokenSeconds = 30;
 
-/** Polls until the condition is true without throwing, and returns the milliseconds that this took. */
+/**
+ * Polls until the condition is true without throwing, and returns the milliseconds that this took.
+ */
 export async function until(what, condition, limit = 90_000) {
   const start = performance.now();
   for (let cause; ; await sleep(50)) {
@@ -21,8 +23,9 @@ export async function until(what, condition, limit = 90_000) {
     } catch (error) {
       cause = error;
     }
-    if (performance.now() - start > limit)
+    if (performance.now() - start > limit) {
       throw new Error(`timed out waiting until ${what}`, { cause });
+    }
   }
 }
 
@@ -32,7 +35,8 @@ async function listen(handler, port = 0) {
   return { server, url: `http://127.0.0.1:${server.address().port}` };
 }
 
-// Below the ephemeral ports and those that nodes reserve for their apps, so that nothing takes the port of a node that restarts.
+// Below the ephemeral ports and those that nodes reserve for their apps, so that nothing takes the
+// port of a node that restarts.
 let nextPort = 10_000 + (process.pid % 450) * 20;
 async function freeAddress() {
   const listener = await listen(undefined, nextPort++).catch(() => {});
@@ -95,7 +99,9 @@ export async function serveProvider(origin) {
 /** A `meshnode run` process. Its addresses, directory and log outlive its restarts. */
 export class Node {
   log = "";
-  /** The current process. It is `signaled` once the test has given it a reason to lose its sockets. */
+  /**
+   * The current process. It is `signaled` once the test has given it a reason to lose its sockets.
+   */
   process;
 
   static async create(name) {
@@ -122,8 +128,9 @@ export class Node {
       ...flags,
     ]);
     this.exited = once(this.process, "exit");
-    for (const output of [this.process.stdout, this.process.stderr])
+    for (const output of [this.process.stdout, this.process.stderr]) {
       output.on("data", (text) => (this.log += text));
+    }
     await until(
       `${this.name} is ready`,
       async () => (await fetch(`http://${this.public}/readyz`)).ok,

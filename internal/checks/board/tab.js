@@ -58,10 +58,12 @@ export class Tab {
       record.received.push(...parse(payload));
     });
     socket.on("close", () => {
-      if (process && !process.signaled && !this.closed)
+      if (process && !process.signaled && !this.closed) {
         this.problems.push(
-          `${this.name} lost a socket to ${node.name} after ${JSON.stringify(record.received.at(-1))}`,
+          `${this.name} lost a socket to ${node.name} after ` +
+            `${JSON.stringify(record.received.at(-1))}`,
         );
+      }
     });
   }
 
@@ -85,7 +87,10 @@ export class Tab {
     await this.page.press(".chat input", "Enter");
   }
 
-  /** Sends "NAME 1", "NAME 2" and so on. Several may be outstanding, so that faults meet calls in flight. */
+  /**
+   * Sends "NAME 1", "NAME 2" and so on. Several may be outstanding, so that faults meet calls in
+   * flight.
+   */
   startChatting() {
     return this.page.evaluate((name) => {
       window.said = 0;
@@ -98,7 +103,10 @@ export class Tab {
     }, this.name);
   }
 
-  /** Makes the socket lose all that it receives after the next message is sent, and returns that message. */
+  /**
+   * Makes the socket lose all that it receives after the next message is sent, and returns that
+   * message.
+   */
   loseReplies() {
     return this.page.evaluate(
       () =>

@@ -1,6 +1,7 @@
 import { defineConfig } from "vite";
 
-// The names of the files have no hashes, so that a change of the page is a change of the same files.
+// The names of the files have no hashes, so that a change of the page is a change of the same
+// files.
 export default defineConfig({
   base: "./",
   oxc: { jsx: { runtime: "automatic", importSource: "preact" } },

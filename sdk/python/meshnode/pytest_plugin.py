@@ -14,10 +14,11 @@ from ._client.sync import Client
 
 @pytest.fixture
 def meshnode_client(request: pytest.FixtureRequest) -> Iterator[Client]:
-    """A client of the test's own node, with an empty store and the app of the nearest meshnode.yaml above the test."""
-    path = os.pathsep.join(
-        [os.path.dirname(sys.executable), *os.get_exec_path()]
-    )  # the virtual environment may not be activated
+    """A client of the test's own node, with an empty store and the app of the nearest meshnode.yaml
+    above the test.
+    """
+    # The virtual environment may not be activated.
+    path = os.pathsep.join([os.path.dirname(sys.executable), *os.get_exec_path()])
     program = shutil.which("meshnode", path=path)
     if not program:
         pytest.fail(

@@ -38,18 +38,21 @@ _DEFAULT_CALLER = Caller("test", "call", True)
 
 @dataclass
 class _App:
-    """What the harnesses of one app share. Invariant: one of their methods runs at a time, apart from its participants."""
+    """What the harnesses of one app share.
+
+    Invariant: one of their methods runs at a time, apart from its participants.
+    """
 
     kinds: dict[str, Entity[Any]]
     queries: Mapping[str, Callable[..., Any]]
     harnesses: dict[tuple[str, str], "Harness[Any]"]  # by kind and key
     engine: Engine
-    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(
-        default_factory=list
-    )  # the undelivered messages, with their senders
+    # The undelivered messages, with their senders.
+    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(default_factory=list)
+    # A lock works on only one loop.
     turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(
         default_factory=WeakKeyDictionary
-    )  # a lock works on only one loop
+    )
 
 
 class Harness(Generic[S]):
@@ -58,10 +61,12 @@ class Harness(Generic[S]):
     It starts as a new entity, or with state. Give an older schema to test a migration. A call
     that raises changes nothing except chunks and emitted.
 
-    entities are the app's other kinds, for participants, queries and messages. queries answers ctx.query in
-    their place: each function, under a name such as "stock.Level", takes the key and any request.
+    entities are the app's other kinds, for participants, queries and messages. queries answers
+    ctx.query in their place: each function, under a name such as "stock.Level", takes the key and
+    any request.
 
-    entity and entities may be workflows. With replay, their functions are replayed after every operation, and a difference raises AssertionError.
+    entity and entities may be workflows. With replay, their functions are replayed after every
+    operation, and a difference raises AssertionError.
     """
 
     def __init__(
@@ -85,7 +90,8 @@ class Harness(Generic[S]):
         self.events: list[Any] = []
         """The events of all calls."""
         self.audiences: list[dict[str, Any] | None] = []
-        """The audience of each of events, such as {"to": {"user": "alice"}}, or None for everyone."""
+        """The audience of each of events, such as {"to": {"user": "alice"}}, or None for everyone.
+        """
         self.presence: list[PresenceEntry] = []
         """What ctx.presence returns. After you change it, call "PresenceChanged" yourself."""
         self.chunks: list[Any] = []
@@ -132,7 +138,10 @@ class Harness(Generic[S]):
     def entity(
         self, kind: Entity[T], key: str, *, state: Any = None, schema: int | None = None
     ) -> "Harness[T]":
-        """Return the harness of another entity of the same app, which then serves that kind. A state replaces its own."""
+        """Return the harness of another entity of the same app, which then serves that kind.
+
+        A state replaces its own.
+        """
         if self._app.kinds.setdefault(kind.kind, kind) is not kind:
             raise ValueError(f"the kind {kind.kind} is defined twice")
         if (other := self._app.harnesses.get((kind.kind, key))) is None:
@@ -144,7 +153,11 @@ class Harness(Generic[S]):
         return other
 
     def workflow(self, workflow: Workflow[T], id: str = "test") -> WorkflowHandle[T]:
-        """Like Client.workflow. Each method returns once no step runs. result skips time, and raises AssertionError if it would wait forever."""
+        """Like Client.workflow.
+
+        Each method returns once no step runs. result skips time, and raises AssertionError if it
+        would wait forever.
+        """
         return WorkflowHandle(self.aworkflow(workflow, id))
 
     def aworkflow(self, workflow: Workflow[T], id: str = "test") -> AsyncWorkflowHandle[T]:
@@ -153,7 +166,10 @@ class Harness(Generic[S]):
         return AsyncWorkflowHandle(self._app.engine, workflow, id)
 
     def advance(self, duration: Duration) -> None:
-        """Skip time for the workflows' sleeps, signal timeouts and retries. It fires no timers of entities."""
+        """Skip time for the workflows' sleeps, signal timeouts and retries.
+
+        It fires no timers of entities.
+        """
         asyncio.run(self.aadvance(duration))
 
     async def aadvance(self, duration: Duration) -> None:
@@ -171,7 +187,10 @@ class Harness(Generic[S]):
         return cast(S, self._entity._load(json.loads(self._stored.state), self._stored.schema))
 
     def rows(self, name: str, hint: object = Any) -> dict[Any, Any]:
-        """Return a copy of a map's values by key, or of a list's by index, in order. hint is as for Context.map."""
+        """Return a copy of a map's values by key, or of a list's by index, in order.
+
+        hint is as for Context.map.
+        """
         rows = (
             copy.deepcopy(self._stored.collections[name].rows)
             if name in self._stored.collections
@@ -226,7 +245,10 @@ class Harness(Generic[S]):
         return asyncio.run(self.acall(method, request))
 
     def fire(self, name: str) -> Any:
-        """Fire a pending timer now. It stays pending if it is periodic, or if its handler raises."""
+        """Fire a pending timer now.
+
+        It stays pending if it is periodic, or if its handler raises.
+        """
         return asyncio.run(self.afire(name))
 
     async def acall(self, method: str, request: Any = ABSENT) -> Any:
@@ -267,9 +289,11 @@ class Harness(Generic[S]):
         return reply
 
     def deliver(self) -> None:
-        """Deliver the messages to the harness's kinds in order, with their outcomes and any messages that follow.
+        """Deliver the messages to the harness's kinds in order, with their outcomes and any
+        messages that follow.
 
-        Delayed ones come last. Each gets one attempt. If one without reply_to fails, it is dropped, and this raises its error.
+        Delayed ones come last. Each gets one attempt. If one without reply_to fails, it is dropped,
+        and this raises its error.
         """
         asyncio.run(self.adeliver())
 
@@ -301,10 +325,8 @@ class Harness(Generic[S]):
 
     async def _deliver(self, message: dict[str, Any]) -> None:
         reply_to = message.pop("reply_to", None)
-        outcome: dict[str, Any] = {
-            "id": secrets.token_hex(16),
-            **copy.deepcopy(message),
-        }  # the handler may change its request
+        # The handler may change its request.
+        outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}
         try:
             reply = await self._route(
                 message["method"],

@@ -55,15 +55,19 @@ class HandlerTest(unittest.TestCase):
 
 class ClientTest(unittest.IsolatedAsyncioTestCase):
     async def test_a_subscription_renews_its_token_and_replaces_the_set(self) -> None:
-        opening = b'event: open\nid: e-7\ndata: {"seq":7}\n\nevent: presence\ndata: {"reset":true,"set":[{"connection":"%b","user":"u","value":1}]}\n\n'
+        opening = (
+            b'event: open\nid: e-7\ndata: {"seq":7}\n\n'
+            b"event: presence\n"
+            b'data: {"reset":true,"set":[{"connection":"%b","user":"u","value":1}]}\n\n'
+        )
         bodies, heads, seen = [opening % b"a", opening % b"b", b""], list[bytes](), list[Any]()
 
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             heads.append(await reader.readuntil(b"\r\n\r\n"))
             body = bodies.pop(0) + b'event: error\ndata: {"status":401}\n\n'
             writer.write(
-                b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: %d\r\n\r\n%b"
-                % (len(body), body)
+                b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n"
+                b"content-length: %d\r\n\r\n%b" % (len(body), body)
             )
             writer.close()
 

@@ -1,4 +1,7 @@
-"""Participants and replies, on the harness. The ignored type errors are checks too, because mypy reports an unused ignore."""
+"""Participants and replies, on the harness.
+
+The ignored type errors are checks too, because mypy reports an unused ignore.
+"""
 
 import asyncio
 import threading
@@ -184,10 +187,8 @@ class TransactionTest(unittest.TestCase):
             lambda call: asyncio.create_task(call).cancel(),
         ]
         for wrap in wrappers:
-            for then in (
-                None,
-                lambda results: results[1].Add(Money(0)),
-            ):  # the answer arrives after the return, or before
+            # The answer arrives after the return, or before.
+            for then in (None, lambda results: results[1].Add(Money(0))):
                 with self.subTest(wrap=wrap, then=then):
                     self.assertEqual(transact(lambda to: (wrap(to.Add(Money(1))), to), then), 1)
                     self.fails(

@@ -144,7 +144,8 @@ class WorkflowTest(unittest.TestCase):
 
             done, _ = await asyncio.wait([asyncio.create_task(delayed(n)) for n in range(10)])
             await run.sleep(
-                f"{[task.result() for task in done]} {run.uuid()} {run.random()} {run.patched('p')}",
+                f"{[task.result() for task in done]} {run.uuid()} {run.random()} "
+                f"{run.patched('p')}",
                 0,
             )
             return [

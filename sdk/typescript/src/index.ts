@@ -49,8 +49,8 @@ export {
 } from "./workflow/workflow.js";
 
 /**
- * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`. Give the type `Entity`
- * to a kind that is written in another language.
+ * Your kinds by name, with which the compiler checks `ctx.send`, `ctx.query` and `ctx.setTimer`.
+ * Give the type `Entity` to a kind that is written in another language.
  *
  *     declare module "meshnode" {
  *       interface Kinds { cart: typeof cart; stock: typeof stock }

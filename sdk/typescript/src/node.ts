@@ -13,7 +13,10 @@ const maxBackoff = 1000;
 
 /** How to reach the node. A node sets the defaults for the command that it starts. */
 export interface ServeOptions {
-  /** The path of a Unix socket, or a loopback address such as "127.0.0.1:7190". The default is $MESHNODE_APP_SOCKET. */
+  /**
+   * The path of a Unix socket, or a loopback address such as "127.0.0.1:7190". The default is
+   * $MESHNODE_APP_SOCKET.
+   */
   socket?: string;
   /** The secret, or "@" and its file. The default is $MESHNODE_APP_SECRET. */
   secret?: string;
@@ -21,15 +24,19 @@ export interface ServeOptions {
 
 /** Entities that are being served. */
 export interface Server {
-  /** Resolves after a drain. It rejects if the node refuses a reconnection for good, which fails the process unless you catch it. */
+  /**
+   * Resolves after a drain. It rejects if the node refuses a reconnection for good, which fails the
+   * process unless you catch it.
+   */
   readonly closed: Promise<void>;
   /** Takes no more calls, and waits for those in flight. */
   close(): Promise<void>;
 }
 
 /**
- * Connects to the node, and resolves once that has accepted the entities. It waits for an absent node, and reconnects.
- * On SIGTERM, it completes the calls in flight, and then exits the process unless other code listens for that signal.
+ * Connects to the node, and resolves once that has accepted the entities. It waits for an absent
+ * node, and reconnects. On SIGTERM, it completes the calls in flight, and then exits the process
+ * unless other code listens for that signal.
  */
 export async function serve(
   entities: Entity | Entity[],
@@ -40,13 +47,15 @@ export async function serve(
     secret = process.env.MESHNODE_APP_SECRET,
     ...unknown
   } = options;
-  if ("kind" in options)
+  if ("kind" in options) {
     throw new TypeError("serve: pass several kinds and workflows as an array: serve([a, b])");
+  }
   rejectOptions("serve", unknown);
   if (!socket || !secret) {
     const name = socket ? "MESHNODE_APP_SECRET" : "MESHNODE_APP_SOCKET";
     throw new Error(
-      `${name} is not set: start this app with \`meshnode dev --app-command\` or \`meshnode run --\`, or set it for both the node and the app`,
+      `${name} is not set: start this app with \`meshnode dev --app-command\` or ` +
+        "`meshnode run --`, or set it for both the node and the app",
     );
   }
   const app = new App(entities);
@@ -85,8 +94,11 @@ class Dialer {
   }
 
   drain(): Promise<void> {
-    if (!this.#welcomed) this.#connection?.close({});
-    else if (!this.#draining.signal.aborted) this.#connection!.write(`{"drain":true}\n`);
+    if (!this.#welcomed) {
+      this.#connection?.close({});
+    } else if (!this.#draining.signal.aborted) {
+      this.#connection!.write(`{"drain":true}\n`);
+    }
     this.#draining.abort();
     return this.stopped;
   }
@@ -107,10 +119,12 @@ class Dialer {
       this.#welcomed = false;
       if (reason === "drained" || signal.aborted) return;
       const failure = [reason, detail].filter(Boolean).join(": ");
-      if (fatalReasons.includes(reason))
+      if (fatalReasons.includes(reason)) {
         throw new Error(`the node at ${this.address} has refused this app: ${failure}`);
-      if (failure !== logged)
+      }
+      if (failure !== logged) {
         console.error(`meshnode: waiting for the node at ${this.address}: ${failure}`);
+      }
       logged = failure;
       await sleep(wait, undefined, { signal }).catch(() => {}); // rejects on drain
     }
@@ -120,9 +134,10 @@ class Dialer {
 function endpoint(address: string): NetConnectOpts {
   if (address.includes("/")) return { path: address };
   const [, host, port] = /^\[?(.+?)\]?:(\d+)$/.exec(address) ?? [];
-  if (!port)
+  if (!port) {
     throw new TypeError(
       `socket ${address}: want a path with a "/", or an address such as 127.0.0.1:7190`,
     );
+  }
   return { host, port: Number(port), noDelay: true };
 }

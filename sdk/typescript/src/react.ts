@@ -10,7 +10,10 @@ import type { HandlerOf, MethodName, ReplyOf, RequestOf } from "./entity/types.j
 
 type Update = Notice | PresenceNotice | { type: "error"; error: Error };
 
-/** A subscription that hooks share. It is in `feeds` from its first listener until its last, or until it fails. */
+/**
+ * A subscription that hooks share. It is in `feeds` from its first listener until its last, or
+ * until it fails.
+ */
 interface Feed {
   subscription: Subscription;
   listeners: Set<(update: Update) => void>;
@@ -23,7 +26,10 @@ const feeds = new WeakMap<object, Map<string, Feed>>();
 const nobody: never[] = [];
 const retryDelay = 2000; // milliseconds
 
-/** Listens to an entity until `signal` aborts. Queries and presence have a feed each, so that queries get no cursors. */
+/**
+ * Listens to an entity until `signal` aborts. Queries and presence have a feed each, so that
+ * queries get no cursors.
+ */
 function listen(
   client: Client<any>,
   kind: string,
@@ -83,7 +89,10 @@ function openFeed(
   return feed;
 }
 
-/** Calls a query, and again after the entity's published events and after reconnects. An error keeps the last `data`. */
+/**
+ * Calls a query, and again after the entity's published events and after reconnects. An error keeps
+ * the last `data`.
+ */
 export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
   client: Client<E>,
   query: N,
@@ -121,8 +130,9 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
           show();
         } catch (error: any) {
           show(error);
-          if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504))
+          if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504)) {
             retry = setTimeout(refresh, retryDelay);
+          }
         }
         running = false;
       }
@@ -132,7 +142,9 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
       if (update.type === "error") {
         refused = update.error;
         show();
-      } else if (update.type !== "presence" && !update.transient) void refresh();
+      } else if (update.type !== "presence" && !update.transient) {
+        void refresh();
+      }
     });
     void refresh();
     return () => stop.abort();
@@ -142,7 +154,10 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
     : { data: undefined, error: undefined, loading: true };
 }
 
-/** Joins an entity's presence, or with null observes it. A client has one entry per entity, which its hooks share. */
+/**
+ * Joins an entity's presence, or with null observes it. A client has one entry per entity, which
+ * its hooks share.
+ */
 export function usePresence<P = any>(
   client: Client<any>,
   kind: string,
@@ -196,6 +211,7 @@ export function usePresence<P = any>(
 function share(feed: Feed, hook: object, value: unknown) {
   feed.values.delete(hook);
   if (value !== null) feed.values.set(hook, value);
-  if (feed.listeners.size > 0)
+  if (feed.listeners.size > 0) {
     feed.subscription.setPresence([...feed.values.values()].at(-1) ?? null);
+  }
 }

@@ -67,15 +67,19 @@ export interface HarnessOptions {
   metadata?: Record<string, string>;
   /** The app's other kinds and workflows, for participants, messages and queries. */
   entities?: Entity[];
-  /** Whether to replay a workflow after each operation, to expose code that is not deterministic. The default is true. */
+  /**
+   * Whether to replay a workflow after each operation, to expose code that is not deterministic.
+   * The default is true.
+   */
   replay?: boolean;
   /** Answers `ctx.query` in place of other entities, by a name such as "stock.Level". */
   queries?: Record<string, (key: string, request: any) => unknown>;
 }
 
 /**
- * One entity without a node, for unit tests. Values make the same JSON round trip as in
- * production. A call that throws changes nothing except `chunks`, `emitted` and `cache`. Methods run one at a time.
+ * One entity without a node, for unit tests. Values make the same JSON round trip as in production.
+ * A call that throws changes nothing except `chunks`, `emitted` and `cache`. Methods run one at a
+ * time.
  */
 export class Harness<S, M, Q = Empty, I = any> {
   /** The pending timers by name. */
@@ -134,10 +138,11 @@ export class Harness<S, M, Q = Empty, I = any> {
     options: Pick<HarnessOptions, "state" | "schema"> = {},
   ): Harness<S, M, Q, I> {
     const { app, entities } = this.#cluster;
-    if (app.entity(entity.kind) !== entity)
+    if (app.entity(entity.kind) !== entity) {
       throw new TypeError(
         `the harness does not serve ${entity.kind}: add it to the option entities`,
       );
+    }
     const id = `${entity.kind} ${key}`;
     const other: Harness<any, any, any> =
       entities.get(id) ??
@@ -149,8 +154,9 @@ export class Harness<S, M, Q = Empty, I = any> {
   }
 
   /**
-   * Returns a handle like that of `client.workflow`. `start`, `signal` and `cancel` resolve once all runs wait, and throw
-   * if one pauses. `result` skips time until the run has ended. Steps take no time on that clock.
+   * Returns a handle like that of `client.workflow`. `start`, `signal` and `cancel` resolve once
+   * all runs wait, and throw if one pauses. `result` skips time until the run has ended. Steps take
+   * no time on that clock.
    */
   workflow<Input = any, Result = any>(
     workflow: Workflow<string, Input, Result> | string,
@@ -170,7 +176,10 @@ export class Harness<S, M, Q = Empty, I = any> {
     };
   }
 
-  /** Skips time for workflows, and delivers the messages that have no delay. Entities' timers need `fire`. */
+  /**
+   * Skips time for workflows, and delivers the messages that have no delay. Entities' timers need
+   * `fire`.
+   */
   advance(duration: Duration): Promise<void> {
     return this.#cluster.runs.skip(this.#cluster.runs.now + milliseconds(duration)!);
   }
@@ -202,11 +211,12 @@ export class Harness<S, M, Q = Empty, I = any> {
   ): Promise<Page<I[Name]>> {
     const { equals, prefix = "", from, to, type, key_prefix = "" } = parametersOf(filter);
     const index = this.#entity.indexes.find((index) => index.name === name);
-    if (!index)
+    if (!index) {
       throw new CallError(`${this.#entity.kind} has no index "${name}"`, "answered", {
         status: 400,
         code: "InvalidArgument",
       });
+    }
     const value =
       this.exists && this.#key.startsWith(key_prefix) ? indexValue(index, this.state) : null;
     const matches =
@@ -236,8 +246,9 @@ export class Harness<S, M, Q = Empty, I = any> {
   }
 
   /**
-   * Delivers the messages among this test's entities, and their replies, until none is left; delayed ones come last.
-   * The first failure of a message is final. Without `replyTo`, it is thrown.
+   * Delivers the messages among this test's entities, and their replies, until none is left;
+   * delayed ones come last. The first failure of a message is final. Without `replyTo`, it is
+   * thrown.
    */
   deliver(): Promise<void> {
     return this.#deliver(true);
@@ -246,8 +257,9 @@ export class Harness<S, M, Q = Empty, I = any> {
   async #deliver(delayed: boolean) {
     const { app, undelivered } = this.#cluster;
     for (let count = 0; undelivered.length > 0; count++) {
-      if (count === maxDeliveries)
+      if (count === maxDeliveries) {
         throw new Error(`the entities still send messages after ${maxDeliveries} deliveries`);
+      }
       const next = undelivered.findIndex(({ message }) => !message.after);
       if (next < 0 && !delayed) return;
       const { message, sender, caller } = undelivered.splice(Math.max(next, 0), 1)[0]!;
@@ -260,7 +272,7 @@ export class Harness<S, M, Q = Empty, I = any> {
         if (!reply_to) throw error;
         outcome.error = failureOf(method, error);
       }
-      if (reply_to)
+      if (reply_to) {
         undelivered.push({
           message: {
             method: `${sender.#entity.kind}.${reply_to}`,
@@ -270,6 +282,7 @@ export class Harness<S, M, Q = Empty, I = any> {
           sender,
           caller: nodeCaller,
         });
+      }
     }
   }
 
@@ -310,10 +323,11 @@ export class Harness<S, M, Q = Empty, I = any> {
 
   async #callForRun(method: string, key: string, request: unknown) {
     const { app } = this.#cluster;
-    if (!app.serves(method))
+    if (!app.serves(method)) {
       throw new TypeError(
         `the harness does not serve ${method}: add its kind to the option entities`,
       );
+    }
     const route = app.route(method);
     return this.entity(route.entity, key)
       .#call(route, request, appCaller)
@@ -325,12 +339,13 @@ export class Harness<S, M, Q = Empty, I = any> {
 
   #call(route: Route, request: unknown, caller?: Partial<Caller>): Promise<any> {
     const [{ runs }, { kind }] = [this.#cluster, route.entity];
-    if (isWorkflow(route.entity))
+    if (isWorkflow(route.entity)) {
       return runs.serve(
         runs.get(kind, this.#key),
         route.name.slice(kind.length + 1),
         copy(request, "request"),
       );
+    }
     const transact = this.#transact.bind(this, route, copy(request, "request"), caller);
     if (route.handler.query) return transact();
     this.#cluster.turn = this.#cluster.turn.then(transact, transact);
@@ -399,8 +414,9 @@ export class Harness<S, M, Q = Empty, I = any> {
     for (const timer of done.timers ?? []) this.timers.set(timer.name, timer);
     for (const message of done.send ?? []) {
       this.sent.push(message);
-      if (this.#cluster.app.serves(message.method))
+      if (this.#cluster.app.serves(message.method)) {
         this.#cluster.undelivered.push({ message, sender: this, caller: appCaller });
+      }
     }
     this.events.push(...(done.publish ?? []));
     this.audiences.push(...(done.audiences ?? done.publish?.map(() => null) ?? []));
@@ -413,9 +429,11 @@ export class Harness<S, M, Q = Empty, I = any> {
       isStored: (state) => state === stored,
       stored: () => parse(stored),
       push: async (type, value, audience = "null") => {
-        if (type === "rows")
+        if (type === "rows") {
           await rows.serve(value).catch(() => {}); // it becomes rows.failure
-        else output[type].push(parse(value));
+        } else {
+          output[type].push(parse(value));
+        }
         if (type === "emit") output.audiences.push(parse(audience));
       },
       ask: async (type, value) => {
@@ -433,11 +451,12 @@ export class Harness<S, M, Q = Empty, I = any> {
 
   async #callParticipant(draft: Draft, { method, key, request }: Message): Promise<unknown> {
     const route = this.#cluster.app.route(method);
-    if (route.handler.participants)
+    if (route.handler.participants) {
       throw new EntityError(
         412,
         `${method} has participants of its own, and transactions do not nest`,
       );
+    }
     const participant = this.entity(route.entity, key);
     const output = { chunk: [], emit: [], audiences: [] };
     try {

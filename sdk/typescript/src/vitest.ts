@@ -6,7 +6,8 @@ import { Client } from "./client/client.js";
 const maxOutput = 64 << 10;
 
 /**
- * A Vitest fixture that gives each test a client of its own node, with an empty store and the app of ./meshnode.yaml:
+ * A Vitest fixture that gives each test a client of its own node, with an empty store and the app
+ * of ./meshnode.yaml:
  *
  *     const test = base.extend<{ client: Client<typeof cart> }>({ client: meshnodeClient });
  */
@@ -20,8 +21,11 @@ export async function meshnodeClient(
   let output = "";
   let client: Client | undefined;
   dev.stderr.setEncoding("utf8").on("data", (text: string) => {
-    if (client) console.error(text.trimEnd());
-    else output = (output + text).slice(-maxOutput);
+    if (client) {
+      console.error(text.trimEnd());
+    } else {
+      output = (output + text).slice(-maxOutput);
+    }
   });
   dev.on("error", (error) => {
     output += `${error.message}; install the meshnode command`;
@@ -37,12 +41,15 @@ export async function meshnodeClient(
     await use(client);
   } finally {
     client?.close();
-    dev.stdin.destroy(); // dev stops when this pipe closes, so it cannot outlive a killed test either
+    // The command stops when this pipe closes, so it cannot outlive a killed test either.
+    dev.stdin.destroy();
     await closed;
   }
 }
 
-/** Prefers the command of a released package, which is not on the PATH of an editor's test runner. */
+/**
+ * Prefers the command of a released package, which is not on the PATH of an editor's test runner.
+ */
 function command(): [string, ...string[]] {
   const require = createRequire(import.meta.url);
   const bin = require("../package.json").bin?.meshnode;

@@ -67,8 +67,9 @@ test("a misplaced or misspelled hook is rejected", () => {
     { queries: { PresenceChanged: f } },
     { methods: { presenceChanged: f } },
   ];
-  for (const mistake of mistakes)
+  for (const mistake of mistakes) {
     assert.throws(() => entity("room", { state: {}, ...mistake }), /Authorize|PresenceChanged/);
+  }
   entity("room", {
     state: { open: true },
     methods: { PresenceChanged() {} },

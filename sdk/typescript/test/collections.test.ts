@@ -49,16 +49,24 @@ test("the harness applies a filter", async () => {
   const h = new Harness(order, { state: { total: 10, paid: false } });
   const count = async (index: "due" | "status", filter: Filter<any>) =>
     (await h.find(index, filter)).entities.length;
-  for (const filter of [{}, { equals: 10 }, { from: 9 }, { from: 10, to: 11 }, { keyPrefix: "te" }])
+  for (const filter of [
+    {},
+    { equals: 10 },
+    { from: 9 },
+    { from: 10, to: 11 },
+    { keyPrefix: "te" },
+  ]) {
     assert.equal(await count("due", filter), 1);
+  }
   for (const filter of [
     { equals: 0 },
     { prefix: "1" },
     { from: 11 },
     { to: 10 },
     { keyPrefix: "x" },
-  ])
+  ]) {
     assert.equal(await count("due", filter), 0);
+  }
   await h.call("Pay");
   assert.deepEqual(
     [

@@ -88,8 +88,9 @@ test("the decoded state is frozen after the return, but not the app's own object
 test("undefined is an absent request or reply, and is refused elsewhere", async () => {
   const echo = harness((_, request) => request);
   assert.deepEqual([await echo.call("Method"), await echo.call("Method", null)], [undefined, null]);
-  for (const name of ["publish", "emit", "chunk"] as const)
+  for (const name of ["publish", "emit", "chunk"] as const) {
     await assert.rejects(harness((ctx) => ctx[name](undefined)).call("Method"), /JsonError/);
+  }
   await assert.rejects(
     harness((ctx) => (ctx.state = undefined!)).call("Method"),
     /JsonError: state/,

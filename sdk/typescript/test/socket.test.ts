@@ -73,8 +73,9 @@ test("known queries and started streams do not hold up an entity's calls", async
   for (const line of [
     { id: 2, reply: 0, query: true },
     { id: 5, chunk: 1 },
-  ])
+  ]) {
     await advance().then(() => at(0).say(line));
+  }
   await advance();
   assert.equal(at(0).sent("call").length, 6);
 });
@@ -115,8 +116,9 @@ test("a slow subscriber resumes after the last event that fitted its queue", asy
   const subscription = client.subscribe("c", "k");
   void subscription.next();
   await advance();
-  for (let i = 1; i <= 12; i++)
+  for (let i = 1; i <= 12; i++) {
     at(0).say(notice(1, "event", { id: `e${i}`, data: "x".repeat(1 << 20) }));
+  }
   collect(subscription);
   await advance();
   assert.equal(at(0).sent("subscribe")[1].after, "e8");

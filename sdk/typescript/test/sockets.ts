@@ -49,8 +49,9 @@ export function scripted(t: TestContext, options: ClientOptions = {}) {
   });
   t.after(() => client.close());
   const advance = async (time = 300) => {
-    for (; await new Promise((resolve) => setImmediate(resolve, time > 0)); time -= 10)
+    for (; await new Promise((resolve) => setImmediate(resolve, time > 0)); time -= 10) {
       t.mock.timers.tick(10);
+    }
   };
   return { client, node, sockets, advance, at: (index: number) => sockets[index]! };
 }

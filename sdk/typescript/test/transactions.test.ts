@@ -67,8 +67,9 @@ test("replyTo must be able to take the outcome, whose key can be a participant",
     Get: /is a query/,
     "x.Key": /without a prefix/,
   };
-  for (const [replyTo, error] of Object.entries(refusals))
+  for (const [replyTo, error] of Object.entries(refusals)) {
     await assert.rejects(h.call("Send", ["a", replyTo]), error);
+  }
   await h.call("Send", ["b", "Key"]);
   await h.deliver();
   assert.equal(h.entity(x, "b").state, 3);
@@ -104,8 +105,9 @@ async function transact(handler: (...to: Participant<typeof target>[]) => unknow
     (error) => error.status ?? error.name,
   );
   const { state, events, emitted, timers } = h.entity(target, "a");
-  for (const effects of [events, emitted, [...timers.keys()]])
+  for (const effects of [events, emitted, [...timers.keys()]]) {
     assert.equal(effects.join(""), state);
+  }
   return [status, state];
 }
 
@@ -168,8 +170,9 @@ test("the harness delivers each message and reply once, and delayed ones last", 
       },
     });
   const h = new Harness(sender(), { entities: [target] });
-  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }])
+  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }]) {
     await h.call("Send", { ...message, replyTo: "Done" });
+  }
   await h.deliver();
   await h.call("Send", { text: "!" });
   await assert.rejects(h.deliver(), { status: 402 });

@@ -1,7 +1,7 @@
 "use strict";
 
-// What every client must be able to do. A client is {request(method, params), notify(method, params), close()}, where
-// request gives a promise that fails with the error of the answer.
+// What every client must be able to do. A client is {request(method, params), notify(method,
+// params), close()}, where request gives a promise that fails with the error of the answer.
 
 const assert = require("node:assert");
 

@@ -13,8 +13,9 @@ const totals = copy.doc.getMap("totals"); // by letter; each typist's last updat
 const [pastes, pasteLength] = [10, 500_000];
 
 if (role === "paste") {
-  for (let i = 0; i < pastes; i++)
+  for (let i = 0; i < pastes; i++) {
     text.insert(text.length, randomBytes(pasteLength / 2).toString("hex"));
+  }
   await copy.saved;
   process.exit();
 }

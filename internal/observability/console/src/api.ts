@@ -45,7 +45,8 @@ export const query = (values: Record<string, string>) => `?${new URLSearchParams
 // patience is how long the stream may be silent. The node sends something every few seconds.
 const patience = 30_000;
 
-// follow reads server-sent events until the stream closes or signal aborts. EventSource could not send a token.
+// follow reads server-sent events until the stream closes or signal aborts. EventSource could not
+// send a token.
 export async function follow(
   path: string,
   told: (name: string, data: string, id?: string) => void,

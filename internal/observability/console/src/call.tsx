@@ -114,7 +114,7 @@ function Request({ kind, id, method, changed }: Target & { method: EntityMethod 
           (result ? "The call succeeded." : "The call succeeded without a reply.")}
       </p>
       {typeof result === "string" && result && (
-        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must scroll it
         // biome-ignore lint/a11y/useSemanticElements: the region is preformatted text
         <pre class="value" tabIndex={0} role="region" aria-label="Reply">
           {result}

@@ -25,7 +25,8 @@ function top(value: number): number {
   return [1, 2, 5, 10].map((n) => n * unit).find((n) => n >= value) ?? 10 * unit;
 }
 
-// Chart draws values over time. The pointer shows those of a moment; without it, they are the latest.
+// Chart draws values over time. The pointer shows those of a moment; without it, they are the
+// latest.
 export function Chart({ title, points, lines, format }: Props) {
   const [at, setAt] = useState(-1);
   const last = points.at(-1);
@@ -113,7 +114,8 @@ export function Spark({ points, of }: { points: Point[]; of: (p: Point) => numbe
   const line = recent
     .map(
       (p, i) =>
-        `${i ? "L" : "M"}${((i / (recent.length - 1)) * 100).toFixed(1)} ${(23 - (of(p) / high) * 21).toFixed(1)}`,
+        `${i ? "L" : "M"}${((i / (recent.length - 1)) * 100).toFixed(1)} ` +
+        `${(23 - (of(p) / high) * 21).toFixed(1)}`,
     )
     .join("");
   return (

@@ -303,7 +303,8 @@ function Row({
   );
 }
 
-// Name is cut if there is no room. A long one is cut in its middle, because it often differs from others in its end.
+// Name is cut if there is no room. A long one is cut in its middle, because it often differs from
+// others in its end.
 export const Name = ({ of }: { of: string }) =>
   of.length > 12 ? (
     <span class="name" title={of}>

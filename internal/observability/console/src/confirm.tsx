@@ -11,7 +11,8 @@ interface Props {
   no: () => void;
 }
 
-// Confirm asks before something changes. Escape says no. A dialog that is closed, not just removed, gives the focus back.
+// Confirm asks before something changes. Escape says no. A dialog that is closed, not just removed,
+// gives the focus back.
 export function Confirm({ question, children, effect, label, danger, yes, no }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current!.showModal(), []);

@@ -234,7 +234,8 @@ interface Received {
   text: string;
 }
 
-// useEvents subscribes to an entity, and resumes after a broken connection. It calls changed at most once per reloadDelay.
+// useEvents subscribes to an entity, and resumes after a broken connection. It calls changed at
+// most once per reloadDelay.
 function useEvents(path: string, changed: () => void) {
   const [events, setEvents] = useState<Received[]>([]);
   const [status, setStatus] = useState<"connecting" | "live" | Error>("connecting");
@@ -276,8 +277,9 @@ function useEvents(path: string, changed: () => void) {
       ).catch((e) => e);
       if (stop.signal.aborted) return;
       setStatus(error instanceof Refused ? error : "connecting");
-      if (!(error instanceof Refused && error.status === 403))
+      if (!(error instanceof Refused && error.status === 403)) {
         retryTimer = window.setTimeout(connect, reconnectDelay);
+      }
     };
     connect();
     return () => {
@@ -310,7 +312,7 @@ function LiveEvents({ path, changed }: { path: string; changed: () => void }) {
         <p class="empty">Events appear here as the entity publishes them.</p>
       )}
       {events.length > 0 && (
-        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must scroll it
         <ol class="events" tabIndex={0} aria-labelledby="published">
           {events.map((e) => (
             <li key={e.serial} class={e.gap ? "warn" : "good"}>

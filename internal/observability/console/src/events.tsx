@@ -40,13 +40,14 @@ function Sentence({ e }: { e: MeshEvent }) {
         </>
       );
     case "moved":
-      if (e.change!.cause)
+      if (e.change!.cause) {
         return (
           <>
             <b>{list(e.change!.services ?? [])}</b>: {plural(e.change!.moved, "partition")} moved,{" "}
             {e.change!.cause}
           </>
         );
+      }
       return e.change!.services ? (
         <>
           <b>{list(e.change!.services)}</b> {e.change!.services.length > 1 ? "have" : "has"}{" "}
@@ -66,12 +67,13 @@ function Sentence({ e }: { e: MeshEvent }) {
 function detail(e: MeshEvent): string {
   const c = e.change;
   if (e.kind === "merged") return plural(e.conflicts ?? 0, "conflict");
-  if (!c)
+  if (!c) {
     return e.kind === "joined" || e.kind === "takeover"
       ? ""
       : e.seen > 1
         ? `noticed by ${plural(e.seen, "node")}`
         : `noticed by ${e.by}`;
+  }
   const parts = (
     [
       ["joined", c.joined],

@@ -43,8 +43,11 @@ export function Find({
   const submit = (e: Event) => {
     e.preventDefault();
     const find = String(new URLSearchParams(Object.entries(draft).filter(([, value]) => value)));
-    if (find === words.get("find")) setRevision(revision + 1);
-    else location.hash = `#entities${query({ kind, find })}`;
+    if (find === words.get("find")) {
+      setRevision(revision + 1);
+    } else {
+      location.hash = `#entities${query({ kind, find })}`;
+    }
   };
   return (
     <section class="panel" data-find>
@@ -113,7 +116,8 @@ function Results({ kind, filter, index }: { kind: string; filter: Filter; index?
   const path =
     `v1/entities/${encodeURIComponent(kind)}` +
     query({ ...filter, cursor: starts.at(-1) ?? "", limit: pageSize });
-  const { value: page, error } = useGet<Matches>(path, JSON.parse, index?.missing); // again as the backfill proceeds
+  // Again as the backfill proceeds.
+  const { value: page, error } = useGet<Matches>(path, JSON.parse, index?.missing);
   const find = String(new URLSearchParams(filter));
   return (
     <>

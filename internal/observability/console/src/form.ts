@@ -1,4 +1,5 @@
-// Derives the fields of a form from a JSON Schema, and a request from their texts. An app wrote the schema, so it may be anything.
+// Derives the fields of a form from a JSON Schema, and a request from their texts. An app wrote the
+// schema, so it may be anything.
 
 const maxDepth = 3; // of nested objects; deeper ones are entered as JSON
 const maxFields = 60;
@@ -79,7 +80,8 @@ export function formOf(root: unknown): Field {
 
 export const inputsOf = (field: Field): Field[] => field.members?.flatMap(inputsOf) ?? [field];
 
-// requestOf returns JSON text, so that large integers stay exact. Empty inputs are absent, and then the result may be empty.
+// requestOf returns JSON text, so that large integers stay exact. Empty inputs are absent, and then
+// the result may be empty.
 export function requestOf(field: Field, texts: Record<string, string>): string {
   if (!field.members) {
     const text = texts[field.id] ?? "";

@@ -1,4 +1,5 @@
-// Nothing here uses Intl: its first use takes longer than all else that the page does before it shows something.
+// Nothing here uses Intl: its first use takes longer than all else that the page does before it
+// shows something.
 
 export const count = (n: number) => n.toFixed(0).replace(/\B(?=(\d{3})+$)/g, ",");
 

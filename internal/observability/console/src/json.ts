@@ -30,7 +30,8 @@ export function elements(array: string): string[] {
   return all;
 }
 
-// indent puts each member and element on its own line. It stops once the result is longer than limit.
+// indent puts each member and element on its own line. It stops once the result is longer than
+// limit.
 export function indent(text: string, limit: number): string {
   let [depth, out] = [0, ""];
   for (const [t] of text.matchAll(token)) {

@@ -165,12 +165,13 @@ const why = (c: Change) =>
     .join(", ");
 
 function Views({ explanation: x }: { explanation?: Explanation }) {
-  if (!x)
+  if (!x) {
     return (
       <section class="panel">
         <h2>Asking all members whether they agree</h2>
       </section>
     );
+  }
   const first = x.members[0];
   const said = new Map<string, string[]>(); // to who says it
   const add = (text: string, node: string) => said.set(text, [...(said.get(text) ?? []), node]);

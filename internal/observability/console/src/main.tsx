@@ -104,13 +104,14 @@ function App() {
 
 function Content({ view, words }: { view: string; words: URLSearchParams }) {
   const { mesh, link, problem, events } = state;
-  if (!mesh)
+  if (!mesh) {
     return (
       <p class="empty first">
         {problem ||
           (link === "lost" ? "The node does not answer. Trying again." : "Asking all members.")}
       </p>
     );
+  }
   return (
     <>
       {link === "lost" && (
@@ -145,7 +146,8 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
   );
 }
 
-// UnhealthyApps names the members whose app is unhealthy, with one line for each of the first reasons.
+// UnhealthyApps names the members whose app is unhealthy, with one line for each of the first
+// reasons.
 function UnhealthyApps({ members }: { members: Member[] }) {
   const down = members.filter((m) => m.app_unhealthy);
   if (down.length === 0) return null;

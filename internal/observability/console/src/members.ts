@@ -15,8 +15,9 @@ export function standingOf(m: Member): Standing {
   if (m.state === "suspect") return { text: "suspect", tone: "warn" };
   if (!m.answered) return { text: "no answer", tone: "warn" };
   if (m.serving === "serving" && m.app_unhealthy) return { text: "app down", tone: "bad" };
-  if (m.serving === "serving")
+  if (m.serving === "serving") {
     return m.why ? { text: "not ready", tone: "warn" } : { text: "serving", tone: "good" };
+  }
   return { text: m.serving || m.state, tone: "calm" };
 }
 
@@ -25,7 +26,8 @@ export const processesOf = (m: Member) =>
 
 const colours = 8;
 
-// Look has the order and the colours in which members are drawn: by zone if there are several, or else one after the other.
+// Look has the order and the colours in which members are drawn: by zone if there are several, or
+// else one after the other.
 export interface Look {
   order: Member[];
   zones: string[]; // empty: there are none to speak of

@@ -42,7 +42,8 @@ interface Action {
   call: Message;
 }
 
-// useMessages polls the status and the oldest messages of a tab. A change of revision polls at once.
+// useMessages polls the status and the oldest messages of a tab. A change of revision polls at
+// once.
 function useMessages(tab: Tab, revision: number, limit: number) {
   const [result, setResult] = useState<{ tab: Tab; status: QueueStatus; page: QueuePage }>();
   const [error, setError] = useState<Error>();
@@ -65,8 +66,9 @@ function useMessages(tab: Tab, revision: number, limit: number) {
       } catch (e) {
         if (!stop.signal.aborted) setError(e as Error);
       }
-      if (!stop.signal.aborted)
+      if (!stop.signal.aborted) {
         timer = window.setTimeout(poll, Math.max(pollInterval, 10 * (performance.now() - began)));
+      }
     };
     poll();
     return () => {

@@ -4,7 +4,8 @@ import { indent } from "./json";
 export const pageSize = "50"; // entities or rows
 const textPage = 100_000; // characters
 
-// Pages moves through a listing. starts holds the cursor of each page after the first, up to the current one.
+// Pages moves through a listing. starts holds the cursor of each page after the first, up to the
+// current one.
 export function Pages({
   starts,
   next,
@@ -41,7 +42,7 @@ export function Value({ json, label }: { json: string; label: string }) {
   const page = Math.min(starts.length, last);
   return (
     <>
-      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must scroll it */}
       {/* biome-ignore lint/a11y/useSemanticElements: the region is preformatted text */}
       <pre key={page} class="value" tabIndex={0} role="region" aria-label={label}>
         {text.slice(page * textPage, end)}

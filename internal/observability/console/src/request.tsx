@@ -6,7 +6,8 @@ interface Result<T> {
   error?: Error;
 }
 
-// useGet loads a path, and again when revision changes. It keeps the previous result until the next one arrives.
+// useGet loads a path, and again when revision changes. It keeps the previous result until the next
+// one arrives.
 export function useGet<T>(path: string, parse: (text: string) => T, revision = 0): Result<T> {
   const [result, setResult] = useState<Result<T>>({});
   useEffect(() => {
@@ -22,7 +23,8 @@ export function useGet<T>(path: string, parse: (text: string) => T, revision = 0
   return result;
 }
 
-// Failure shows the error of a request. If the role was too low, it says which one the action requires.
+// Failure shows the error of a request. If the role was too low, it says which one the action
+// requires.
 export function Failure({ error, action, needs }: { error: Error; action: string; needs: string }) {
   const denied = error instanceof Refused && error.status === 403;
   return (

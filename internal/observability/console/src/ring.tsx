@@ -10,7 +10,8 @@ const deep = 26; // of the busiest member's bar
 // sector returns the path of a part of a ring. Angles are fractions of a turn, from the top.
 function sector(from: number, to: number, low: number, high: number): string {
   const at = (turn: number, r: number) =>
-    `${(r * Math.sin(2 * Math.PI * turn)).toFixed(2)} ${(-r * Math.cos(2 * Math.PI * turn)).toFixed(2)}`;
+    `${(r * Math.sin(2 * Math.PI * turn)).toFixed(2)} ` +
+    `${(-r * Math.cos(2 * Math.PI * turn)).toFixed(2)}`;
   const long = to - from > 0.5 ? 1 : 0;
   const end = Math.min(to, from + 0.9999); // a whole turn would begin where it ends, and be nothing
   return `M${at(from, high)}A${high} ${high} 0 ${long} 1 ${at(end, high)}L${at(end, low)}A${low} ${low} 0 ${long} 0 ${at(from, low)}Z`;

@@ -22,7 +22,8 @@ const Badge = ({ status }: { status: string }) => (
   <span class={`state ${tones[status]}`}>{status}</span>
 );
 
-// Runs lists a workflow's runs with one status, or with any if that is empty. The reverse order puts unfinished runs first.
+// Runs lists a workflow's runs with one status, or with any if that is empty. The reverse order
+// puts unfinished runs first.
 export function Runs({ kind, status }: { kind: string; status: string }) {
   const [prefix, setPrefix] = useState("");
   const [starts, setStarts] = useState<string[]>([]);
@@ -105,7 +106,8 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
   );
 }
 
-// useRun polls the status. It reads the journal only after a change, because the node logs each request that requires the role admin.
+// useRun polls the status. It reads the journal only after a change, because the node logs each
+// request that requires the role admin.
 function useRun(call: (method: string, body?: string) => Promise<string>) {
   const [run, setRun] = useState<{ status?: Status; journal: Entry[]; error?: Error }>({
     journal: [],
@@ -119,10 +121,11 @@ function useRun(call: (method: string, body?: string) => Promise<string>) {
       try {
         status = JSON.parse(await call("Status")) as Status;
         const version = `${status.entries} ${status.updated}`;
-        if (version !== read && !denied)
+        if (version !== read && !denied) {
           journal = await readJournal(journal, status.entries, (from) =>
             call("Journal", JSON.stringify({ from })),
           );
+        }
         read = version;
         setRun({ status, journal, error: denied });
       } catch (e) {

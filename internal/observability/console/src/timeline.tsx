@@ -36,7 +36,8 @@ function parseEntry(text: string): Entry {
     : entry;
 }
 
-// readJournal extends the known entries to a length. It rereads the last one, which differs if the run has started over.
+// readJournal extends the known entries to a length. It rereads the last one, which differs if the
+// run has started over.
 export async function readJournal(
   known: Entry[],
   length: number,
@@ -53,7 +54,8 @@ export async function readJournal(
     : readJournal([], length, read);
 }
 
-// Row is an attempt of a step, another operation from its beginning to its result, or an instant such as the start.
+// Row is an attempt of a step, another operation from its beginning to its result, or an instant
+// such as the start.
 interface Row {
   op: string;
   note?: string;
@@ -67,15 +69,17 @@ const duration = (ms: number) => (ms < 60_000 ? millis(Math.max(ms, 0)) : age(ms
 
 function outcome(e: Entry) {
   if (e.error?.canceled) return { tone: "warn", text: "canceled" };
-  if (e.error)
+  if (e.error) {
     return {
       tone: "bad",
       text:
         `${e.error.status}: ${e.error.detail}` +
         (e.delay_ms ? `; retry in ${duration(e.delay_ms)}` : ""),
     };
-  if (e.value === undefined && e.op?.startsWith("signal:"))
+  }
+  if (e.value === undefined && e.op?.startsWith("signal:")) {
     return { tone: "warn", text: "timed out" };
+  }
   return { tone: "good", text: e.type === "patch" ? e.id! : (e.value ?? "") };
 }
 
@@ -107,9 +111,11 @@ function rowsOf(journal: Entry[], status: Status): Row[] {
       });
     }
   }
-  if (journal.at(-1)!.type === "end")
-    for (const row of waits.values())
+  if (journal.at(-1)!.type === "end") {
+    for (const row of waits.values()) {
       Object.assign(row, { to: journal.at(-1)!.time, text: "not finished" });
+    }
+  }
   return rows.concat(
     (status.steps ?? []).map((s) => ({
       op: s.op,

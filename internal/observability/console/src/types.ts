@@ -1,4 +1,5 @@
-// What the endpoints under /v1 send. The types are those of internal/observability/overview, of package node and of package queue.
+// What the endpoints under /v1 send. The types are those of internal/observability/overview, of
+// package node and of package queue.
 
 export interface Member {
   name: string;

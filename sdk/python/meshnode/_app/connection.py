@@ -31,7 +31,10 @@ _CALL = re.compile(rb'\{"id":(\d+),"call":')
 
 
 class Connection(asyncio.Protocol):
-    """One connection to a node. Invariant: each unfinished call is either in calls or in _deferred."""
+    """One connection to a node.
+
+    Invariant: each unfinished call is either in calls or in _deferred.
+    """
 
     def __init__(
         self, entities: Mapping[str, Entity[Any]], workflows: Mapping[str, Workflow[Any]]
@@ -98,7 +101,8 @@ class Connection(asyncio.Protocol):
             self._starter = self.loop.create_task(self._start_deferred())
 
     async def _start_deferred(self) -> None:
-        # A small call takes several turns of the loop, and perhaps a thread, so one turn is too short a pause.
+        # A small call takes several turns of the loop, and perhaps a thread, so one turn is too
+        # short a pause.
         while await asyncio.sleep(0.001, True) and self._deferred:
             self._flush()
             self._receive(self._deferred.pop(next(iter(self._deferred))))
@@ -132,7 +136,9 @@ class Connection(asyncio.Protocol):
 
 
 class _Call:
-    """Invariant: it writes exactly one result, after its chunks, events and rows unless it is cancelled, and then no request."""
+    """Invariant: it writes exactly one result, after its chunks, events and rows unless it is
+    cancelled, and then no request.
+    """
 
     def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
         self._connection = connection
@@ -248,7 +254,8 @@ class _Call:
             self._unanswered[seq] = len(line) + 1
             connection.write(line)
             if future:
-                # It completes after the flush, so that a handler that never waits otherwise holds up neither its chunks nor other keys.
+                # It completes after the flush, so that a handler that never waits otherwise holds
+                # up neither its chunks nor other keys.
                 connection.loop.call_soon(_complete, future, context=connection.no_variables)
         if self._result and not self._queued:
             del connection.calls[self._id]
@@ -283,7 +290,10 @@ def problem(error: BaseException, call: dict[str, Any]) -> bytes:
 
 
 class _Cache:
-    """The values of ctx.cache by kind and key. Invariant: the entries are in the order of their expiry."""
+    """The values of ctx.cache by kind and key.
+
+    Invariant: the entries are in the order of their expiry.
+    """
 
     def __init__(self) -> None:
         # Each entry has a call id, a value and an expiry.

@@ -24,10 +24,14 @@ _MAX_STARTUP_DELAY = 5.0
 def serve(
     *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
 ) -> None:
-    """Serve entities and workflows to a node until SIGTERM or SIGINT, and then complete the calls in flight. A second signal cancels them.
+    """Serve entities and workflows to a node until SIGTERM or SIGINT, and then complete the calls
+    in flight.
 
-    It connects again whenever the node is absent, and raises ConnectionError if the node rejects it for good.
-    socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a node sets for its command.
+    A second signal cancels them.
+
+    It connects again whenever the node is absent, and raises ConnectionError if the node rejects it
+    for good. socket and secret default to $MESHNODE_APP_SOCKET and $MESHNODE_APP_SECRET, which a
+    node sets for its command.
     """
 
     async def main() -> None:
@@ -58,9 +62,11 @@ def serve(
 async def serving(
     *entities: Entity[Any] | Workflow[Any], socket: str | None = None, secret: str | None = None
 ) -> AsyncIterator[None]:
-    """Like serve, but on the running event loop and for the duration of a block, such as a web framework's lifespan.
+    """Like serve, but on the running event loop and for the duration of a block, such as a web
+    framework's lifespan.
 
-    It handles no signals. Entering waits only for the first attempt to connect. Leaving completes the calls in flight.
+    It handles no signals. Entering waits only for the first attempt to connect. Leaving completes
+    the calls in flight.
     """
     worker = _Dialer(entities, socket, secret)
     try:
@@ -85,7 +91,8 @@ class _Dialer:
         for entity in entities:
             if not isinstance(entity, (Entity, Workflow)):
                 raise TypeError(
-                    f"want entities and workflows as separate arguments, as in serve(a, b) or serve(*kinds); got {type(entity).__name__}"
+                    "want entities and workflows as separate arguments, "
+                    f"as in serve(a, b) or serve(*kinds); got {type(entity).__name__}"
                 )
         self._entities = {entity.kind: entity for entity in entities if isinstance(entity, Entity)}
         self._workflows = {
@@ -98,7 +105,8 @@ class _Dialer:
         if not self._socket or not secret:
             name = "MESHNODE_APP_SECRET" if self._socket else "MESHNODE_APP_SOCKET"
             raise RuntimeError(
-                f"{name} is not set: start this app with `meshnode dev --app-command` or `meshnode run --`, or set it for both the node and the app"
+                f"{name} is not set: start this app with `meshnode dev --app-command` or "
+                "`meshnode run --`, or set it for both the node and the app"
             )
         if "/" not in self._socket and not self._socket.rpartition(":")[2].isdecimal():
             raise ValueError(

@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 class AsyncStream:
-    """The chunks of one call, which starts with the iteration. Leaving the loop early cancels it."""
+    """The chunks of one call, which starts with the iteration.
+
+    Leaving the loop early cancels it.
+    """
 
     def __init__(self, messages: Messages) -> None:
         self._messages = messages
@@ -44,14 +47,17 @@ class AsyncStream:
 
 
 class AsyncClient:
-    """Calls entities over HTTP, from one event loop. It retries a call only if that cannot apply it twice.
+    """Calls entities over HTTP, from one event loop.
 
-    addresses are the URLs of nodes; the client moves to the next when one fails, or is silent for two
-    seconds. Without them, it uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first node of
-    `meshnode dev`. timeout is the default for calls. A call is retried for retry_for seconds after its start.
+    It retries a call only if that cannot apply it twice.
 
-    token may be a function, which should cache its result: it runs before each call and each connection of a
-    subscription. A plain function runs in a thread.
+    addresses are the URLs of nodes; the client moves to the next when one fails, or is silent for
+    two seconds. Without them, it uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first
+    node of `meshnode dev`. timeout is the default for calls. A call is retried for retry_for
+    seconds after its start.
+
+    token may be a function, which should cache its result: it runs before each call and each
+    connection of a subscription. A plain function runs in a thread.
     """
 
     def __init__(
@@ -93,14 +99,17 @@ class AsyncClient:
         returns: Any = Any,
         independent: bool = False,
     ) -> Any:
-        """Call a method, such as "counter.Add", and return its reply. Raise CallError if the call fails.
+        """Call a method, such as "counter.Add", and return its reply.
+
+        Raise CallError if the call fails.
 
         timeout is in seconds, and includes retries. Without it, the method's own timeout applies to
         each attempt. A durable entity applies only the first call with an idempotency_key in 24 h.
         returns is a type hint, to which the reply is converted.
 
-        A running handler can call only queries and plain services, unless the call is independent. Such a call is not
-        rolled back, can deadlock until its deadline, and repeats with the handler unless it has an idempotency_key.
+        A running handler can call only queries and plain services, unless the call is independent.
+        Such a call is not rolled back, can deadlock until its deadline, and repeats with the
+        handler unless it has an idempotency_key.
         """
         codec = cached_codec_of(returns, "reply")
         headers = _call_headers("application/json", independent)
@@ -140,7 +149,8 @@ class AsyncClient:
         """
         if not independent and (run := current_run()):
             raise run.refusal(
-                "client.send was used in a handler, and would not be rolled back with it; use ctx.send, or pass independent=True"
+                "client.send was used in a handler, and would not be rolled back with it; "
+                "use ctx.send, or pass independent=True"
             )
         id = id or secrets.token_hex(16)
         headers = {"mesh-durable": percent_encode(id, "id"), "prefer": "respond-async"}
@@ -174,10 +184,12 @@ class AsyncClient:
         cursor: str | None = None,
         timeout: float | None = None,
     ) -> Page:
-        """Return a page of the entities whose value in an index matches, ordered by value and then by key.
+        """Return a page of the entities whose value in an index matches, ordered by value and then
+        by key.
 
-        Give equals, or any of prefix, from_ (inclusive) and to (exclusive). With none, all entities that have a
-        value match. limit is at most 1,000, the default. cursor is the next of the previous page.
+        Give equals, or any of prefix, from_ (inclusive) and to (exclusive). With none, all entities
+        that have a value match. limit is at most 1,000, the default. cursor is the next of the
+        previous page.
         """
         options = present(
             key_prefix=key_prefix,
@@ -197,10 +209,13 @@ class AsyncClient:
     def subscribe(
         self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT
     ) -> AsyncGenerator[Notice, None]:
-        """Yield an entity's events. It reconnects until you leave the loop, or a node refuses it for good.
+        """Yield an entity's events.
 
-        after is the id of the last notice that you processed. presence is your value in the entity's presence set, or None to
-        only observe that set. Without it, you get no presence notices.
+        It reconnects until you leave the loop, or a node refuses it for good.
+
+        after is the id of the last notice that you processed. presence is your value in the
+        entity's presence set, or None to only observe that set. Without it, you get no presence
+        notices.
         """
         return follow(self._nodes, kind, key, after, presence)
 

@@ -23,7 +23,11 @@ _RUN_CANCELED = 410
 
 
 class AsyncWorkflowHandle(Generic[T]):
-    """One run of a workflow. start, signal and cancel return its status. All but start fail with the status 404 if it does not exist."""
+    """One run of a workflow.
+
+    start, signal and cancel return its status. All but start fail with the status 404 if it does
+    not exist.
+    """
 
     def __init__(
         self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str
@@ -47,7 +51,10 @@ class AsyncWorkflowHandle(Generic[T]):
         return await self._call("Signal", {"name": name, "value": value})
 
     async def cancel(self, *, force: bool = False) -> dict[str, Any]:
-        """Make the pending operations raise Canceled. force ends the run without letting it compensate."""
+        """Make the pending operations raise Canceled.
+
+        force ends the run without letting it compensate.
+        """
         return await self._call("Cancel", {"force": force})
 
     async def status(self) -> dict[str, Any]:
@@ -55,7 +62,11 @@ class AsyncWorkflowHandle(Generic[T]):
         return await self._call("Status")
 
     async def result(self, *, timeout: float = math.inf) -> T:
-        """Wait for the result. Raise Canceled, or CallError if the run has failed, stays paused, or outlasts timeout seconds."""
+        """Wait for the result.
+
+        Raise Canceled, or CallError if the run has failed, stays paused, or outlasts timeout
+        seconds.
+        """
         deadline = time.monotonic() + timeout
         failed = False
         while True:
@@ -68,9 +79,8 @@ class AsyncWorkflowHandle(Generic[T]):
             except CallError as error:
                 if error.status == _RUN_CANCELED:
                     raise Canceled(str(error)) from None
-                lost = (
-                    error.status in (0, 502, 503) and not failed
-                )  # a node can fail after the call's own retries are over
+                # A node can fail after the call's own retries are over.
+                lost = error.status in (0, 502, 503) and not failed
                 if (error.status != 504 and not lost) or time.monotonic() >= deadline:
                     raise
                 failed = lost

@@ -31,7 +31,8 @@ Messages = AsyncGenerator[dict[str, Any], None]  # any number of {"chunk": …},
 class Requests:
     """Makes a client's requests.
 
-    Invariant: it retries a request only if that cannot apply it twice, and never after its first chunk.
+    Invariant: it retries a request only if that cannot apply it twice, and never after its first
+    chunk.
     """
 
     def __init__(self, nodes: Nodes, timeout: float | None, retry_for: float) -> None:
@@ -58,7 +59,7 @@ class Requests:
         return self._request("POST", path, body, timeout, headers, idempotency_key)
 
     async def _prepare(self) -> dict[str, str]:
-        """Wait until the calling code may make a request, and return the headers that identify it."""
+        """Wait until the caller may make a request, and return the headers that identify it."""
         if isinstance(loop := asyncio.get_running_loop(), Loop):
             await loop.invalid(CLIENT_IN_WORKFLOW)
         await await_committed()
@@ -172,5 +173,8 @@ def _final_error(last: CallError, unknown: CallError | None) -> CallError:
 
 
 def _call_id(lifetime: float) -> str:
-    """Return a new id. A call cannot commit once its id has expired, and the store keeps its result until then."""
+    """Return a new id.
+
+    A call cannot commit once its id has expired, and the store keeps its result until then.
+    """
     return f"{math.ceil(time.time() + lifetime) + 60}:{secrets.token_hex(16)}"

@@ -25,7 +25,8 @@ class Notice:
     "open" starts each connection. An "event" has data. A "gap" has missed, if the number is known.
     transient marks the events of ctx.emit, and their gaps.
 
-    "presence" has the whole current set in presence, its new or changed entries in set, and the connections that have gone in left.
+    "presence" has the whole current set in presence, its new or changed entries in set, and the
+    connections that have gone in left.
     """
 
     type: Literal["open", "event", "gap", "presence"]
@@ -117,7 +118,10 @@ async def _notices(
 def _presence_notice(
     data: dict[str, Any], entries: dict[str, PresenceEntry], last: Notice
 ) -> Notice:
-    """Apply a change to entries. The notice keeps the position of the last one, so that you can resume after it."""
+    """Apply a change to entries.
+
+    The notice keeps the position of the last one, so that you can resume after it.
+    """
     changed = {entry.connection: entry for entry in entries_of(data.get("set"))}
     if data.get("reset"):
         left = [connection for connection in entries if connection not in changed]

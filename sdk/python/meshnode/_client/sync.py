@@ -51,7 +51,8 @@ def _wait(awaitable: Awaitable[T]) -> T:
             caller.invalid(CLIENT_IN_WORKFLOW)
             raise Dropped
         raise RuntimeError(
-            "Client would block the event loop that serves the entities; in an async handler or step, use AsyncClient"
+            "Client would block the event loop that serves the entities; "
+            "in an async handler or step, use AsyncClient"
         )
     with _starting:
         loop = _loop(os.getpid())
@@ -72,7 +73,8 @@ def _iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
             yield item
         except GeneratorExit:
             if not sys.is_finalizing():  # the loop's thread no longer runs then
-                # The garbage collector may get here on the loop's own thread, so this must not wait.
+                # The garbage collector may get here on the loop's own thread, so this must not
+                # wait.
                 _loop(os.getpid()).call_soon_threadsafe(asyncio.ensure_future, source.aclose())
             raise
 

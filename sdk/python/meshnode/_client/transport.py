@@ -40,7 +40,8 @@ def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
 
 
 def _error_of(status: int, headers: dict[str, str], body: bytes) -> CallError:
-    # A problem without an outcome is the node's refusal of the request. Any other body is a proxy's.
+    # A problem without an outcome is the node's refusal of the request. Any other body is a
+    # proxy's.
     if headers.get("content-type", "").startswith("application/problem+json"):
         error = problem_error({**json.loads(body), "status": status}, "not-executed")
     else:
@@ -68,7 +69,8 @@ def percent_encode(text: object, name: str) -> str:
 
 
 def is_transient(error: CallError, retrying: bool) -> bool:
-    # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the likelier cause.
+    # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the
+    # likelier cause.
     restarting = retrying and error.status == 501
     unavailable = error.status in (0, 421, 429, 502, 503)
     return error.outcome != "answered" and (unavailable or restarting)
@@ -81,8 +83,8 @@ def backoff(rounds: int) -> float:
 class Endpoint:
     """One address. Its idle connections have no unread response.
 
-    If monitored is set, it tells a frozen or cut-off node from a slow method: while requests wait, it
-    asks whether the node is alive, and otherwise fails them.
+    If monitored is set, it tells a frozen or cut-off node from a slow method: while requests wait,
+    it asks whether the node is alive, and otherwise fails them.
     """
 
     def __init__(self, address: str, tls: ssl.SSLContext | None, monitored: bool) -> None:
@@ -129,7 +131,8 @@ class Endpoint:
                 probe.cancel()
 
     async def _probe(self) -> None:
-        # An error is a sign of life too: a draining node refuses connections, but completes its calls.
+        # An error is a sign of life too: a draining node refuses connections, but completes its
+        # calls.
         with suppress(CallError):
             async for _ in self.request("GET", "/livez", {}, b"", lambda: None, probe=True):
                 pass
@@ -178,7 +181,10 @@ class Endpoint:
         timeout: Callable[[], float | None],
         probe: bool = False,
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the lines of a streamed response, or else its whole body. timeout limits each read."""
+        """Yield the lines of a streamed response, or else its whole body.
+
+        timeout limits each read.
+        """
         data = self._encode(verb, path, headers, body)
         watched = self._monitored and not probe
         reader, writer = await self._connect(

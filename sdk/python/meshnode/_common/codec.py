@@ -1,4 +1,7 @@
-"""Converts between typed values and plain data. The module hints builds these codecs from type hints."""
+"""Converts between typed values and plain data.
+
+The module hints builds these codecs from type hints.
+"""
 
 import dataclasses
 import re
@@ -39,7 +42,10 @@ class Invalid(Exception):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Codec:
-    """Invariant: load(dump(value)) has the declared type. Both raise Invalid, and leave their argument unchanged."""
+    """Invariant: load(dump(value)) has the declared type.
+
+    Both raise Invalid, and leave their argument unchanged.
+    """
 
     load: Convert
     dump: Convert

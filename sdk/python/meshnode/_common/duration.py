@@ -27,7 +27,8 @@ def duration(value: Duration | None) -> str | None:
         text = f"{seconds * 1000:.3f}".rstrip("0").rstrip(".") + "ms"
     if not re.fullmatch(r"0|((\d+(\.\d*)?|\.\d+)([nuµm]?s|m|h|d))+", text, re.ASCII):
         raise ValueError(
-            f'duration {value}: want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
+            f'duration {value}: want seconds, a timedelta, or a string such as "90s", '
+            '"1h30m" or "7d"'
         )
     return text
 

@@ -8,7 +8,10 @@ CallOutcome = Literal["not-executed", "answered", "unknown"]
 
 
 class EntityError(Exception):
-    """Raise this in a handler to fail the call with an HTTP status. The call then changes nothing. A participant's failed call raises it too."""
+    """Raise this in a handler to fail the call with an HTTP status.
+
+    The call then changes nothing. A participant's failed call raises it too.
+    """
 
     def __init__(self, status: int, message: str, data: Any = None) -> None:
         if not 400 <= status <= 599:
@@ -19,11 +22,17 @@ class EntityError(Exception):
 
 
 class Canceled(Exception):
-    """A workflow's run was canceled. Its function may catch this to compensate. It is unrelated to asyncio.CancelledError."""
+    """A workflow's run was canceled.
+
+    Its function may catch this to compensate. It is unrelated to asyncio.CancelledError.
+    """
 
 
 class JsonError(TypeError):
-    """A value would not survive JSON, or does not match its type hint. The message starts with its path, such as state.items[2]."""
+    """A value would not survive JSON, or does not match its type hint.
+
+    The message starts with its path, such as state.items[2].
+    """
 
 
 class EffectError(RuntimeError):

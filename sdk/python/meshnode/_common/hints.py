@@ -68,7 +68,10 @@ def declares_type(value: Any) -> bool:
 
 
 def export(value: Any, root: str) -> bytes:
-    """Encode an outgoing value without a hint. It may hold dataclasses, enums and pydantic models."""
+    """Encode an outgoing value without a hint.
+
+    It may hold dataclasses, enums and pydantic models.
+    """
     try:
         return dumps(value, root)
     except JsonError:
@@ -92,7 +95,10 @@ def _to_plain(value: Any) -> Any:
 
 
 class _Builder:
-    """Builds one codec. Its schema is inline, except for recursive types and those inside pydantic models."""
+    """Builds one codec.
+
+    Its schema is inline, except for recursive types and those inside pydantic models.
+    """
 
     def __init__(self, use: _pydantic.Use) -> None:
         self.definitions: dict[str, Any] = {}
@@ -133,7 +139,8 @@ class _Builder:
         if dataclasses.is_dataclass(kind) or is_typed_dict or is_alias:
             return self._build_named(kind, items)
         raise TypeError(
-            f"JSON cannot hold the type {hint!r}; use plain data, a dataclass, an enum or a pydantic model"
+            f"JSON cannot hold the type {hint!r}; "
+            "use plain data, a dataclass, an enum or a pydantic model"
         )
 
     def _is_for_pydantic(self, kind: Any, args: tuple[Any, ...]) -> bool:

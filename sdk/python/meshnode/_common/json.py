@@ -33,11 +33,17 @@ _encode = json.JSONEncoder(
 
 
 class Pair(tuple[Any, Any]):
-    """A key and a value from a range. Unlike other tuples, it may become an array, so that a handler can return a page."""
+    """A key and a value from a range.
+
+    Unlike other tuples, it may become an array, so that a handler can return a page.
+    """
 
 
 def dumps(value: Any, root: str = "value") -> bytes:
-    """Encode a value, or raise JsonError if JSON would change it. root starts the path in the error."""
+    """Encode a value, or raise JsonError if JSON would change it.
+
+    root starts the path in the error.
+    """
     if _orjson:
         with suppress(TypeError):  # the code below explains it
             if len(fast := _orjson.dumps(value)) > LARGE and _is_plain(value, _is_finite):

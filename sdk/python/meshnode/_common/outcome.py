@@ -10,7 +10,10 @@ _NO_REQUEST: Any = None
 
 @dataclass(frozen=True)
 class Failure:
-    """The final failure of a message. status is the HTTP status, and code the mesh's error code, such as "NotFound"."""
+    """The final failure of a message.
+
+    status is the HTTP status, and code the mesh's error code, such as "NotFound".
+    """
 
     status: int
     code: str
@@ -20,9 +23,12 @@ class Failure:
 
 @dataclass(frozen=True)
 class Outcome(Generic[Req, Reply]):
-    """The request of a reply_to method: a message, and its reply or else its error. An absent request or reply is None.
+    """The request of a reply_to method: a message, and its reply or else its error.
 
-    truncated means that it was too large, and so lacks the reply, or the error's data and the end of its detail.
+    An absent request or reply is None.
+
+    truncated means that it was too large, and so lacks the reply, or the error's data and the end
+    of its detail.
     """
 
     method: str

@@ -18,16 +18,15 @@ def is_constraint(annotation: Any) -> bool:
 
 
 def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
-    """Return a codec that follows the model's configuration, and add the schemas that it refers to."""
+    """Return a codec that follows the model's configuration, and add the schemas it refers to."""
     pydantic = import_module("pydantic")
     to_json = import_module("pydantic_core").to_json
     adapter = pydantic.TypeAdapter(hint)
 
     def load(data: Any) -> Any:
         try:
-            return adapter.validate_json(
-                to_json(data)
-            )  # strict models accept dates and enums only from JSON
+            # Strict models accept dates and enums only from JSON.
+            return adapter.validate_json(to_json(data))
         except pydantic.ValidationError as error:
             failure = Invalid("")
             failure.issues = [
@@ -56,15 +55,15 @@ def codec_of(hint: Any, use: Use, definitions: dict[str, Any]) -> Codec:
         data = dump(value)
         if load(data) != value:  # by default, a model does not validate assignments
             raise Invalid(
-                "it would not come back as it is; look for a subclass, or an excluded, private or secret field"
+                "it would not come back as it is; "
+                "look for a subclass, or an excluded, private or secret field"
             )
         return data
 
     if use == "state":
         return Codec(load_state, dump_state, {})
-    suffix = (
-        f"_{len(definitions)}" if definitions else ""
-    )  # two models may have parts of the same name
+    # Two models may have parts of the same name.
+    suffix = f"_{len(definitions)}" if definitions else ""
     try:
         schema = adapter.json_schema(
             mode="serialization" if use == "reply" else "validation",

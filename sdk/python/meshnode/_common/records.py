@@ -44,7 +44,11 @@ def record(fields: dict[str, Codec], required: set[str]) -> Codec:
 
 
 def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
-    """A dataclass. Its __post_init__ can reject a value with ValueError, and must not change one that it has seen before."""
+    """A dataclass.
+
+    Its __post_init__ can reject a value with ValueError, and must not change one that it has seen
+    before.
+    """
     declared = dataclasses.fields(kind)
     validates = hasattr(kind, "__post_init__")
     to_json = {name: name[:-1] for name in fields if python_name(name[:-1]) == name}
@@ -101,7 +105,8 @@ def instance(kind: Any, fields: dict[str, Codec]) -> Codec:
                 # A class may lack __eq__, so the encodings decide.
                 if member != attributes[name] and field.dump(member) != stored:
                     raise Invalid(
-                        f"{kind.__name__}.__post_init__ would change it on each load; convert it elsewhere",
+                        f"{kind.__name__}.__post_init__ would change it on each load; "
+                        "convert it elsewhere",
                         name,
                     )
         return data

@@ -5,7 +5,8 @@ from typing import Any
 
 from .codec import MAX_ISSUES, Codec, Convert, Invalid
 
-# The outcomes of the unions inside the outermost one. Without them, recursive types backtrack exponentially.
+# The outcomes of the unions inside the outermost one. Without them, recursive types backtrack
+# exponentially.
 _tried: ContextVar[dict[tuple[int, int], Any] | None] = ContextVar("meshnode.unions", default=None)
 
 
@@ -22,7 +23,10 @@ def optional(inner: Codec) -> Codec:
 
 
 def union(members: list[Codec]) -> Codec:
-    """A scalar keeps its type if that is a member. Any other value takes the first member that fits."""
+    """A scalar keeps its type if that is a member.
+
+    Any other value takes the first member that fits.
+    """
     plain = {member.plain for member in members}
     loaders = [member.load for member in members]
     dumpers = [member.dump for member in members]
@@ -52,7 +56,8 @@ def union(members: list[Codec]) -> Codec:
         loaded = first(loaders, data)
         if not _same_types(value, loaded):
             raise Invalid(
-                "it would come back as another member of its union; tell them apart, as with a Literal field"
+                "it would come back as another member of its union; "
+                "tell them apart, as with a Literal field"
             )
         return data
 

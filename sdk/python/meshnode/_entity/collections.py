@@ -1,4 +1,7 @@
-"""ctx.map and ctx.list. Each operation is sent when it is called, so the order does not depend on what the handler awaits."""
+"""ctx.map and ctx.list.
+
+Each operation is sent when it is called, so the order does not depend on what the handler awaits.
+"""
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable
@@ -85,7 +88,10 @@ class _Collection:
             return self._codec.load(b64decode(row["bytes"]) if "bytes" in row else row.get("value"))
         except Invalid as error:
             # As for a state: another version of the app may read it, so messages must be retried.
-            detail = f"{self._label}: row {dumps(row['key']).decode()} does not fit its type: {error.describe('value')}; declare a type that covers all stored rows"
+            detail = (
+                f"{self._label}: row {dumps(row['key']).decode()} does not fit its type: "
+                f"{error.describe('value')}; declare a type that covers all stored rows"
+            )
             log.error("%s for key %r: %s", self._run.call["method"], self._run.call["key"], detail)
             raise EntityError(503, detail) from None
 
@@ -97,7 +103,8 @@ class _Collection:
             or not shortest <= len(text.encode()) <= longest
         ):
             raise JsonError(
-                f"{self._label}: {name}: want a string of {shortest} to {longest} bytes without NUL, got {text!r:.60}"
+                f"{self._label}: {name}: "
+                f"want a string of {shortest} to {longest} bytes without NUL, got {text!r:.60}"
             )
         return text
 
@@ -134,7 +141,9 @@ class Map(_Collection, Generic[V]):
         limit: int | None = None,
         reverse: bool = False,
     ) -> Any:
-        """Return a list of (key, value). from_ is inclusive and to exclusive. after is the last key of the previous page.
+        """Return a list of (key, value). from_ is inclusive and to exclusive.
+
+        after is the last key of the previous page.
 
         Raise CallError if the result would exceed 10,000 rows or 8 MiB.
         """
@@ -144,7 +153,10 @@ class Map(_Collection, Generic[V]):
 
 
 class List(_Collection, Generic[V]):
-    """An entity's rows in the order of their pushes. Indexes start at 0, and never change. See Context.list."""
+    """An entity's rows in the order of their pushes.
+
+    Indexes start at 0, and never change. See Context.list.
+    """
 
     def push(self, value: V) -> Any:
         """Append a row, and return its index."""

@@ -36,11 +36,13 @@ class Caller:
 
 
 class Context(Generic[S]):
-    """One call to an entity. Its effects are committed together when the handler returns, or not at all.
+    """One call to an entity.
 
-    Each effect is encoded when it is added, so later changes to its value do not apply. An effect that
-    would be discarded raises RuntimeError. In a coroutine, await chunk, query, presence, committed and the
-    operations of a collection. In a plain function, they block.
+    Its effects are committed together when the handler returns, or not at all.
+
+    Each effect is encoded when it is added, so later changes to its value do not apply. An effect
+    that would be discarded raises RuntimeError. In a coroutine, await chunk, query, presence,
+    committed and the operations of a collection. In a plain function, they block.
     """
 
     __slots__ = ("_run", "call_id", "key")
@@ -48,7 +50,10 @@ class Context(Generic[S]):
     def __init__(self, run: "Run") -> None:
         self.key: str = run.call["key"]
         self.call_id: str = run.call.get("call_id", "")
-        """Unique per kind, key, call and tick. In a durable kind, it is the same each time that the handler runs for this call."""
+        """Unique per kind, key, call and tick.
+
+        In a durable kind, it is the same each time that the handler runs for this call.
+        """
         self._run = run
 
     @property
@@ -65,7 +70,10 @@ class Context(Generic[S]):
 
     @property
     def cache(self) -> Any:
-        """A value that you derive from the state and keep in step with it. It is never stored, and any run may find None."""
+        """A value that you derive from the state and keep in step with it.
+
+        It is never stored, and any run may find None.
+        """
         self._run.check_running("ctx.cache")
         self._run.used_cache = True
         return self._run.cache
@@ -95,7 +103,10 @@ class Context(Generic[S]):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the node has cancelled the call. Poll it in a thread; a coroutine gets CancelledError."""
+        """Whether the node has cancelled the call.
+
+        Poll it in a thread; a coroutine gets CancelledError.
+        """
         return self._run.cancelled
 
     @overload
@@ -104,10 +115,13 @@ class Context(Generic[S]):
     def map(self, name: str, hint: object = ...) -> Map[Any]: ...
 
     def map(self, name: str, hint: object = Any) -> Map[Any]:
-        """Return one of the entity's maps. Its rows are read on demand, and committed with the state.
+        """Return one of the entity's maps.
 
-        hint is the type of the values: bytes, or any that a state can have. Without it, they are plain
-        data or bytes. A write applies even if you do not await it, and if the node rejects it, the call fails.
+        Its rows are read on demand, and committed with the state.
+
+        hint is the type of the values: bytes, or any that a state can have. Without it, they are
+        plain data or bytes. A write applies even if you do not await it, and if the node rejects
+        it, the call fails.
         """
         return Map(self._run, "map", name, hint)
 
@@ -132,7 +146,9 @@ class Context(Generic[S]):
         cron: str | None = None,
         zone: str | None = None,
     ) -> None:
-        """Schedule a call to a method of this entity, such as "Clear". It replaces the timer of that name.
+        """Schedule a call to a method of this entity, such as "Clear".
+
+        It replaces the timer of that name.
 
         Give one of after, every, at and cron. cron has five fields, and zone is an IANA name.
         """
@@ -164,9 +180,12 @@ class Context(Generic[S]):
         after: Duration | None = None,
         reply_to: str | None = None,
     ) -> None:
-        """Send a message to a method such as "stock.Reserve" after the commit. after and reply_to need a durable kind.
+        """Send a message to a method such as "stock.Reserve" after the commit.
 
-        reply_to names a method of this entity, which is then called exactly once with the message's Outcome.
+        after and reply_to need a durable kind.
+
+        reply_to names a method of this entity, which is then called exactly once with the message's
+        Outcome.
         """
         self._run.check_effect("ctx.send")
         effect = f"send[{len(self._run.messages)}]"
@@ -186,9 +205,11 @@ class Context(Generic[S]):
         except_user: str = ABSENT,
         except_connection: str | None = None,
     ) -> None:
-        """Send an event to the entity's subscribers after the commit, or to those that the options select.
+        """Send an event to the entity's subscribers after the commit, or to those that the options
+        select.
 
-        A user matches only callers with the role "user". Only except_connection may be None, which excludes nobody.
+        A user matches only callers with the role "user". Only except_connection may be None, which
+        excludes nobody.
         """
         self._run.check_effect("ctx.publish")
         audience = encode_audience(
@@ -209,7 +230,10 @@ class Context(Generic[S]):
         except_user: str = ABSENT,
         except_connection: str | None = None,
     ) -> Any:
-        """Send a transient event at once, although the call may still fail or run again. Await it to keep pace with the node."""
+        """Send a transient event at once, although the call may still fail or run again.
+
+        Await it to keep pace with the node.
+        """
         self._run.check_effect("ctx.emit")
         audience = encode_audience(
             "ctx.emit",
@@ -246,11 +270,14 @@ class Context(Generic[S]):
         return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
 
     def presence(self) -> Any:
-        """Return a list with a PresenceEntry for each connection that is subscribed to this entity with a presence value."""
+        """Return a list with a PresenceEntry for each connection that is subscribed to this entity
+        with a presence value.
+        """
         return self._run.ask("presence", b"true", entries_of)
 
     def committed(self) -> Any:
-        """Wait until the state that this run started from is committed, as you must before you act on the outside world.
+        """Wait until the state that this run started from is committed, as you must before you act
+        on the outside world.
 
         Return its version: 0 for a new or in-memory entity.
         """
@@ -262,7 +289,9 @@ class Context(Generic[S]):
         return entity._methods.get(name) if entity else None
 
     def _check_reply_to(self, effect: str, name: str, message: bytes) -> None:
-        """Raise if the method would reject the report of the message's failure, for which it could then never compensate."""
+        """Raise if the method would reject the report of the message's failure, for which it could
+        then never compensate.
+        """
         entity = self._run.entity
         if entity.storage != "durable":
             raise self._run.refusal(f"{effect} needs a durable kind")
@@ -286,16 +315,21 @@ class Context(Generic[S]):
             names_sender = kind == entity.kind and self.key in keys
             if names_sender or not all(isinstance(key, str) and key for key in keys):
                 raise self._run.refusal(
-                    f'{effect}: {name} has participants in the field "{member}", where the outcome would name no other entity; "key" names the receiver'
+                    f'{effect}: {name} has participants in the field "{member}", '
+                    'where the outcome would name no other entity; "key" names the receiver'
                 )
 
     def _deliverable(self, effect: str, method: str, request: Any) -> bytes | None:
-        """Encode the request of a message or a timer. Raise if this app knows that its delivery would fail."""
+        """Encode the request of a message or a timer.
+
+        Raise if this app knows that its delivery would fail.
+        """
         target = self._target(method)
         kind, _, name = method.rpartition(".")
         if not kind:
             raise self._run.refusal(
-                f'{effect}: method {method}: want a full name, such as "{self._run.entity.kind}.{name}"'
+                f"{effect}: method {method}: want a full name, "
+                f'such as "{self._run.entity.kind}.{name}"'
             )
         if kind in self._run.entities and target is None:
             raise self._run.refusal(f"{effect}: {kind} has no method {name}")

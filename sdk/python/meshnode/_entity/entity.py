@@ -29,12 +29,13 @@ def present(**members: Any) -> dict[str, Any]:
 class Entity(Generic[S]):
     """A kind of entity. It holds no per-key state.
 
-    Each new entity gets a copy of state, which is one fixed value: a default_factory does not run again.
+    Each new entity gets a copy of state, which is one fixed value: a default_factory does not run
+    again.
 
-    expire deletes an entity that has neither changed nor published
-    for that long. schema is the version of the state's shape. migrate(state, schema) converts a
-    state of an older schema, and runs on each call until one changes the state. The storage
-    "durable" needs a node with a store. With "memory", a crash loses the node's entities.
+    expire deletes an entity that has neither changed nor published for that long. schema is the
+    version of the state's shape. migrate(state, schema) converts a state of an older schema, and
+    runs on each call until one changes the state. The storage "durable" needs a node with a store.
+    With "memory", a crash loses the node's entities.
 
     The state's type is T of Entity[T], or of the handlers' Context[T]. Otherwise it is the class of
     state, if that is a dataclass, an enum or a pydantic model.
@@ -75,17 +76,20 @@ class Entity(Generic[S]):
         attempts: int | None = None,
         backoff: Duration | None = None,
     ) -> Callable[[F], F]:
-        """Register a handler, which takes a Context and optionally the request, and returns the reply.
+        """Register a handler, which takes a Context and optionally the request, and returns the
+        reply.
 
         A plain function runs in a thread, and a coroutine on the event loop. A generator of either
-        kind yields chunks. Type hints validate and convert the request and the reply. The default timeout is 5 s.
+        kind yields chunks. Type hints validate and convert the request and the reply. The default
+        timeout is 5 s.
 
-        participants makes it a transaction. It maps fields of the request, which hold a key or a list of keys, to
-        kinds, by name or Entity. For each, the handler gets a keyword argument (from_ for "from") with a Participant, or a list of them.
-        A field written as "to?" may be absent, None or empty, and the argument is then None.
+        participants makes it a transaction. It maps fields of the request, which hold a key or a
+        list of keys, to kinds, by name or Entity. For each, the handler gets a keyword argument
+        (from_ for "from") with a Participant, or a list of them. A field written as "to?" may be
+        absent, None or empty, and the argument is then None.
 
-        A message or timer whose handler fails gets 12 attempts by default, with a backoff that starts at
-        0.1 s and doubles. Unavailable nodes and the status 503 do not count.
+        A message or timer whose handler fails gets 12 attempts by default, with a backoff that
+        starts at 0.1 s and doubles. Unavailable nodes and the status 503 do not count.
 
         The node calls a method named "PresenceChanged" after the presence set has changed.
         """
@@ -102,23 +106,28 @@ class Entity(Generic[S]):
         participants: Participants | None = None,
         timeout: Duration | None = None,
     ) -> Callable[[F], F]:
-        """Register a handler that changes nothing. It reads the last committed state, and does not wait for a running method.
+        """Register a handler that changes nothing.
+
+        It reads the last committed state, and does not wait for a running method.
 
         It reads its participants, which are declared as for a method, as one snapshot.
 
-        If it is named "Authorize", a user can subscribe only while it returns True. That does not guard calls.
+        If it is named "Authorize", a user can subscribe only while it returns True. That does not
+        guard calls.
         """
         return self._register(name, participants, present(query=True, timeout=duration(timeout)))
 
     def index(self, name: str, *, version: int = 1) -> Callable[[IndexFunction], IndexFunction]:
         """Register a function of the state, by whose result Client.find selects entities.
 
-        It returns a string, a number, an enum of those, or None to leave the entity out. It runs on the event
-        loop with each change of the state. Raise version when you change it, and the nodes index all entities again.
+        It returns a string, a number, an enum of those, or None to leave the entity out. It runs on
+        the event loop with each change of the state. Raise version when you change it, and the
+        nodes index all entities again.
         """
         if not isinstance(name, str) or not re.fullmatch(r"[\w-]{1,48}", name, re.ASCII):
             raise ValueError(
-                f'{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, as in @entity.index("topic")'
+                f"{self.kind}: index {name}: want a name of 1 to 48 letters, digits, _ and -, "
+                'as in @entity.index("topic")'
             )
         if type(version) is not int or not 1 <= version < 2**32:
             raise ValueError(
@@ -155,7 +164,8 @@ class Entity(Generic[S]):
         # Without Authorize, subscriptions would be unguarded.
         if hook and hook != (handler_type, name):
             raise ValueError(
-                f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; declare that, or choose another name"
+                f"{self.kind}: {name}: the node calls only a {hook[0]} named {hook[1]}; "
+                "declare that, or choose another name"
             )
         if participants:
             options["participants"] = self._participant_fields(name, participants)
@@ -170,7 +180,8 @@ class Entity(Generic[S]):
     def _participant_fields(self, name: str, participants: Participants) -> list[dict[str, Any]]:
         """Check a handler's participants, and return them as in the manifest."""
         invalid = TypeError(
-            f'{self.kind}.{name}: participants: want the names of fields and kinds, as in {{"to": "account"}}'
+            f"{self.kind}.{name}: participants: want the names of fields and kinds, "
+            f'as in {{"to": "account"}}'
         )
         if not isinstance(participants, Mapping):
             raise invalid
@@ -203,7 +214,8 @@ class Entity(Generic[S]):
         ]
         if any(hint != hints[0] for hint in hints):
             raise TypeError(
-                f"the handlers of {self.kind} disagree on the state's type; declare it with Entity[T]"
+                f"the handlers of {self.kind} disagree on the state's type; "
+                "declare it with Entity[T]"
             )
         if hints:
             return codec_of(hints[0], "state")
@@ -244,11 +256,14 @@ class Entity(Generic[S]):
         return dumps(convert(self._codec.dump, state, "state"), "state")
 
     def _load(self, state: Any, schema: int) -> Any:
-        """Return the state that a handler sees: the initial one, or the stored one in the current schema."""
+        """Return the state that a handler sees: the initial one, or the stored one in the current
+        schema.
+        """
         if schema > self.schema:
             raise EntityError(
                 503,
-                f"the state has schema {schema}, and this version of {self.kind} knows only up to {self.schema}",
+                f"the state has schema {schema}, "
+                f"and this version of {self.kind} knows only up to {self.schema}",
             )
         if schema == 0:
             state = json.loads(self._initial)
@@ -262,6 +277,9 @@ class Entity(Generic[S]):
             return self._codec.load(state)
         except Invalid as error:
             # Another version of the app may read it, so messages must be retried.
-            detail = f"the stored state does not fit this version of {self.kind}: {error.describe('state')}; raise the schema, and migrate it"
+            detail = (
+                f"the stored state does not fit this version of {self.kind}: "
+                f"{error.describe('state')}; raise the schema, and migrate it"
+            )
             log.error("%s", detail)
             raise EntityError(503, detail) from None

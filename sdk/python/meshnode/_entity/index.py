@@ -23,7 +23,11 @@ class Match:
 
 @dataclass(frozen=True)
 class Page:
-    """A result of find. next is the cursor of the next page, or empty. While incomplete is set, some entities are not indexed yet."""
+    """A result of find.
+
+    next is the cursor of the next page, or empty. While incomplete is set, some entities are not
+    indexed yet.
+    """
 
     entities: list[Match]
     next: str = ""

@@ -43,7 +43,8 @@ class Method:
             )
         except TypeError as error:
             raise TypeError(
-                f"a handler takes a context, optionally one request, and any participants as keyword arguments: {error}"
+                "a handler takes a context, optionally one request, "
+                f"and any participants as keyword arguments: {error}"
             ) from None
         self.handle_hints: dict[str, Any] = {}
         for field in self.participants:
@@ -81,7 +82,9 @@ class Method:
             raise EntityError(400, error.describe("request"), {"issues": error.issues}) from None
 
     def keys_in(self, request: Any, field: str) -> list[Any] | None:
-        """Return what a field of participants holds, unchecked, or None if it is optional and names no participant."""
+        """Return what a field of participants holds, unchecked, or None if it is optional and names
+        no participant.
+        """
         value = request.get(field) if isinstance(request, dict) else None
         if field in self._optional and value in (None, ""):
             return None

@@ -64,10 +64,12 @@ class _Handle:
 
 
 class AsyncParticipant(_Handle):
-    """Another entity in the transaction of an async handler. It has key, and its kind's methods and queries: await to.Deposit(5).
+    """Another entity in the transaction of an async handler.
 
-    Calls run one at a time, in order. One that fails has no effect, and raises EntityError. A call that
-    you do not await still belongs to the transaction, and its failure fails that.
+    It has key, and its kind's methods and queries: await to.Deposit(5).
+
+    Calls run one at a time, in order. One that fails has no effect, and raises EntityError. A call
+    that you do not await still belongs to the transaction, and its failure fails that.
     """
 
     @overload
@@ -82,7 +84,9 @@ class AsyncParticipant(_Handle):
     def call(self, method: str, request: Any = ...) -> Async[Any]: ...
 
     def call(self, method: object, request: Any = ABSENT) -> Any:
-        """Call a method or a query by its name, or by its handler, which lets a type checker see the request and the reply."""
+        """Call a method or a query by its name, or by its handler, which lets a type checker see
+        the request and the reply.
+        """
         return self._call(self._name(method), request)
 
 
@@ -123,20 +127,27 @@ class _Handles(list[_Handle]):
 
 
 class ParticipantCalls:
-    """One run's calls to its participants. Invariant: each call's answer is in _unseen until the handler's code gets it."""
+    """One run's calls to its participants.
+
+    Invariant: each call's answer is in _unseen until the handler's code gets it.
+    """
 
     def __init__(self, run: "Run") -> None:
         self.run = run
         self._unseen: dict[asyncio.Future[Any], None] = {}  # an ordered set
 
     def handles(self, request: Any) -> dict[str, Any]:
-        """Return the handler's keyword arguments. The node has checked the keys in the raw request."""
+        """Return the handler's keyword arguments.
+
+        The node has checked the keys in the raw request.
+        """
         handles: dict[str, Any] = {}
         for field, kind in self.run.method.participants.items():
             if kind not in self.run.entities:
                 raise EntityError(
                     501,
-                    f"{self.run.call['method']} has participants of the kind {kind}, which this app does not serve; serve both kinds in one app",
+                    f"{self.run.call['method']} has participants of the kind {kind}, "
+                    "which this app does not serve; serve both kinds in one app",
                 )
             if self.run.method.keys_in(request, field) is None:
                 handles[python_name(field)] = None
@@ -160,7 +171,10 @@ class ParticipantCalls:
         return EntityError(400, f'{self.run.call["method"]}: the field "{field}" must hold {want}')
 
     def call(self, text: bytes, decode: Callable[[Any], Any]) -> Any:
-        """Send a call at once, from any thread. Return a coroutine if that thread runs an event loop, and otherwise block."""
+        """Send a call at once, from any thread.
+
+        Return a coroutine if that thread runs an event loop, and otherwise block.
+        """
         run = self.run
 
         async def answered() -> "asyncio.Future[Any]":
@@ -195,7 +209,9 @@ class ParticipantCalls:
         return answer
 
     async def settle(self) -> None:
-        """After the handler has returned, wait for all answers, and raise the first error that it has not seen."""
+        """After the handler has returned, wait for all answers, and raise the first error that it
+        has not seen.
+        """
         await asyncio.sleep(0)  # starts the tasks that the handler has just created
         if self._unseen:
             await asyncio.wait(list(self._unseen))
@@ -217,7 +233,10 @@ def _reply(answer: "asyncio.Future[Any]") -> Any:
 
 
 def _awaiting() -> Iterator["asyncio.Future[Any]"]:
-    """Yield the current task, and any gather or shield of it. Those retrieve its error even if nobody awaits them."""
+    """Yield the current task, and any gather or shield of it.
+
+    Those retrieve its error even if nobody awaits them.
+    """
     if task := asyncio.current_task():
         yield task
         # asyncio has no public way to find them.

@@ -6,7 +6,10 @@ from .._common.json import ABSENT, dumps
 
 @dataclass(frozen=True)
 class PresenceEntry:
-    """One connection in an entity's presence set. The node sets user to the subscriber's name, but does not check value."""
+    """One connection in an entity's presence set.
+
+    The node sets user to the subscriber's name, but does not check value.
+    """
 
     connection: str
     user: str
@@ -21,7 +24,10 @@ def entries_of(entries: list[dict[str, Any]] | None) -> list[PresenceEntry]:
 
 
 def encode_audience(where: str, **options: object) -> bytes | None:
-    """Return an audience as JSON, or None for everyone. An option that is None is an error, because ignoring it would reveal a private event."""
+    """Return an audience as JSON, or None for everyone.
+
+    An option that is None is an error, because ignoring it would reveal a private event.
+    """
     audience: dict[str, dict[str, str]] = {}
     for option, value in options.items():
         if value is ABSENT or (value is None and option == "except_connection"):

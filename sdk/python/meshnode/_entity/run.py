@@ -27,15 +27,19 @@ _INDEX_STATE = Method(lambda ctx: None, {"query": True})  # the node calls it to
 
 
 class _Pool:
-    """Threads start on demand. With asyncio's small default pool, a few slow keys would block the rest."""
+    """Threads start on demand.
+
+    With asyncio's small default pool, a few slow keys would block the rest.
+    """
 
     def __init__(self) -> None:
         self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_THREADS, "meshnode")
         self.runs: set[Run] = set()
 
 
-# By whether a handler has participants, and whether it is a query. Transactions wait for participants, which
-# have none of their own, and methods for queries. In one pool, the waiting handlers could hold all threads.
+# By whether a handler has participants, and whether it is a query. Transactions wait for
+# participants, which have none of their own, and methods for queries. In one pool, the waiting
+# handlers could hold all threads.
 _pools: defaultdict[tuple[bool, bool], _Pool] = defaultdict(_Pool)
 
 
@@ -49,7 +53,9 @@ class Node(Protocol):
 
 @dataclass
 class Scope:
-    """Invariant: only context variables refer to it, so it outlives its handler only if a task or a callback does."""
+    """Invariant: only context variables refer to it, so it outlives its handler only if a task or a
+    callback does.
+    """
 
     run: "Run"
 
@@ -130,7 +136,10 @@ class Run:
         else:
             pool = _pools[bool(handles), self.method.is_query]
             if len(pool.runs) >= _MAX_THREADS and all(run.cancelled for run in pool.runs.copy()):
-                detail = f"all {_MAX_THREADS} threads are stuck in cancelled handlers; give blocking calls a timeout, or poll ctx.cancelled"
+                detail = (
+                    f"all {_MAX_THREADS} threads are stuck in cancelled handlers; "
+                    "give blocking calls a timeout, or poll ctx.cancelled"
+                )
                 log.error("%s: %s", self.call["method"], detail)
                 raise EntityError(503, detail)
             variables = contextvars.copy_context()
@@ -216,7 +225,9 @@ class Run:
         return b"{%b}" % b",".join(members)
 
     def _needs_state(self) -> bool:
-        """Report whether the other effects need an initial or migrated state to be stored, although it is unchanged."""
+        """Report whether the other effects need an initial or migrated state to be stored, although
+        it is unchanged.
+        """
         creates_indexed = (
             self.entity._indexes
             and not self.call["schema"]
@@ -225,7 +236,10 @@ class Run:
         return not self.state_at_delete and bool(self.wrote_rows or creates_indexed)
 
     def _watch(self, state_hash: int, checks: int) -> None:
-        """Report a change through a reference that a task has kept. Plain lists and dicts cannot refuse it."""
+        """Report a change through a reference that a task has kept.
+
+        Plain lists and dicts cannot refuse it.
+        """
         with suppress(Exception):  # a state that has become invalid has changed too
             if hash(self.entity._encode(self.state)) == state_hash:
                 if self._scope() and checks < len(_WATCH_DELAYS):
@@ -234,8 +248,14 @@ class Run:
         self.late("the state was changed", stack=False)
 
     def late(self, what: str, stack: bool = True) -> Exception:
-        """Return the error of an effect after the handler has returned. Report only the first, because a loop would flood the logs."""
-        detail = f"{what} after the handler returned, which has no effect; await every task that the handler starts"
+        """Return the error of an effect after the handler has returned.
+
+        Report only the first, because a loop would flood the logs.
+        """
+        detail = (
+            f"{what} after the handler returned, which has no effect; "
+            "await every task that the handler starts"
+        )
         if self.first_late:
             return EffectError(detail)
         self.first_late = EffectError(detail)
@@ -270,7 +290,10 @@ class Run:
             raise self.refusal(f"{name} was used after ctx.delete(), which discards it")
 
     def request(self, member: str, text: bytes, until: Until = "written") -> Any:
-        """Send a request from any thread. Return a future if that thread runs an event loop, and otherwise block."""
+        """Send a request from any thread.
+
+        Return a future if that thread runs an event loop, and otherwise block.
+        """
         self.check_running(f"ctx.{member}")
         loop = running_loop()
         if loop is self.loop:
@@ -315,7 +338,10 @@ class Run:
 
 
 def current_run() -> Run | None:
-    """Return the run of the calling handler. A task that outlives the handler is no part of its call."""
+    """Return the run of the calling handler.
+
+    A task that outlives the handler is no part of its call.
+    """
     current = scope.get()
     return current.run if current and (current.run.cancelled or not current.run.returned) else None
 

@@ -62,23 +62,24 @@ class Stored:
 
 
 class Call:
-    """Runs one handler, and answers its requests. Invariant: only commit changes what a harness stores."""
+    """Runs one handler, and answers its requests.
+
+    Invariant: only commit changes what a harness stores.
+    """
 
     def __init__(
         self, harness: "Harness[Any]", name: str, caller: Caller, parent: "Call | None" = None
     ) -> None:
         self._harness, self._caller, self._root = harness, caller, parent or self
         self._name, self._method = f"{harness._entity.kind}.{name}", harness._method(name)
-        self._stored: Stored = (
-            parent._views[harness] if parent else harness._stored
-        )  # after execute, it has this call's writes
+        # After execute, it has this call's writes.
+        self._stored: Stored = parent._views[harness] if parent else harness._stored
         self._rows = Rows(self._stored.collections)
         self._failed_write: CallError | None = None
         self._done: dict[str, Any] = {}
         self._cache: Any = None
-        self._emitted: list[
-            tuple[Any, Any]
-        ] = []  # a participant's events wait here for the commit, with their audiences
+        # A participant's events wait here for the commit, with their audiences.
+        self._emitted: list[tuple[Any, Any]] = []
         # Of the whole transaction, in the root:
         self._views: dict[Harness[Any], Stored] = {}
         self._staged: list[Call] = []
@@ -130,28 +131,33 @@ class Call:
             if entity is None:
                 raise EntityError(
                     501,
-                    f"{self._name} has participants of the kind {kind}, which the harness does not serve; add it to entities",
+                    f"{self._name} has participants of the kind {kind}, "
+                    "which the harness does not serve; add it to entities",
                 )
             if entity.storage != "durable":
                 raise EntityError(
                     412,
-                    f"{self._name} has participants of the kind {kind}, which is in memory; make it durable",
+                    f"{self._name} has participants of the kind {kind}, which is in memory; "
+                    "make it durable",
                 )
             if not all(isinstance(key, str) and 0 < len(key.encode()) <= _MAX_KEY for key in keys):
                 raise EntityError(
                     400,
-                    f'{self._name}: the field "{name}" must hold the key of a participant, or a list of keys; a key is a string of 1 to {_MAX_KEY} bytes',
+                    f'{self._name}: the field "{name}" must hold the key of a participant, '
+                    f"or a list of keys; a key is a string of 1 to {_MAX_KEY} bytes",
                 )
             found.update(harness.entity(entity, key) for key in keys)
         if len(found) > _MAX_PARTICIPANTS:
             raise EntityError(
                 400,
-                f"{self._name} has {len(found)} participants; want at most {_MAX_PARTICIPANTS}, so use several calls or messages",
+                f"{self._name} has {len(found)} participants; "
+                f"want at most {_MAX_PARTICIPANTS}, so use several calls or messages",
             )
         if harness in found and not self._method.is_query:
             raise EntityError(
                 400,
-                f'{self._name}: {harness._entity.kind} "{harness._key}" cannot be its own participant; name another key',
+                f'{self._name}: {harness._entity.kind} "{harness._key}" cannot be its own '
+                "participant; name another key",
             )
         return found
 
@@ -163,7 +169,8 @@ class Call:
             if any(call._harness is harness and call._done.get("delete") for call in root._staged):
                 raise EntityError(
                     412,
-                    f'this transaction has deleted {harness._entity.kind} "{harness._key}", so it cannot write it again; reset its state instead',
+                    f'this transaction has deleted {harness._entity.kind} "{harness._key}", '
+                    "so it cannot write it again; reset its state instead",
                 )
             state = dumps(done.pop("state")) if "state" in done else self._stored.state
             self._stored = Stored(
@@ -251,7 +258,8 @@ class Call:
                 if call._method.participants:
                     raise EntityError(
                         412,
-                        f"{method} has participants of its own, and transactions do not nest; declare them all in {self._name}",
+                        f"{method} has participants of its own, and transactions do not nest; "
+                        f"declare them all in {self._name}",
                     )
                 return None if (reply := await call.execute(request)) is ABSENT else reply
         except Exception as error:

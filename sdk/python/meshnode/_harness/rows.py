@@ -15,7 +15,9 @@ _MAX_COLLECTIONS = 256
 
 @dataclass
 class Collection:
-    """Invariant: only the call that has made or copied it changes it, so a query keeps its snapshot."""
+    """Invariant: only the call that has made or copied it changes it, so a query keeps its
+    snapshot.
+    """
 
     shape: str  # "map" or "list"
     rows: dict[Any, dict[str, Any]] = field(default_factory=dict)  # as in a reply
@@ -28,9 +30,8 @@ class Rows:
 
     def __init__(self, committed: dict[str, Collection]) -> None:
         self.collections, self._committed = dict(committed), committed
-        self._written: dict[
-            tuple[object, Any], int
-        ] = {}  # the rows' sizes by collection id and key
+        # The rows' sizes by collection id and key.
+        self._written: dict[tuple[object, Any], int] = {}
         self.written_bytes = 0
 
     def serve(self, request: dict[str, Any]) -> Any:

@@ -38,7 +38,10 @@ class _Operation:
 
 
 class Engine:
-    """Stands in for the client of the handles. Invariant: its clock, in milliseconds, moves only while no step or call runs."""
+    """Stands in for the client of the handles.
+
+    Invariant: its clock, in milliseconds, moves only while no step or call runs.
+    """
 
     def __init__(
         self,
@@ -122,7 +125,8 @@ class Engine:
                 if due > until:
                     return
         raise AssertionError(
-            f"the workflows are still busy after {_MAX_TURNS} turns; test an endless one with advance"
+            f"the workflows are still busy after {_MAX_TURNS} turns; "
+            "test an endless one with advance"
         )
 
 
@@ -224,7 +228,8 @@ class _Run:
                 op.rpartition(":")[0] == other.rpartition(":")[0] for other in self.pending
             ):
                 end = {
-                    "invalid": f"{op}: the function already waits for the signal; a wait that has lost a race goes on, so keep it and await it again"
+                    "invalid": f"{op}: the function already waits for the signal; "
+                    "a wait that has lost a race goes on, so keep it and await it again"
                 }
             self.pending[op] = _Operation(
                 command,
@@ -233,7 +238,8 @@ class _Run:
             )
         if end is None and not self.pending:
             end = {
-                "invalid": "the function waits for something that is not a step, a call, a sleep or a signal"
+                "invalid": "the function waits for something that is not a step, a call, "
+                "a sleep or a signal"
             }
         if self._engine.replay and "invalid" not in (end or {}):
             await self._check_replay(end)
@@ -253,7 +259,10 @@ class _Run:
             [*self._commands, end], [*replayed.get("commands", ()), replayed.get("end")]
         ):
             if first != second:
-                detail = f"{self._workflow.kind} is not deterministic: it gave {first}, and its replay gives {second}; do all I/O in steps, and use only their results"
+                detail = (
+                    f"{self._workflow.kind} is not deterministic: it gave {first}, and its replay "
+                    f"gives {second}; do all I/O in steps, and use only their results"
+                )
                 self._finish({"invalid": detail})
                 raise AssertionError(detail)
 

@@ -31,7 +31,10 @@ current_attempt: contextvars.ContextVar[Attempt | None] = contextvars.ContextVar
 
 
 class Instance:
-    """One invocation of a workflow's function. Invariant: it runs only during advance, so the events determine all that it does."""
+    """One invocation of a workflow's function.
+
+    Invariant: it runs only during advance, so the events determine all that it does.
+    """
 
     def __init__(
         self,
@@ -116,9 +119,15 @@ class Instance:
             self.loop.end = _success(lambda: method.encode_reply(result))
 
     def current_event(self) -> Json:
-        """Return the latest event. Refuse any caller but the function, which the garbage collector may resume after its end."""
+        """Return the latest event.
+
+        Refuse any caller but the function, which the garbage collector may resume after its end.
+        """
         if running_loop() is not self.loop and (self.loop.end is None or current_attempt.get()):
-            detail = "run was used inside a step, or outside its function; operations cannot nest, so return a value from the step"
+            detail = (
+                "run was used inside a step, or outside its function; "
+                "operations cannot nest, so return a value from the step"
+            )
             self.loop.invalid(detail)
             raise EffectError(detail)
         return self._event
@@ -159,7 +168,10 @@ class Instance:
         return self._patches.setdefault(name, False)
 
     async def step(self, op: str, attempt: Attempt) -> Json | None:
-        """Return the outcome of one attempt, or None if the step is not pending. Call it in a task of its own."""
+        """Return the outcome of one attempt, or None if the step is not pending.
+
+        Call it in a task of its own.
+        """
         if op not in self._pending:
             return None
         _, codec, function = self._pending[op]
@@ -234,7 +246,10 @@ async def _invoke(function: Callable[..., Any], attempt: Attempt) -> Any:
 
 
 class Instances:
-    """The instances of one connection, by call id. Invariant: each has either a running call, or a timer that drops it."""
+    """The instances of one connection, by call id.
+
+    Invariant: each has either a running call, or a timer that drops it.
+    """
 
     def __init__(
         self, workflows: Mapping[str, Workflow[Any]], entities: Mapping[str, Entity[Any]]

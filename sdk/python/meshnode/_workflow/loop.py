@@ -19,11 +19,16 @@ _MAX_UNWINDS = 100  # of a coroutine that catches everything
 
 
 class Dropped(BaseException):
-    """Unwinds the coroutines of a dropped instance. Python cannot free them without running their finally blocks."""
+    """Unwinds the coroutines of a dropped instance.
+
+    Python cannot free them without running their finally blocks.
+    """
 
 
 class _Numbered:
-    """Hashes by order of creation instead of by address, so that the sets of asyncio.wait have the same order in each execution."""
+    """Hashes by order of creation instead of by address, so that the sets of asyncio.wait have the
+    same order in each execution.
+    """
 
     def __init__(self, *args: Any, loop: "Loop", **options: Any) -> None:
         self._number = next(loop.numbers)
@@ -57,7 +62,10 @@ else:
 
 
 class Loop(_Base):  # type: ignore[misc]
-    """Has neither a clock nor I/O, so its tasks only wait once its queue is empty. Invariant: no callback runs after end is set."""
+    """Has neither a clock nor I/O, so its tasks only wait once its queue is empty.
+
+    Invariant: no callback runs after end is set.
+    """
 
     def __init__(self, seed: str) -> None:
         self.end: dict[str, Any] | None = None  # the function's outcome
@@ -67,7 +75,10 @@ class Loop(_Base):  # type: ignore[misc]
         self._tasks: dict[_Task, Any] = {}  # the unfinished ones, with their coroutines
 
     def invalid(self, detail: str) -> Any:
-        """Pause the run, and return a future that never completes. The function could catch an exception."""
+        """Pause the run, and return a future that never completes.
+
+        The function could catch an exception.
+        """
         if self.end is None:
             self.end = {"invalid": detail.encode(errors="replace").decode()}
         return self.create_future()
@@ -82,7 +93,10 @@ class Loop(_Base):  # type: ignore[misc]
             asyncio._set_running_loop(outer)
 
     def run(self, first: Callable[..., object], *args: Any) -> None:
-        """Call first, and then run the tasks until all wait. Do not call it from a task, because tasks cannot nest."""
+        """Call first, and then run the tasks until all wait.
+
+        Do not call it from a task, because tasks cannot nest.
+        """
         with self._running():
             first(*args)
             for _ in range(_MAX_CALLBACKS):
@@ -111,7 +125,8 @@ class Loop(_Base):  # type: ignore[misc]
     ) -> asyncio.Handle:
         if running_loop() is not self:
             self.invalid(
-                "a step or another task has woken the function; a step passes on what it learns only by returning it"
+                "a step or another task has woken the function; "
+                "a step passes on what it learns only by returning it"
             )
         self._ready.append(handle := asyncio.Handle(callback, args, self, context))
         return handle
@@ -128,7 +143,8 @@ class Loop(_Base):  # type: ignore[misc]
         while frame.f_globals is vars(asyncio.tasks):
             if frame.f_code.co_name in ("wait", "as_completed", "__init__"):
                 self.invalid(
-                    "asyncio.as_completed and asyncio.wait start coroutines in a random order; pass each to asyncio.create_task first"
+                    "asyncio.as_completed and asyncio.wait start coroutines in a random order; "
+                    "pass each to asyncio.create_task first"
                 )
             frame = frame.f_back
         coroutine = wait() if asyncio.isfuture(awaitable) else awaitable
@@ -149,7 +165,8 @@ class Loop(_Base):  # type: ignore[misc]
 
     def call_later(self, *_: Any, **__: Any) -> Any:
         return self.invalid(
-            "the function uses a timer, such as asyncio.sleep or a timeout; use run.sleep, or the timeout of a step or a signal"
+            "the function uses a timer, such as asyncio.sleep or a timeout; "
+            "use run.sleep, or the timeout of a step or a signal"
         )
 
     def time(self) -> float:

@@ -25,7 +25,10 @@ T = TypeVar("T")
 
 
 class Workflow(Generic[T]):
-    """A function that survives crashes and deploys, and returns T. Pass it to serve like an Entity."""
+    """A function that survives crashes and deploys, and returns T.
+
+    Pass it to serve like an Entity.
+    """
 
     def __init__(
         self,
@@ -64,9 +67,12 @@ def workflow(
     cron: str | None = None,
     zone: str | None = None,
 ) -> Callable[[Callable[..., Awaitable[T]]], Workflow[T]]:
-    """Define a workflow by an async function, which takes a Run and optionally the input. Type hints convert the input and the result.
+    """Define a workflow by an async function, which takes a Run and optionally the input.
 
-    A run is deleted expire (7 days) after its end. concurrency (1,000) limits the running steps per node. cron starts a run at each tick.
+    Type hints convert the input and the result.
+
+    A run is deleted expire (7 days) after its end. concurrency (1,000) limits the running steps per
+    node. cron starts a run at each tick.
     """
     if not isinstance(name, str):
         raise TypeError('give the workflow a name, as in @workflow("checkout")')
@@ -76,10 +82,13 @@ def workflow(
 
 
 class Attempt:
-    """One attempt of a step. id is the same in all its attempts, so use it as an idempotency key. attempt counts from 1.
+    """One attempt of a step.
 
-    At its timeout, or once its result is not needed, an async step is cancelled. A plain one can poll cancelled.
-    If the run is traced, metadata has the traceparent of this attempt, which the clients pass on.
+    id is the same in all its attempts, so use it as an idempotency key. attempt counts from 1.
+
+    At its timeout, or once its result is not needed, an async step is cancelled. A plain one can
+    poll cancelled. If the run is traced, metadata has the traceparent of this attempt, which the
+    clients pass on.
     """
 
     def __init__(
@@ -100,7 +109,10 @@ class Attempt:
         return self.id  # so that it stays stable if it is mistaken for the id
 
     def emit(self, event: Any) -> Any:
-        """Send a transient event to the run's subscribers. In an async step, await it to keep pace with the node."""
+        """Send a transient event to the run's subscribers.
+
+        In an async step, await it to keep pace with the node.
+        """
 
         async def on_loop() -> None:
             await self.emit(event)
@@ -121,8 +133,8 @@ class Continue:
 class Run:
     """The context of a workflow's function. A step may use only its id.
 
-    An operation begins at once, and returns a future. Cancelling that does not end the operation. It raises
-    EntityError if it fails, and Canceled if the run is canceled, unless it has shield.
+    An operation begins at once, and returns a future. Cancelling that does not end the operation.
+    It raises EntityError if it fails, and Canceled if the run is canceled, unless it has shield.
     """
 
     def __init__(self, id: str, instance: "Instance") -> None:
@@ -165,9 +177,12 @@ class Run:
         shield: bool = False,
         returns: Any = None,
     ) -> Operation[Any]:
-        """Run function at least once, and record its result. It gets an Attempt if it requires an argument. A plain function runs in a thread.
+        """Run function at least once, and record its result.
 
-        The result has the type returns, or else the function's declared one. Without either, it must be plain data.
+        It gets an Attempt if it requires an argument. A plain function runs in a thread.
+
+        The result has the type returns, or else the function's declared one. Without either, it
+        must be plain data.
         """
         if not callable(function):
             raise TypeError(f"the step {name} needs a function, such as lambda: pay(order)")
@@ -215,7 +230,10 @@ class Run:
         shield: bool = False,
         returns: Any = None,
     ) -> Operation[Any]:
-        """Call a method such as "stock.Reserve" exactly once, or run a child workflow. returns is as for Context.query."""
+        """Call a method such as "stock.Reserve" exactly once, or run a child workflow.
+
+        returns is as for Context.query.
+        """
         declared: Method | None
         if isinstance(method, Workflow):
             declared = method._method
@@ -255,7 +273,10 @@ class Run:
         shield: bool = False,
         returns: Any = Any,
     ) -> Operation[Any]:
-        """Return the next signal's value, True if it has none, or None after the timeout. A value that does not fit returns raises the status 400."""
+        """Return the next signal's value, True if it has none, or None after the timeout.
+
+        A value that does not fit returns raises the status 400.
+        """
         return self._instance.begin(
             "signal",
             name,
@@ -277,7 +298,10 @@ class Run:
         return str(UUID(bytes=self._instance.draw()[:16], version=4))
 
     def patched(self, name: str) -> bool:
-        """Guard a change of the operations. It is false for a run that passed this point under older code."""
+        """Guard a change of the operations.
+
+        It is false for a run that passed this point under older code.
+        """
         return self._instance.patched(name)
 
     def continue_as_new(self, input: Any = ABSENT) -> Any:

@@ -22,12 +22,15 @@ export class App {
 
   constructor(entities: Entity | Entity[]) {
     for (const entity of [entities].flat()) {
-      if (this.#entities.has(entity.kind))
+      if (this.#entities.has(entity.kind)) {
         throw new TypeError(`the kind ${entity.kind} is defined twice`);
+      }
       this.#entities.set(entity.kind, entity);
-      if (isWorkflow(entity))
-        for (const method of ["Advance", "Step", "Close"])
+      if (isWorkflow(entity)) {
+        for (const method of ["Advance", "Step", "Close"]) {
           this.#workflows.set(`${entity.kind}.${method}`, entity);
+        }
+      }
       for (const [method, handler] of new Map(entity.handlers).set("IndexState", indexState)) {
         const name = `${entity.kind}.${method}`;
         this.#routes.set(name, { name, entity, handler });
@@ -35,10 +38,12 @@ export class App {
     }
     for (const { name, handler } of this.#routes.values()) {
       const hidden = handler.participants?.find(({ kind }) => this.#routes.has(`${kind}.key`));
-      if (hidden)
+      if (hidden) {
         throw new TypeError(
-          `${name}: a participant's key would hide the method ${hidden.kind}.key; rename that method`,
+          `${name}: a participant's key would hide the method ${hidden.kind}.key; ` +
+            "rename that method",
         );
+      }
     }
   }
 
@@ -67,20 +72,27 @@ export class App {
     return route;
   }
 
-  /** Throws if this app would reject an encoded message or timer, so that its sender fails instead of its delivery. */
+  /**
+   * Throws if this app would reject an encoded message or timer, so that its sender fails instead
+   * of its delivery.
+   */
   checkDelivery(where: string, name: string, encoded: string) {
-    if (!name.includes("."))
+    if (!name.includes(".")) {
       throw new EffectError(`${where}: method ${name}: want a full name, such as "stock.Reserve"`);
+    }
     if (!this.serves(name)) return;
     const handler = this.#routes.get(name)?.handler;
     if (!handler) throw new EffectError(`${where}: there is no method ${name}`);
-    if (handler.query)
+    if (handler.query) {
       throw new EffectError(
         `${where}: ${name} is a query, which cannot receive messages or timers; name a method`,
       );
+    }
     try {
       const output = handler.request && validate(handler.request, parse(encoded).request);
-      if (output instanceof Promise) output.catch(() => {}); // an asynchronous schema decides on delivery
+      if (output instanceof Promise) {
+        output.catch(() => {}); // an asynchronous schema decides on delivery
+      }
     } catch (error) {
       throw isError(error, "EntityError")
         ? new EffectError(`${where}: ${name}: ${error.message}`)

@@ -1,7 +1,10 @@
 const maxEntries = 1000;
 const maxIdle = 300_000; // milliseconds
 
-/** The values of `ctx.cache` on one connection. Invariant: entries are in the order of their last use. */
+/**
+ * The values of `ctx.cache` on one connection. Invariant: entries are in the order of their last
+ * use.
+ */
 export class Cache {
   #entries = new Map<string, { id: number; value: unknown; used: number }>();
   #sweep = setInterval(() => this.#evict(), maxIdle / 10).unref();

@@ -28,7 +28,8 @@ export interface Output {
 /**
  * The lines of one call.
  *
- * Invariant: it writes its requests in order and within the window, then exactly one result, and no request after that.
+ * Invariant: it writes its requests in order and within the window, then exactly one result, and no
+ * request after that.
  */
 export class Call implements Host {
   run?: Scope & { cancel(): void };
@@ -40,7 +41,8 @@ export class Call implements Host {
   #sentCount = 0;
   #sentBytes = 0;
   #queuedBytes = 0;
-  #awaitsCommit = false; // holds back the result, or a client's call that the handler has not awaited would never start
+  // Holds back the result, or a client's call that the handler has not awaited would never start.
+  #awaitsCommit = false;
   #result?: string;
   #reportedLate = false;
 
@@ -101,8 +103,11 @@ export class Call implements Host {
     this.#sentCount--;
     this.#sentBytes -= request.bytes;
     if (request.type === "committed") this.#awaitsCommit = false;
-    if (error) request.reject(problemError(error, "answered"));
-    else request.resolve(reply);
+    if (error) {
+      request.reject(problemError(error, "answered"));
+    } else {
+      request.resolve(reply);
+    }
     this.#advance();
   }
 
@@ -116,11 +121,12 @@ export class Call implements Host {
   /** Finishes the call with a handler's error. */
   fail(error: unknown): void {
     if (this.finished) return;
-    if (!isDeliberate(error))
+    if (!isDeliberate(error)) {
       console.error(
         `${this.envelope.method} failed for key ${JSON.stringify(this.envelope.key)}:`,
         error,
       );
+    }
     const { status, detail, data } = problemOf(error);
     try {
       this.finish(problem(status, detail, data));
@@ -147,8 +153,9 @@ export class Call implements Host {
       this.output.write(request.line);
       if (!request.hasReply) request.resolve();
     }
-    if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit)
+    if (this.#result && this.#sent === this.#seq && !this.#awaitsCommit) {
       this.#close(this.#result, "the handler has returned; await all of its work first");
+    }
   }
 
   #close(members: string, reason: string) {
@@ -157,9 +164,11 @@ export class Call implements Host {
     this.output.forget(this.id);
     this.onClose?.();
     this.#requests?.forEach((request) => {
-      if (request.hasReply)
+      if (request.hasReply) {
         request.reject(new EffectError(`${nameOf(request.type)} gets no reply: ${reason}`));
-      else request.resolve();
+      } else {
+        request.resolve();
+      }
     });
   }
 }

@@ -107,12 +107,17 @@ export class Connection implements Output {
 
   #receive(line: string) {
     const message = parse(line);
-    if (message.call) this.#start(new Call(this, message.id, message.call, line));
-    else if (message.seq) this.#calls.get(message.id)?.answer(message);
-    else if (message.cancel) this.#cancel(message.id);
-    else if (message.welcome) this.onWelcome();
-    else if (message.close) this.close(message.close);
-    else if (message.ping) {
+    if (message.call) {
+      this.#start(new Call(this, message.id, message.call, line));
+    } else if (message.seq) {
+      this.#calls.get(message.id)?.answer(message);
+    } else if (message.cancel) {
+      this.#cancel(message.id);
+    } else if (message.welcome) {
+      this.onWelcome();
+    } else if (message.close) {
+      this.close(message.close);
+    } else if (message.ping) {
       this.write(`{"pong":true}\n`);
       this.#flush(); // without the pong, the node assumes that no later call has started
     }
@@ -123,8 +128,9 @@ export class Connection implements Output {
     const { method, key, schema } = envelope;
     this.#calls.set(id, call);
     try {
-      if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0)
+      if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0) {
         throw new EntityError(400, "the line is not a call to an entity");
+      }
       const workflow = this.app.workflowOf(method);
       if (workflow) return this.#instances.serve(workflow, call);
       const route = this.app.route(method);
@@ -147,9 +153,12 @@ export class Connection implements Output {
 
   #cancel(id: number) {
     const call = this.#calls.get(id);
-    if (call)
-      shared.current!.run(call.run!, () => call.cancel()); // the signal's listeners belong to the handler
-    else if (this.#deferred.delete(id)) this.write(`{"id":${id},${canceled}}\n`);
+    if (call) {
+      // The signal's listeners belong to the handler.
+      shared.current!.run(call.run!, () => call.cancel());
+    } else if (this.#deferred.delete(id)) {
+      this.write(`{"id":${id},${canceled}}\n`);
+    }
   }
 
   #schedule() {
@@ -158,7 +167,10 @@ export class Connection implements Output {
     setImmediate(() => this.#endTurn());
   }
 
-  /** Sends this turn's lines, and only then starts one large call, so that small calls wait for at most one. */
+  /**
+   * Sends this turn's lines, and only then starts one large call, so that small calls wait for at
+   * most one.
+   */
   #endTurn() {
     this.#scheduled = false;
     this.#flush();

@@ -2,7 +2,10 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { isError } from "../common/errors.js";
 import { type Scope, shared } from "../common/shared.js";
 
-/** Has a server drained on SIGTERM, until you call the result. The first server also prepares the process. */
+/**
+ * Has a server drained on SIGTERM, until you call the result. The first server also prepares the
+ * process.
+ */
 export function register(drain: () => Promise<void>): () => void {
   if (!shared.register) {
     shared.current ??= new AsyncLocalStorage<Scope>();
@@ -12,7 +15,10 @@ export function register(drain: () => Promise<void>): () => void {
   return shared.register(drain);
 }
 
-/** A late effect throws in a task that nobody awaits. That must not fail the calls of all other entities. */
+/**
+ * A late effect throws in a task that nobody awaits. That must not fail the calls of all other
+ * entities.
+ */
 function surviveLateEffect(error: Error, origin: string) {
   if (shared.current!.getStore()?.absorb(error, origin === "unhandledRejection")) return;
   if (isError(error, "EffectError")) return console.error(error);
@@ -22,11 +28,15 @@ function surviveLateEffect(error: Error, origin: string) {
   process.exit(1);
 }
 
-/** Lets runs see their unhandled rejections even if the app listens for those, so that they are no uncaught exceptions. */
+/**
+ * Lets runs see their unhandled rejections even if the app listens for those, so that they are no
+ * uncaught exceptions.
+ */
 export function watchRejections() {
   const listeners = process.listeners("unhandledRejection");
-  if (listeners.length > 0 && !listeners.includes(absorbRejection))
+  if (listeners.length > 0 && !listeners.includes(absorbRejection)) {
     process.on("unhandledRejection", absorbRejection);
+  }
 }
 
 function absorbRejection(error: unknown) {
@@ -42,7 +52,9 @@ function drainOnSignal() {
     if (alone) process.exit();
   };
   return (drain: () => Promise<void>) => {
-    if (drains.size === 0) process.prependListener("SIGTERM", terminate); // ahead of listeners that remove themselves
+    if (drains.size === 0) {
+      process.prependListener("SIGTERM", terminate); // ahead of listeners that remove themselves
+    }
     drains.add(drain);
     return () => {
       drains.delete(drain);

@@ -27,8 +27,8 @@ export interface Stream<Chunk, Reply> extends AsyncIterable<Chunk> {
 }
 
 /**
- * Calls entities over HTTP or one WebSocket. It retries a call only if that cannot apply it twice. To type the
- * calls, name the entities: `new Client<typeof counter | typeof chat>()`.
+ * Calls entities over HTTP or one WebSocket. It retries a call only if that cannot apply it twice.
+ * To type the calls, name the entities: `new Client<typeof counter | typeof chat>()`.
  */
 export class Client<E extends Entity = Entity> {
   #nodes: Nodes;
@@ -54,7 +54,10 @@ export class Client<E extends Entity = Entity> {
     this.#nodes.close();
   }
 
-  /** Calls a method, such as "counter.Add", and returns its reply. It throws a CallError if the call fails. */
+  /**
+   * Calls a method, such as "counter.Add", and returns its reply. It throws a CallError if the call
+   * fails.
+   */
   async call<N extends MethodName<E>>(
     method: N,
     key: string,
@@ -83,14 +86,18 @@ export class Client<E extends Entity = Entity> {
     return {
       [Symbol.asyncIterator]: () => chunks,
       get reply() {
-        if (!result)
+        if (!result) {
           throw new Error("the stream has no reply yet: iterate over all its chunks first");
+        }
         return result.reply;
       },
     };
   }
 
-  /** Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a store. */
+  /**
+   * Sends a message, which the cluster delivers despite crashes, and returns its id. It needs a
+   * store.
+   */
   async send<N extends MethodName<E, "methods">>(
     method: N,
     key: string,
@@ -100,7 +107,8 @@ export class Client<E extends Entity = Entity> {
     rejectOptions("send", unknown);
     if (!independent && runningHandler()) {
       throw new EffectError(
-        `client.send of ${method} would not be rolled back with this handler; use ctx.send, or pass { independent: true }`,
+        `client.send of ${method} would not be rolled back with this handler; ` +
+          "use ctx.send, or pass { independent: true }",
       );
     }
     if (!id) throw new TypeError("the id is empty");
@@ -125,21 +133,31 @@ export class Client<E extends Entity = Entity> {
     }: Filter<IndexesOf<E, K>[N]> & Pick<CallOptions, "timeout" | "signal"> = {},
   ): Promise<Page<IndexesOf<E, K>[N]>> {
     let path = `/v1/entities/${percentEncode(kind, "kind")}?index=${percentEncode(index, "index")}`;
-    for (const [name, value] of Object.entries(parametersOf(filter)))
+    for (const [name, value] of Object.entries(parametersOf(filter))) {
       if (value !== undefined) path += `&${name}=${percentEncode(`${value}`, name)}`;
+    }
     const { value: page } = await this.#requests.get(path, { timeout, signal }).next();
-    for (const match of page.entities)
-      if (typeof match.value === "bigint") match.value = Number(match.value); // an index holds floats
+    for (const match of page.entities) {
+      if (typeof match.value === "bigint") {
+        match.value = Number(match.value); // an index holds floats
+      }
+    }
     return page;
   }
 
-  /** Yields an entity's events and who is present. `presence` is your own value, of at most 1 KiB; null only observes. */
+  /**
+   * Yields an entity's events and who is present. `presence` is your own value, of at most 1 KiB;
+   * null only observes.
+   */
   subscribe<T = any, P = any>(
     kind: E["kind"],
     key: string,
     options: SubscribeOptions & { presence: NoInfer<P> | null },
   ): Subscription<T, P>;
-  /** Yields an entity's events. It reconnects until you leave the loop, or a node refuses it for good. */
+  /**
+   * Yields an entity's events. It reconnects until you leave the loop, or a node refuses it for
+   * good.
+   */
   subscribe<T = any>(
     kind: E["kind"],
     key: string,
@@ -153,10 +171,11 @@ export class Client<E extends Entity = Entity> {
     const subscriber = new Subscriber(kind, key, after, presence);
     const setPresence = (value: unknown) => {
       if (stringify(value, "presence") === subscriber.presence) return;
-      if (!this.#nodes.socket || presence === undefined)
+      if (!this.#nodes.socket || presence === undefined) {
         throw new TypeError(
           "setPresence needs the client's option socket, and the subscription's option presence",
         );
+      }
       subscriber.setPresence(value);
     };
     return Object.assign(follow(this.#nodes, subscriber, signal), { setPresence });

@@ -1,6 +1,9 @@
 import { type IndexValue, rejectOptions } from "../entity/entity.js";
 
-/** Selects a page of an index. Set `equals`, or any of `prefix`, `from` and `to`. With none, all entities that have a value match. */
+/**
+ * Selects a page of an index. Set `equals`, or any of `prefix`, `from` and `to`. With none, all
+ * entities that have a value match.
+ */
 export interface Filter<V = IndexValue> {
   equals?: V;
   prefix?: V extends string ? string : never;
@@ -30,19 +33,23 @@ export interface Page<V = IndexValue> {
 export function parametersOf(filter: Filter<any>) {
   const { equals, prefix, from, to, keyPrefix, reverse, limit, cursor, ...unknown } = filter;
   rejectOptions("find", unknown);
-  if ("equals" in filter && equals === undefined)
+  if ("equals" in filter && equals === undefined) {
     throw new TypeError("find: equals is undefined; to match every value, omit it");
+  }
   const values = [equals, prefix, from, to].filter((value) => value !== undefined);
   const strings = values.every((value) => typeof value === "string");
   if (!strings && (prefix !== undefined || !values.every(Number.isFinite))) {
     throw new TypeError(
-      "find: want only strings for equals, prefix, from and to, or only finite numbers and no prefix",
+      "find: want only strings for equals, prefix, from and to, " +
+        "or only finite numbers and no prefix",
     );
   }
-  if (equals !== undefined && values.length > 1)
+  if (equals !== undefined && values.length > 1) {
     throw new TypeError("find: equals excludes prefix, from and to");
-  if (limit !== undefined && !(Number.isInteger(limit) && limit > 0))
+  }
+  if (limit !== undefined && !(Number.isInteger(limit) && limit > 0)) {
     throw new RangeError(`find: limit ${limit}: want an integer from 1`);
+  }
   const type = values.length > 0 ? typeof values[0] : undefined;
   return {
     equals,

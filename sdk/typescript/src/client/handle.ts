@@ -22,7 +22,10 @@ export function workflowHandle(client: Client, kind: string, id: string): Workfl
   };
 }
 
-/** Repeats the query Result. One that fails late has no time left for its retries, so a transient failure gets a second call. */
+/**
+ * Repeats the query Result. One that fails late has no time left for its retries, so a transient
+ * failure gets a second call.
+ */
 async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: number): Promise<any> {
   const deadline = performance.now() + timeout;
   let failedBefore = false;

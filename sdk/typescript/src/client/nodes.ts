@@ -13,7 +13,8 @@ export interface HttpRequest {
 }
 
 /**
- * What the calls and subscriptions of one client share: the nodes, and the token and socket by which it reaches them.
+ * What the calls and subscriptions of one client share: the nodes, and the token and socket by
+ * which it reaches them.
  *
  * Invariant: there is at least one address, and `current` is the index of one.
  */
@@ -37,8 +38,9 @@ export class Nodes {
     const addresses = options.addresses ?? (env.MESHNODE_HTTP || devAddress);
     this.addresses = [addresses].flat().map(baseUrl);
     if (this.addresses.length === 0) throw new TypeError("addresses is empty");
-    if (this.addresses.length > 1)
+    if (this.addresses.length > 1) {
       this.#monitors = this.addresses.map((address) => new Monitor(address));
+    }
 
     const inBrowser = "document" in globalThis || "importScripts" in globalThis;
     const { socket = inBrowser && "WebSocket" in globalThis } = options;
@@ -47,8 +49,9 @@ export class Nodes {
         "socket: this runtime has no WebSocket; pass a class, such as that of the package ws",
       );
     }
-    if (socket)
+    if (socket) {
       this.socket = new Socket(socket === true ? WebSocket : socket, this.addresses, this.#token);
+    }
   }
 
   /** Makes the address after the one at `index` the current one. */
@@ -95,7 +98,8 @@ export class Nodes {
 }
 
 function baseUrl(address: string): string {
-  if (!/^https?:\/\/./.test(address))
+  if (!/^https?:\/\/./.test(address)) {
     throw new TypeError(`address ${address}: want a URL such as ${devAddress}`);
+  }
   return new URL(address).href.replace(/\/$/, "");
 }

@@ -2,26 +2,42 @@ import type { Duration } from "../common/duration.js";
 import type { SocketConstructor } from "./socket.js";
 
 export interface ClientOptions {
-  /** The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds. The default is $MESHNODE_HTTP, or else that of `meshnode dev`. */
+  /**
+   * The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds.
+   * The default is $MESHNODE_HTTP, or else that of `meshnode dev`.
+   */
   addresses?: string | string[];
-  /** A bearer token, or a function that is asked again before its token expires. Without `addresses`, the default is $MESHNODE_APP_TOKEN. */
+  /**
+   * A bearer token, or a function that is asked again before its token expires. Without
+   * `addresses`, the default is $MESHNODE_APP_TOKEN.
+   */
   token?: string | (() => string | Promise<string>);
-  /** Whether calls and subscriptions share one WebSocket, or its class. The default is true in browsers. */
+  /**
+   * Whether calls and subscriptions share one WebSocket, or its class. The default is true in
+   * browsers.
+   */
   socket?: boolean | SocketConstructor;
   /** The default of each call's `timeout`. */
   timeout?: number;
-  /** For how many milliseconds after its start a call is retried. The default is 15,000; 0 disables retries. */
+  /**
+   * For how many milliseconds after its start a call is retried. The default is 15,000; 0 disables
+   * retries.
+   */
   retryFor?: number;
 }
 
 export interface CallOptions {
-  /** Milliseconds for the call and its retries. Without it, the method's own timeout applies to each attempt. */
+  /**
+   * Milliseconds for the call and its retries. Without it, the method's own timeout applies to each
+   * attempt.
+   */
   timeout?: number;
   /** A durable entity applies only the first call with this key in 24 h, and repeats its result. */
   idempotencyKey?: string;
   /**
-   * Lets a handler call another entity's method, or send it a message, outside its own commit. That is not rolled back,
-   * repeats if the handler runs again unless it has a fixed id such as `ctx.callId`, and can deadlock until its deadline.
+   * Lets a handler call another entity's method, or send it a message, outside its own commit. That
+   * is not rolled back, repeats if the handler runs again unless it has a fixed id such as
+   * `ctx.callId`, and can deadlock until its deadline.
    */
   independent?: boolean;
   /** Cancels the call, which then throws the signal's reason. Its outcome is unknown. */

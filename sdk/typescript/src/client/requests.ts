@@ -21,10 +21,13 @@ import {
 
 // Times are in milliseconds.
 const defaultRetryFor = 15_000;
-const maxDeadlineLag = 1000; // lets the node report a timeout first, because it may know the outcome
+// Lets the node report a timeout first, because it may know the outcome.
+const maxDeadlineLag = 1000;
 const maxMethodTimeout = 3_600_000;
-const idExpiresEarly = 428; // the status of a call whose method may run for longer than its id is valid
-const maxSocketBody = 128 << 10; // a larger request takes HTTP, where its refusal cannot close the socket
+// The status of a call whose method may run for longer than its id is valid.
+const idExpiresEarly = 428;
+// A larger request takes HTTP, where its refusal cannot close the socket.
+const maxSocketBody = 128 << 10;
 
 /** A request in the terms of HTTP. It has `call` if the socket can carry it. */
 interface Request extends HttpRequest {
@@ -38,7 +41,8 @@ type Answers = AsyncGenerator<any, any>;
 /**
  * Makes a client's requests.
  *
- * Invariant: it retries a request only if that cannot apply it twice, and never after its first chunk.
+ * Invariant: it retries a request only if that cannot apply it twice, and never after its first
+ * chunk.
  */
 export class Requests {
   #nodes: Nodes;
@@ -72,10 +76,12 @@ export class Requests {
       headers: { "content-type": "application/json", ...headers },
     };
     const { socket } = this.#nodes;
-    // A handler's call carries its trace context, and must not queue behind the call that runs the handler.
+    // A handler's call carries its trace context, and must not queue behind the call that runs the
+    // handler.
     if (!socket || headers["mesh-durable"] || runningHandler()) return this.#request(post, options);
-    if ((post.body?.length ?? 0) <= maxSocketBody)
+    if ((post.body?.length ?? 0) <= maxSocketBody) {
       post.call = { method, key, stream: headers.accept === ndjson };
+    }
     return this.#inTurn(socket.turn(method, key), post, options);
   }
 
@@ -177,8 +183,9 @@ export class Requests {
       return headers;
     };
     const { call, body } = request;
-    if (!call)
+    if (!call) {
       return yield* answersOf(await this.#nodes.fetch(request, timedHeaders(), index, watchdog));
+    }
     watchdog.signal.throwIfAborted();
     const socket = this.#nodes.socket!;
     const operation = socket.open("call", () => callLine(call, timedHeaders(), body));

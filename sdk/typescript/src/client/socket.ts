@@ -10,7 +10,8 @@ export type SocketConstructor = new (url: string) => { send(text: string): void;
 const maxUnread = 8 << 20; // characters per operation
 const maxBatch = 64 << 10;
 const maxUnavailable = 20_000; // longer than a failover, during which every node answers 503
-// Silence is counted in ticks and not by the clock, so a throttled or suspended tab gets to read its pong.
+// Silence is counted in ticks and not by the clock, so a throttled or suspended tab gets to read
+// its pong.
 const tick = 1000; // milliseconds
 const pingTicks = 5;
 const silentTicks = 10;
@@ -25,7 +26,10 @@ export function callLine(call: object, headers: Headers, request: string | undef
   return request ? `${line.slice(0, -1)},"request":${request}}` : line;
 }
 
-/** One attempt of a call or subscription. It yields the node's lines in order and without holes, and then throws. Always close it. */
+/**
+ * One attempt of a call or subscription. It yields the node's lines in order and without holes, and
+ * then throws. Always close it.
+ */
 export class Operation {
   #unread: { line: any; size: number }[] = [];
   #size = 0;
@@ -41,8 +45,9 @@ export class Operation {
   ) {}
 
   push(line: unknown, size: number) {
-    if (this.#size > maxUnread)
+    if (this.#size > maxUnread) {
       this.fail(new CallError("over 8 MiB of the stream are unread; consume it faster", "unknown"));
+    }
     if (this.#error) return;
     this.#unread.push({ line, size });
     this.#size += size;
@@ -86,7 +91,10 @@ export class Operation {
   }
 }
 
-/** One WebSocket. Operations are sent only after the node's hello, so any earlier failure has executed nothing. */
+/**
+ * One WebSocket. Operations are sent only after the node's hello, so any earlier failure has
+ * executed nothing.
+ */
 class Link {
   /** Whether it takes no new operations, and closes after its last. */
   retired = false;
@@ -154,16 +162,20 @@ class Link {
     webSocket.onopen = () =>
       this.#send(JSON.stringify({ hello: { token: this.#token, client: this.socket.client } }));
     const onClose = () => {
-      if (this.#greeted) this.close();
-      else this.close(new Error("cannot connect; check the address, and the node's --http-origin"));
+      if (this.#greeted) {
+        this.close();
+      } else {
+        this.close(new Error("cannot connect; check the address, and the node's --http-origin"));
+      }
     };
     webSocket.onclose = onClose;
     webSocket.onerror = onClose;
     webSocket.onmessage = ({ data }) => {
       this.#quietTicks = 0;
       try {
-        for (const text of data.split("\n"))
+        for (const text of data.split("\n")) {
           if (text && !this.#closed) this.#receive(parse(text), text.length);
+        }
       } catch (cause) {
         this.close(cause);
       }
@@ -181,12 +193,18 @@ class Link {
     if (line.id) {
       this.#operations.get(line.id)?.push(line, size);
       if ("reply" in line || line.error) this.remove(line.id);
-      if (refusal === 503) this.#noteUnavailable();
-      else this.#unavailableSince = undefined;
+      if (refusal === 503) {
+        this.#noteUnavailable();
+      } else {
+        this.#unavailableSince = undefined;
+      }
     } else if (line.hello) {
       this.#onHello(line.hello);
-    } else if (line.move) this.#retire();
-    else if (line.error) this.close(problemError(line.error, "not-executed"));
+    } else if (line.move) {
+      this.#retire();
+    } else if (line.error) {
+      this.close(problemError(line.error, "not-executed"));
+    }
   }
 
   /** A node that is cut off from its cluster still answers pings, so only its refusals tell. */
@@ -198,8 +216,9 @@ class Link {
   /** The node also answers a renewed token with a hello. */
   #onHello({ connection, expires_in }: { connection: string; expires_in?: number }) {
     this.socket.connection = connection;
-    if (this.socket.token.renewable)
+    if (this.socket.token.renewable) {
       this.#renewBefore(Date.now() + (expires_in ?? Infinity) * 1000);
+    }
     if (this.#greeted) return;
     this.#greeted = true;
     for (const operation of this.#operations.values()) this.#start(operation);
@@ -208,9 +227,11 @@ class Link {
   /** Lets the calls finish here, and makes the subscriptions reopen elsewhere. */
   #retire() {
     this.retired = true;
-    for (const operation of this.#operations.values())
-      if (operation.type === "subscribe")
+    for (const operation of this.#operations.values()) {
+      if (operation.type === "subscribe") {
         operation.fail(this.errorOf(new Error("the node is leaving")));
+      }
+    }
     if (this.#operations.size === 0) this.close();
   }
 
@@ -270,7 +291,10 @@ export class Socket {
     return this.#link.open(type, body);
   }
 
-  /** Queues a method behind the earlier ones of its entity, so that it cannot overtake their retries. Always call `done`. */
+  /**
+   * Queues a method behind the earlier ones of its entity, so that it cannot overtake their
+   * retries. Always call `done`.
+   */
   turn(method: string, key: string): { ready?: Promise<unknown>; done(): void } | undefined {
     if (!key || this.queries.has(method)) return undefined;
     const entity = `${method.slice(0, method.lastIndexOf("."))}/${key}`;

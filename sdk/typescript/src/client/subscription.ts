@@ -4,13 +4,18 @@ import type { Nodes } from "./nodes.js";
 import type { Operation, Socket } from "./socket.js";
 import { backoff, isTransient, lines, percentEncode, problemError, Watchdog } from "./transport.js";
 
-/** "open" starts each connection, and "gap" reports missed events. Read the state after either. Emitted events and their gaps are `transient`. */
+/**
+ * "open" starts each connection, and "gap" reports missed events. Read the state after either.
+ * Emitted events and their gaps are `transient`.
+ */
 export type Notice<T = any> =
   | { type: "open"; id: string; seq: number; transient?: never }
   | { type: "event"; id: string; seq: number; data: T; transient?: true }
   | { type: "gap"; id: string; seq: number; missed?: number; transient?: true };
 
-/** Who is present now, which of these entries are new or changed, and which connections have left. */
+/**
+ * Who is present now, which of these entries are new or changed, and which connections have left.
+ */
 export interface PresenceNotice<P = any> {
   type: "presence";
   presence: { connection: string; user: string; value: P }[];
@@ -21,7 +26,9 @@ export interface PresenceNotice<P = any> {
 /** A subscription with presence. It opens and reconnects only while you iterate. */
 export interface Subscription<T = any, P = any>
   extends AsyncGenerator<Notice<T> | PresenceNotice<P>, void> {
-  /** Replaces your value. Only the latest is sent, at most 20 times a second. It needs the socket. */
+  /**
+   * Replaces your value. Only the latest is sent, at most 20 times a second. It needs the socket.
+   */
   setPresence(value: P | null): void;
 }
 
@@ -164,7 +171,10 @@ export class Subscriber {
   }
 }
 
-/** Parses the server-sent events of a subscription. The watchdog runs only while it waits for the node. */
+/**
+ * Parses the server-sent events of a subscription. The watchdog runs only while it waits for the
+ * node.
+ */
 async function* serverSentNotices(response: Response, watchdog: Watchdog): AsyncGenerator<unknown> {
   let fields = new Map<string, string>();
   for await (const line of lines(response)) {

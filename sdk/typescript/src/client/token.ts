@@ -2,12 +2,18 @@ import { CallError } from "../common/errors.js";
 
 const maxWait = 10_000; // for the token function, before it is called again
 
-/** Returns when to renew a token that has `left` milliseconds. A background tab's timers may be a minute late. */
+/**
+ * Returns when to renew a token that has `left` milliseconds. A background tab's timers may be a
+ * minute late.
+ */
 export function renewalDelay(left: number): number {
   return Math.min(Math.max(left / 2, left - 120_000, 500), 86_400_000);
 }
 
-/** A bearer token. Concurrent requests share one call of its function, and its result until that is due for renewal. */
+/**
+ * A bearer token. Concurrent requests share one call of its function, and its result until that is
+ * due for renewal.
+ */
 export class Token {
   #cached: { value: Promise<string>; until: number; token?: string } | undefined;
   readonly renewable: boolean;
@@ -18,13 +24,15 @@ export class Token {
 
   async get(): Promise<string | undefined> {
     if (typeof this.source !== "function") return this.source;
-    if (!this.#cached || Date.now() >= this.#cached.until)
+    if (!this.#cached || Date.now() >= this.#cached.until) {
       this.#cached = { value: ask(this.source), until: Infinity };
+    }
     const cached = this.#cached;
     try {
       const token = await cached.value;
-      if (cached.token === undefined)
+      if (cached.token === undefined) {
         cached.until = Date.now() + renewalDelay(expiryOf(token) - Date.now());
+      }
       cached.token = token;
       return token;
     } catch (cause: any) {
@@ -35,7 +43,9 @@ export class Token {
     }
   }
 
-  /** Drops a token that a node has refused or will soon refuse, unless it has been replaced already. */
+  /**
+   * Drops a token that a node has refused or will soon refuse, unless it has been replaced already.
+   */
   discard(token: string | undefined) {
     if (this.#cached?.token === token) this.#cached = undefined;
   }

@@ -40,11 +40,12 @@ export async function errorOf(response: Response): Promise<CallError> {
 /** Converts an exception of an attempt. Browsers do not reveal whether the request was sent. */
 export function failure(cause: any, address: string): CallError {
   if (cause instanceof CallError) return cause;
-  if (cause?.name === "TimeoutError")
+  if (cause?.name === "TimeoutError") {
     return new CallError(`${address}: the call timed out`, "unknown", {
       status: 504,
       code: "DeadlineExceeded",
     });
+  }
   const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
   const message = cause?.cause?.message || cause?.message;
   return new CallError(`${address}: ${message}`, refused ? "not-executed" : "unknown", { cause });
@@ -80,10 +81,14 @@ export async function backoff(
 }
 
 const probeInterval = 750;
-const probeTick = 250; // a probe may take five; counting them keeps a blocked event loop from failing it
+// A probe may take five; counting them keeps a blocked event loop from failing it.
+const probeTick = 250;
 const probeTicks = 5;
 
-/** Tells a frozen or cut-off node from a slow method: while requests wait, it asks whether the node is alive. */
+/**
+ * Tells a frozen or cut-off node from a slow method: while requests wait, it asks whether the node
+ * is alive.
+ */
 export class Monitor {
   #waiting = new Set<() => void>();
   #running = false;
@@ -111,13 +116,17 @@ export class Monitor {
     const timer = setInterval(() => {
       if (++ticks === probeTicks) silent.abort();
     }, probeTick);
-    // Any other failure is a sign of life: a draining node refuses connections, but completes its calls.
+    // Any other failure is a sign of life: a draining node refuses connections, but completes its
+    // calls.
     await fetch(`${this.address}/livez`, { signal: silent.signal })
       .then((response) => response.text())
       .catch(() => {});
     clearInterval(timer);
-    const queued = !("process" in globalThis) && this.#waiting.size >= 6; // a browser has six connections to a host
-    if (silent.signal.aborted && !queued) for (const abort of this.#waiting) abort();
+    // A browser has six connections to a host.
+    const queued = !("process" in globalThis) && this.#waiting.size >= 6;
+    if (silent.signal.aborted && !queued) {
+      for (const abort of this.#waiting) abort();
+    }
     this.#schedule();
   }
 }
@@ -166,11 +175,12 @@ export class Watchdog {
 
   reset(timeout: number) {
     clearTimeout(this.#timer);
-    if (timeout < 2 ** 31)
+    if (timeout < 2 ** 31) {
       this.#timer = setTimeout(
         () => this.#controller.abort(new DOMException("timed out", "TimeoutError")),
         timeout,
       );
+    }
   }
 
   close() {
@@ -204,15 +214,21 @@ export async function* lines(response: Response): AsyncGenerator<string> {
 /** Yields a successful response as the lines of a streamed call. */
 export async function* answersOf(response: Response): AsyncGenerator<unknown> {
   if (response.headers.get("content-type")?.startsWith(ndjson)) {
-    for await (const line of lines(response)) if (line) yield parse(line);
-  } else
+    for await (const line of lines(response)) {
+      if (line) yield parse(line);
+    }
+  } else {
     yield {
       reply: parse(await response.text()),
       absent: response.headers.get("mesh-reply") === "absent",
     };
+  }
 }
 
-/** Returns a new id. A call cannot commit once its id has expired, and the store keeps its result until then. */
+/**
+ * Returns a new id. A call cannot commit once its id has expired, and the store keeps its result
+ * until then.
+ */
 export function callId(lifetime: number): string {
   return `${Math.ceil((Date.now() + lifetime) / 1000) + 60}:${randomToken()}`;
 }

@@ -21,12 +21,16 @@ const unitMilliseconds: Record<string, number> = {
   d: 86_400_000,
 };
 
-/** Returns a duration in whole milliseconds. A negative number, such as the time until a past deadline, is 0. */
+/**
+ * Returns a duration in whole milliseconds. A negative number, such as the time until a past
+ * deadline, is 0.
+ */
 export function milliseconds(value: Duration | undefined): number | undefined {
   if (value === undefined) return undefined;
   const text = duration(typeof value === "number" ? Math.max(value, 0) : value)!;
   let total = 0;
-  for (const [, count, unit] of text.matchAll(/([\d.]+)([^\d.]+)/g))
+  for (const [, count, unit] of text.matchAll(/([\d.]+)([^\d.]+)/g)) {
     total += Number(count) * unitMilliseconds[unit!]!;
+  }
   return Math.round(total);
 }

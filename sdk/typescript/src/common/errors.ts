@@ -1,4 +1,5 @@
-// A bundler may load the SDK twice, and instanceof would not recognize the errors of the other copy.
+// A bundler may load the SDK twice, and instanceof would not recognize the errors of the other
+// copy.
 const brand = Symbol.for("meshnode.error");
 
 type Errors = {
@@ -14,7 +15,9 @@ export function isError<N extends keyof Errors>(error: any, name: N): error is E
   return error?.[brand] === name;
 }
 
-/** Throw this from a handler to fail the call with an HTTP status. The call then changes nothing. */
+/**
+ * Throw this from a handler to fail the call with an HTTP status. The call then changes nothing.
+ */
 export class EntityError extends Error {
   override name = "EntityError";
 
@@ -24,8 +27,9 @@ export class EntityError extends Error {
     readonly data?: unknown,
   ) {
     super(message);
-    if (!Number.isInteger(status) || status < 400 || status > 599)
+    if (!Number.isInteger(status) || status < 400 || status > 599) {
       throw new RangeError(`status ${status}: want 400 to 599`);
+    }
   }
 }
 
@@ -39,7 +43,9 @@ export class EffectError extends Error {
   override name = "EffectError";
 }
 
-/** A workflow's run was canceled. Catch it in the function to compensate, and then throw it again. */
+/**
+ * A workflow's run was canceled. Catch it in the function to compensate, and then throw it again.
+ */
 export class Canceled extends Error {
   override name = "Canceled" as const;
 }
@@ -69,14 +75,17 @@ export class CallError extends Error {
   }
 }
 
-/** Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message. */
+/**
+ * Returns a handler's error as its caller gets it. Only the SDK's own errors reveal their message.
+ */
 export function problemOf(error: unknown): { status: number; detail: string; data?: unknown } {
-  if (isDeliberate(error))
+  if (isDeliberate(error)) {
     return {
       status: error.status >= 400 ? error.status : 503,
       detail: error.message,
       data: error.data,
     };
+  }
   const isOurs = isError(error, "JsonError") || isError(error, "EffectError");
   return { status: 500, detail: isOurs ? error.message : "the handler failed; see the app's log" };
 }

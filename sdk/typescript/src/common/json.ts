@@ -10,24 +10,30 @@ class Refusal {
 }
 
 /**
- * Encodes a value as JSON, or throws a JsonError if it would not decode to the same value. Object members that are
- * undefined are omitted. `root` starts the path in the error.
+ * Encodes a value as JSON, or throws a JsonError if it would not decode to the same value. Object
+ * members that are undefined are omitted. `root` starts the path in the error.
  */
 export function stringify(value: unknown, root = "value"): string {
   try {
     const text = check(value, 0, false) ? encodeExactly(value) : JSON.stringify(value);
-    if (text.includes("\\ud")) check(value, 0, true); // JSON.stringify escapes only those surrogates that are lone
+    if (text.includes("\\ud")) {
+      check(value, 0, true); // JSON.stringify escapes only those surrogates that are lone
+    }
     return text;
   } catch (error) {
     throw error instanceof Refusal ? new JsonError(`${root}${error.path}: ${error.reason}`) : error;
   }
 }
 
-/** Throws a Refusal for an invalid value, and reports whether it holds a number that needs encodeExactly. */
+/**
+ * Throws a Refusal for an invalid value, and reports whether it holds a number that needs
+ * encodeExactly.
+ */
 function check(value: unknown, depth: number, strings: boolean): boolean {
   if (typeof value === "string") {
-    if (strings && loneSurrogate.test(value))
+    if (strings && loneSurrogate.test(value)) {
       throw new Refusal("a lone surrogate is not valid Unicode");
+    }
     return false;
   }
   if (typeof value === "number") {
@@ -36,20 +42,24 @@ function check(value: unknown, depth: number, strings: boolean): boolean {
   }
   if (typeof value === "boolean" || value === null) return false;
   if (typeof value === "object") return checkContainer(value, depth + 1, strings);
-  if (typeof value !== "bigint")
+  if (typeof value !== "bigint") {
     throw new Refusal(`JSON cannot hold a value of type ${typeof value}`);
-  if (value < -(2n ** 63n) || value >= 2n ** 64n)
+  }
+  if (value < -(2n ** 63n) || value >= 2n ** 64n) {
     throw new Refusal("the integer does not fit in 64 bits");
-  if (Number.isSafeInteger(Number(value)))
+  }
+  if (Number.isSafeInteger(Number(value))) {
     throw new Refusal(
       `the bigint ${value} would come back as a number; convert it to a number or a string`,
     );
+  }
   return true;
 }
 
 function checkContainer(value: any, depth: number, strings: boolean): boolean {
-  if (depth > maxDepth)
+  if (depth > maxDepth) {
     throw new Refusal(`the value is cyclic, or nests deeper than ${maxDepth} levels`);
+  }
   const prototype = Object.getPrototypeOf(value);
   const isArray = Array.isArray(value);
   // Other realms, such as Jest's, have their own Array.prototype and Object.prototype.
@@ -61,10 +71,12 @@ function checkContainer(value: any, depth: number, strings: boolean): boolean {
     const hint = isBinary ? "encode it as base64" : "convert it to plain data";
     throw new Refusal(`JSON cannot hold a value of type ${value.constructor?.name}; ${hint}`);
   }
-  if (typeof (value as any).toJSON === "function")
+  if (typeof (value as any).toJSON === "function") {
     throw new Refusal("JSON cannot hold a toJSON function");
-  if (!isArray && Object.getOwnPropertySymbols(value).length > 0)
+  }
+  if (!isArray && Object.getOwnPropertySymbols(value).length > 0) {
     throw new Refusal("JSON cannot hold a symbol as a key");
+  }
   let exact = false;
   let at: string | number = 0;
   try {
@@ -90,7 +102,10 @@ function resemblesInteger(value: number): boolean {
   return Math.abs(value) > Number.MAX_SAFE_INTEGER || Object.is(value, -0);
 }
 
-/** JSON.rawJSON exists only from Node.js 21, so the numbers that JSON.stringify would change pass as marked strings. */
+/**
+ * JSON.rawJSON exists only from Node.js 21, so the numbers that JSON.stringify would change pass as
+ * marked strings.
+ */
 function encodeExactly(value: unknown): string {
   const mark = randomToken();
   const text = JSON.stringify(value, (_, v) => {
@@ -101,7 +116,10 @@ function encodeExactly(value: unknown): string {
   return text.replace(new RegExp(`"${mark}([^"]*)"`, "g"), "$1");
 }
 
-/** Reports whether a value is a string of valid Unicode without NUL, which has at most `limit` bytes in UTF-8. */
+/**
+ * Reports whether a value is a string of valid Unicode without NUL, which has at most `limit` bytes
+ * in UTF-8.
+ */
 export function isText(value: unknown, limit: number): boolean {
   if (typeof value !== "string" || value.includes("\0") || loneSurrogate.test(value)) return false;
   return value.length * 3 <= limit || new TextEncoder().encode(value).length <= limit;
@@ -130,10 +148,13 @@ export function parse(text: string): any {
 }
 
 function hasUnsafeNumber(value: any): boolean {
-  if (typeof value !== "object")
+  if (typeof value !== "object") {
     return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  }
   if (Array.isArray(value)) return value.some(hasUnsafeNumber);
-  for (const key in value) if (hasUnsafeNumber(value[key])) return true;
+  for (const key in value) {
+    if (hasUnsafeNumber(value[key])) return true;
+  }
   return false;
 }
 

@@ -9,7 +9,10 @@ export interface Scope {
   absorb(error: Error, isRejection: boolean): boolean;
 }
 
-/** What exists once per process, even if a bundler loads the SDK twice. It is empty until `serve` is called. */
+/**
+ * What exists once per process, even if a bundler loads the SDK twice. It is empty until `serve` is
+ * called.
+ */
 interface Shared {
   /** An AsyncLocalStorage with the scope of the current task. */
   current?: { getStore(): Scope | undefined; run<T>(scope: Scope, task: () => T): T };

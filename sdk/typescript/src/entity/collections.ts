@@ -15,7 +15,10 @@ export interface Row<K = any> {
   bytes?: string;
 }
 
-/** Sends the JSON text of a `rows` request. It throws if the run does not allow the operation that `where` names. */
+/**
+ * Sends the JSON text of a `rows` request. It throws if the run does not allow the operation that
+ * `where` names.
+ */
 export type RowChannel = (where: string, op: string, request: string) => Promise<any>;
 
 /** Reports whether an operation changes its collection. */
@@ -26,7 +29,8 @@ export function isWrite(op: string): boolean {
 /**
  * Checks and encodes the operations on one collection. It holds no rows.
  *
- * Invariant: an operation has thrown or is sent when it returns, so neither a mistake nor the order depends on awaiting it.
+ * Invariant: an operation has thrown or is sent when it returns, so neither a mistake nor the order
+ * depends on awaiting it.
  */
 class Collection {
   #where: string;
@@ -34,8 +38,9 @@ class Collection {
   #channel: RowChannel;
 
   constructor(type: "map" | "list", name: string, channel: RowChannel) {
-    if (!name || !isText(name, maxName))
+    if (!name || !isText(name, maxName)) {
       throw new EffectError(`ctx.${type}: name: want 1 to ${maxName} bytes of UTF-8 without NUL`);
+    }
     this.#where = `ctx.${type}(${JSON.stringify(name)})`;
     this.#member = `"${type}":${JSON.stringify(name)}`;
     this.#channel = channel;
@@ -100,8 +105,9 @@ export class MapHandle extends Collection implements RowMap {
 
   range({ prefix, from, to, after, ...rest }: MapRange = {}) {
     const bounds = { prefix, from, to, after };
-    for (const [name, bound] of Object.entries(bounds))
+    for (const [name, bound] of Object.entries(bounds)) {
       if (bound !== undefined && bound !== "") this.#key(name, bound);
+    }
     return this.many(bounds, rest);
   }
 
@@ -129,7 +135,9 @@ export class ListHandle extends Collection implements RowList {
   }
 
   range({ from, to, ...rest }: ListRange = {}) {
-    for (const bound of [from, to]) if (bound !== undefined) this.integer("index", bound);
+    for (const bound of [from, to]) {
+      if (bound !== undefined) this.integer("index", bound);
+    }
     return this.many({ from, to }, rest);
   }
 
@@ -152,7 +160,10 @@ export class ListHandle extends Collection implements RowList {
   }
 }
 
-/** Lets a reply fail while the handler awaits another, or none. The node itself fails the call after a failed write. */
+/**
+ * Lets a reply fail while the handler awaits another, or none. The node itself fails the call after
+ * a failed write.
+ */
 function handled<T>(reply: Promise<T>): Promise<T> {
   reply.catch(() => {});
   return reply;
@@ -164,5 +175,6 @@ function isBytes(value: any): value is Uint8Array {
 }
 
 function decode({ value, bytes }: Row): unknown {
-  return bytes === undefined ? value : new Uint8Array(Buffer.from(bytes, "base64")); // a small Buffer shares its memory with others
+  // A small Buffer shares its memory with others.
+  return bytes === undefined ? value : new Uint8Array(Buffer.from(bytes, "base64"));
 }

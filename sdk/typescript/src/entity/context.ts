@@ -8,7 +8,10 @@ export type Schedule =
   | { at: Date | string }
   | { cron: string; zone?: string };
 
-/** Who made a call. `verified` means that a certificate or a user's token proves the name, and needs TLS between nodes. */
+/**
+ * Who made a call. `verified` means that a certificate or a user's token proves the name, and needs
+ * TLS between nodes.
+ */
 export interface Caller {
   /** For the role "user", the token's `sub`. */
   readonly name: string;
@@ -20,7 +23,10 @@ export interface Caller {
   readonly connection?: string;
 }
 
-/** One connection in an entity's presence set. The node sets `user` to the subscriber's name, but does not check `value`. */
+/**
+ * One connection in an entity's presence set. The node sets `user` to the subscriber's name, but
+ * does not check `value`.
+ */
 export interface PresenceEntry<V = any> {
   readonly connection: string;
   readonly user: string;
@@ -35,8 +41,9 @@ export interface Audience {
 }
 
 /**
- * What the `replyTo` method of a message receives: the message, with its reply or its final failure. One that would
- * exceed the limit on a request is `truncated`, and has neither `reply` nor `data`.
+ * What the `replyTo` method of a message receives: the message, with its reply or its final
+ * failure. One that would exceed the limit on a request is `truncated`, and has neither `reply` nor
+ * `data`.
  */
 export type Outcome<Request = any, Reply = any> = {
   id: string;
@@ -53,7 +60,9 @@ export type Outcome<Request = any, Reply = any> = {
     }
 );
 
-/** Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages. */
+/**
+ * Selects rows of a list. A range of over 10,000 rows or 8 MiB fails, so read a large one in pages.
+ */
 export interface ListRange {
   /** Inclusive. */
   from?: number;
@@ -81,7 +90,10 @@ export interface ReadonlyRowMap<V = any> {
   range(range?: MapRange): Promise<[key: string, value: V][]>;
 }
 
-/** A map in a method. Writes apply in order even if you do not await them, and one that the node refuses fails the call. */
+/**
+ * A map in a method. Writes apply in order even if you do not await them, and one that the node
+ * refuses fails the call.
+ */
 export interface RowMap<V = any> extends ReadonlyRowMap<V> {
   /** A key has 1 to 1,024 bytes without NUL. A value is JSON or a Uint8Array, of at most 1 MiB. */
   set(key: string, value: V): Promise<void>;
@@ -113,7 +125,10 @@ export interface RowList<V = any> extends ReadonlyRowList<V> {
 export interface QueryContext<S> {
   readonly state: S;
   readonly key: string;
-  /** Unique per kind, key, call and tick. In a durable kind, it is the same each time that the handler runs for this call. */
+  /**
+   * Unique per kind, key, call and tick. In a durable kind, it is the same each time that the
+   * handler runs for this call.
+   */
   readonly callId: string;
   readonly caller: Caller;
   /** The call's metadata, which includes the trace context. */
@@ -121,8 +136,8 @@ export interface QueryContext<S> {
   /** Aborted when the call is canceled. Its effects are then discarded. */
   readonly signal: AbortSignal;
   /**
-   * Waits until the state that this call received is committed, and returns its version: 0 for a new or in-memory
-   * entity. Await it before you act on the outside world.
+   * Waits until the state that this call received is committed, and returns its version: 0 for a
+   * new or in-memory entity. Await it before you act on the outside world.
    */
   committed(): Promise<number>;
   /** Returns the connections that are subscribed to this entity with a presence value. */
@@ -140,21 +155,26 @@ export interface QueryContext<S> {
 }
 
 /**
- * One call to a method. Its effects are committed together when the handler returns, or not at all. An effect that
- * would be discarded throws an EffectError. K is the kind, and Own the names of its methods.
+ * One call to a method. Its effects are committed together when the handler returns, or not at all.
+ * An effect that would be discarded throws an EffectError. K is the kind, and Own the names of its
+ * methods.
  */
 export interface Context<S, K extends string = any, Own extends string = any>
   extends QueryContext<S> {
   /** Change it in place, or assign to it. */
   state: S;
   /**
-   * A value that you derive from the state or the rows and keep in step with them. It is never stored, and can be undefined at the
-   * start of any call. Keep no objects of the state in it: each call decodes its own.
+   * A value that you derive from the state or the rows and keep in step with them. It is never
+   * stored, and can be undefined at the start of any call. Keep no objects of the state in it: each
+   * call decodes its own.
    */
   cache: any;
   map<V = any>(name: string): RowMap<V>;
   list<V = any>(name: string): RowList<V>;
-  /** Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that name. */
+  /**
+   * Schedules a call to a method of this entity, such as "Clear". It replaces the timer of that
+   * name.
+   */
   setTimer<N extends Own & string>(
     name: string,
     method: N,
@@ -162,8 +182,8 @@ export interface Context<S, K extends string = any, Own extends string = any>
   ): void;
   cancelTimer(name: string): void;
   /**
-   * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names a method of this entity, which
-   * gets the Outcome exactly once. Both options need a durable kind.
+   * Sends a message to a method such as "stock.Reserve" after the commit. `replyTo` names a method
+   * of this entity, which gets the Outcome exactly once. Both options need a durable kind.
    */
   send<N extends string, To extends Own & string = never>(
     method: TargetName<N, "methods">,
@@ -172,9 +192,15 @@ export interface Context<S, K extends string = any, Own extends string = any>
   ): void;
   /** Sends an event to the entity's subscribers after the commit. */
   publish(event: unknown, audience?: Audience): void;
-  /** Sends a transient event to the entity's subscribers at once. Await it to keep pace with the node. */
+  /**
+   * Sends a transient event to the entity's subscribers at once. Await it to keep pace with the
+   * node.
+   */
   emit(event: unknown, audience?: Audience): Promise<void>;
-  /** Deletes the state, the collections and all timers. Afterwards, this call can write none of them. */
+  /**
+   * Deletes the state, the collections and all timers. Afterwards, this call can write none of
+   * them.
+   */
   delete(): void;
   /** Sends a provisional part of the reply at once. Await it to keep pace with the caller. */
   chunk(value: unknown): Promise<void>;

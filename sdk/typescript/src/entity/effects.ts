@@ -58,8 +58,9 @@ export class Effects {
       const timers = [...this.#timers.values()].filter(Boolean);
       const canceled = [...this.#timers].filter(([, timer]) => !timer).map(([name]) => name);
       members.push(`"timers":[${timers.join()}]`);
-      if (canceled.length > 0)
+      if (canceled.length > 0) {
         members.push(`"cancel_timers":${stringify(canceled, "cancel_timers")}`);
+      }
     }
   }
 }

@@ -37,8 +37,9 @@ type Handlers<Ctx, Names extends string, R, P, K, Own> = {
 };
 
 /**
- * The state, handlers and options of a kind. The names of the methods M and the queries Q are the separate parameters
- * MN and QN, because the compiler needs them for the handlers' arguments, before it can infer M and Q.
+ * The state, handlers and options of a kind. The names of the methods M and the queries Q are the
+ * separate parameters MN and QN, because the compiler needs them for the handlers' arguments,
+ * before it can infer M and Q.
  */
 export interface Definition<
   S,
@@ -54,43 +55,55 @@ export interface Definition<
   /** The state of a new entity. Each entity gets a copy. */
   state: S;
   /**
-   * Handlers that change an entity, one at a time. Each returns its reply; an async generator first yields chunks. The
-   * node calls one named `PresenceChanged` after the presence set has changed.
+   * Handlers that change an entity, one at a time. Each returns its reply; an async generator first
+   * yields chunks. The node calls one named `PresenceChanged` after the presence set has changed.
    */
   methods: M & Handlers<Context<S, NoInfer<K>, NoInfer<MN>>, MN, R, P, K, OwnHandle<K, MN | QN, R>>;
   /**
-   * Handlers that read an entity, concurrently and without waiting for its methods. If one is named `Authorize`, a user
-   * can subscribe only while it returns true. It does not guard calls.
+   * Handlers that read an entity, concurrently and without waiting for its methods. If one is named
+   * `Authorize`, a user can subscribe only while it returns true. It does not guard calls.
    */
   queries?: Q & Handlers<QueryContext<S>, QN, R, P, K, OwnHandle<K, QN, R>>;
   /**
-   * Makes methods and queries transactions. Each names the fields of its request that hold a key or a list of keys, and
-   * their kind. The handler's third argument has a handle, or an array of them, per field. To type the handles of
-   * another kind, give its entity in place of its name. A field written as `"to?"` may be absent, null or empty, and
-   * its handle is then undefined.
+   * Makes methods and queries transactions. Each names the fields of its request that hold a key or
+   * a list of keys, and their kind. The handler's third argument has a handle, or an array of them,
+   * per field. To type the handles of another kind, give its entity in place of its name. A field
+   * written as `"to?"` may be absent, null or empty, and its handle is then undefined.
    */
   participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
   /**
-   * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When you change a
-   * function, raise its `version`, which starts at 1.
+   * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When
+   * you change a function, raise its `version`, which starts at 1.
    */
   indexes?: I & Indexes<NoInfer<S>>;
-  /** Standard Schemas by method or query. The handler receives the output, and an invalid request fails with status 400. */
+  /**
+   * Standard Schemas by method or query. The handler receives the output, and an invalid request
+   * fails with status 400.
+   */
   requests?: R & NoInfer<{ [N in keyof R]: N extends MN | QN ? Schema : never }>;
   /** Time limits by method or query. The default is 5 s. */
   timeouts?: NoInfer<{ [N in MN | QN]?: Duration }>;
   /**
-   * How messages and timers are retried after the handler has failed, by method. The defaults are 12 `attempts`, and a
-   * `backoff` that starts at 100 ms and doubles. Unavailable nodes and the status 503 do not count.
+   * How messages and timers are retried after the handler has failed, by method. The defaults are
+   * 12 `attempts`, and a `backoff` that starts at 100 ms and doubles. Unavailable nodes and the
+   * status 503 do not count.
    */
   retries?: NoInfer<{ [N in MN]?: { attempts?: number; backoff?: Duration } }>;
-  /** "durable", the default, needs a node with a store. With "memory", a crash loses the node's entities. */
+  /**
+   * "durable", the default, needs a node with a store. With "memory", a crash loses the node's
+   * entities.
+   */
   storage?: "durable" | "memory";
-  /** Deletes an entity that has neither changed its state or rows nor published an event for this long. */
+  /**
+   * Deletes an entity that has neither changed its state or rows nor published an event for this
+   * long.
+   */
   expire?: Duration;
   /** The version of the state's shape. The default is 1. */
   schema?: number;
-  /** Converts a state of an older schema. It runs on each call until one changes the state or a row. */
+  /**
+   * Converts a state of an older schema. It runs on each call until one changes the state or a row.
+   */
   migrate?: (state: any, schema: number) => NoInfer<S>;
 }
 
@@ -142,19 +155,24 @@ export function entity<
   definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
 ): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
   const { state, storage = "durable", expire, schema = 1, migrate } = definition;
-  if (storage !== "durable" && storage !== "memory")
+  if (storage !== "durable" && storage !== "memory") {
     throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
-  if (!Number.isInteger(schema) || schema < 1)
+  }
+  if (!Number.isInteger(schema) || schema < 1) {
     throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
-  if (schema > 1 && !migrate)
+  }
+  if (schema > 1 && !migrate) {
     throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
+  }
   const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) =>
     indexOf(`${kind}: indexes.${name}`, name, index, schema),
   );
-  if (indexes.length > maxIndexes)
+  if (indexes.length > maxIndexes) {
     throw new RangeError(`${kind}: ${indexes.length} indexes; want at most ${maxIndexes}`);
-  if (indexes.length > 0 && storage === "memory")
+  }
+  if (indexes.length > 0 && storage === "memory") {
     throw new TypeError(`${kind}: an in-memory kind cannot have indexes; make it durable`);
+  }
   return {
     kind,
     state: parse(stringify(state, "state")),
@@ -170,13 +188,16 @@ export function entity<
 function indexOf(where: string, name: string, index: any, schema: number): Index {
   const options = typeof index === "function" ? { value: index } : { ...index };
   const { version = 1, value, ...unknown } = options;
-  if (typeof value !== "function")
+  if (typeof value !== "function") {
     throw new TypeError(`${where}: want a function of the state, or { version, value }`);
+  }
   rejectOptions(where, unknown);
-  if (!/^[\w-]{1,48}$/.test(name))
+  if (!/^[\w-]{1,48}$/.test(name)) {
     throw new TypeError(`${where}: want a name of 1 to 48 letters, digits, _ and -`);
-  if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32)
+  }
+  if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32) {
     throw new RangeError(`${where}: version ${version}: want a 32-bit integer from 1`);
+  }
   return { name, version: version + schema - 1, value }; // a migration may change the values
 }
 
@@ -203,8 +224,9 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
       if (name === "IndexState") throw new TypeError(`${kind}: the name ${name} is reserved`);
       checkHook(kind, name, group === queries);
       if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
-      if (name in requests && !requests[name]?.["~standard"])
+      if (name in requests && !requests[name]?.["~standard"]) {
         throw new TypeError(`${kind}: requests.${name}: want a Standard Schema`);
+      }
       const { attempts, backoff, ...misspelled } = retries[name] ?? {};
       rejectOptions(`${kind}: retries.${name}`, misspelled);
       const options = {
@@ -225,20 +247,25 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
   for (const [option, byName] of Object.entries({ requests, timeouts, retries, participants })) {
     for (const name of Object.keys(byName)) {
       const handler = handlers.get(name);
-      if (!handler || (handler.query && option === "retries"))
+      if (!handler || (handler.query && option === "retries")) {
         throw new TypeError(`${kind}: ${option}.${name}: there is no such method`);
+      }
     }
   }
   return handlers;
 }
 
-/** Throws for a hook that the node would never call. Without Authorize, subscriptions would be unguarded. */
+/**
+ * Throws for a hook that the node would never call. Without Authorize, subscriptions would be
+ * unguarded.
+ */
 function checkHook(kind: string, name: string, query: boolean) {
   const hook = hooks.get(name.replaceAll("_", "").toLowerCase());
   const type = query ? "query" : "method";
   if (!hook || (hook.name === name && hook.type === type)) return;
   throw new TypeError(
-    `${kind}: ${name}: the node calls only a ${hook.type} named ${hook.name}; declare that, or choose another name`,
+    `${kind}: ${name}: the node calls only a ${hook.type} named ${hook.name}; ` +
+      "declare that, or choose another name",
   );
 }
 
@@ -247,13 +274,15 @@ function participantsOf(
   fields: Participants[string] = {},
   storage?: string,
 ): Handler["participants"] {
-  if (typeof fields !== "object" || Array.isArray(fields))
+  if (typeof fields !== "object" || Array.isArray(fields)) {
     throw new TypeError(`${where}: want kinds by field, such as { to: "account" }`);
+  }
   const participants = Object.entries(fields).map(([field, value]) => {
     const kind = typeof value === "string" ? value : value?.kind;
     if (!kind) throw new TypeError(`${where}.${field}: want the name of a kind, or its entity`);
-    if (storage === "memory")
+    if (storage === "memory") {
       throw new TypeError(`${where}: an in-memory kind cannot have participants; make it durable`);
+    }
     return field.endsWith("?")
       ? { field: field.slice(0, -1), kind, optional: true }
       : { field, kind };
@@ -261,7 +290,10 @@ function participantsOf(
   return participants.length > 0 ? participants : undefined;
 }
 
-/** Throws for the options that remain after the known ones, because ignoring them would hide a mistake. */
+/**
+ * Throws for the options that remain after the known ones, because ignoring them would hide a
+ * mistake.
+ */
 export function rejectOptions(where: string, unknown: object) {
   for (const [name, value] of Object.entries(unknown)) {
     if (value === undefined) continue;

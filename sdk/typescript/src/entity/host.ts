@@ -19,7 +19,10 @@ export interface Host {
   isStored(state: string): boolean;
   /** Decodes the call's state again. */
   stored(): unknown;
-  /** Resolves once there is room for the value. It throws if too many are waiting, and never rejects. */
+  /**
+   * Resolves once there is room for the value. It throws if too many are waiting, and never
+   * rejects.
+   */
   push(type: "chunk" | "emit" | "rows", value: string, audience?: string): Promise<void>;
   ask(type: "committed" | "presence" | "query" | "call" | "rows", value: string): Promise<any>;
   late(error: Error): void;

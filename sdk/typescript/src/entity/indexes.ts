@@ -14,7 +14,10 @@ export function encodeIndexes(indexes: readonly Index[], state: unknown): string
   return `"indexes":${stringify(entries)}`;
 }
 
-/** Returns a state's value in an index, or null if it has none. It throws an EffectError that names the index. */
+/**
+ * Returns a state's value in an index, or null if it has none. It throws an EffectError that names
+ * the index.
+ */
 export function indexValue(index: Index, state: unknown): IndexValue | null {
   let value: any;
   try {
@@ -28,6 +31,7 @@ export function indexValue(index: Index, state: unknown): IndexValue | null {
   const got =
     typeof value === "number" ? value : `a value of type ${value.constructor?.name ?? "Object"}`;
   throw new EffectError(
-    `index ${index.name}: its function returned ${got}; want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`,
+    `index ${index.name}: its function returned ${got}; ` +
+      `want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`,
   );
 }

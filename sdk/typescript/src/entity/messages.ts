@@ -1,4 +1,5 @@
-// Encodes timers and messages. A mistake fails the sender, because a delivery has no caller to tell.
+// Encodes timers and messages. A mistake fails the sender, because a delivery has no caller to
+// tell.
 import type { App } from "../app/app.js";
 import { type Duration, duration } from "../common/duration.js";
 import { EffectError } from "../common/errors.js";
@@ -35,8 +36,9 @@ export function encodeTimer(
   const { after, every, at, cron, zone, request, ...unknown } = options;
   rejectOptions(where, unknown);
   const schedules = [after, every, at, cron].filter((value) => value !== undefined);
-  if (schedules.length !== 1)
+  if (schedules.length !== 1) {
     throw new TypeError(`${where}: want exactly one of after, every, at and cron`);
+  }
   if (!handlers.has(method)) throw new EffectError(`${where}: ${kind} has no method ${method}`);
   const when = {
     after: duration(after),
@@ -66,7 +68,10 @@ export function encodeMessage(
   return text;
 }
 
-/** Throws if the method would reject the report of the message's failure, for which it could then never compensate. */
+/**
+ * Throws if the method would reject the report of the message's failure, for which it could then
+ * never compensate.
+ */
 function checkReplyTo(app: App, sender: Sender, method: string, message: Message) {
   const where = "ctx.send: replyTo";
   const { kind, handlers, storage } = sender.entity;
@@ -75,8 +80,9 @@ function checkReplyTo(app: App, sender: Sender, method: string, message: Message
     const hint = /[.]/.test(method) ? "; name one of its own, without a prefix" : "";
     throw new EffectError(`${where}: ${kind} has no method ${method}${hint}`);
   }
-  if (storage === "memory")
+  if (storage === "memory") {
     throw new EffectError(`${where}: ${kind} is in memory; make it durable`);
+  }
   const error = { status: 500, code: "Internal", detail: "failed" };
   const failed = { id: "id", ...message, error };
   app.checkDelivery(where, `${kind}.${method}`, stringify({ request: failed }));
@@ -86,7 +92,8 @@ function checkReplyTo(app: App, sender: Sender, method: string, message: Message
     const keys = keysIn(failed, participant) ?? [];
     if (!keys.every(isOtherEntity)) {
       throw new EffectError(
-        `${where}: ${method} has participants in the field "${participant.field}", where the outcome would name no other entity; "key" names the receiver`,
+        `${where}: ${method} has participants in the field "${participant.field}", ` +
+          `where the outcome would name no other entity; "key" names the receiver`,
       );
     }
   }

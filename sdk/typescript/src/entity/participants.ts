@@ -2,12 +2,15 @@ import type { App, Route } from "../app/app.js";
 import { EffectError, EntityError, isError } from "../common/errors.js";
 import type { Entity } from "./entity.js";
 
-const defer = globalThis.setImmediate ?? setTimeout; // taken now, before a test installs fake timers
+// Taken now, before a test installs fake timers.
+const defer = globalThis.setImmediate ?? setTimeout;
 
 /** A field of a request that holds keys of a kind, as the manifest lists it. */
 export type ParticipantField = { field: string; kind: string; optional?: boolean };
 
-/** Returns what the field holds, unchecked, or undefined if it is optional and names no participant. */
+/**
+ * Returns what the field holds, unchecked, or undefined if it is optional and names no participant.
+ */
 export function keysIn(request: any, { field, optional }: ParticipantField): unknown[] | undefined {
   const value = request?.[field] ?? "";
   return optional && value === "" ? undefined : [value].flat();
@@ -47,16 +50,20 @@ function handleOf({ kind, handlers }: Entity, key: string, send: Send): object {
   return Object.assign(handle, { key });
 }
 
-/** Wraps a field's handle, or its array of them, so that using it as the other blames the request. */
+/**
+ * Wraps a field's handle, or its array of them, so that using it as the other blames the request.
+ */
 function guardShape(handles: object, { handlers }: Entity, where: string): object {
   const isList = Array.isArray(handles);
   return new Proxy(handles, {
     get(target: any, name) {
       if (name in target) return target[name];
-      if (isList && (name === "key" || handlers.has(name as string)))
+      if (isList && (name === "key" || handlers.has(name as string))) {
         throw new EntityError(400, `${where} must hold one key, not a list`);
-      if (!isList && (name in Array.prototype || /^\d+$/.test(String(name))))
+      }
+      if (!isList && (name in Array.prototype || /^\d+$/.test(String(name)))) {
         throw new EntityError(400, `${where} must hold a list of keys, not one key`);
+      }
     },
   });
 }
@@ -75,7 +82,8 @@ class Reply extends Promise<unknown> {
 /**
  * The calls of one handler to its participants.
  *
- * Invariant: `settle` succeeds only if all are answered, and the handler has awaited each failed one.
+ * Invariant: `settle` succeeds only if all are answered, and the handler has awaited each failed
+ * one.
  */
 export class ParticipantCalls {
   #pending = new Map<Reply, Promise<unknown>>(); // with the node's answers
@@ -100,17 +108,23 @@ export class ParticipantCalls {
     return reply;
   }
 
-  /** Waits for the calls that the handler has left behind, and throws the first error that it cannot have handled. */
+  /**
+   * Waits for the calls that the handler has left behind, and throws the first error that it cannot
+   * have handled.
+   */
   async settle() {
     const count = this.#count;
     const left = [...this.#pending.keys()];
     await Promise.allSettled(this.#pending.values());
-    await new Promise((resolve) => defer(resolve)); // lets an abandoned task fail the run with its unhandled rejection
-    for (const [reply, error] of this.#failures)
+    // Lets an abandoned task fail the run with its unhandled rejection.
+    await new Promise((resolve) => defer(resolve));
+    for (const [reply, error] of this.#failures) {
       if (!reply.awaited || left.includes(reply)) throw error;
+    }
     if (this.#count > count || left.some((reply) => reply.awaited)) {
       throw new EffectError(
-        "the handler has returned before a task that calls its participants; await all of its work first",
+        "the handler has returned before a task that calls its participants; " +
+          "await all of its work first",
       );
     }
   }

@@ -15,7 +15,8 @@ import { isFrozenError, readOnly, WorkingState } from "./state.js";
 /**
  * One run of a handler, and its context. It decides which operations are allowed, and when.
  *
- * Invariant: once the run has returned or is canceled, every effect throws, and the decoded state is frozen.
+ * Invariant: once the run has returned or is canceled, every effect throws, and the decoded state
+ * is frozen.
  */
 export class Run implements Context<unknown> {
   readonly key: string;
@@ -102,10 +103,12 @@ export class Run implements Context<unknown> {
 
   query(method: string, key: string, ...[request]: unknown[]) {
     this.#checkRunning("ctx.query");
-    if (typeof key !== "string" || !key)
+    if (typeof key !== "string" || !key) {
       throw new TypeError("ctx.query: key: want a string that is not empty");
+    }
     const reply = this.#host.ask("query", stringify({ method, key, request }, "query"));
-    reply.catch(() => {}); // it may fail while the handler awaits another, which must not exit the process
+    // It may fail while the handler awaits another, which must not exit the process.
+    reply.catch(() => {});
     return reply;
   }
 
@@ -156,12 +159,16 @@ export class Run implements Context<unknown> {
     this.#effects.deleted = true;
   }
 
-  /** Validates the request and runs the handler, whose errors it throws. It awaits only promises, since most handlers need none. */
+  /**
+   * Validates the request and runs the handler, whose errors it throws. It awaits only promises,
+   * since most handlers need none.
+   */
   async execute(): Promise<Result> {
     const { entity, handler } = this.#route;
     try {
-      if (handler === indexState)
+      if (handler === indexState) {
         return { text: `{${encodeIndexes(entity.indexes, this.#state.value)}}` };
+      }
       const calls = handler.participants && new ParticipantCalls();
       const handles = calls && this.#handles(calls); // before a schema can change the request
       let { request } = this.#call;
@@ -194,12 +201,18 @@ export class Run implements Context<unknown> {
     return this.#returned;
   }
 
-  /** Handles an uncaught error of a task that the handler has started, and reports whether the process can go on. */
+  /**
+   * Handles an uncaught error of a task that the handler has started, and reports whether the
+   * process can go on.
+   */
   absorb(error: Error, isRejection: boolean): boolean {
     const isRefusedEffect = isError(error, "EffectError") || (this.#ended && isFrozenError(error));
     if (!isRejection && !isRefusedEffect) return false;
-    if (!this.#ended) this.#failure ??= error;
-    else if (!this.#canceled) this.#host.late(error);
+    if (!this.#ended) {
+      this.#failure ??= error;
+    } else if (!this.#canceled) {
+      this.#host.late(error);
+    }
     return true;
   }
 
@@ -209,8 +222,11 @@ export class Run implements Context<unknown> {
 
   #handles(calls: ParticipantCalls): object {
     return handlesOf(this.#app, this.#route, this.#call.request, (call, isQuery) => {
-      if (isQuery) this.#checkRunning(`a call to ${call.method}`);
-      else this.#checkEffect(`a call to ${call.method}`);
+      if (isQuery) {
+        this.#checkRunning(`a call to ${call.method}`);
+      } else {
+        this.#checkEffect(`a call to ${call.method}`);
+      }
       return calls.add(this.#host.ask("call", stringify(call, "call")));
     });
   }
@@ -254,7 +270,10 @@ export class Run implements Context<unknown> {
     return { text: `{${members.join()}}`, cache: cacheIsOutdated ? undefined : this.#cache };
   }
 
-  /** Reports whether to store an unchanged initial or migrated state: rows need the current schema, and a new entity its index values. */
+  /**
+   * Reports whether to store an unchanged initial or migrated state: rows need the current schema,
+   * and a new entity its index values.
+   */
   #needsState(): boolean {
     const { schema, indexes } = this.#route.entity;
     const isStored = this.#call.schema === schema;
@@ -267,18 +286,20 @@ export class Run implements Context<unknown> {
   /** Checks an effect that a deletion would discard too. */
   #checkStored(effect: string) {
     this.#checkEffect(effect);
-    if (this.#effects.deleted)
+    if (this.#effects.deleted) {
       throw new EffectError(
         `${effect} would be discarded: ${this.#route.name} has called ctx.delete`,
       );
+    }
   }
 
   #checkEffect(effect: string) {
     this.#checkRunning(effect);
-    if (this.#route.handler.query)
+    if (this.#route.handler.query) {
       throw new EffectError(
         `${effect} would be discarded: ${this.#route.name} is a query; make it a method`,
       );
+    }
   }
 
   #checkRunning(effect: string) {
@@ -286,10 +307,12 @@ export class Run implements Context<unknown> {
   }
 
   #refuse(effect: string): never {
-    if (this.#canceled)
+    if (this.#canceled) {
       throw new EffectError(`${effect} is too late: the call to ${this.#route.name} is canceled`);
+    }
     const error = new EffectError(
-      `${effect} is too late: the handler of ${this.#route.name} has returned; await all of its work first`,
+      `${effect} is too late: the handler of ${this.#route.name} has returned; ` +
+        "await all of its work first",
     );
     this.#host.late(error);
     throw error;

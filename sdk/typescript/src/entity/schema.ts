@@ -28,7 +28,10 @@ export interface Schema {
 export type InputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["input"] : never;
 export type OutputOf<S> = S extends Schema ? NonNullable<S["~standard"]["types"]>["output"] : never;
 
-/** Returns the schema's output, or throws an EntityError with status 400. It returns a promise if the schema does. */
+/**
+ * Returns the schema's output, or throws an EntityError with status 400. It returns a promise if
+ * the schema does.
+ */
 export function validate(schema: Schema, request: unknown): unknown {
   const verdict = schema["~standard"].validate(request);
   return "then" in verdict ? Promise.resolve(verdict).then(outputOf) : outputOf(verdict);

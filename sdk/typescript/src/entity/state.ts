@@ -10,8 +10,10 @@ import type { Envelope, Host } from "./host.js";
  */
 export class WorkingState {
   value: unknown;
-  #decoded: object[]; // excludes the objects that the handler adds, because it may share them with other code
-  #baseline?: string; // the unchanged state, if that is not the stored one: the initial, migrated or deleted state
+  // Excludes the objects that the handler adds, because it may share them with other code.
+  #decoded: object[];
+  // The unchanged state, if that is not the stored one: the initial, migrated or deleted state.
+  #baseline?: string;
 
   constructor(entity: Entity, call: Envelope) {
     this.value = loadState(entity, call);
@@ -28,7 +30,8 @@ export class WorkingState {
   differs(text: string, host: Host, inQuery: boolean): boolean {
     if (this.#baseline !== undefined) return text !== this.#baseline;
     if (host.isStored(text)) return false;
-    // Another encoder may have spelled the same state differently. That costs a method one write, but must not fail a query.
+    // Another encoder may have spelled the same state differently. That costs a method one write,
+    // but must not fail a query.
     return !inQuery || text !== stringify(host.stored());
   }
 
@@ -39,7 +42,9 @@ export class WorkingState {
   }
 }
 
-/** Returns the state that a handler sees: the initial one, or the stored one in the current schema. */
+/**
+ * Returns the state that a handler sees: the initial one, or the stored one in the current schema.
+ */
 export function loadState(
   entity: Entity,
   { state, schema }: { state: unknown; schema: number },
@@ -48,21 +53,26 @@ export function loadState(
   if (schema > entity.schema) {
     throw new EntityError(
       503,
-      `the state has schema ${schema}, and this version of ${entity.kind} knows only up to ${entity.schema}`,
+      `the state has schema ${schema}, ` +
+        `and this version of ${entity.kind} knows only up to ${entity.schema}`,
     );
   }
   if (schema === entity.schema) return state;
   const migrated = entity.migrate!(state, schema);
   if (migrated === undefined) throw new TypeError(`${entity.kind}: migrate returned no state`);
-  return parse(stringify(migrated, "state")); // it may hold objects that migrate shares between entities
+  // It may hold objects that migrate shares between entities.
+  return parse(stringify(migrated, "state"));
 }
 
 /** Returns the objects and arrays of a decoded value. */
 function containersOf(value: any, found: object[] = []): object[] {
   if (typeof value !== "object" || value === null) return found;
   found.push(value);
-  if (Array.isArray(value)) for (let i = 0; i < value.length; i++) containersOf(value[i], found);
-  else for (const key in value) containersOf(value[key], found);
+  if (Array.isArray(value)) {
+    for (let i = 0; i < value.length; i++) containersOf(value[i], found);
+  } else {
+    for (const key in value) containersOf(value[key], found);
+  }
   return found;
 }
 

@@ -5,14 +5,17 @@ import type { Outcome } from "./context.js";
 import type { Entity, IndexValue } from "./entity.js";
 import type { InputOf } from "./schema.js";
 
-// biome-ignore lint/complexity/noBannedTypes: it vanishes from intersections, and so from the compiler's messages
+// biome-ignore lint/complexity/noBannedTypes: it vanishes from intersections
 export type Empty = {};
 
 type AnyHandler = (request: any) => any;
 type IsAny<T> = 0 extends 1 & T ? true : false;
 type Group = "methods" | "queries";
 
-/** The handlers H as their callers see them: without the context, and with the input of their schema in R. */
+/**
+ * The handlers H as their callers see them: without the context, and with the input of their schema
+ * in R.
+ */
 export type Signatures<H, R> = {
   [N in keyof H]: H[N] extends (ctx: any, ...args: infer Args) => infer Reply
     ? (request: N extends keyof R ? InputOf<R[N]> : Args extends [] ? unknown : Args[0]) => Reply
@@ -60,8 +63,9 @@ export type HandlerOf<E, Name> =
         : never
     : never;
 
-// The following types look up only the kind that a call names. A union of all Kinds would include the caller's own,
-// whose type is still being inferred if the handler returns what a query has replied.
+// The following types look up only the kind that a call names. A union of all Kinds would include
+// the caller's own, whose type is still being inferred if the handler returns what a query has
+// replied.
 type Locate<Name, Prefix extends string = ""> = Name extends `${infer Head}.${infer Rest}`
   ? Rest extends `${string}.${string}`
     ? Locate<Rest, `${Prefix}${Head}.`>
@@ -109,7 +113,10 @@ export type ReplyTo<K extends string, To extends string, H> = To extends unknown
       }
   : never;
 
-/** The handle of a participant of the kind E, such as `Participant<typeof stock>`. A failed call throws an EntityError. */
+/**
+ * The handle of a participant of the kind E, such as `Participant<typeof stock>`. A failed call
+ * throws an EntityError.
+ */
 export type Participant<E = Entity> = { readonly key: string } & {
   readonly [N in NamesIn<E, Group>]: string extends N ? any : Stub<Member<E, N>>;
 };
@@ -118,7 +125,10 @@ type Stub<H> = (
   ...args: undefined extends RequestOf<H> ? [request?: RequestOf<H>] : [request: RequestOf<H>]
 ) => Promise<ReplyOf<H>>;
 
-/** A handle of the kind K in its own definition, where only its Names and its schemas R are inferred yet. */
+/**
+ * A handle of the kind K in its own definition, where only its Names and its schemas R are inferred
+ * yet.
+ */
 export type OwnHandle<K extends string, Names extends string, R> = { readonly key: string } & {
   readonly [N in Names]: Stub<
     K extends keyof Kinds
@@ -141,20 +151,24 @@ export type Handles<Fields, Request, K, Own> = {
 
 type FieldName<F> = F extends `${infer Name}?` ? Name : F;
 
-// Another kind's name is not looked up in Kinds, because two kinds that name each other could then not be inferred.
+// Another kind's name is not looked up in Kinds, because two kinds that name each other could then
+// not be inferred.
 type HandleOf<Kind, K, Own> = Kind extends K
   ? Own
   : Participant<Kind extends string ? Entity : Kind>;
 
-// The compiler types a handler's third parameter before it reads the annotation of the second. So only a schema can
-// tell a key from a list.
+// The compiler types a handler's third parameter before it reads the annotation of the second. So
+// only a schema can tell a key from a list.
 type Shaped<Handle, Keys> = unknown extends Keys
   ? Handle & Handle[]
   : Keys extends string
     ? Handle
     : Handle[];
 
-/** Constrains the participants P to the Names, and to the fields that hold keys in the requests of the Signatures H. */
+/**
+ * Constrains the participants P to the Names, and to the fields that hold keys in the requests of
+ * the Signatures H.
+ */
 export type ValidParticipants<P, Names, H> = {
   [N in keyof P]: N extends Names
     ? { [F in keyof P[N]]: KeyField<N extends keyof H ? RequestOf<H[N]> : unknown, F> }

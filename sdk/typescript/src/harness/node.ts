@@ -34,7 +34,10 @@ export interface Snapshot {
   readonly version: number;
 }
 
-/** The effects of one call on its entity and its participants. Invariant: only its own runs see them before `commit`. */
+/**
+ * The effects of one call on its entity and its participants. Invariant: only its own runs see them
+ * before `commit`.
+ */
 export class Draft {
   #deleted = new Set<object>();
   #stateSizes = new Map<object, number>(); // only an entity's last state counts
@@ -57,7 +60,10 @@ export class Draft {
     return this.#turn;
   }
 
-  /** Adds a run's result and rows, and returns the entity's new snapshot. If it throws, it has added nothing. */
+  /**
+   * Adds a run's result and rows, and returns the entity's new snapshot. If it throws, it has added
+   * nothing.
+   */
   stage(
     entity: object,
     name: string,
@@ -74,17 +80,19 @@ export class Draft {
     ) {
       throw new EntityError(
         412,
-        `this transaction has deleted ${name}, so it cannot write it again; reset its state instead`,
+        `this transaction has deleted ${name}, so it cannot write it again; ` +
+          "reset its state instead",
       );
     }
     const oldSize = this.#stateSizes.get(entity) ?? 0;
     const newSize = written ? Buffer.byteLength(written.text) : oldSize;
     const size = this.#size + newSize - oldSize + rows.size + Buffer.byteLength(stringify(effects));
-    if (size > maxCommit)
+    if (size > maxCommit) {
       throw new EntityError(
         429,
         `the commit is too large: ${size} bytes with ${name}; want at most ${maxCommit}`,
       );
+    }
     this.#size = size;
     this.#stateSizes.set(entity, newSize);
     if (effects.delete) {
@@ -120,40 +128,50 @@ export function participantsOf(
   for (const participant of handler.participants ?? []) {
     const { field, kind } = participant;
     const entity = app.entity(kind);
-    if (!entity)
+    if (!entity) {
       throw new EntityError(
         501,
-        `${name} has participants of the kind ${kind}, which the harness does not serve; add it to the option entities`,
+        `${name} has participants of the kind ${kind}, which the harness does not serve; ` +
+          "add it to the option entities",
       );
-    if (entity.storage === "memory")
+    }
+    if (entity.storage === "memory") {
       throw new EntityError(
         412,
         `${name} has participants of the kind ${kind}, which is in memory; make it durable`,
       );
+    }
     for (const key of keysIn(request, participant) ?? []) {
       if (typeof key !== "string" || !key || Buffer.byteLength(key) > maxKey) {
         throw new EntityError(
           400,
-          `${name}: the field "${field}" must hold the key of a participant, or a list of keys; a key is a string of 1 to ${maxKey} bytes`,
+          `${name}: the field "${field}" must hold the key of a participant, ` +
+            `or a list of keys; a key is a string of 1 to ${maxKey} bytes`,
         );
       }
-      if (entity === own && key === ownKey && !handler.query)
+      if (entity === own && key === ownKey && !handler.query) {
         throw new EntityError(
           400,
           `${name}: ${kind} "${key}" cannot be its own participant; name another key`,
         );
+      }
       found.set(`${kind} ${key}`, [entity, key]);
     }
   }
-  if (found.size > maxParticipants)
+  if (found.size > maxParticipants) {
     throw new EntityError(
       400,
-      `${name} has ${found.size} participants; want at most ${maxParticipants}, so use several calls or messages`,
+      `${name} has ${found.size} participants; ` +
+        `want at most ${maxParticipants}, so use several calls or messages`,
     );
+  }
   return [...found.values()];
 }
 
-/** Returns a handler's error as another entity gets it. That hides an unexpected error's message, so this logs it, as an app does. */
+/**
+ * Returns a handler's error as another entity gets it. That hides an unexpected error's message, so
+ * this logs it, as an app does.
+ */
 export function failureOf(method: string, error: unknown) {
   if (!isDeliberate(error)) console.error(`${method} failed:`, error);
   const problem = problemOf(error);

@@ -17,12 +17,16 @@ interface Collection {
   next: number; // the index of a list's next row
 }
 
-/** The collections of an entity, as one call sees them. Invariant: it never changes the table that it started from. */
+/**
+ * The collections of an entity, as one call sees them. Invariant: it never changes the table that
+ * it started from.
+ */
 export class Table {
   /** The first failed write, which fails the call even if the handler ignores it. */
   failure?: unknown;
   #collections: Map<string, Collection>;
-  #written = new Map<Collection, Map<Key, number>>(); // this table's own copies, with the sizes of the rows written to them
+  // This table's own copies, with the sizes of the rows written to them.
+  #written = new Map<Collection, Map<Key, number>>();
   #count = 0;
   #size = 0;
 
@@ -70,10 +74,11 @@ export class Table {
     const adds = op === "set" || op === "push";
     if (!this.#collections.has(name)) {
       if (!adds) return;
-      if (this.#collections.size >= maxCollections)
+      if (this.#collections.size >= maxCollections) {
         throw tooLarge(
           `no room for "${name}"; an entity has at most ${maxCollections} collections`,
         );
+      }
     }
     const collection = this.#written.has(original)
       ? original
@@ -93,10 +98,12 @@ export class Table {
     this.#count += written.has(key) ? 0 : 1;
     this.#size += size - (written.get(key) ?? 0);
     written.set(key, size);
-    if (this.#count > maxRows || this.#size > maxBytes)
+    if (this.#count > maxRows || this.#size > maxBytes) {
       throw tooLarge(
-        `too many writes, the last to "${name}"; a call may write ${maxRows} rows with 8 MiB together`,
+        `too many writes, the last to "${name}"; ` +
+          `a call may write ${maxRows} rows with 8 MiB together`,
       );
+    }
     const at = search(rows, key);
     if (rows[at]?.key === key) rows.splice(at, 1);
     if (adds) rows.splice(at, 0, { key, json, bytes, size });
@@ -124,7 +131,8 @@ function read(
   const page = (reverse ? found.reverse() : found).slice(0, limit);
   if (page.length > maxRows || page.reduce((sum, row) => sum + row.size, 0) > maxBytes) {
     throw tooLarge(
-      `the range of "${name}" is too large; want at most ${maxRows} rows with 8 MiB together, so read it in pages with a limit`,
+      `the range of "${name}" is too large; ` +
+        `want at most ${maxRows} rows with 8 MiB together, so read it in pages with a limit`,
     );
   }
   return page.map(load);
@@ -139,8 +147,11 @@ function search(rows: Stored[], key: Key): number {
   let [low, high] = [0, rows.length];
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (compare(rows[middle]!.key, key) < 0) low = middle + 1;
-    else high = middle;
+    if (compare(rows[middle]!.key, key) < 0) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
   }
   return low;
 }

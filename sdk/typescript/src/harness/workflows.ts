@@ -1,4 +1,5 @@
-// The harness's model of the node's workflow engine. The cases of sdk/conformance keep the two alike.
+// The harness's model of the node's workflow engine. The cases of sdk/conformance keep the two
+// alike.
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { App } from "../app/app.js";
 import { CallError, Canceled } from "../common/errors.js";
@@ -40,7 +41,10 @@ interface Surroundings {
   deliver(): Promise<void>;
 }
 
-/** The runs of one test, and their clock. Invariant: at most one loop drives them, and the clock stands still during it. */
+/**
+ * The runs of one test, and their clock. Invariant: at most one loop drives them, and the clock
+ * stands still during it.
+ */
 export class TestRuns {
   now = Date.now();
   wake = () => {};
@@ -51,13 +55,15 @@ export class TestRuns {
 
   get(kind: string, id: string): TestRun {
     const workflow = this.harness.app.entity(kind);
-    if (!isWorkflow(workflow))
+    if (!isWorkflow(workflow)) {
       throw new TypeError(
         `the harness does not serve the workflow ${kind}: add it to the option entities`,
       );
+    }
     shared.current ??= new AsyncLocalStorage<Scope>();
-    if (!this.#runs.has(`${kind} ${id}`))
+    if (!this.#runs.has(`${kind} ${id}`)) {
       this.#runs.set(`${kind} ${id}`, new TestRun(this, workflow, id));
+    }
     return this.#runs.get(`${kind} ${id}`)!;
   }
 
@@ -106,9 +112,12 @@ export class TestRuns {
             resolve(undefined);
           };
         });
-        for (const run of this.#runs.values()) if (await run.proceed()) changed = true;
-        if (!changed && [...this.#runs.values()].some((run) => run.pending.some((o) => o.stop)))
+        for (const run of this.#runs.values()) {
+          if (await run.proceed()) changed = true;
+        }
+        if (!changed && [...this.#runs.values()].some((run) => run.pending.some((o) => o.stop))) {
           await woken;
+        }
       }
     } finally {
       this.#loop = undefined;
@@ -116,7 +125,10 @@ export class TestRuns {
   }
 }
 
-/** One run. Invariant: it has no pending operation once it has an end, which is `invalid` if it has paused. */
+/**
+ * One run. Invariant: it has no pending operation once it has an end, which is `invalid` if it has
+ * paused.
+ */
 class TestRun {
   readonly emitted: unknown[] = [];
   pending: Operation[] = [];
@@ -140,21 +152,26 @@ class TestRun {
 
   signal({ name, value = true }: { name: string; value?: unknown }) {
     const { status } = this.status();
-    if (status === "completed" || status === "canceled")
+    if (status === "completed" || status === "canceled") {
       throw refusal(412, `the run "${this.id}" is ${status}, so it takes no signals`);
+    }
     this.#inbox.push({ name, value });
   }
 
   cancel(force = false) {
-    if (force) this.#finish(canceled);
-    else if (!this.#cancelRequested) this.#inbox.push({});
+    if (force) {
+      this.#finish(canceled);
+    } else if (!this.#cancelRequested) {
+      this.#inbox.push({});
+    }
     this.#cancelRequested = true;
   }
 
   status(): RunStatus {
     const [started, { events }, { invalid, error } = {}] = [this.#started, this.#journal, this.end];
-    if (started === undefined)
+    if (started === undefined) {
       throw refusal(404, `${this.workflow.kind} has no run "${this.id}": it was not started`);
+    }
     const ended = invalid
       ? "paused"
       : error?.canceled
@@ -176,17 +193,22 @@ class TestRun {
 
   result(): unknown {
     const { status, detail } = this.status();
-    if (!this.end || this.end.invalid)
+    if (!this.end || this.end.invalid) {
       throw refusal(this.end ? 412 : 504, `the run "${this.id}" is ${status}: ${detail}`);
+    }
     const { value, error } = this.#reported()!;
-    if (error)
+    if (error) {
       throw status === "canceled"
         ? new Canceled(error.detail)
         : new CallError(error.detail, "answered", error);
+    }
     return value;
   }
 
-  /** Passes one event to the function, or else starts the steps that are due. It reports whether there was an event. */
+  /**
+   * Passes one event to the function, or else starts the steps that are due. It reports whether
+   * there was an event.
+   */
   async proceed(): Promise<boolean> {
     if (this.end) return false;
     if (this.#input) {
@@ -205,8 +227,11 @@ class TestRun {
     const ready =
       this.pending.find((o) => (o.outcome ??= o.child ? o.child.#reported() : undefined)) ??
       due.find((o) => !o.op.startsWith("step:"));
-    if (ready) await this.#advance(ready.op, ready.outcome ?? {});
-    else for (const o of due) this.#attempt(o);
+    if (ready) {
+      await this.#advance(ready.op, ready.outcome ?? {});
+    } else {
+      for (const o of due) this.#attempt(o);
+    }
     return ready !== undefined;
   }
 
@@ -238,8 +263,9 @@ class TestRun {
   async #advance(op: string | undefined, { value, error, invalid }: Outcome) {
     if (invalid) this.#pause(`${op}: ${invalid}`);
     const event = { op, value, error, time: this.runs.now };
-    if (Buffer.byteLength(stringify(value ?? null)) > maxValue)
+    if (Buffer.byteLength(stringify(value ?? null)) > maxValue) {
       this.#pause(`the value of ${op ?? "the input"} exceeds ${maxValue} bytes`);
+    }
     this.pending = this.pending.filter((o) => o.op !== op);
     const {
       commands = [],
@@ -251,7 +277,9 @@ class TestRun {
     this.#journal.patches.push(...patches);
     this.#journal.trace.push(...traceOf({ commands, end }));
     if (this.runs.harness.replay) await this.#replay();
-    for (const command of commands) if (!end?.error && !this.end) await this.#begin(command);
+    for (const command of commands) {
+      if (!end?.error && !this.end) await this.#begin(command);
+    }
     if (end) this.#finish(end);
   }
 
@@ -263,7 +291,8 @@ class TestRun {
     for (let i = 0; i < Math.max(trace.length, again.length); i++) {
       if (trace[i] === again[i]) continue;
       this.#pause(
-        `the function is not deterministic: it reached ${trace[i] ?? "nothing"}, but ${again[i] ?? "nothing"} in a replay; use only its input and what run returns`,
+        `the function is not deterministic: it reached ${trace[i] ?? "nothing"}, ` +
+          `but ${again[i] ?? "nothing"} in a replay; use only its input and what run returns`,
       );
     }
   }
@@ -275,7 +304,8 @@ class TestRun {
       this.pending.some((o) => withoutCount(o.op) === withoutCount(op))
     ) {
       this.#pause(
-        `the function already waits for ${withoutCount(op)}; a wait that has lost a race goes on, so keep it and await it again`,
+        `the function already waits for ${withoutCount(op)}; ` +
+          "a wait that has lost a race goes on, so keep it and await it again",
       );
     }
     const o = {
@@ -289,7 +319,8 @@ class TestRun {
       o.child.start(request);
     }
     if (target?.method) {
-      const scope = new StepAttempt(op, 1, async () => {}); // a call to another run must not wait for the loop either
+      // A call to another run must not wait for the loop either.
+      const scope = new StepAttempt(op, 1, async () => {});
       o.outcome = await shared.current!.run(scope, () =>
         this.runs.harness.call(target.method!, target.key, request),
       );
@@ -313,11 +344,12 @@ class TestRun {
       if (o.stop !== stop) return;
       stop();
       const first = backoff_ms || 100;
-      if (!outcome.error || isPermanent(outcome.error.status) || ++o.failures >= (attempts || 12))
+      if (!outcome.error || isPermanent(outcome.error.status) || ++o.failures >= (attempts || 12)) {
         o.outcome = outcome;
-      else
+      } else {
         o.due =
           this.runs.now + Math.min(first * 2 ** (o.failures - 1), Math.max(64 * first, 60_000));
+      }
       this.runs.wake();
     };
     const timer = setTimeout(finish, Math.min(timeout_ms, 2 ** 31 - 1), {
@@ -334,8 +366,11 @@ class TestRun {
 
   #finish(end: Outcome) {
     for (const o of this.pending.splice(0)) o.stop?.();
-    if (end.continue) this.#input = end;
-    else this.end ??= end;
+    if (end.continue) {
+      this.#input = end;
+    } else {
+      this.end ??= end;
+    }
   }
 }
 

@@ -2,7 +2,9 @@ import { stringify } from "../common/json.js";
 import type { Scope } from "../common/shared.js";
 import type { Attempt } from "./workflow.js";
 
-/** The argument and the scope of a step's function. Invariant: it emits nothing once it has ended. */
+/**
+ * The argument and the scope of a step's function. Invariant: it emits nothing once it has ended.
+ */
 export class StepAttempt implements Attempt, Scope {
   readonly returned = true;
   readonly emit: Attempt["emit"];
@@ -18,10 +20,11 @@ export class StepAttempt implements Attempt, Scope {
   ) {
     this.emit = (event, audience?: unknown) => {
       // Ignoring an audience would disclose the event. The index that `map` passes is harmless.
-      if (audience && typeof audience === "object")
+      if (audience && typeof audience === "object") {
         throw new TypeError(
           "a step's emit takes no audience; use run.call with a method that publishes the event",
         );
+      }
       return this.ended ? Promise.resolve() : push(stringify(event, "event"));
     };
   }
@@ -38,8 +41,9 @@ export class StepAttempt implements Attempt, Scope {
   }
 
   absorb(error: unknown, isRejection: boolean) {
-    if (isRejection)
+    if (isRejection) {
       console.error("meshnode: a step has not awaited a promise that failed:", error);
+    }
     return isRejection;
   }
 }

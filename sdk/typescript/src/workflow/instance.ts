@@ -1,4 +1,5 @@
-// The app's side of "Workflows" in docs/reference/app-connection.md. Outcomes and commands are passed as JSON text.
+// The app's side of "Workflows" in docs/reference/app-connection.md. Outcomes and commands are
+// passed as JSON text.
 import { createHash } from "node:crypto";
 import { format } from "node:util";
 import { type Duration, milliseconds } from "../common/duration.js";
@@ -43,7 +44,8 @@ class Operation extends Promise<any> {
 }
 
 /**
- * One invocation of a workflow's function. To drop it, forget it: nothing else refers to the promises that it awaits.
+ * One invocation of a workflow's function. To drop it, forget it: nothing else refers to the
+ * promises that it awaits.
  *
  * Invariant: operations begin and settle only during `advance`, and not after the function's end.
  */
@@ -157,13 +159,17 @@ export class Instance implements WorkflowRun, Scope {
       this.#draws = 0;
       consumed++;
       if (this.#end) continue;
-      if (error) pending.reject!(errorOf(error));
-      else pending.resolve(value);
+      if (error) {
+        pending.reject!(errorOf(error));
+      } else {
+        pending.resolve(value);
+      }
       await new Promise((resolve) => setImmediate(resolve)); // after all microtasks
-      if (!this.#end && this.#pending.size === 0)
+      if (!this.#end && this.#pending.size === 0) {
         await new Promise((resolve) => {
           this.#wake = () => setImmediate(resolve);
         });
+      }
       this.#wake = undefined;
     }
     this.#progress = undefined;
@@ -198,8 +204,9 @@ export class Instance implements WorkflowRun, Scope {
     try {
       const value = await run(this, schema ? await validate(schema, input) : input);
       const [forgotten] = this.#unawaited;
-      if (forgotten)
+      if (forgotten) {
         this.#invalid(`the function has returned, but never awaited ${forgotten}; await each step`);
+      }
       this.#finish(
         encode(value instanceof Continuation ? { value: value.input, continue: true } : { value }),
       );
@@ -247,10 +254,12 @@ export class Instance implements WorkflowRun, Scope {
       scope.invalid = `run.${method} was used inside a step; use it before or after the step`;
       throw new EffectError(scope.invalid);
     }
-    if (!this.#progress)
+    if (!this.#progress) {
       this.#invalid(
-        `run.${method} was used after awaiting something that is no operation of the run; move timers and I/O into a step`,
+        `run.${method} was used after awaiting something that is no operation of the run; ` +
+          "move timers and I/O into a step",
       );
+    }
     return !this.#end;
   }
 
@@ -261,7 +270,10 @@ export class Instance implements WorkflowRun, Scope {
       .digest();
   }
 
-  /** Pauses the run. It throws nothing, because the function would compensate for a mistake that a deploy can fix. */
+  /**
+   * Pauses the run. It throws nothing, because the function would compensate for a mistake that a
+   * deploy can fix.
+   */
   #invalid(text: string) {
     this.#finish(encode({ invalid: text }));
   }
@@ -271,16 +283,21 @@ export class Instance implements WorkflowRun, Scope {
     this.#wake?.();
   }
 
-  /** Returns an exception's outcome. It logs an unexpected one, because the journal has no stacks. */
+  /**
+   * Returns an exception's outcome. It logs an unexpected one, because the journal has no stacks.
+   */
   #failure(source: string, error: any, quiet = false): string {
-    if (isError(error, "Canceled"))
+    if (isError(error, "Canceled")) {
       return encode({ error: { status: 499, detail: textOf(error.message), canceled: true } });
-    if (isError(error, "EntityError"))
+    }
+    if (isError(error, "EntityError")) {
       return encode({
         error: { status: error.status, detail: textOf(error.message), data: error.data },
       });
-    if (!quiet)
+    }
+    if (!quiet) {
       console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
+    }
     const hasMessage = error?.message !== undefined;
     const detail = textOf(hasMessage ? `${error.name ?? "Error"}: ${error.message}` : error);
     return encode({ error: { status: 500, detail } });

@@ -6,7 +6,10 @@ import type { Workflow } from "./workflow.js";
 
 const maxIdle = 60_000; // milliseconds
 
-/** The instances of one connection, by call id. Invariant: each has a running call or a pending timer, so none leaks. */
+/**
+ * The instances of one connection, by call id. Invariant: each has a running call or a pending
+ * timer, so none leaks.
+ */
 export class Instances {
   #all = new Map<string, { instance: Instance; calls: number; timer: NodeJS.Timeout }>();
 
@@ -15,8 +18,11 @@ export class Instances {
     const { method, key, call_id: id } = call.envelope;
     const request: any = call.envelope.request;
     const name = method.slice(workflow.kind.length + 1);
-    if (name === "Close") this.#drop(id);
-    else if (request.seed) this.#add(id, new Instance(workflow, key, request));
+    if (name === "Close") {
+      this.#drop(id);
+    } else if (request.seed) {
+      this.#add(id, new Instance(workflow, key, request));
+    }
     const held = this.#all.get(id);
     if (!held) return call.finish(`"done":{}`);
     const { instance } = held;

@@ -13,7 +13,10 @@ export interface WorkflowOptions {
   /** Starts a run at each tick, in the time `zone`. */
   cron?: string;
   zone?: string;
-  /** A Standard Schema. The function receives its output, and an invalid input fails the run with status 400. */
+  /**
+   * A Standard Schema. The function receives its output, and an invalid input fails the run with
+   * status 400.
+   */
   input?: Schema;
 }
 
@@ -22,7 +25,10 @@ export interface OperationOptions {
   shield?: boolean;
 }
 
-/** The defaults are 12 `attempts` with a `timeout` of 5 minutes each, and a `backoff` that starts at 100 ms and doubles. */
+/**
+ * The defaults are 12 `attempts` with a `timeout` of 5 minutes each, and a `backoff` that starts at
+ * 100 ms and doubles.
+ */
 export interface StepOptions extends OperationOptions {
   timeout?: Duration;
   attempts?: number;
@@ -39,14 +45,20 @@ export interface Attempt {
   readonly metadata: Readonly<Record<string, string>>;
   /** Aborts at the timeout, or once the result is no longer needed. */
   readonly signal: AbortSignal;
-  /** Sends a transient event to all of the run's subscribers. It does nothing after the attempt's end. */
+  /**
+   * Sends a transient event to all of the run's subscribers. It does nothing after the attempt's
+   * end.
+   */
   readonly emit: (event: unknown) => Promise<void>;
 }
 
 /** The operations of a run. A failed one throws an EntityError, and an interrupted one Canceled. */
 export interface WorkflowRun<Input = any> {
   readonly id: string;
-  /** Runs `fn` at least once, and records its result. An EntityError with a 4xx status other than 408 and 429 is not retried. */
+  /**
+   * Runs `fn` at least once, and records its result. An EntityError with a 4xx status other than
+   * 408 and 429 is not retried.
+   */
   step<T>(name: string, fn: (attempt: Attempt) => T, options?: StepOptions): Promise<Awaited<T>>;
   /** Starts a child workflow, and returns its result. */
   call<I, O>(
@@ -104,7 +116,10 @@ export interface WorkflowHandle<Input = any, Result = any> {
   /** With `force`, the function cannot compensate. */
   cancel(options?: CallOptions & { force?: boolean }): Promise<RunStatus>;
   status(options?: CallOptions): Promise<RunStatus>;
-  /** Waits for the run's end, by default without a limit. It throws Canceled, or a CallError if the run has failed or stays paused. */
+  /**
+   * Waits for the run's end, by default without a limit. It throws Canceled, or a CallError if the
+   * run has failed or stays paused.
+   */
   result(options?: Pick<CallOptions, "timeout" | "signal">): Promise<Result>;
   /** Yields what the steps emit, like `client.subscribe`. */
   events<T = any>(options?: SubscribeOptions): AsyncGenerator<Notice<T>, void>;
@@ -117,7 +132,10 @@ type Methods<Input> = {
   Retry: (request?: Empty) => RunStatus;
 };
 
-/** A kind whose entities are runs. The node implements its handlers; they are declared so that messages to them are checked. */
+/**
+ * A kind whose entities are runs. The node implements its handlers; they are declared so that
+ * messages to them are checked.
+ */
 export interface Workflow<K extends string = string, Input = any, Result = any>
   extends Entity<
     K,
@@ -129,7 +147,10 @@ export interface Workflow<K extends string = string, Input = any, Result = any>
   readonly workflow: WorkflowOptions & { run: (run: WorkflowRun, input: any) => unknown };
 }
 
-/** Defines a function that survives crashes and deploys. Pass the result to `serve`. Do all I/O in steps, and await nothing else. */
+/**
+ * Defines a function that survives crashes and deploys. Pass the result to `serve`. Do all I/O in
+ * steps, and await nothing else.
+ */
 export function workflow<K extends string, S extends Schema, Result>(
   name: K,
   fn: (run: WorkflowRun<InputOf<S>>, input: OutputOf<S>) => Result,
@@ -146,8 +167,9 @@ export function workflow(
   { expire, concurrency, cron, zone, input, ...unknown }: WorkflowOptions = {},
 ): Workflow {
   rejectOptions(name, unknown);
-  if (typeof run !== "function")
+  if (typeof run !== "function") {
     throw new TypeError(`${name}: want a function of the run and its input`);
+  }
   const handlers = {
     methods: { Start() {}, Signal() {}, Cancel() {}, Retry() {} },
     queries: { Status() {}, Result() {} },

@@ -1,4 +1,5 @@
-// The compiler checks this file; it never runs. It is a project of its own, because Kinds applies to a whole project.
+// The compiler checks this file; it never runs. It is a project of its own, because Kinds applies
+// to a whole project.
 import { type Client, type Context, type Entity, entity, type QueryContext } from "meshnode";
 import { serve } from "meshnode/node";
 import { Harness } from "meshnode/testing";
@@ -103,7 +104,8 @@ export const stock = entity("stock", {
   },
   queries: {
     Level: (ctx) => ctx.state,
-    Demand: (ctx): Promise<number> => ctx.query("cart.Size", "k"), // the return type breaks the cycle with cart.Add
+    // The return type breaks the cycle with cart.Add.
+    Demand: (ctx): Promise<number> => ctx.query("cart.Size", "k"),
   },
 });
 

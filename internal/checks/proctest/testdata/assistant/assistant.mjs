@@ -26,7 +26,8 @@ const chat = entity("chat", {
       }
       ctx.state.turns.push(turn);
       ctx.publish(turn);
-      ctx.setTimer("idle", "Expire", { after: process.env.IDLE ?? "30m" }); // replaces the previous turn's timer
+      // Replaces the previous turn's timer.
+      ctx.setTimer("idle", "Expire", { after: process.env.IDLE ?? "30m" });
       return ctx.state.turns.length;
     },
     Expire(ctx) {

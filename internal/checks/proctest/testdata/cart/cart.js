@@ -25,9 +25,11 @@ const server = http.createServer(async (request, response) => {
   try {
     const body = Buffer.concat(await request.toArray());
     const method = Object.hasOwn(methods, request.url) && methods[request.url];
-    if (method)
+    if (method) {
       value = method(decodeURIComponent(request.headers["mesh-key"] ?? ""), JSON.parse(body) ?? {});
-    else [status, value] = [501, { detail: `there is no ${request.url.slice(1)}` }];
+    } else {
+      [status, value] = [501, { detail: `there is no ${request.url.slice(1)}` }];
+    }
   } catch (error) {
     [status, value] = [400, { detail: error.message }];
   }

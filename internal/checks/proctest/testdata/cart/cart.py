@@ -1,6 +1,7 @@
 """A shopping cart for each customer, in the memory of one process.
 
-The mesh sends every call for a customer to the one process that owns that customer, so a plain dictionary is enough.
+The mesh sends every call for a customer to the one process that owns that customer, so a plain
+dictionary is enough.
 """
 
 import json

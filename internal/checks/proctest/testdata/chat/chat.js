@@ -1,5 +1,5 @@
-// A chat room for each name, in the memory of one process. All clients of a room reach that process through
-// any node. It needs no packages.
+// A chat room for each name, in the memory of one process. All clients of a room reach that process
+// through any node. It needs no packages.
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is a CommonJS script
 "use strict";
 
@@ -18,7 +18,8 @@ const page = `<!doctype html><meta charset="utf-8"><title>Chat</title>
   (function connect() {
     socket = new WebSocket(location.href.replace('http', 'ws'));
     socket.onmessage = (m) => { log.append(Object.assign(document.createElement('p'), { textContent: m.data })); };
-    socket.onclose = () => setTimeout(connect, 100 + Math.random() * 200); // the room may have moved
+    // The room may have moved.
+    socket.onclose = () => setTimeout(connect, 100 + Math.random() * 200);
   })();
   document.forms[0].onsubmit = (e) => { e.preventDefault(); socket.send(text.value); text.value = ''; };
 </script>`;
@@ -31,7 +32,8 @@ function frame(text) {
   return Buffer.concat([Buffer.from(head), body]);
 }
 
-// unframe parses the first frame in data. It returns {opcode, text, rest}, or null if the frame is incomplete.
+// unframe parses the first frame in data. It returns {opcode, text, rest}, or null if the frame is
+// incomplete.
 function unframe(data) {
   if (data.length < 6) return null;
   const long = (data[1] & 127) === 126;

@@ -1,4 +1,5 @@
-// The app of workflow_test.go. SERVICE is the URL of its external service, and PATCHED selects the second version.
+// The app of workflow_test.go. SERVICE is the URL of its external service, and PATCHED selects the
+// second version.
 import { entity, workflow } from "meshnode";
 import { serve } from "meshnode/node";
 
@@ -47,7 +48,9 @@ const order = workflow("order", async (run, amount) => {
 const trouble = workflow("trouble", async (run, name) => {
   const { step, receipts } = begin(run);
   let note = "";
-  if (name === "loop") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0); // spares the CPU
+  if (name === "loop") {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0); // spares the CPU
+  }
   await step("before");
   try {
     await step(name, { attempts: 2, timeout: name === "hang" ? "1s" : "5m" });

@@ -1,4 +1,7 @@
-"""The app of workflow_test.go. SERVICE is the URL of its external service, and PATCHED selects the second version."""
+"""The app of workflow_test.go.
+
+SERVICE is the URL of its external service, and PATCHED selects the second version.
+"""
 
 import asyncio
 import json
@@ -30,9 +33,8 @@ def begin(run):
                 if name == "hang":
                     time.sleep(3600)
                 if name == "hold":
-                    urlopen(
-                        os.environ["MESHNODE_HTTP"] + "/livez"
-                    ).close()  # a step may use its node
+                    # A step may use its node.
+                    urlopen(os.environ["MESHNODE_HTTP"] + "/livez").close()
                 return json.load(response)
 
         receipts[name] = await run.step(name, request, **options)
