@@ -30,7 +30,10 @@ compare_once() {
       took[$side]=$((took[$side] + ${EPOCHREALTIME/./} - began))
     done
   done
-  grep -q 'ns/op' "$work/old.out" && grep -q 'ns/op' "$work/new.out" || { cat "$work/old.out" "$work/new.out" >&2; return 1; }
+  if ! grep -q 'ns/op' "$work/old.out" || ! grep -q 'ns/op' "$work/new.out"; then
+    cat "$work/old.out" "$work/new.out" >&2
+    return 1
+  fi
   awk -v old="${took[old]}" -v new="${took[new]}" 'BEGIN { print 100 * (new / old - 1) }'
 }
 
