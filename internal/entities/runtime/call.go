@@ -31,7 +31,6 @@ type call struct {
 	run          *Run           // the latest one
 	finishStream func()         // see chunks.Running.Begin; may be nil
 	serial       atomic.Uint64  // identifies a call without an id; 0 until Run.CallID needs it
-	deduplicated bool           // the store has shown that the call had been applied
 	batch        batchPlace
 	first        Run // saves an allocation
 }
@@ -146,7 +145,7 @@ func (c *call) transact() (_ any, err error) {
 	switch {
 	case out.Reply == nil:
 		return c.method.NewReply(), nil
-	case !relayed && !c.deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
+	case !relayed && !c.Deduplicated && !c.run.usedCache: // a reply may alias the cache, which the next run can modify
 		return c.run.reply, nil
 	}
 	reply, err := c.method.Spec.Reply().Decode(out.Reply)
@@ -195,8 +194,8 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 
 func (c *call) lookUp() (*backend.Outcome, error) {
 	stored, err := c.kind.backend.LookUp(&c.Call)
-	c.deduplicated = stored != nil
-	c.Trace.SetDeduplicated(c.deduplicated)
+	c.Deduplicated = stored != nil
+	c.Trace.SetDeduplicated(c.Deduplicated)
 	if stored != nil {
 		c.kind.stats.deduplicated.Add(1)
 	}

@@ -50,7 +50,7 @@ func (k *Kind) Emit(key string, event []byte) error {
 
 // Deduplicated reports whether the run's call was answered with the stored outcome of an earlier
 // attempt, so that the run has had no effect. Call it after the call has been served.
-func (r *Run) Deduplicated() bool { return r.call.deduplicated }
+func (r *Run) Deduplicated() bool { return r.call.Deduplicated }
 
 // Serve serves a call with the given handler.
 type Serve func(handle func(*Run, any) (any, error)) (any, error)
