@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // lanConfig returns a config for profile LAN without Bootstrap.
@@ -49,7 +51,7 @@ func TestBootstrappedNodeRejoinsItsCluster(t *testing.T) {
 		h.cut(nil)
 		took := waitMembers(t, 10*time.Second, []*testNode{again, b, c}, "a", "b", "c")
 		t.Logf("one cluster %v after the cut was healed", took)
-		eventually(t, 10*time.Second, "it has joined", again.Joined)
+		testkit.Eventually(t, 10*time.Second, "it has joined", again.Joined)
 		back := strings.Count(again.logs.String(), "returning to joining")
 		if int(alone.Load()) != back {
 			t.Errorf("it went back to joining %d times before it had joined, and says so %d times:\n%s", alone.Load(), back, again.logs)

@@ -77,7 +77,7 @@ func TestLeave(t *testing.T) {
 		if err := c.SetState(StateDraining); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 3*time.Second, "a sees c drain", func() bool {
+		testkit.Eventually(t, 3*time.Second, "a sees c drain", func() bool {
 			m, _ := a.Snapshot().Find("c")
 			return m.State == StateDraining
 		})
@@ -116,7 +116,7 @@ func TestUpdateMeta(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 3*time.Second, "a sees the new weight and zone", func() bool {
+		testkit.Eventually(t, 3*time.Second, "a sees the new weight and zone", func() bool {
 			m, _ := a.Snapshot().Find("b")
 			return m.Weight == 20 && m.Zone == "z2" && m.Boot == b.cfg.Meta.Boot && m.Params == b.cfg.Meta.Params
 		})
@@ -138,7 +138,7 @@ func TestRestartAtSameAddress(t *testing.T) {
 		b.crash()
 		again := h.open(h.config("b", a.seed()), b.addr)
 		again.mustJoin()
-		eventually(t, 3*time.Second, "a sees the new boot", func() bool {
+		testkit.Eventually(t, 3*time.Second, "a sees the new boot", func() bool {
 			m, _ := a.Snapshot().Find("b")
 			return m.Boot == again.cfg.Meta.Boot
 		})
@@ -160,7 +160,7 @@ func TestReturnAtAnotherAddress(t *testing.T) {
 		again.mustJoin()
 		t.Logf("back at another address %v after the crash", time.Since(start))
 		for _, n := range []*testNode{a, c} {
-			eventually(t, 8*time.Second, n.cfg.Name+" sees b at its new address", func() bool {
+			testkit.Eventually(t, 8*time.Second, n.cfg.Name+" sees b at its new address", func() bool {
 				m, _ := n.Snapshot().Find("b")
 				return m.Boot == again.cfg.Meta.Boot && m.Addr == again.addr
 			})
@@ -186,7 +186,7 @@ func TestSnapshotsAreOrderedAndComplete(t *testing.T) {
 		for i := range 4 {
 			h.start(fmt.Sprintf("b%d", i), a.seed())
 		}
-		eventually(t, 3*time.Second, "OnChange tells of five members", func() bool {
+		testkit.Eventually(t, 3*time.Second, "OnChange tells of five members", func() bool {
 			mu.Lock()
 			defer mu.Unlock()
 			return len(seen) > 0 && len(seen[len(seen)-1].Members) == 5
@@ -257,13 +257,13 @@ func TestStopDuringJoinAndLeave(t *testing.T) {
 		a := h.start("a")
 		b := h.start("b", a.seed())
 		go func() { _ = b.Leave(context.Background()) }()
-		eventually(t, 3*time.Second, "b is leaving", b.hasLeft)
+		testkit.Eventually(t, 3*time.Second, "b is leaving", b.hasLeft)
 		b.crash()
 
 		c := h.open(h.config("c", "127.0.0.1:1"), netip.AddrPort{})
 		done := make(chan error)
 		go func() { done <- c.Join(context.Background()) }()
-		eventually(t, 3*time.Second, "c tries to join", func() bool { return c.JoinError() != nil })
+		testkit.Eventually(t, 3*time.Second, "c tries to join", func() bool { return c.JoinError() != nil })
 		c.crash()
 		if err := <-done; !errors.Is(err, ErrNotRunning) {
 			t.Errorf("Join ended by Stop: %v", err)
@@ -295,7 +295,7 @@ func TestForeignPacketsAreDropped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, 3*time.Second, "the log names the other cluster", func() bool {
+	testkit.Eventually(t, 3*time.Second, "the log names the other cluster", func() bool {
 		return strings.Contains(a.logs.String(), `"their_cluster":"other"`)
 	})
 	c := h.start("c", a.seed())
@@ -357,7 +357,7 @@ func TestMetaChangeIsSentDirectly(t *testing.T) {
 			if err := nodes[3].SetState(state); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, 50*time.Millisecond, "all members know that one is "+state.String(), func() bool {
+			testkit.Eventually(t, 50*time.Millisecond, "all members know that one is "+state.String(), func() bool {
 				return !slices.ContainsFunc(nodes, func(n *testNode) bool {
 					m, _ := n.roster.Get(names[3])
 					return m.State != state

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership/member"
 )
 
@@ -99,7 +100,7 @@ func TestDuplicateNameAfterMergeStopsYounger(t *testing.T) {
 		all := []*testNode{a, x, b, y, bridge}
 		waitMembers(t, time.Minute, all, "a", "b", "bridge", "x", "y")
 		for _, n := range all {
-			eventually(t, time.Minute, n.cfg.Name+" knows the older x", func() bool {
+			testkit.Eventually(t, time.Minute, n.cfg.Name+" knows the older x", func() bool {
 				m, _ := n.Snapshot().Find("x")
 				return m.Boot == x.cfg.Meta.Boot
 			})
@@ -162,7 +163,7 @@ func TestReturnAfterLeave(t *testing.T) {
 			start := time.Now()
 			nodes[2].mustJoin()
 			for _, n := range nodes {
-				eventually(t, time.Minute, n.cfg.Name+" sees the new process", func() bool {
+				testkit.Eventually(t, time.Minute, n.cfg.Name+" sees the new process", func() bool {
 					m, _ := n.Snapshot().Find(names[2])
 					return m.Boot == cfg.Meta.Boot && m.Addr == nodes[2].addr
 				})

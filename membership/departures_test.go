@@ -43,7 +43,7 @@ func TestStaleLeaveDoesNotAffectSuccessor(t *testing.T) {
 			gone.announce()
 			h.sleep(200 * time.Millisecond)
 		}
-		eventually(t, 5*time.Second, "the updates have arrived", func() bool {
+		testkit.Eventually(t, 5*time.Second, "the updates have arrived", func() bool {
 			return swim.RelativeIncarnation(gone.cfg.Meta.Boot, nodes[0].incarnation(names[2])) >= 5
 		})
 		old := nodes[0].incarnation(names[2])
@@ -130,7 +130,7 @@ func TestTombstonesSpreadOnJoin(t *testing.T) {
 		leaveAndForget(gone, nodes)
 		frozen := h.start("frozen")
 		frozen.injectAlive(gone)
-		eventually(t, time.Second, "the frozen one lists it", func() bool {
+		testkit.Eventually(t, time.Second, "the frozen one lists it", func() bool {
 			_, ok := frozen.Snapshot().Find(gone.cfg.Name)
 			return ok
 		})
@@ -194,7 +194,7 @@ func TestFalseLeaveIsRefuted(t *testing.T) {
 				nodes, names := startMany(h, LAN, 4)
 				h.noUDP.Store(!udp)
 				nodes[0].injectDead(nodes[0].incarnation(names[3]), names[3], names[3])
-				eventually(t, time.Second, "it is gone", func() bool {
+				testkit.Eventually(t, time.Second, "it is gone", func() bool {
 					_, ok := nodes[0].Snapshot().Find(names[3])
 					return !ok
 				})

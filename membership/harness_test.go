@@ -250,12 +250,6 @@ func listen(t testing.TB) (net.Listener, net.PacketConn) {
 	}
 }
 
-// eventually waits until cond is true.
-func eventually(t testing.TB, timeout time.Duration, what string, cond func() bool) time.Duration {
-	t.Helper()
-	return testkit.Eventually(t, timeout, what, cond)
-}
-
 // waitMembers waits until all nodes see exactly these names. For the given nodes, the boot ids must match
 // as well, as a former process has the same name.
 func waitMembers(t testing.TB, timeout time.Duration, nodes []*testNode, names ...string) time.Duration {
@@ -263,7 +257,7 @@ func waitMembers(t testing.TB, timeout time.Duration, nodes []*testNode, names .
 	slices.Sort(names)
 	start := time.Now()
 	for _, n := range nodes {
-		eventually(t, timeout, fmt.Sprintf("%s sees %v", n.cfg.Name, names), func() bool {
+		testkit.Eventually(t, timeout, fmt.Sprintf("%s sees %v", n.cfg.Name, names), func() bool {
 			seen := n.Snapshot()
 			return slices.Equal(seen.Names(), names) && !slices.ContainsFunc(nodes, func(other *testNode) bool {
 				m, ok := seen.Find(other.cfg.Name)

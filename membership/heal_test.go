@@ -36,7 +36,7 @@ func TestMembersShowSuspicion(t *testing.T) {
 					t.Errorf("a lists c as %+v", m)
 				}
 				h.cut(isolate(c))
-				eventually(t, 3*time.Second, "a suspects c", func() bool {
+				testkit.Eventually(t, 3*time.Second, "a suspects c", func() bool {
 					m, _ := a.health("c")
 					return m.Health == member.HealthSuspect
 				})
@@ -45,7 +45,7 @@ func TestMembersShowSuspicion(t *testing.T) {
 				}
 				before, _ := a.health("c")
 				h.cut(nil)
-				eventually(t, 3*time.Second, "c has refuted", func() bool {
+				testkit.Eventually(t, 3*time.Second, "c has refuted", func() bool {
 					m, _ := a.health("c")
 					return m.Health == member.HealthAlive && m.Incarnation > before.Incarnation
 				})
@@ -192,7 +192,7 @@ func TestOnlyDeadMembersAreReconnected(t *testing.T) {
 			}
 			return lost
 		}
-		eventually(t, time.Minute, "only the dead one is looked for", func() bool {
+		testkit.Eventually(t, time.Minute, "only the dead one is looked for", func() bool {
 			return slices.Equal(lost(), names[3:])
 		})
 		h.sleep(testkit.Size(5*time.Minute, time.Hour))
@@ -266,7 +266,7 @@ func TestIsolatedNodeDoesNotSpreadDeaths(t *testing.T) {
 				lone, victim := nodes[0], nodes[4]
 				h.cut(func(a, _ netip.AddrPort) bool { return a == lone.addr })
 				lone.Suspect(names[4], victim.cfg.Meta.Boot)
-				eventually(t, time.Minute, "the lone node takes the other one for dead", func() bool {
+				testkit.Eventually(t, time.Minute, "the lone node takes the other one for dead", func() bool {
 					_, live := lone.roster.Get(names[4])
 					return !live
 				})

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership/member"
 )
 
@@ -126,7 +127,7 @@ func TestJoinWaitsForItsSeed(t *testing.T) {
 		// Join keeps retrying after its context is done.
 		a := h.open(h.config("a"), gone.addr)
 		a.mustJoin()
-		eventually(t, 5*time.Second, "b has joined", b.Joined)
+		testkit.Eventually(t, 5*time.Second, "b has joined", b.Joined)
 		waitMembers(t, 3*time.Second, []*testNode{a, b}, "a", "b")
 		if n := strings.Count(b.logs.String(), "failed to join any seed"); n != 1 {
 			t.Errorf("failed rounds fill the log with %d lines", n)

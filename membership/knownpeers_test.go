@@ -59,7 +59,7 @@ func TestKnownPeersPreventBootstrap(t *testing.T) {
 		}
 		a := h.open(h.config("a"), gone.addr)
 		a.mustJoin()
-		eventually(t, 5*time.Second, "b has joined", b.Joined)
+		testkit.Eventually(t, 5*time.Second, "b has joined", b.Joined)
 		waitMembers(t, 3*time.Second, []*testNode{a, b}, "a", "b")
 	})
 }
@@ -127,7 +127,7 @@ func TestInboundJoinInterruptsBackoff(t *testing.T) {
 				a := h.open(cfg, at)
 				a.mustJoin()
 				waitMembers(t, time.Second, []*testNode{a, b}, "b", who)
-				eventually(t, time.Second, "b has joined", b.Joined)
+				testkit.Eventually(t, time.Second, "b has joined", b.Joined)
 			})
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership/member"
 )
 
@@ -32,7 +33,7 @@ func testPacketsBlocked(t *testing.T, p Profile, n int) {
 		if err := later.SetState(StateDraining); err != nil {
 			t.Fatal(err)
 		}
-		took := eventually(t, 10*time.Second, "all know that it drains", func() bool {
+		took := testkit.Eventually(t, 10*time.Second, "all know that it drains", func() bool {
 			return !slices.ContainsFunc(nodes, func(n *testNode) bool {
 				m, _ := n.Snapshot().Find("later")
 				return m.State != StateDraining
@@ -84,7 +85,7 @@ func TestUDPRecovers(t *testing.T) {
 		h.sleep(time.Minute)
 		h.noUDP.Store(false)
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, n.cfg.Name+" says that packets get through", func() bool {
+			testkit.Eventually(t, 10*time.Second, n.cfg.Name+" says that packets get through", func() bool {
 				return strings.Contains(n.logs.String(), "reachable by UDP again")
 			})
 			members, err := n.Members(t.Context())

@@ -79,7 +79,7 @@ func TestSuspectIsRefuted(t *testing.T) {
 				}
 				before := incarnation()
 				nodes[0].Suspect(names[2], nodes[2].cfg.Meta.Boot)
-				eventually(t, 10*time.Second, "the suspect refutes", func() bool { return incarnation() > before })
+				testkit.Eventually(t, 10*time.Second, "the suspect refutes", func() bool { return incarnation() > before })
 				waitMembers(t, 10*time.Second, nodes, names...)
 			})
 		})
@@ -152,7 +152,7 @@ func TestSweep(t *testing.T) {
 		nodes[4].crash()
 		others := nodes[0].roster.Members()
 		nodes[0].sweep(slices.DeleteFunc(others, func(m member.Info) bool { return m.Name == names[0] }))
-		eventually(t, time.Second, "the member that is gone is suspect, and only that one", func() bool {
+		testkit.Eventually(t, time.Second, "the member that is gone is suspect, and only that one", func() bool {
 			states, err := nodes[0].list.LocalState(t.Context())
 			return err == nil && !slices.ContainsFunc(states, func(s swim.Node) bool {
 				return (s.Health == member.HealthSuspect) != (s.Name == names[4])

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -105,7 +106,7 @@ func TestAdmissionRejectionIsRetried(t *testing.T) {
 			_, err := patient.Call(t.Context(), nodes[0], &job{Key: "again"}, rpc.Peer("b"), rpc.Timeout(waitTimeout))
 			answered <- err
 		})
-		eventually(t, "a retry", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a retry", func() error {
 			if nodes[0].Stats()["retries"] == 0 {
 				return context.DeadlineExceeded
 			}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // A node refuses to start with an address at which nobody can reach it.
@@ -29,7 +30,7 @@ func TestReadinessReportsRejectedAddr(t *testing.T) {
 		cfg.Advertise = "10.0.9.9:7101"
 		b := l.build(cfg)
 		go func() { _ = b.Start(t.Context()) }()
-		eventually(t, "the reason", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the reason", func() error {
 			if _, why := b.Ready(); !strings.Contains(why, cfg.Advertise) {
 				return errors.New(why)
 			}

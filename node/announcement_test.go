@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
@@ -22,7 +23,7 @@ var otherWork = rpc.NewMethod[job, report]("other.Work", rpc.Idempotent())
 // awaitState waits until every node sees a member in the given state.
 func awaitState(t *testing.T, nodes []*Node, name string, want func(member.Info) bool) {
 	t.Helper()
-	eventually(t, "the news of "+name, func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the news of "+name, func() error {
 		for _, n := range nodes {
 			if m, ok := n.Members().Find(name); !ok || !want(m) {
 				return fmt.Errorf("%s sees %+v", n.Name(), m)
@@ -42,7 +43,7 @@ func TestSetServing(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitState(t, nodes, "b", func(m member.Info) bool { return m.State == membership.StateStandby })
-		eventually(t, "tables without b", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "tables without b", func() error {
 			for _, n := range nodes {
 				if n.ClusterTable().Has("b") || n.ClusterTable().Fingerprint() != nodes[0].ClusterTable().Fingerprint() {
 					return fmt.Errorf("%s: %v", n.Name(), n.ClusterTable())
@@ -131,7 +132,7 @@ func TestServiceDownOnAllNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "b and c share the keys", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "b and c share the keys", func() error {
 			for _, n := range nodes {
 				if table := n.TableOf("some"); table.Len() != 2 || table.Has("a") {
 					return fmt.Errorf("%s: %v", n.Name(), table.Members())
@@ -151,7 +152,7 @@ func TestServiceDownOnAllNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "a is told at once", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a is told at once", func() error {
 			_, err := some.Call(t.Context(), nodes[0], &job{}, rpc.Key("k"))
 			if rpc.CodeOf(err) != rpc.Unavailable || !strings.Contains(err.Error(), "2 of 2 are on standby") {
 				return fmt.Errorf("%v", err)
@@ -171,7 +172,7 @@ func TestTakeoverWithoutOwners(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "nobody owns anything", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "nobody owns anything", func() error {
 			if n := nodes[0].ClusterTable().Len() + nodes[1].ClusterTable().Len(); n > 0 {
 				return fmt.Errorf("%d owners", n)
 			}
@@ -311,7 +312,7 @@ func TestCallsFailWithoutServers(t *testing.T) {
 		late.Observer = true
 		unready := l.build(late)
 		go func() { _ = unready.Start(t.Context()) }()
-		eventually(t, "an observer that is not ready", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "an observer that is not ready", func() error {
 			if m, _ := unready.Members().Find("late"); m.State != membership.StateObserver {
 				return fmt.Errorf("it is %v", m.State)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
@@ -167,7 +168,7 @@ func TestRolesAtEveryEntryPoint(t *testing.T) {
 		for _, peer := range []string{"a", "b"} { // the zero role is call
 			_ = methods[rpc.RoleAdmin].plain.Notify(t.Context(), l.a, &whoRequest{ID: "one-way"}, rpc.Peer(peer), rpc.OnBehalf(rpc.Identity{}))
 		}
-		eventually(t, "two denied one-way calls", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "two denied one-way calls", func() error {
 			if got := denied() - denials; got != 2 {
 				return fmt.Errorf("%d", got)
 			}
@@ -264,7 +265,7 @@ func TestAdminRequiresMembership(t *testing.T) {
 		}
 		conn, answered := l.rawPeer(t, "x", 7, l.b), make(chan rpc.Code, 1)
 		go func() { answered <- call(conn, m.plain.Name()) }()
-		eventually(t, "the call to arrive", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the call to arrive", func() error {
 			if l.b.router.Endpoint.Serving() == 0 && len(answered) == 0 {
 				return errors.New("not yet")
 			}

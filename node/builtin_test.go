@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/client"
@@ -112,7 +113,7 @@ func TestMembers(t *testing.T) {
 			}
 		}
 		nodes[2].Close()
-		eventually(t, "the dead one is listed as dead", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the dead one is listed as dead", func() error {
 			got, err := admin.Members.Call(t.Context(), nodes[0], nil, rpc.Peer("a"))
 			if err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -114,7 +115,7 @@ func TestDeadlineAndCancelPropagate(t *testing.T) {
 			if off := got.due.Sub(due).Abs(); off > time.Second {
 				t.Errorf("the handler's deadline is %v off", off)
 			}
-			eventually(t, "a handler's context ends with the deadline", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "a handler's context ends with the deadline", func() error {
 				_, err := work.Call(t.Context(), from, &job{Do: "expire"}, to, rpc.Timeout(50*time.Millisecond))
 				wantCode(t, err, rpc.DeadlineExceeded)
 				select {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -106,7 +107,7 @@ func (l *callerHarness) note(ctx context.Context, n *Node, req *whoRequest) (*wh
 // awaitRecords waits until a call was recorded so often.
 func (l *callerHarness) awaitRecords(t testing.TB, id string, count int) (all []callRecord) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d handlers of %s", count, id), func() error {
+	testkit.EventuallyNoError(t, waitTimeout, fmt.Sprintf("%d handlers of %s", count, id), func() error {
 		l.seenMu.Lock()
 		defer l.seenMu.Unlock()
 		if all = slices.Clone(l.seen[id]); len(all) < count {

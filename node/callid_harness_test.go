@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -107,7 +108,7 @@ func (l *idHarness) callerAt(t *testing.T, kind string, n *Node) rpc.Caller {
 		return n
 	}
 	c := dial(t, n, client.Config{Network: l.Network("client"), ContactOnly: kind == "contact only"})
-	eventually(t, "the client knows the members", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the client knows the members", func() error {
 		if _, err := work.Call(t.Context(), c, &job{Key: "warm-up"}, rpc.Key("warm-up")); err != nil {
 			return err
 		}

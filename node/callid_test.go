@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -241,7 +242,7 @@ func TestIdempotencyKey(t *testing.T) {
 				deposit.Notify(t.Context(), c, &job{Key: "bare" + key}, dest) != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the calls arrive", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "the calls arrive", func() error {
 				if got := fmt.Sprint(l.idsOf(key), l.idsOf("bare"+key)); got != "[korder-17 korder-17] [k]" {
 					return fmt.Errorf("ids %s", got)
 				}

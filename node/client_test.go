@@ -46,7 +46,7 @@ func (l *harness) dialSeeds(seeds string) *client.Client {
 // awaitClientView waits until a client has learned the members, and routes by itself.
 func awaitClientView(t testing.TB, c *client.Client, members int) {
 	t.Helper()
-	eventually(t, "the client knows the members", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the client knows the members", func() error {
 		if _, err := adminrpc.Ping.Call(t.Context(), c, &adminrpc.PingRequest{}, rpc.Key("k")); err != nil {
 			return err
 		}
@@ -138,12 +138,12 @@ func TestClientTracksOwnershipChanges(t *testing.T) {
 			n, s := l.startCounterNode(fmt.Sprint("more-", i))
 			all = append(all, s)
 			agree(t, a, b, n)
-			eventually(t, "calls go straight after a join", goStraight)
+			testkit.EventuallyNoError(t, waitTimeout, "calls go straight after a join", goStraight)
 			if err := n.Stop(t.Context()); err != nil {
 				t.Error(err)
 			}
 			l.nodes = l.nodes[:2]
-			eventually(t, "calls go straight after a leave", goStraight)
+			testkit.EventuallyNoError(t, waitTimeout, "calls go straight after a leave", goStraight)
 		}
 		t.Logf("%d calls, %.4f of them in one hop", calls.Load(), 1-float64(indirectCalls(l.Nodes(), all))/float64(calls.Load()))
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -208,7 +209,7 @@ func contexts() []behaviour {
 			m := serves(c, func(context.Context, *int) (*int, error) { <-release; return nil, nil })
 			return func(from *Node, to rpc.CallOption) string {
 				var err error
-				eventually(c.t, "a call that starts before its deadline", func() error {
+				testkit.EventuallyNoError(c.t, waitTimeout, "a call that starts before its deadline", func() error {
 					if _, err = m.Call(c.t.Context(), from, nil, to, rpc.Timeout(30*time.Millisecond)); rpc.NotExecuted(err) {
 						return err
 					}

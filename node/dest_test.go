@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/simhook"
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/membership"
@@ -224,7 +225,7 @@ func TestNotify(t *testing.T) {
 				}
 			}
 			var end error
-			eventually(t, "a call begins and ends with its deadline", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "a call begins and ends with its deadline", func() error {
 				// A call that came too late to begin leaves no trace.
 				if err := work.Notify(t.Context(), from, &job{Do: "wait"}, to, rpc.Timeout(50*time.Millisecond)); err != nil {
 					return err
@@ -251,7 +252,7 @@ func TestAnySkipsDrainingMembers(t *testing.T) {
 		if err := nodes[1].router.Cluster().SetState(membership.StateDraining); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "b is out of the table", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "b is out of the table", func() error {
 			if nodes[0].ClusterTable().Has("b") {
 				return errors.New("it is still in")
 			}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -124,7 +125,7 @@ func TestFailoverRelays(t *testing.T) {
 		}
 		w.failing(nil)
 		key := keysOwned(a, 1, "b", "c")[0]
-		eventually(t, "calls go straight again", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "calls go straight again", func() error {
 			before := a.Stats()["relayed_calls"]
 			if _, err := safe.Call(t.Context(), a, &job{}, rpc.Key(key)); err != nil {
 				t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -157,7 +158,7 @@ func TestOwnerCrashWithCallsInFlight(t *testing.T) {
 			await(t, "the calls' begin", began)
 		}
 		c.Close()
-		eventually(t, "a notices the broken connection", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a notices the broken connection", func() error {
 			if p := a.router.View().Peers["c"]; p != nil && p.Current() != nil {
 				return errors.New("it does not")
 			}
@@ -210,7 +211,7 @@ func TestDialTimeoutIsNotDeadlineExceeded(t *testing.T) {
 			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- err
 		}()
-		eventually(t, "some tries", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "some tries", func() error {
 			if got := a.Stats()["retries"]; got < 6 {
 				return fmt.Errorf("%d waits", got)
 			}

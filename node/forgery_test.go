@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -86,7 +87,7 @@ func TestCallerCannotBeForged(t *testing.T) {
 			if err := c.conn.Notify(&req); err != nil {
 				t.Error(err)
 			}
-			eventually(t, "three refusals", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "three refusals", func() error {
 				if got := l.a.Stats()["callers_refused"]; got != before+3 {
 					return fmt.Errorf("%d", got-before)
 				}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -32,7 +33,7 @@ func TestHookPanicsAreContained(t *testing.T) {
 			}
 			b := l.start("b")
 			agree(t, n, b)
-			eventually(t, "the second change", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "the second change", func() error {
 				if notified.Load() < 2 {
 					return fmt.Errorf("%s: notified %d times", how, notified.Load())
 				}
@@ -81,7 +82,7 @@ func TestPeerStorePanicsAreErrors(t *testing.T) {
 			cfg.Join.PeerStore = store
 			n := l.launch(cfg)
 			l.start("b")
-			eventually(t, "it is asked to remember", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "it is asked to remember", func() error {
 				if store.calls.Load() == 0 {
 					return errors.New(how)
 				}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -148,7 +149,7 @@ func TestHandlerPanicsAreContained(t *testing.T) {
 		})
 		for _, n := range l.nodes {
 			await(t, "the handlers to return", n.server.DrainHandlers())
-			eventually(t, "everything is given back", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "everything is given back", func() error {
 				var text strings.Builder
 				_ = n.WriteMetrics(&text)
 				if held := regexp.MustCompile(`meshnode_admission_inflight.* [1-9]`).FindString(text.String()); held != "" || n.router.Endpoint.Serving() != 0 {
@@ -187,7 +188,7 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 			for _, m := range []rpc.Method[string, string]{misWork, misInline} {
 				for _, how := range append(slices.Clone(failureModes), "fine") {
 					before := ran.Load()
-					eventually(t, "a one-way call", func() error {
+					testkit.EventuallyNoError(t, waitTimeout, "a one-way call", func() error {
 						if err := m.Notify(t.Context(), from, &how, to); err != nil && !errors.Is(err, rpc.ResourceExhausted) {
 							t.Fatal(err)
 						}
@@ -201,7 +202,7 @@ func TestOneWayHandlerPanicsAreContained(t *testing.T) {
 		})
 		for _, n := range l.nodes {
 			await(t, "the handlers to return", n.server.DrainHandlers())
-			eventually(t, "everything is given back", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "everything is given back", func() error {
 				if n.router.Endpoint.Serving() != 0 {
 					return fmt.Errorf("%s: %d calls", n.Name(), n.router.Endpoint.Serving())
 				}

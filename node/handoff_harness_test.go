@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -116,7 +117,7 @@ func wantCounts(t *testing.T, n *Node, want int) {
 // awaitWaiting waits until the text of a node's handoff waits contains want.
 func awaitWaiting(t *testing.T, n *Node, want string) {
 	t.Helper()
-	eventually(t, "the handoff waits", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the handoff waits", func() error {
 		reply, err := adminrpc.Ring.Call(t.Context(), n, &adminrpc.RingRequest{}, rpc.Peer(n.Name()))
 		if err == nil && !strings.Contains(fmt.Sprint(reply.Waiting), want) {
 			err = fmt.Errorf("%s has %v; want %q", n.Name(), reply.Waiting, want)

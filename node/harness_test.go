@@ -163,7 +163,7 @@ func (l *harness) cluster(names ...string) []*Node {
 func agree(t testing.TB, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
-		eventually(t, n.Name()+" announces its services", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, n.Name()+" announces its services", func() error {
 			services := member.NewServices(n.announcer.Services()...)
 			if m, _ := n.Members().Find(n.Name()); m.Services != services || m.State != membership.StateServing {
 				return fmt.Errorf("it lists itself as %+v", m)
@@ -172,21 +172,6 @@ func agree(t testing.TB, nodes ...*Node) {
 		})
 	}
 	testcluster.Agree(t, nodes...)
-}
-
-// eventually waits until cond returns nil.
-func eventually(t testing.TB, what string, cond func() error) {
-	t.Helper()
-	// The pauses grow, because in virtual time a long wait costs only its polls.
-	for began := time.Now(); ; <-time.After(min(2*time.Millisecond+time.Since(began)/16, 50*time.Millisecond)) {
-		err := cond()
-		if err == nil {
-			return
-		}
-		if time.Since(began) > waitTimeout {
-			t.Fatalf("%s: not after %v: %v", what, waitTimeout, err)
-		}
-	}
 }
 
 // await waits until a channel is closed or has a value.

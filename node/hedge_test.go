@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -88,7 +89,7 @@ func TestHedgeBypassesFrozenOwner(t *testing.T) {
 			t.Errorf("%d hedges, %d failovers", got["hedges"], got["failovers"])
 		}
 		f.resume()
-		eventually(t, "the owner serves again", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the owner serves again", func() error {
 			got, err := hedgedWork.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
 			if err != nil || got.Node != "b" {
 				return fmt.Errorf("answered by %+v, %v", got, err)

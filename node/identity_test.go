@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -264,7 +265,7 @@ func TestCallsFromNewMemberWaitForGossip(t *testing.T) {
 				reply.Release()
 			}()
 		}
-		eventually(t, "two calls that wait", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "two calls that wait", func() error {
 			if got := l.b.router.Endpoint.Serving(); got < 2 {
 				return fmt.Errorf("%d", got)
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -117,7 +118,7 @@ func TestCompletedCallsRetainNoMemory(t *testing.T) {
 		for name, run := range ways {
 			quiet := func() {
 				run()
-				eventually(t, "handlers end", func() error { return hasCallsInFlight(nodes) })
+				testkit.EventuallyNoError(t, waitTimeout, "handlers end", func() error { return hasCallsInFlight(nodes) })
 			}
 			var sizes []float64
 			// Gossip and the runtime's caches add bytes that do not grow with n. What is kept does.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -58,7 +59,7 @@ func TestSecondStopHasItsOwnContext(t *testing.T) {
 		_, b, _, _, release := startStuckHandlers(t)
 		stopped := make(chan error, 1)
 		go func() { stopped <- b.Stop(context.Background()) }()
-		eventually(t, "Stop has begun", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "Stop has begun", func() error {
 			if !b.router.Stopping() {
 				return errors.New("it has not")
 			}
@@ -228,7 +229,7 @@ func TestCloseFailsWaitingCalls(t *testing.T) {
 			_, err := work.Call(context.Background(), a, &job{}, rpc.Key(key), rpc.Timeout(time.Hour))
 			failed <- err
 		}()
-		eventually(t, "it waits", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "it waits", func() error {
 			if a.Stats()["retries"] == 0 {
 				return errors.New("it does not")
 			}
@@ -259,7 +260,7 @@ func TestStopLeaksNothing(t *testing.T) {
 				t.Errorf("%s has %d connections after its end", n.Name(), left)
 			}
 			for _, other := range nodes[i+1:] {
-				eventually(t, other.Name()+" lets go", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, other.Name()+" lets go", func() error {
 					if conns, others := other.router.Endpoint.Conns(), len(nodes)-i-2; conns > 2*others {
 						return fmt.Errorf("%d connections to %d others", conns, others)
 					}

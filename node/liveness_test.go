@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -37,7 +38,7 @@ func TestFrozenOwner(t *testing.T) {
 			t.Errorf("%d failovers, %d silent peers", got["failovers"], got["peers_silent"])
 		}
 		f.resume()
-		eventually(t, "the owner serves again", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the owner serves again", func() error {
 			got, err := safe.Call(t.Context(), a, &job{Key: "after", Do: "tell"}, rpc.Key(keys[0]))
 			if err != nil || got.Node != "b" {
 				return fmt.Errorf("answered by %+v, %v", got, err)

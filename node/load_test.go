@@ -62,7 +62,7 @@ func (ld *load) call(n *Node, key, do string) {
 func (ld *load) more(t *testing.T, calls int64) {
 	t.Helper()
 	from := ld.calls.Load()
-	eventually(t, "calls", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "calls", func() error {
 		if got := ld.calls.Load() - from; got < calls {
 			return fmt.Errorf("%d of %d", got, calls)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -30,7 +31,7 @@ func TestLateLocalReplyDoesNotReachReusedWaiter(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		calls := []func() error{
 			func() (err error) {
-				eventually(t, "a handler begins before its deadline", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, "a handler begins before its deadline", func() error {
 					_, err = work.Call(t.Context(), a, &job{Do: "late"}, rpc.Peer("a"), rpc.Timeout(10*time.Millisecond))
 					select {
 					case <-begun:

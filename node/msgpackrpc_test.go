@@ -12,6 +12,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -142,7 +143,7 @@ func TestMsgpackRPCDrain(t *testing.T) {
 		await(t, "both calls run", running)
 		stopped := make(chan error, 1)
 		go func() { stopped <- a.Stop(t.Context()) }()
-		eventually(t, "it drains", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "it drains", func() error {
 			if nodes[1].ClusterTable().Has("a") {
 				return fmt.Errorf("b still routes to a")
 			}

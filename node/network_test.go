@@ -23,7 +23,7 @@ func (l *logs) String() string { return (*testkit.Log)(l).String() }
 // wait waits for one line that has all these parts.
 func (l *logs) wait(t testing.TB, parts ...string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("log line with %q", parts), func() error {
+	testkit.EventuallyNoError(t, waitTimeout, fmt.Sprintf("log line with %q", parts), func() error {
 		text := l.String()
 		for line := range strings.Lines(text) {
 			missing := false

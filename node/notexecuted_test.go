@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -91,7 +92,7 @@ func (l *notExecutedHarness) call(req *job, opts ...rpc.CallOption) error {
 // a handler has begun.
 func (l *notExecutedHarness) inFlight(call func(*job) error, meanwhile func()) error {
 	ended := make(chan error, 1)
-	eventually(l.t, "a handler begins before its deadline", func() error {
+	testkit.EventuallyNoError(l.t, waitTimeout, "a handler begins before its deadline", func() error {
 		key := fmt.Sprint(l.tries.Add(1))
 		go func() { ended <- call(&job{Do: "wait", Key: key}) }()
 		for {
@@ -237,7 +238,7 @@ func TestNotExecutedWhenUnreachable(t *testing.T) {
 		soon := rpc.Timeout(300 * time.Millisecond)
 		under := func(m rpc.Method[job, report], opts ...rpc.CallOption) error {
 			l.faultNetwork.failing(nil)
-			eventually(t, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
+			testkit.EventuallyNoError(t, waitTimeout, "b is in reach", func() error { return l.call(&job{}, rpc.Peer("b"), soon) })
 			return l.inFlight(func(req *job) error {
 				_, err := m.Call(t.Context(), l.a, req, append(opts, soon)...)
 				return err
@@ -256,7 +257,7 @@ func TestNotExecutedWhenUnreachable(t *testing.T) {
 		send := work.Notify(t.Context(), l.a, &job{}, rpc.Peer("b"), soon)
 		_, open := sums.Open(t.Context(), l.a, rpc.Peer("b"), soon)
 		var gather error
-		eventually(t, "a answers in time", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a answers in time", func() error {
 			results, err := work.Gather(t.Context(), l.a, &job{}, soon)
 			if err != nil || len(results) != 2 {
 				t.Fatalf("%+v, %v", results, err)

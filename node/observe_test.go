@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -75,7 +76,7 @@ func TestAttemptsAreObserved(t *testing.T) {
 		injectOwners(t, nodes[2], "b")
 		injectOwners(t, nodes[1], "c")
 		seen.panic, seen.all = false, nil
-		eventually(t, "a call that gets as far as the wait", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a call that gets as far as the wait", func() error {
 			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(200*time.Millisecond))
 			if wantCode(t, err, rpc.DeadlineExceeded); !slices.Contains(seen.all, "waited  ") {
 				return fmt.Errorf("no wait among %q", seen.all)
@@ -111,7 +112,7 @@ func TestTakeoversAreObserved(t *testing.T) {
 			t.Errorf("an owner that only the next one reaches: %q", got)
 		}
 		nodes["b"].Close()
-		eventually(t, "a takeover, or the death of the owner", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a takeover, or the death of the owner", func() error {
 			got := observed(t, a, safe.Spec(), key)
 			if last := got[len(got)-1]; last != "taken over c " && a.ClusterTable().Has("b") {
 				return fmt.Errorf("%q", got)

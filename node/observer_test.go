@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/rpc"
@@ -22,7 +23,7 @@ func TestObserver(t *testing.T) {
 		if eye.ClusterTable().Has("eye") {
 			t.Fatalf("the observer owns keys: %v", eye.ClusterTable())
 		}
-		eventually(t, "every node knows the observer", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "every node knows the observer", func() error {
 			for _, n := range nodes {
 				m, ok := n.Members().Find("eye")
 				if !ok || m.State != membership.StateObserver {
@@ -78,7 +79,7 @@ func TestAnyWaitsForServers(t *testing.T) {
 						answers <- err
 					}()
 				}
-				eventually(t, "both wait", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, "both wait", func() error {
 					if got := eye.Stats()["retries"]; got < 4 {
 						return fmt.Errorf("%d waits, and %d calls have ended", got, len(answers))
 					}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // owned applies the changes that a hook receives, and checks that each starts from the previous
@@ -47,7 +48,7 @@ func (o *owned) apply(name string, c OwnershipChange) {
 // has waits until the hook's partitions match the node's table.
 func (o *owned) has(t *testing.T, n *Node) {
 	t.Helper()
-	eventually(t, "the hook's view of "+n.Name(), func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the hook's view of "+n.Name(), func() error {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.problem != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -53,7 +54,7 @@ func (b *fakeStore) names() []string {
 
 func (b *fakeStore) has(t *testing.T, names ...string) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%v are remembered", names), func() error {
+	testkit.EventuallyNoError(t, waitTimeout, fmt.Sprintf("%v are remembered", names), func() error {
 		if got := b.names(); !slices.Equal(got, names) {
 			return fmt.Errorf("it is %v", got)
 		}

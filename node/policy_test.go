@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -180,7 +181,7 @@ func TestHedgeP95(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "the p95 is known", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the p95 is known", func() error {
 			if got := a.stats.Methods.Of("lab.Safe").P95.Value(a.router.Now()); got == 0 || got > 50*time.Millisecond {
 				return fmt.Errorf("it is %v", got)
 			}

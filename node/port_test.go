@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -88,7 +89,7 @@ func TestProtocolViolationClosesConnection(t *testing.T) {
 		} {
 			before := a.Stats()["protocol_errors"]
 			sendUntilClosed(t, a, hello+frame)
-			eventually(t, what+" is counted", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, what+" is counted", func() error {
 				if got := a.Stats()["protocol_errors"] - before; got != 1 {
 					return fmt.Errorf("protocol_errors rose by %d", got)
 				}
@@ -116,7 +117,7 @@ func TestFloodedPort(t *testing.T) {
 			}
 			defer nc.Close()
 		}
-		eventually(t, "idle connections are evicted", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "idle connections are evicted", func() error {
 			if a.Stats()["strangers_displaced"] == 0 {
 				return errors.New("none was")
 			}

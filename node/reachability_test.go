@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/join"
@@ -76,7 +77,7 @@ func TestUnreachableNodeCannotJoin(t *testing.T) {
 		if !errors.Is(err, membership.ErrUnreachable) || !strings.Contains(err.Error(), cfg.Advertise) {
 			t.Errorf("got %v", err)
 		}
-		eventually(t, "the member says why it kept b out", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the member says why it kept b out", func() error {
 			if logs := l.log("a").String(); !strings.Contains(logs, "rejected a process that cannot be reached") {
 				return errors.New(logs)
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -96,7 +97,7 @@ func TestHandlerRefusalTriesNextOwner(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		for who, from := range callers {
-			eventually(t, "a call that ends while it waits for a new owner", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "a call that ends while it waits for a new owner", func() error {
 				_, err := work.Call(t.Context(), from, &job{Do: "lease"}, rpc.Key(key), rpc.Timeout(100*time.Millisecond))
 				if e := wantCode(t, err, rpc.DeadlineExceeded); !rpc.NotExecuted(err) || !strings.Contains(e.Message, "the lease has ended") {
 					return fmt.Errorf("%s: %w", who, err)
@@ -138,7 +139,7 @@ func TestCallRetriesUntilTablesAgree(t *testing.T) {
 			got, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- outcome{got, err}
 		}()
-		eventually(t, "some rounds", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "some rounds", func() error {
 			if got := a.Stats()["retries"]; got < 6 {
 				return fmt.Errorf("%d waits", got)
 			}
@@ -174,7 +175,7 @@ func TestTimeoutReportsTableMismatch(t *testing.T) {
 		nodes := l.cluster("a", "b")
 		key := keysOf(nodes[0], "b", 1)[0]
 		injectOwners(t, nodes[1], "a")
-		eventually(t, "the error says why", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the error says why", func() error {
 			began := time.Now()
 			_, err := safe.Call(t.Context(), nodes[0], &job{Key: key}, rpc.Key(key), rpc.Timeout(100*time.Millisecond))
 			if took := time.Since(began); took > 2*time.Second {
@@ -204,7 +205,7 @@ func TestViewChangeInterruptsBackoff(t *testing.T) {
 			_, err := work.Call(t.Context(), a, &job{Key: key}, rpc.Key(key), rpc.Timeout(waitTimeout))
 			answered <- err
 		}()
-		eventually(t, "a long wait", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a long wait", func() error {
 			if got := a.Stats()["retries"]; got < 8 { // from here on each takes 125 ms and more
 				return fmt.Errorf("%d waits", got)
 			}
@@ -352,7 +353,7 @@ func TestUnreadyNodeRejectsKeyedCalls(t *testing.T) {
 		b := l.build(cfg)
 		failed := make(chan error, 1)
 		go func() { failed <- b.Start(t.Context()) }()
-		eventually(t, "a sees b", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a sees b", func() error {
 			if a.router.View().Peers["b"] == nil {
 				return errors.New("it does not")
 			}

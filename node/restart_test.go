@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -117,7 +118,7 @@ func watchOwnership(n *Node) *ownedSet {
 // owns waits until the hook's partitions are exactly those that name owns in a table.
 func (y *ownedSet) owns(t *testing.T, name string, table *router.Table) {
 	t.Helper()
-	eventually(t, name+"'s hook knows what it owns", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, name+"'s hook knows what it owns", func() error {
 		y.mu.Lock()
 		defer y.mu.Unlock()
 		want := 0

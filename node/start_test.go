@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -47,7 +48,7 @@ func TestRunRetriesUnreachableSeed(t *testing.T) {
 		if err != nil || pong.Ready || !strings.Contains(pong.Why, "seed") || pong.Owners != 0 || pong.Members != 1 {
 			t.Errorf("ping says %+v, %v", pong, err)
 		}
-		eventually(t, "a client hears what its keyed call waited for", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "a client hears what its keyed call waited for", func() error {
 			_, err := work.Call(t.Context(), c, &job{}, rpc.Key("k"), rpc.Timeout(300*time.Millisecond))
 			if strings.Contains(fmt.Sprint(err), "looking for a seed") {
 				err = nil
@@ -100,7 +101,7 @@ func TestStartHonorsContext(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			failed := make(chan error, 1)
 			go func() { failed <- n.Start(ctx) }()
-			eventually(t, "it says what it waits for", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "it says what it waits for", func() error {
 				if _, why := n.Ready(); !strings.Contains(why, c.why) {
 					return errors.New(why)
 				}
@@ -141,7 +142,7 @@ func TestStartWaitsForMinMembers(t *testing.T) {
 		var started sync.WaitGroup
 		for i, n := range nodes {
 			if i == 2 {
-				eventually(t, "a and b see each other", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, "a and b see each other", func() error {
 					if _, why := nodes[0].Ready(); !strings.Contains(why, "2 of the 3 members") {
 						return errors.New(why)
 					}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -147,7 +148,7 @@ func TestStopWithHandlersIgnoringContext(t *testing.T) {
 		"Close during Stop": func(t *testing.T, n *Node) {
 			stopped := make(chan error, 1)
 			go func() { stopped <- n.Stop(context.Background()) }()
-			eventually(t, "Stop has begun", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "Stop has begun", func() error {
 				if !n.router.Stopping() {
 					return errors.New("it has not")
 				}

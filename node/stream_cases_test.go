@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -235,7 +236,7 @@ func streamLimits() []streamCase {
 				}
 				done <- s.CloseSend()
 			}()
-			eventually(t, "a full window", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "a full window", func() error {
 				if sent.Load() < streamWindow/132 {
 					return errors.New("it is not")
 				}

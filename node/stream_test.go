@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -201,7 +202,7 @@ func TestStreamIsCancelled(t *testing.T) {
 		var ended chan error                              // its handler's result
 		open := func(ctx context.Context, where string, opts ...rpc.CallOption) {
 			t.Helper()
-			eventually(t, "a stream opens before its deadline", func() (err error) {
+			testkit.EventuallyNoError(t, waitTimeout, "a stream opens before its deadline", func() (err error) {
 				ended = make(chan error, 1)
 				id := fmt.Sprint(ended)
 				ends.Store(id, ended)

@@ -17,6 +17,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/node/internal/announce"
@@ -141,7 +142,7 @@ func TestTLSRestart(t *testing.T) {
 		cfg.Bind = addr
 		nodes[2] = l.launch(cfg)
 		for _, n := range nodes[:2] { // who may not have noticed yet
-			eventually(t, "the proof of each other and of c, twice", func() error {
+			testkit.EventuallyNoError(t, waitTimeout, "the proof of each other and of c, twice", func() error {
 				if got := n.Stats()["identities_proven"]; got != 3 {
 					return fmt.Errorf("%s has %d", n.Name(), got)
 				}
@@ -178,7 +179,7 @@ func TestImpostorOwnsNothing(t *testing.T) {
 				go func() { _ = impostor.Start(t.Context()) }()
 				for _, n := range nodes {
 					l.log(n.Name()).wait(t, "warn", "identity verification failed", `"member":"c"`)
-					eventually(t, "the impostor is seen to serve, and doubted", func() error {
+					testkit.EventuallyNoError(t, waitTimeout, "the impostor is seen to serve, and doubted", func() error {
 						m, _ := n.Members().Find("c")
 						p := n.router.View().Peers["c"]
 						if m.State != membership.StateServing || p == nil || identityAt(t, n, "c") != "refused" {
@@ -254,7 +255,7 @@ func TestJoinWaitsForIdentityChecks(t *testing.T) {
 		b.OnOwnership("lab", func(c OwnershipChange) { changes <- c })
 		ended := make(chan error, 1)
 		go func() { ended <- b.Start(t.Context()) }()
-		eventually(t, "b to wait for the proof of c", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "b to wait for the proof of c", func() error {
 			ready, why := b.Ready()
 			if ready || !strings.Contains(why, "identity of c") {
 				return fmt.Errorf("ready %v: %s", ready, why)

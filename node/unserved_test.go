@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -121,7 +122,7 @@ func TestTableLookupByService(t *testing.T) {
 		serve(two, nodes[1])
 		serve(two, nodes[2])
 		agree(t, nodes...)
-		eventually(t, "each knows whose the keys are", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "each knows whose the keys are", func() error {
 			for _, asked := range []string{"a", "b"} {
 				for service, owners := range map[string]string{"one": "a", "two": "b,c", "two.*": "b,c", "": "a,b,c", "mesh": "a,b,c"} {
 					ring, err := adminrpc.Ring.Call(t.Context(), nodes[0], &adminrpc.RingRequest{Service: service}, rpc.Peer(asked))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 	"github.com/meshnode/meshnode/rpc"
@@ -121,7 +122,7 @@ func TestSlowWatcherBlocksNobody(t *testing.T) {
 		}
 		// Reading before the stall would prevent it. Changes may have come as one, so more follow.
 		serving := true
-		eventually(t, "the hasty node gives up", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "the hasty node gives up", func() error {
 			if nodes[1].Stats()["streams_stalled"] > 0 {
 				return nil
 			}

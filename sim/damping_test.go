@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/router"
@@ -24,21 +25,6 @@ func owns(c *sim.Cluster, i int) (all, any bool) {
 	return all, any
 }
 
-// await waits for a condition, in virtual time, and returns how long that took.
-func await(t *testing.T, within time.Duration, what string, cond func() bool) time.Duration {
-	t.Helper()
-	began := time.Now()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		if time.Since(began) > within {
-			t.Fatalf("not within %v: %s", within, what)
-		}
-		<-tick.C
-	}
-	return time.Since(began)
-}
-
 // A process crashes repeatedly and persists no state. After each restart it waits longer before it
 // owns partitions again. The first restart is not delayed, nor is one after a quiet period.
 func TestCrashLoopIsDamped(t *testing.T) {
@@ -55,7 +41,7 @@ func TestCrashLoopIsDamped(t *testing.T) {
 			if _, any := owns(c, 3); least > 0 && any {
 				t.Errorf("it owns keys after %v", time.Since(began))
 			}
-			await(t, most, "it owns keys everywhere", func() bool { all, _ := owns(c, 3); return all })
+			testkit.Eventually(t, most, "it owns keys everywhere", func() bool { all, _ := owns(c, 3); return all })
 			if took := time.Since(began); took < least {
 				t.Errorf("it owned keys everywhere after %v; want at least %v", took, least)
 			}
@@ -85,7 +71,7 @@ func TestRollingRestartIsNotDamped(t *testing.T) {
 				if err := c.Restart(i); err != nil {
 					t.Fatal(err)
 				}
-				await(t, 5*time.Second, "it is back", func() bool { all, _ := owns(c, i); return all })
+				testkit.Eventually(t, 5*time.Second, "it is back", func() bool { all, _ := owns(c, i); return all })
 			}
 		}
 	})
@@ -101,7 +87,7 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 		out := func() bool { _, any := owns(c, 4); return !any }
 		for range 3 {
 			c.Pause(4)
-			await(t, 20*time.Second, "it is out of the others' tables", func() bool {
+			testkit.Eventually(t, 20*time.Second, "it is out of the others' tables", func() bool {
 				return !c.Node(0).ClusterTable().Has(c.Member(4).Name)
 			})
 			c.Resume(4)
@@ -113,7 +99,7 @@ func TestFlappingNodeIsDamped(t *testing.T) {
 		if ready, why := c.Node(4).Ready(); !ready {
 			t.Errorf("it does not route: %s", why)
 		}
-		took := await(t, time.Minute, "it owns its share again", func() bool { all, _ := owns(c, 4); return all })
+		took := testkit.Eventually(t, time.Minute, "it owns its share again", func() bool { all, _ := owns(c, 4); return all })
 		t.Logf("it owns its share %v after it came back", took+3*time.Second)
 		c.MustConverge(t, time.Minute)
 	})
@@ -130,12 +116,12 @@ func TestRejoinIsDampedOnce(t *testing.T) {
 		}
 		c.MustConverge(t, time.Minute)
 		c.Pause(0)
-		await(t, 20*time.Second, "it is out of the others' tables", func() bool {
+		testkit.Eventually(t, 20*time.Second, "it is out of the others' tables", func() bool {
 			return !c.Node(1).ClusterTable().Has(c.Member(0).Name) && !c.Node(3).ClusterTable().Has(c.Member(0).Name)
 		})
 		c.Pause(3)
 		c.Resume(0)
-		await(t, 10*time.Second, "it has been told to wait", func() bool { return !extension.Of(c.Node(0)).DampedUntil().IsZero() })
+		testkit.Eventually(t, 10*time.Second, "it has been told to wait", func() bool { return !extension.Of(c.Node(0)).DampedUntil().IsZero() })
 		until := extension.Of(c.Node(0)).DampedUntil()
 		time.Sleep(8 * time.Second)
 		c.Resume(3)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -53,8 +54,8 @@ func TestDeadlinePropagation(t *testing.T) {
 		close(e.release)
 		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
 		same(l, "waiting", c.outCalls.count(), 0)
-		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
-		eventually(l, "rest at the server", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
+		testkit.Eventually(l, waitTimeout, "rest at the server", h.far(l).inCalls.empty)
 	})
 }
 
@@ -90,7 +91,7 @@ func TestManyDeadlines(t *testing.T) {
 	if expired := h.stats.get(callsExpired); told.Load() > expired {
 		t.Errorf("%d calls were told that they came too late, %d did", told.Load(), expired)
 	}
-	eventually(t, "end of every handler's context", func() bool {
+	testkit.Eventually(t, waitTimeout, "end of every handler's context", func() bool {
 		return len(e.ended)+int(h.stats.get(callsExpired)) == int(c.ep.stats.get(callsSent))
 	})
 }
@@ -141,12 +142,12 @@ func TestCancel(t *testing.T) {
 		same(l, "handler's context", receive(l, "end", e.ended), context.Canceled)
 		close(e.release)
 		same(l, "calls canceled", c.ep.stats.get(callsCanceled), 1)
-		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
+		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
 		same(l, "other calls", len(other), 0)
 		c.Close()
 		is(l, "the other", receive(l, "end of the other call", other).err, ErrClosed, false)
 		same(l, "its handler's context", receive(l, "end", e.ended), context.Canceled)
-		eventually(l, "end at the server", func() bool { return h.Conns() == 0 })
+		testkit.Eventually(l, waitTimeout, "end at the server", func() bool { return h.Conns() == 0 })
 	})
 }
 
@@ -204,12 +205,12 @@ func TestMisbehavingHandlers(t *testing.T) {
 		same(l, "first of two replies", string(call(l, c, "twice", nil)), "1")
 		ctx, cancel := context.WithCancel(context.Background())
 		deaf := goCall(ctx, c, &Request{Method: "blocked"})
-		eventually(l, "call", func() bool { return h.stats.get(callsReceived) == 3 })
+		testkit.Eventually(l, waitTimeout, "call", func() bool { return h.stats.get(callsReceived) == 3 })
 		cancel()
 		is(l, "caller of the deaf", receive(l, "end", deaf).err, context.Canceled, false)
 		same(l, "meanwhile", string(call(l, c, "echo", []byte("e"))), "e")
 		close(release)
-		eventually(l, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
+		testkit.Eventually(l, waitTimeout, "late reply", func() bool { return c.ep.stats.get(repliesUnexpected) == 1 })
 		same(l, "protocol errors", c.ep.stats.get(protocolErrors)+h.stats.get(protocolErrors), 0)
 	})
 }

@@ -92,7 +92,7 @@ func drainUnderLoad(t *testing.T, rounds int) {
 				loads[i] = books[i].load(l, c, &numbers[i], outcomes[i])
 			}
 			begin := uint32(r.IntN(2000))
-			eventually(l, "load", func() bool { return numbers[0].Load()+numbers[1].Load() > begin })
+			testkit.Eventually(l, waitTimeout, "load", func() bool { return numbers[0].Load()+numbers[1].Load() > begin })
 			drainSome(round, h.Endpoint, a)
 			for i := range loads {
 				loads[i].Wait()
@@ -100,7 +100,7 @@ func drainUnderLoad(t *testing.T, rounds int) {
 			}
 			for _, ep := range []*Endpoint{h.Endpoint, a} {
 				same(l, "protocol errors", ep.stats.get(protocolErrors), 0)
-				eventually(l, "end of the connection", func() bool { return ep.Conns() == 0 })
+				testkit.Eventually(l, waitTimeout, "end of the connection", func() bool { return ep.Conns() == 0 })
 			}
 			if l.Failed() {
 				return
@@ -157,7 +157,7 @@ func drainWhileDialling(t *testing.T, rounds int) {
 					}
 				})
 			}
-			eventually(l, "dials", func() bool { return begun.Load() > 10 })
+			testkit.Eventually(l, waitTimeout, "dials", func() bool { return begun.Load() > 10 })
 			ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 			h.Drain(ctx)
 			cancel()
@@ -180,12 +180,12 @@ func TestDrainFlushesBlockedReplies(t *testing.T) {
 		r.sendCall(2*id+1, "m")
 	}
 	far := h.far(t)
-	eventually(t, "full queue", func() bool {
+	testkit.Eventually(t, waitTimeout, "full queue", func() bool {
 		return h.stats.get(callsReceived) == calls && far.out.waiting() >= far.out.limit
 	})
 	drained := make(chan struct{})
 	go func() { h.Drain(context.Background()); close(drained) }()
-	eventually(t, "drain", func() bool { return far.goaway.Load() })
+	testkit.Eventually(t, waitTimeout, "drain", func() bool { return far.goaway.Load() })
 	replies, goaways := 0, 0
 	for replies < calls {
 		switch _, head, _ := r.next(); head.Kind {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/connlimit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
@@ -82,7 +83,7 @@ func pendingHandshakeLimit(t *testing.T) {
 	for i := range pending {
 		pending[i] = l.raw(h)
 		pending[i].write([]byte("m"))
-		eventually(t, "client", func() bool { return h.pendingHandshakes() == i+1 })
+		testkit.Eventually(t, waitTimeout, "client", func() bool { return h.pendingHandshakes() == i+1 })
 	}
 	l.rawClient(h)
 	counts(t, h.Endpoint, connsRefused, 1)

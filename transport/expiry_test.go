@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -62,7 +63,7 @@ func TestCertificateExpiryClosesConnection(t *testing.T) {
 		same(t, "calls that were served", served.Load(), 1)
 		same(t, "replies", len(replies), 2)
 		counts(t, h.Endpoint, connsExpired, 1)
-		eventually(t, "no connection", func() bool { return h.Conns() == 0 })
+		testkit.Eventually(t, waitTimeout, "no connection", func() bool { return h.Conns() == 0 })
 	})
 }
 

@@ -129,8 +129,8 @@ func TestForeignProtocolsAreLogged(t *testing.T) {
 		}
 		_ = nc.Close()
 		n++
-		eventually(t, "refusal", func() bool { return h.stats.get(streamsRefused)+h.stats.get(connsRefused) == n })
-		eventually(t, "line", func() bool { return strings.Count(log.String(), "\n") >= int(n) })
+		testkit.Eventually(t, waitTimeout, "refusal", func() bool { return h.stats.get(streamsRefused)+h.stats.get(connsRefused) == n })
+		testkit.Eventually(t, waitTimeout, "line", func() bool { return strings.Count(log.String(), "\n") >= int(n) })
 		lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 		if !strings.Contains(lines[n-1], says) {
 			t.Errorf("%q is logged as %s, want %s", prefix, lines[n-1], says)

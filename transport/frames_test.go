@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -171,13 +172,13 @@ func TestDeclaredFrameLengthsOnManyConnections(t *testing.T) {
 	for i := range raws {
 		raws[i] = l.rawClient(h)
 	}
-	eventually(t, "connections", func() bool { return h.Conns() == pending })
+	testkit.Eventually(t, waitTimeout, "connections", func() bool { return h.Conns() == pending })
 	grown := allocated(func() {
 		for _, r := range raws {
 			r.write(append(binaryLength(wire.MaxFrame), "\x93\x02\xa1m\x80"...))
 		}
 		for _, r := range raws {
-			eventually(t, "read", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
+			testkit.Eventually(t, waitTimeout, "read", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
 		}
 	})
 	if limit := uint64(pending * 3 * minReadBuffer); grown > limit {

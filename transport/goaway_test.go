@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -124,7 +125,7 @@ func TestGoAwayWhileServing(t *testing.T) {
 		r.sendCall(2, "m")
 		receive(l, "call", started)
 		r.send(goAway(0, 0, ""))
-		eventually(l, "goaway", func() bool { return c.peerGoAway.Load() != nil })
+		testkit.Eventually(l, waitTimeout, "goaway", func() bool { return c.peerGoAway.Load() != nil })
 		same(l, "open while it serves", c.Err(), nil)
 		close(release)
 		_, h, body := r.next()
@@ -146,7 +147,7 @@ func TestDrainFrameSequence(t *testing.T) {
 		r := l.rawClient(h)
 		r.sendCall(5, "m")
 		r.send(func(b []byte) []byte { return appendRequest(b, wire.KindNotify, 0, "m", nil) })
-		eventually(l, "calls", func() bool { return h.stats.get(callsReceived) == 2 })
+		testkit.Eventually(l, waitTimeout, "calls", func() bool { return h.stats.get(callsReceived) == 2 })
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()
 		_, head, _ := r.next()
@@ -173,14 +174,14 @@ func TestDrainTimeout(t *testing.T) {
 	for name, prepare := range map[string]func(*harness, *host, *raw){
 		"handler that waits": func(l *harness, h *host, r *raw) {
 			r.sendCall(1, "wait")
-			eventually(l, "call", func() bool { return h.stats.get(callsReceived) == 1 })
+			testkit.Eventually(l, waitTimeout, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 		},
 		"peer that does not close": func(*harness, *host, *raw) {},
 		"peer that does not read": func(l *harness, h *host, r *raw) {
 			for id := range uint64(5) {
 				r.sendCall(2*id+1, "big")
 			}
-			eventually(l, "replies", func() bool {
+			testkit.Eventually(l, waitTimeout, "replies", func() bool {
 				return h.stats.get(callsReceived) == 5 && h.far(l).inCalls.empty()
 			})
 		},
@@ -197,7 +198,7 @@ func TestDrainTimeout(t *testing.T) {
 			ctx, cancel := context.WithCancel(context.Background())
 			drained := make(chan struct{})
 			go func() { h.Drain(ctx); close(drained) }()
-			eventually(t, "goaway", func() bool { return far.goaway.Load() })
+			testkit.Eventually(t, waitTimeout, "goaway", func() bool { return far.goaway.Load() })
 			same(t, "drains before the end of its context", len(drained), 0)
 			cancel()
 			receive(t, "end of Drain", drained)
@@ -214,7 +215,7 @@ func TestDrainRejectsNewConnections(t *testing.T) {
 		h := l.host(Config{Name: "b", Handler: echo{}})
 		late := l.raw(h) // connected, but without a hello yet
 		late.write([]byte(wire.Preface))
-		eventually(l, "greeting", func() bool { return h.pendingHandshakes() == 1 })
+		testkit.Eventually(l, waitTimeout, "greeting", func() bool { return h.pendingHandshakes() == 1 })
 		h.Drain(context.Background())
 		late.write(helloFrame(nil, &wire.Hello{Version: wire.Version}))
 		late.ended() // without a hello, or it would believe that it is served

@@ -77,8 +77,8 @@ func TestHandlerCallsGoexit(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		eventually(l, "rest", h.far(l).inCalls.empty)
-		eventually(l, "calls given back", func() bool { return h.served.Load() == 0 && h.incomplete.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "rest", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "calls given back", func() bool { return h.served.Load() == 0 && h.incomplete.Load() == 0 })
 		want("inline fine", 1, CodeOK)
 	})
 }

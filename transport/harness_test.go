@@ -134,7 +134,7 @@ func (l *harness) pair(handler Handler) (*Conn, *host) {
 func (h *host) far(t testing.TB) *Conn {
 	t.Helper()
 	var c *Conn
-	eventually(t, "a connection at the server", func() bool {
+	testkit.Eventually(t, waitTimeout, "a connection at the server", func() bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		for c = range h.conns {
@@ -159,12 +159,6 @@ func hold(release <-chan struct{}) {
 	}
 }
 
-// eventually waits until ok returns true, for conditions that send no signal.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	testkit.Eventually(t, waitTimeout, what, ok)
-}
-
 // same fails the test unless got is want.
 func same[T comparable](t testing.TB, what string, got, want T) {
 	t.Helper()
@@ -184,7 +178,7 @@ func is(t testing.TB, what string, err, target error, unsent bool) {
 // counts fails the test unless a counter reaches n and stays there.
 func counts(t testing.TB, ep *Endpoint, c counter, n uint64) {
 	t.Helper()
-	eventually(t, c.String()+" to count", func() bool { return ep.stats.get(c) >= n })
+	testkit.Eventually(t, waitTimeout, c.String()+" to count", func() bool { return ep.stats.get(c) >= n })
 	same(t, c.String(), ep.stats.get(c), n)
 }
 

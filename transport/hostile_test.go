@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -129,7 +130,7 @@ func TestViolations(t *testing.T) {
 				counts(t, h.Endpoint, counter, n)
 			}
 			same(t, "others", string(call(t, other, "echo", []byte("go on"))), "go on")
-			eventually(t, "end of the one connection only", func() bool { return h.Conns() == 1 })
+			testkit.Eventually(t, waitTimeout, "end of the one connection only", func() bool { return h.Conns() == 1 })
 		})
 	}
 }

@@ -58,7 +58,7 @@ func idleMemory(l *harness, n int) (atRest, used footprint) {
 	}
 	for _, ep := range []*Endpoint{a, h.Endpoint} {
 		for _, c := range ep.openConns() {
-			eventually(l, "small buffers", func() bool { return c.activity.readBuffer.Load() <= minReadBuffer })
+			testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return c.activity.readBuffer.Load() <= minReadBuffer })
 		}
 	}
 	atRest = inUse().each(n, before)

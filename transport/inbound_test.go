@@ -50,7 +50,7 @@ func TestMaxConns(t *testing.T) {
 		call(l, second, "echo", []byte("go on"))
 		call(l, third, "echo", []byte("in place of the first"))
 		counts(l, h.Endpoint, connsEvicted, 1)
-		eventually(l, "two connections", func() bool { return h.Conns() == 2 })
+		testkit.Eventually(l, waitTimeout, "two connections", func() bool { return h.Conns() == 2 })
 	})
 }
 
@@ -119,7 +119,7 @@ func TestConnectionFloodEvictsOnlyItself(t *testing.T) {
 		one.dial(one.endpoint(Config{}), h)
 	}
 	same(t, "echo of a member", string(call(t, joined, "echo", []byte("x"))), "x")
-	eventually(t, "as many as may be", func() bool { return h.Conns() <= 32 })
+	testkit.Eventually(t, waitTimeout, "as many as may be", func() bool { return h.Conns() <= 32 })
 }
 
 // Connections with occasional calls are not evicted before an idle one.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -47,14 +48,14 @@ func TestInlineHandlers(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		eventually(l, "one-way calls", func() bool { return oneWay.Load() == 1000 })
+		testkit.Eventually(l, waitTimeout, "one-way calls", func() bool { return oneWay.Load() == 1000 })
 		r, err := c.Call(context.Background(), &Request{Method: "inline none"})
 		if err != nil {
 			l.Fatal(err)
 		}
 		same(l, "no reply", r.Code, codeInternal)
 		r.Release()
-		eventually(l, "rest", h.far(l).inCalls.empty)
+		testkit.Eventually(l, waitTimeout, "rest", h.far(l).inCalls.empty)
 		same(l, "served", h.served.Load(), 0)
 	})
 }
@@ -108,7 +109,7 @@ func TestDrainWhileInline(t *testing.T) {
 			receive(l, "call", started)
 			drained := make(chan struct{})
 			go func() { h.Drain(context.Background()); close(drained) }()
-			eventually(l, "goaway", func() bool { return c.goaway.Load() })
+			testkit.Eventually(l, waitTimeout, "goaway", func() bool { return c.goaway.Load() })
 			same(l, "drained before the call's end", len(drained), 0)
 			close(release)
 			same(l, "answer", receive(l, "answer", ended), answer{})
@@ -130,7 +131,7 @@ func TestInlineFallsBackWhenCongested(t *testing.T) {
 	for id := range uint64(calls) {
 		r.sendCall(2*id+1, "inline")
 	}
-	eventually(t, "all calls", func() bool { return h.stats.get(callsReceived) == calls })
+	testkit.Eventually(t, waitTimeout, "all calls", func() bool { return h.stats.get(callsReceived) == calls })
 	if queued := h.far(t).out.waiting(); queued > 2*64<<10 {
 		t.Errorf("%d bytes are queued", queued)
 	}

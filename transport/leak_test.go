@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 )
 
@@ -121,7 +122,7 @@ func ended(l *harness, s *Stream) {
 	if s == nil {
 		return
 	}
-	eventually(l, "end of the stream", func() bool {
+	testkit.Eventually(l, waitTimeout, "end of the stream", func() bool {
 		s.in.mu.Lock()
 		defer s.in.mu.Unlock()
 		return s.in.eof || s.in.err != nil
@@ -157,7 +158,7 @@ func checkNoLeak(t *testing.T, run func(*harness, context.Context, *Conn)) {
 	for try := 1; ; try++ { // leaks appear in every try, noise does not
 		size, objects := kept(func() {
 			run(l, ctx, c)
-			eventually(l, "end at the server", func() bool { return h.served.Load() == 0 })
+			testkit.Eventually(l, waitTimeout, "end at the server", func() bool { return h.served.Load() == 0 })
 		}, 60)
 		if size <= 100 && objects <= 1 {
 			break
@@ -182,7 +183,7 @@ func TestClosedConnectionDoesNotLeak(t *testing.T) {
 		s := leakOpen(l, ctx, c, "echo", 0, time.Time{})
 		c.Close()
 		ended(l, s)
-		eventually(l, "end at the server", func() bool { return h.served.Load() == 0 && h.Conns() == 0 })
+		testkit.Eventually(l, waitTimeout, "end at the server", func() bool { return h.served.Load() == 0 && h.Conns() == 0 })
 	}, 50)
 	if size > 400 || objects > 4 {
 		t.Errorf("each keeps %.0f bytes in %.1f objects", size, objects)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -29,7 +30,7 @@ func TestIncompleteShare(t *testing.T) {
 	other := l.dial(l.endpoint(Config{}), h)
 	same(t, "others", len(call(t, other, "echo", make([]byte, body))), body)
 	_ = greedy.nc.Close()
-	eventually(t, "what was reserved", func() bool { return h.incomplete.Load() == 0 })
+	testkit.Eventually(t, waitTimeout, "what was reserved", func() bool { return h.incomplete.Load() == 0 })
 }
 
 // TestCloseRacesWithRecv calls Close while other goroutines are in Recv and Send. Both must return,
@@ -74,6 +75,6 @@ func TestCloseRacesWithRecv(t *testing.T) {
 				l.Error("a closed stream gives messages")
 			}
 		}
-		eventually(l, "an account of nothing", func() bool { return c.pool.lent.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "an account of nothing", func() bool { return c.pool.lent.Load() == 0 })
 	})
 }

@@ -215,7 +215,7 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 						r.sendCall(3, "echo")
 						same(l, "next", r.skipTo(wire.KindReply).ID, 3)
 					}
-					eventually(l, "end of the handler", func() bool { return far.inCalls.empty() && h.served.Load() == 0 })
+					testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return far.inCalls.empty() && h.served.Load() == 0 })
 					same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 				})
 			})
@@ -276,7 +276,7 @@ func TestDrainWithBodiesInParts(t *testing.T) {
 		far := h.far(l)
 		r.write(partsCall(1, 20))
 		r.write(dataFrame(1, 10))
-		eventually(l, "call", func() bool { return h.stats.get(callsReceived) == 1 })
+		testkit.Eventually(l, waitTimeout, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()
 		same(l, "goaway's last id", r.skipTo(wire.KindGoAway).ID, 1)

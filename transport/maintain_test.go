@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
@@ -234,7 +235,7 @@ func TestIdleConnectionsReleaseBuffers(t *testing.T) {
 		for range 3 {
 			call(l, c, "echo", make([]byte, 200_000))
 			for _, side := range []*Conn{c, far} {
-				eventually(l, "small buffers", func() bool {
+				testkit.Eventually(l, waitTimeout, "small buffers", func() bool {
 					side.out.mu.Lock()
 					defer side.out.mu.Unlock()
 					return side.activity.readBuffer.Load() <= minReadBuffer && cap(side.out.buf)+cap(side.out.spare) <= minReadBuffer

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 )
@@ -152,12 +153,12 @@ func TestPeerCloseDuringHandshake(t *testing.T) {
 			_, err := p.Conn(context.Background())
 			waiting <- err
 		}()
-		eventually(t, "dial", func() bool { return n.dials.Load() > 0 })
+		testkit.Eventually(t, waitTimeout, "dial", func() bool { return n.dials.Load() > 0 })
 		p.Close()
 		if err := receive(t, "end", waiting); err != nil {
 			is(t, "caller", err, ErrClosed, true)
 		}
-		eventually(t, "no connection", func() bool { return h.Conns() == 0 && p.ep.Conns() == 0 })
+		testkit.Eventually(t, waitTimeout, "no connection", func() bool { return h.Conns() == 0 && p.ep.Conns() == 0 })
 		same(t, "usable", p.Current(), nil)
 	}
 }

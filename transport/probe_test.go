@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // TestProbeIgnoresBackoff checks that Probe dials even if an earlier dial failed a moment ago.
@@ -56,13 +57,13 @@ func TestProbeDuringBlockedDial(t *testing.T) {
 				t.Fatal(err)
 			}
 			close(release)
-			eventually(t, "end of the other dial", func() bool {
+			testkit.Eventually(t, waitTimeout, "end of the other dial", func() bool {
 				p.mu.Lock()
 				defer p.mu.Unlock()
 				return p.dialling == nil
 			})
 			same(t, "connection", p.Current(), c)
-			eventually(t, "one connection", func() bool { return h.Conns() == 1 && p.ep.Conns() == 1 })
+			testkit.Eventually(t, waitTimeout, "one connection", func() bool { return h.Conns() == 1 && p.ep.Conns() == 1 })
 			call(t, c, "echo", nil)
 		})
 	}

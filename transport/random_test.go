@@ -209,7 +209,7 @@ func runScript(l *harness, h *host, steps []byte) {
 	far := h.far(l)
 	p.far = far
 	calls := callAll(far)
-	eventually(l, "calls", func() bool { return far.outCalls.issued() == hostCalls })
+	testkit.Eventually(l, waitTimeout, "calls", func() bool { return far.outCalls.issued() == hostCalls })
 	listened := make(chan error, 1)
 	go func() { listened <- p.listen() }()
 	p.run()
@@ -220,15 +220,15 @@ func runScript(l *harness, h *host, steps []byte) {
 	_ = p.nc.Close()
 	receive(l, "end of the connection", far.Closed())
 	receive(l, "end of the host's own calls", calls)
-	eventually(l, "end of all handlers", func() bool { return far.inCalls.count() == 0 && h.Conns() == 0 && h.served.Load() == 0 })
-	eventually(l, "no bodies under way", func() bool { return h.incomplete.Load() == 0 })
+	testkit.Eventually(l, waitTimeout, "end of all handlers", func() bool { return far.inCalls.count() == 0 && h.Conns() == 0 && h.served.Load() == 0 })
+	testkit.Eventually(l, waitTimeout, "no bodies under way", func() bool { return h.incomplete.Load() == 0 })
 	fresh := l.rawClient(h)
 	fresh.sendCall(1, "e")
 	if _, head, _ := fresh.next(); head.Kind != wire.KindReply || head.Code != CodeOK {
 		l.Errorf("a fresh connection got a %v with code %d", head.Kind, head.Code)
 	}
 	_ = fresh.nc.Close()
-	eventually(l, "end of the fresh connection", func() bool { return h.Conns() == 0 })
+	testkit.Eventually(l, waitTimeout, "end of the fresh connection", func() bool { return h.Conns() == 0 })
 }
 
 // randomScript returns a mostly valid script, because the host would end the connection early

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/portmux"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -31,7 +32,7 @@ func TestPeerRetire(t *testing.T) {
 			receive(t, "call", started)
 			retired := make(chan struct{})
 			go func() { p.Retire(context.Background()); close(retired) }()
-			eventually(t, "retirement", func() bool { return p.Current() == nil })
+			testkit.Eventually(t, waitTimeout, "retirement", func() bool { return p.Current() == nil })
 			_, err = c.Call(context.Background(), &Request{Method: "m"})
 			is(t, "call on the old connection", err, connerr.ErrShutdown, true)
 			_, err = p.Conn(context.Background())
@@ -40,7 +41,7 @@ func TestPeerRetire(t *testing.T) {
 			close(release)
 			same(t, "call under way", receive(t, "answer", answered), answer{})
 			receive(t, "end of Retire", retired)
-			eventually(t, "no connection", func() bool { return h.Conns()+p.ep.Conns() == 0 })
+			testkit.Eventually(t, waitTimeout, "no connection", func() bool { return h.Conns()+p.ep.Conns() == 0 })
 		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -125,7 +126,7 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	r := l.rawClient(h)
 	grown := allocated(func() {
 		r.write(partsCall(1, wire.MaxBody))
-		eventually(t, "call", func() bool { return h.stats.get(callsReceived) == 1 })
+		testkit.Eventually(t, waitTimeout, "call", func() bool { return h.stats.get(callsReceived) == 1 })
 	})
 	if grown > 64<<10 {
 		t.Errorf("a declared GiB cost %d bytes", grown)
@@ -134,7 +135,7 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 		for range 100 {
 			r.write(dataFrame(1, 10))
 		}
-		eventually(t, "parts", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
+		testkit.Eventually(t, waitTimeout, "parts", func() bool { return r.nc.(*memnet.Conn).Unacked() == 0 })
 	})
 	if grown > 2*firstSegment+100<<10 {
 		t.Errorf("a KiB of a declared GiB cost %d bytes", grown)
@@ -143,7 +144,7 @@ func TestDeclaredBodyLengthAllocatesNothing(t *testing.T) {
 	same(t, "more than the limit", r.skipTo(wire.KindReply).Code, codeResourceExhausted)
 	counts(t, h.Endpoint, bodiesTooLarge, 1)
 	_ = r.nc.Close()
-	eventually(t, "nothing under way", func() bool { return h.incomplete.Load() == 0 && h.served.Load() == 0 })
+	testkit.Eventually(t, waitTimeout, "nothing under way", func() bool { return h.incomplete.Load() == 0 && h.served.Load() == 0 })
 }
 
 // TestInboundMemory checks that a partly received body uses no more memory than its bytes and one
@@ -179,7 +180,7 @@ func TestStreamCreditOverflow(t *testing.T) {
 		receive(l, "end", far.Closed())
 		is(l, "cause", far.Err(), connerr.ErrWindowOverflow, false)
 		counts(l, h.Endpoint, windowOverflows, 1)
-		eventually(l, "end of the handler", func() bool { return h.served.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return h.served.Load() == 0 })
 	})
 }
 
@@ -199,7 +200,7 @@ func TestConnectionWindowOverflow(t *testing.T) {
 		is(l, "cause", far.Err(), connerr.ErrWindowOverflow, false)
 		counts(l, h.Endpoint, windowOverflows, 1)
 		close(release)
-		eventually(l, "end of the handlers", func() bool { return h.served.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "end of the handlers", func() bool { return h.served.Load() == 0 })
 	})
 }
 
@@ -227,7 +228,7 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 			} else {
 				r.sendCall(1, method)
 			}
-			eventually(t, "full queue", func() bool {
+			testkit.Eventually(t, waitTimeout, "full queue", func() bool {
 				far.out.mu.Lock()
 				defer far.out.mu.Unlock()
 				return far.out.waiters > 0
@@ -236,7 +237,7 @@ func TestLargeCreditWithoutReading(t *testing.T) {
 				t.Errorf("%d bytes are queued, more than %d", far.out.waiting(), limit)
 			}
 			_ = r.nc.Close()
-			eventually(t, "end of the handler", func() bool { return h.served.Load() == 0 })
+			testkit.Eventually(t, waitTimeout, "end of the handler", func() bool { return h.served.Load() == 0 })
 		})
 	}
 }

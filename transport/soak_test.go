@@ -138,7 +138,7 @@ func (s *soak) run(d time.Duration) {
 	s.ledger.chunks = nil
 	s.warmUp()
 	after := heapInUse()
-	eventually(s, "the goroutines of the start", func() bool { return runtime.NumGoroutine() <= goroutines+maxIdleWorkers*len(s.hosts) })
+	testkit.Eventually(s, waitTimeout, "the goroutines of the start", func() bool { return runtime.NumGoroutine() <= goroutines+maxIdleWorkers*len(s.hosts) })
 	if after > heap+16<<20 {
 		s.Errorf("the heap has grown from %d to %d KiB", heap>>10, after>>10)
 	}
@@ -168,7 +168,7 @@ func (s *soak) succeeded() bool {
 // warmUp makes one call to each peer.
 func (s *soak) warmUp() {
 	for _, p := range s.peers {
-		eventually(s, "a call", func() bool {
+		testkit.Eventually(s, waitTimeout, "a call", func() bool {
 			p.forgetBackoff()
 			c, err := p.Conn(context.Background())
 			if err != nil {
@@ -194,18 +194,18 @@ func heapInUse() uint64 {
 // settle fails the test unless everything becomes idle on both sides.
 func (s *soak) settle() {
 	for _, h := range s.hosts {
-		eventually(s, "end of all handlers", func() bool { return h.served.Load() == 0 })
+		testkit.Eventually(s, waitTimeout, "end of all handlers", func() bool { return h.served.Load() == 0 })
 		// Callers may have given some up just now.
-		eventually(s, "end of all bodies under way", func() bool { return h.incomplete.Load() == 0 })
+		testkit.Eventually(s, waitTimeout, "end of all bodies under way", func() bool { return h.incomplete.Load() == 0 })
 	}
 	eps := []*Endpoint{s.hosts[0].Endpoint, s.hosts[1].Endpoint, s.peers[0].ep}
 	for _, ep := range eps {
 		for _, c := range ep.openConns() {
-			eventually(s, "rest", c.isIdle)
+			testkit.Eventually(s, waitTimeout, "rest", c.isIdle)
 			c.out.mu.Lock()
 			same(s, "senders", len(c.flow.senders)+len(c.flow.waiting), 0)
 			c.out.mu.Unlock()
-			eventually(s, "no window lent", func() bool { return c.pool.lent.Load() == 0 })
+			testkit.Eventually(s, waitTimeout, "no window lent", func() bool { return c.pool.lent.Load() == 0 })
 		}
 		same(s, "protocol errors", ep.stats.get(protocolErrors), 0)
 		same(s, "keepalive timeouts", ep.stats.get(keepaliveTimeouts), 0)

@@ -156,15 +156,15 @@ func checkStreamsReleased(l *harness, c *Conn, h *host) {
 	l.Helper()
 	far := h.far(l)
 	for _, side := range []*Conn{c, far} {
-		eventually(l, "rest", side.isIdle)
-		eventually(l, "no sender", func() bool {
+		testkit.Eventually(l, waitTimeout, "rest", side.isIdle)
+		testkit.Eventually(l, waitTimeout, "no sender", func() bool {
 			side.out.mu.Lock()
 			defer side.out.mu.Unlock()
 			return len(side.flow.senders) == 0
 		})
-		eventually(l, "no window lent", func() bool { return side.pool.lent.Load() == 0 })
-		eventually(l, "nothing served", func() bool { return side.ep.served.Load() == 0 })
-		eventually(l, "no bodies under way", func() bool { return side.ep.incomplete.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "no window lent", func() bool { return side.pool.lent.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "nothing served", func() bool { return side.ep.served.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "no bodies under way", func() bool { return side.ep.incomplete.Load() == 0 })
 		same(l, "protocol errors", side.ep.stats.get(protocolErrors), 0)
 	}
 }

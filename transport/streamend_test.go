@@ -101,7 +101,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 				is(l, "Recv there", receive(l, "end there", p.ended), test.want.there, false)
 				close(p.release)
 				s.Close()
-				eventually(l, "end of the handler", func() bool { return h.served.Load() == 0 })
+				testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return h.served.Load() == 0 })
 				same(l, "waiting", c.outCalls.count(), 0)
 			})
 		})
@@ -192,9 +192,9 @@ func TestStreamsOverTheLimit(t *testing.T) {
 		for _, s := range open {
 			s.Close()
 		}
-		eventually(l, "room", func() bool { return h.served.Load() == 0 })
+		testkit.Eventually(l, waitTimeout, "room", func() bool { return h.served.Load() == 0 })
 		c.Close()
-		eventually(l, "no connection", func() bool { return h.Conns() == 0 })
+		testkit.Eventually(l, waitTimeout, "no connection", func() bool { return h.Conns() == 0 })
 
 		r := l.rawClient(h)
 		go func() {
@@ -223,7 +223,7 @@ func TestDrainWithOpenStreams(t *testing.T) {
 		s := l.stream(c, "echo", nil)
 		drained := make(chan struct{})
 		go func() { h.Drain(context.Background()); close(drained) }()
-		eventually(l, "goaway", func() bool { return c.goaway.Load() })
+		testkit.Eventually(l, waitTimeout, "goaway", func() bool { return c.goaway.Load() })
 		_, _, err := c.Open(context.Background(), &Request{Method: "echo"})
 		is(l, "new stream", err, connerr.ErrShutdown, true)
 		for n := range testkit.Size(6, 30) {
@@ -284,7 +284,7 @@ func TestAcceptAfterCancel(t *testing.T) {
 						l.Error("an ended stream works")
 					}
 				}
-				eventually(l, "end of the handler", func() bool { return h.served.Load() == 0 })
+				testkit.Eventually(l, waitTimeout, "end of the handler", func() bool { return h.served.Load() == 0 })
 			})
 		})
 	}
@@ -329,7 +329,7 @@ func TestCallerErrorFailsOnlyItsStream(t *testing.T) {
 				r.write(dataFrame(1, 500))
 				r.sendCall(3, "echo")
 				same(l, "next", r.skipTo(wire.KindReply).ID, 3)
-				eventually(l, "no window lent", func() bool { return h.far(l).pool.lent.Load() == 0 })
+				testkit.Eventually(l, waitTimeout, "no window lent", func() bool { return h.far(l).pool.lent.Load() == 0 })
 				same(l, "protocol errors", h.stats.get(protocolErrors), 0)
 			})
 		})

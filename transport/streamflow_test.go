@@ -37,7 +37,7 @@ func sendUntilStuck(l *harness, s *Stream, n, size int) (done <-chan error) {
 		}
 		ended <- nil
 	}()
-	eventually(l, "full window", func() bool {
+	testkit.Eventually(l, waitTimeout, "full window", func() bool {
 		s.conn.out.mu.Lock()
 		defer s.conn.out.mu.Unlock()
 		return s.out.credit < int64(min(size, s.out.minPart)+frameCost)
@@ -170,7 +170,7 @@ func TestMaxUnread(t *testing.T) {
 				s.Close()
 			})
 		}
-		eventually(l, "full windows", func() bool { return far.unread() >= n*(streamFloor-1000-frameCost) })
+		testkit.Eventually(l, waitTimeout, "full windows", func() bool { return far.unread() >= n*(streamFloor-1000-frameCost) })
 		if got := far.unread(); got > limit+n*streamFloor {
 			l.Errorf("%d bytes lie unread, more than %d", got, limit+n*streamFloor)
 		}

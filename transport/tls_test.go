@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
 	"github.com/meshnode/meshnode/internal/checks/testca"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/mtls"
 	"github.com/meshnode/meshnode/transport/portmux"
@@ -60,7 +61,7 @@ func TestTLSWithoutALPN(t *testing.T) {
 		if err == nil {
 			t.Logf("%q ended without an alert", data)
 		}
-		eventually(t, "refusal", func() bool { return server.Stats()["tls_handshakes_failed"] == uint64(n)+1 })
+		testkit.Eventually(t, waitTimeout, "refusal", func() bool { return server.Stats()["tls_handshakes_failed"] == uint64(n)+1 })
 	}
 	same(t, "others taken", len(taken), 0)
 }
@@ -143,7 +144,7 @@ func TestTLSRotation(t *testing.T) {
 			change(name, files[name])
 		}
 		done := calls.Load()
-		eventually(t, what, func() bool {
+		testkit.Eventually(t, waitTimeout, what, func() bool {
 			return sides["a"].Stats()["tls_reloads"] > before["a"] && sides["b"].Stats()["tls_reloads"] > before["b"] && calls.Load() > done+20
 		})
 	}

@@ -98,7 +98,7 @@ func TestTLSRefusals(t *testing.T) {
 					_, err = conn.Call(context.Background(), &Request{Method: "m"})
 				}
 				is(t, "client", err, c.atClient, IsUnsent(err))
-				eventually(t, c.atServer.Error()+" in the server's log", func() bool {
+				testkit.Eventually(t, waitTimeout, c.atServer.Error()+" in the server's log", func() bool {
 					return strings.Contains(log.String(), c.atServer.Error())
 				})
 				same(t, "calls served", h.stats.get(callsReceived), 0)
@@ -110,7 +110,7 @@ func TestTLSRefusals(t *testing.T) {
 					t.Error("the server counts nothing")
 				}
 				same(t, "failed dials", ep.stats.get(dialsFailed), 1)
-				eventually(t, "no connection", func() bool { return h.Conns()+ep.Conns() == 0 })
+				testkit.Eventually(t, waitTimeout, "no connection", func() bool { return h.Conns()+ep.Conns() == 0 })
 			})
 		}
 	}
@@ -182,7 +182,7 @@ func TestTLSGossip(t *testing.T) {
 			plain := l.raw(h)
 			plain.write([]byte("\xf4abcd"))
 			plain.ended()
-			eventually(t, "both to be counted", func() bool { return server.Stats()["tls_handshakes_failed"] == failed+2 })
+			testkit.Eventually(t, waitTimeout, "both to be counted", func() bool { return server.Stats()["tls_handshakes_failed"] == failed+2 })
 			same(t, "gossip taken", len(got), 0)
 		})
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // unreadKinds returns handlers for streams that one side does not read: the server's side of
@@ -49,7 +51,7 @@ func fillUp(l *harness, c, far *Conn, n int) (streams []*Stream) {
 		}
 		return full >= n
 	}
-	eventually(l, "full windows", func() bool { return stuck(c) && stuck(far) })
+	testkit.Eventually(l, waitTimeout, "full windows", func() bool { return stuck(c) && stuck(far) })
 	return streams
 }
 
@@ -169,7 +171,7 @@ func TestWindowRegrows(t *testing.T) {
 		for _, s := range streams {
 			s.Close()
 		}
-		eventually(l, "a full window", func() bool {
+		testkit.Eventually(l, waitTimeout, "a full window", func() bool {
 			if _, err := s.Recv(); err != nil {
 				l.Fatal(err)
 			}
@@ -210,7 +212,7 @@ func TestIdleStreamsKeepNoBuffers(t *testing.T) {
 			}
 			return max(cap(s.in.filling), cap(s.in.spare), cap(s.in.parked))
 		}
-		eventually(l, "small buffers", func() bool { return kept() <= maxIdleBuffer })
+		testkit.Eventually(l, waitTimeout, "small buffers", func() bool { return kept() <= maxIdleBuffer })
 		s.Close()
 		<-ctx.Done()
 		checkStreamsReleased(l, c, h)

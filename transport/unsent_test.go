@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -43,7 +44,7 @@ func TestDisconnectDuringCall(t *testing.T) {
 			is(l, "after the cut "+name, err, ErrClosed, true)
 			is(l, "one-way, after the cut "+name, c.Notify(&Request{Method: "m"}), ErrClosed, true)
 			counts(l, c.ep, connsClosed, 1)
-			eventually(l, "no connection", func() bool { return c.ep.Conns() == 0 })
+			testkit.Eventually(l, waitTimeout, "no connection", func() bool { return c.ep.Conns() == 0 })
 		}
 	})
 }
@@ -56,11 +57,11 @@ func stalled(l *harness, cfg Config) (c *Conn, r *raw, calls [3]<-chan answer) {
 	c, r = l.rawPair(cfg)
 	far := r.nc.(*memnet.Conn)
 	calls[0] = goCall(context.Background(), c, &Request{Method: "whole"})
-	eventually(l, "first frame on the wire", func() bool { return far.Unread() > 0 && !c.out.isBusy() })
+	testkit.Eventually(l, waitTimeout, "first frame on the wire", func() bool { return far.Unread() > 0 && !c.out.isBusy() })
 	calls[1] = goCall(context.Background(), c, &Request{Method: "part", Body: make([]byte, 10*room)})
-	eventually(l, "write that blocks", func() bool { return far.Unread() == room && c.out.isBusy() })
+	testkit.Eventually(l, waitTimeout, "write that blocks", func() bool { return far.Unread() == room && c.out.isBusy() })
 	calls[2] = goCall(context.Background(), c, &Request{Method: "queued"})
-	eventually(l, "frame in the queue", func() bool { return c.out.waiting() > 0 })
+	testkit.Eventually(l, waitTimeout, "frame in the queue", func() bool { return c.out.waiting() > 0 })
 	return c, r, calls
 }
 
@@ -126,7 +127,7 @@ func TestWriteQueueFull(t *testing.T) {
 	if err := c.Notify(big); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "write that blocks", c.out.isBusy) // else it could take all that is queued later
+	testkit.Eventually(t, waitTimeout, "write that blocks", c.out.isBusy) // else it could take all that is queued later
 	sent := uint64(1)
 	for {
 		err := c.Notify(big)
@@ -170,7 +171,7 @@ func TestRepliesWaitForRoom(t *testing.T) {
 	for id := range uint64(calls) {
 		r.sendCall(2*id+1, "m")
 	}
-	eventually(t, "all calls", func() bool {
+	testkit.Eventually(t, waitTimeout, "all calls", func() bool {
 		return h.stats.get(callsReceived)+h.stats.get(callsOverLimit) == calls
 	})
 	admitted := int(h.stats.get(callsReceived))

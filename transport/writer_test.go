@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/internal/connerr"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -147,7 +148,7 @@ func TestWriterCountsPartialWrite(t *testing.T) {
 			w.buf = wire.End(append(buf, make([]byte, 100)...), at)
 		}
 		_ = w.commitLocked(0, byFlusher)
-		eventually(t, "write that blocks", func() bool { return far.Unread() == taken && w.isBusy() })
+		testkit.Eventually(t, waitTimeout, "write that blocks", func() bool { return far.Unread() == taken && w.isBusy() })
 		drained := make(chan struct{})
 		go func() { w.drain(); close(drained) }()
 		_ = far.SetReadDeadline(time.Time{})
@@ -170,7 +171,7 @@ func TestWaitRoom(t *testing.T) {
 	if err := w.put(make([]byte, 600), false); err != nil { // is being written
 		t.Fatal(err)
 	}
-	eventually(t, "write that blocks", w.isBusy)
+	testkit.Eventually(t, waitTimeout, "write that blocks", w.isBusy)
 	if err := w.put(make([]byte, 600), false); err != nil { // fills the queue
 		t.Fatal(err)
 	}
@@ -185,7 +186,7 @@ func TestWaitRoom(t *testing.T) {
 	}
 	fourth := make(chan error, 1)
 	go func() { fourth <- w.put([]byte("fourth"), false) }()
-	eventually(t, "full queue", func() bool { return w.waiting() >= 500 })
+	testkit.Eventually(t, waitTimeout, "full queue", func() bool { return w.waiting() >= 500 })
 	_ = stop()
 	same(t, "after close", receive(t, "end of waiting", fourth), ErrClosed)
 }
@@ -287,7 +288,7 @@ func TestWaitRoomRespectsContext(t *testing.T) {
 	if err := w.put(make([]byte, 600), false); err != nil { // is being written
 		t.Fatal(err)
 	}
-	eventually(t, "write that blocks", w.isBusy)
+	testkit.Eventually(t, waitTimeout, "write that blocks", w.isBusy)
 	if err := w.put(make([]byte, 600), false); err != nil { // fills the queue
 		t.Fatal(err)
 	}
@@ -298,7 +299,7 @@ func TestWaitRoomRespectsContext(t *testing.T) {
 		defer w.mu.Unlock()
 		ended <- w.waitRoomLocked(ctx)
 	}()
-	eventually(t, "somebody who waits", func() bool {
+	testkit.Eventually(t, waitTimeout, "somebody who waits", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.waiters > 0

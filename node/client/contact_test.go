@@ -119,7 +119,7 @@ func TestClientReconnectsAfterNodeRestart(t *testing.T) {
 		_, err := work.Call(t.Context(), c, &job{})
 		wantCode(t, err, rpc.Unavailable)
 		l.Start("a")
-		eventually(t, "calls work again", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "calls work again", func() error {
 			_, err := work.Call(t.Context(), c, &job{})
 			return err
 		})
@@ -146,7 +146,7 @@ func TestClientReplacesContactNode(t *testing.T) {
 				if _, err := work.Call(t.Context(), c, &job{}); err != nil { // to any node: that is enough to learn the others
 					t.Fatal(err)
 				}
-				eventually(t, "the client knows the members", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, "the client knows the members", func() error {
 					if extension.Of(c).TableOf(routing.MeshService()).Len() != 3 {
 						return errors.New("not yet")
 					}
@@ -171,7 +171,7 @@ func TestClientReplacesContactNode(t *testing.T) {
 				} else if err := nodes[0].Stop(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				eventually(t, "calls to any node", func() error {
+				testkit.EventuallyNoError(t, waitTimeout, "calls to any node", func() error {
 					_, err := work.Call(t.Context(), c, &job{})
 					return err
 				})
@@ -195,7 +195,7 @@ func TestClientSkipsUnresponsiveAddrs(t *testing.T) {
 		c := l.dial(nodes[0].Addr().String()+",10.0.9.1:7101,10.0.9.2:7101,10.0.9.3:7101", client.Config{})
 		awaitClientView(t, c, 2)
 		nodes[0].Close()
-		eventually(t, "b is the contact node", func() error {
+		testkit.EventuallyNoError(t, waitTimeout, "b is the contact node", func() error {
 			_, err := work.Call(t.Context(), c, &job{})
 			return err
 		})

@@ -113,7 +113,7 @@ func (l *harness) dial(addr string, cfg client.Config) *client.Client {
 // awaitClientView waits until a client has learned the members, and routes by itself.
 func awaitClientView(t testing.TB, c *client.Client, members int) {
 	t.Helper()
-	eventually(t, "the client knows the members", func() error {
+	testkit.EventuallyNoError(t, waitTimeout, "the client knows the members", func() error {
 		if _, err := adminrpc.Ping.Call(t.Context(), c, &adminrpc.PingRequest{}, rpc.Key("k")); err != nil {
 			return err
 		}
@@ -122,21 +122,6 @@ func awaitClientView(t testing.TB, c *client.Client, members int) {
 		}
 		return nil
 	})
-}
-
-// eventually waits until cond returns nil.
-func eventually(t testing.TB, what string, cond func() error) {
-	t.Helper()
-	// The pauses grow, because in virtual time a long wait costs only its polls.
-	for began := time.Now(); ; <-time.After(min(2*time.Millisecond+time.Since(began)/16, 50*time.Millisecond)) {
-		err := cond()
-		if err == nil {
-			return
-		}
-		if time.Since(began) > waitTimeout {
-			t.Fatalf("%s: not after %v: %v", what, waitTimeout, err)
-		}
-	}
 }
 
 // await waits until a channel is closed or has a value.

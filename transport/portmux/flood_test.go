@@ -108,6 +108,6 @@ func checkFlood(l *harness, secure *mtls.TLS, text string) {
 	}
 	same(l, "within the limit", p.pending.Len() <= limit, true)
 	if text == "" {
-		eventually(l, "an eviction", func() bool { return evicted.Load() > 0 })
+		testkit.Eventually(l, waitTimeout, "an eviction", func() bool { return evicted.Load() > 0 })
 	}
 }

@@ -55,12 +55,6 @@ func hold(release <-chan struct{}) {
 	}
 }
 
-// eventually waits until ok returns true, for conditions that send no signal.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	testkit.Eventually(t, waitTimeout, what, ok)
-}
-
 // same fails the test unless got is want.
 func same[T comparable](t testing.TB, what string, got, want T) {
 	t.Helper()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/memnet"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/sim/simtime"
 	"github.com/meshnode/meshnode/transport/connlimit"
 )
@@ -147,7 +148,7 @@ func TestPendingConnectionLimit(t *testing.T) {
 		silent[i] = dial()
 		defer func() { _ = silent[i].Close() }()
 	}
-	eventually(t, "strangers", func() bool { return s.port.pending.Len() == room })
+	testkit.Eventually(t, waitTimeout, "strangers", func() bool { return s.port.pending.Len() == room })
 	s.send("mesh after all")
 	same(t, "taken", receive(t, "one more", s.taken), "mesh mesh after all")
 	same(t, "refused as", receive(t, "refusal", s.refused), "unknown")

@@ -198,7 +198,7 @@ func (c *chaos) waitSettled(n int) time.Duration {
 		}
 	}
 	var last string
-	eventually(c.t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool {
 		last = c.unsettled(n, all)
 		return last == ""
 	}, func() string { return last })

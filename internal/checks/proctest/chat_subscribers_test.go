@@ -21,6 +21,7 @@ import (
 	"github.com/coder/websocket/wsjson"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
@@ -139,14 +140,14 @@ func (a *audience) step(name string, change func()) {
 		before[i] = a.published[i].Load()
 	}
 	for i, key := range a.keys {
-		eventually(a.t, 2*chatRetryTime, func() bool { return a.published[i].Load() > before[i] },
+		testkit.EventuallyWithReason(a.t, 2*chatRetryTime, func() bool { return a.published[i].Load() > before[i] },
 			func() string { return fmt.Sprintf("%s takes no turns after %q", key, name) })
 	}
 	stopPublishing()
 	for _, key := range a.keys {
 		var turns []chatTurn
 		var err error
-		eventually(a.t, time.Minute, func() bool {
+		testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
 			turns, err = a.history(key)
 			return err == nil
 		}, func() string { return err.Error() })
@@ -163,7 +164,7 @@ func (a *audience) awaitSubscribers(after, key string, reached func(entityrpc.Po
 	a.t.Helper()
 	for _, s := range a.subscribers {
 		if s.key == key && (a.frozen.Load() == nil || s.node.Load() != a.frozen.Load()) {
-			eventually(a.t, time.Minute, func() bool { return s.last.Load() != nil && reached(*s.last.Load()) },
+			testkit.EventuallyWithReason(a.t, time.Minute, func() bool { return s.last.Load() != nil && reached(*s.last.Load()) },
 				func() string { return fmt.Sprintf("after %s: %v has not caught up", after, s) })
 		}
 	}

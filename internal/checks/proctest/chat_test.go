@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -105,7 +106,7 @@ func (l *chatLoad) step(name string, change func()) period {
 		want[i] = l.turns[i].Load() + 2
 	}
 	for i := range want {
-		eventually(l.t, 3*chatRetryTime, func() bool { return l.turns[i].Load() >= want[i] },
+		testkit.EventuallyWithReason(l.t, 3*chatRetryTime, func() bool { return l.turns[i].Load() >= want[i] },
 			func() string { return fmt.Sprintf("client %d is stuck after %q", i, name) })
 	}
 	l.t.Logf("%s %s: %.1f s", began.Format("15:04:05.000"), name, time.Since(began).Seconds())
@@ -142,7 +143,7 @@ func (a *chatAudit) run(calls map[string][]*chatCall) {
 	for key := range calls {
 		var turns []chatTurn
 		var err error
-		eventually(a.t, time.Minute, func() bool {
+		testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
 			turns, err = a.history(key)
 			return err == nil && len(turns) == 0
 		}, func() string { return fmt.Sprintf("the session %s does not expire: %v, %v", key, turns, err) })
@@ -167,7 +168,7 @@ func (a *chatAudit) run(calls map[string][]*chatCall) {
 // awaitDeliveries waits until the store holds no timer or message, whether pending or dead.
 func (a *chatAudit) awaitDeliveries() {
 	var left any
-	eventually(a.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
 		for _, status := range []store.Status{store.Pending, store.Dead} {
 			if messages, err := a.messages(status); err != nil || len(messages) > 0 {
 				left = fmt.Sprintf("%v: %+v, %v", status, messages, err)
@@ -186,7 +187,7 @@ func (a *chatAudit) transcripts(key string, calls []*chatCall, deadline time.Tim
 		})
 	}
 	var err error
-	eventually(a.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
 		var reply *[]transcript
 		if reply, err = readArchive.Call(a.t.Context(), a.n, nil, rpc.Key(key)); err != nil {
 			return false

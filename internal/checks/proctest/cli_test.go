@@ -68,7 +68,7 @@ func startDev(t *testing.T, n int) *process {
 	t.Cleanup(func() { p.terminate(t) }) // SIGKILL would not let it stop its children
 
 	var last commandResult
-	eventually(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 		if last = execute(t, time.Minute, daemon, "members", "--addr", addr, "-o", "json"); last.status != 0 {
 			time.Sleep(100 * time.Millisecond) // each attempt starts a process
 			return false

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // dataDirCluster is a cluster of nodes with data directories. They restart without seeds.
@@ -35,7 +37,7 @@ func startDataDirCluster(t *testing.T, n int) *dataDirCluster {
 func (k *dataDirCluster) written() {
 	k.t.Helper()
 	var last string
-	eventually(k.t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(k.t, 10*time.Second, func() bool {
 		last = ""
 		for i, dir := range k.dirs {
 			text, err := os.ReadFile(filepath.Join(dir, "peers.json"))
@@ -95,7 +97,7 @@ func TestDataDirWholeCluster(t *testing.T) {
 		p.kill()
 	}
 	first := k.startAgain(0)
-	eventually(t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
 		return strings.Contains(first.log.String(), "failed to join any known peer")
 	},
 		func() string { return "the first does not say that it looks for the others:\n" + first.log.String() })

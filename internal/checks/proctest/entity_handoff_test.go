@@ -91,7 +91,7 @@ func (c *handoffCluster) wantCounters(when string) {
 // awaitOwners waits until the table of the first member has that many owners.
 func (c *handoffCluster) awaitOwners(want int) {
 	c.t.Helper()
-	eventually(c.t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool {
 		reply, err := adminrpc.Ping.Call(c.t.Context(), c.first, &adminrpc.PingRequest{})
 		return err == nil && reply.Owners == want
 	}, func() string { return fmt.Sprintf("the first member does not have %d owners", want) })

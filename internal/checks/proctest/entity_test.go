@@ -89,7 +89,7 @@ func (c *counterCluster) add(name, addr, join string) *process {
 // waitSettled waits until the given number of members own counters.
 func (c *counterCluster) waitSettled(members int) {
 	c.t.Helper()
-	eventually(c.t, 30*time.Second, func() bool { return c.n.TableOf("counter").Len() == members },
+	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool { return c.n.TableOf("counter").Len() == members },
 		func() string {
 			return fmt.Sprintf("%d members own counters; want %d", c.n.TableOf("counter").Len(), members)
 		})
@@ -290,7 +290,7 @@ func TestEntityKills(t *testing.T) {
 	kills := int(envUint("ENTITY_KILLS", 6))
 	for range kills {
 		want := c.calls.Load() + entityRate/2
-		eventually(t, time.Minute, func() bool { return c.calls.Load() >= want },
+		testkit.EventuallyWithReason(t, time.Minute, func() bool { return c.calls.Load() >= want },
 			func() string { return fmt.Sprintf("%d calls have completed; want %d", c.calls.Load(), want) })
 		victim := c.members[1]
 		c.members = slices.Delete(c.members, 1, 2)

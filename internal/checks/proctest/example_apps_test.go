@@ -174,7 +174,7 @@ func TestExampleShop(t *testing.T) {
 	want := map[string]int{"mug": 25, "kettle": 20, "teapot": 5}
 	checkShopOrders(t, c.urls[1], web, want)
 	var board map[string]int
-	eventually(t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
 		pending, err := c.messages(store.Pending)
 		if err != nil || slices.ContainsFunc(pending, func(m store.Message) bool { return m.Timer == "" }) { // timers expire the runs
 			return false

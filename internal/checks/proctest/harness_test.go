@@ -192,7 +192,7 @@ func (c *cluster) waitConverged(n int, timeout time.Duration) time.Duration {
 	c.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(c.t, timeout, func() bool {
+	testkit.EventuallyWithReason(c.t, timeout, func() bool {
 		last = c.divergence(n)
 		return last == ""
 	}, func() string { return fmt.Sprintf("%d members do not agree: %s", n, last) })
@@ -276,20 +276,4 @@ func keysOf(n int) []string {
 		keys[i] = fmt.Sprintf("user-%d", i)
 	}
 	return keys
-}
-
-// eventually polls ok until it returns true. After the timeout it fails the test with the result of
-// why.
-func eventually(t *testing.T, timeout time.Duration, ok func() bool, why func() string) {
-	t.Helper()
-	deadline := time.After(timeout)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("timed out after %v: %s", timeout, why())
-		}
-	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // TestConvergence measures how soon all fingerprints are equal after a join in a cluster of twenty
@@ -16,7 +18,7 @@ func TestConvergence(t *testing.T) {
 	c := startCluster(t, size-1)
 	p := c.add(fmt.Sprintf("node-%d", size), freeAddrs(t, 1)[0])
 	// The clock starts when the new process accepts connections.
-	eventually(t, 10*time.Second, func() bool { return strings.Contains(p.log.String(), "listening") },
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return strings.Contains(p.log.String(), "listening") },
 		func() string { return "the new process does not listen" })
 	took := c.waitConverged(size, 10*time.Second)
 	t.Logf("%d processes: all fingerprints equal %v after the last one joined (bound %v)", size, took.Round(time.Millisecond), bound)
@@ -80,7 +82,7 @@ func TestWrongClusterOrKeyIsRejected(t *testing.T) {
 		if !strings.Contains(p.log.String(), refused.says) {
 			t.Errorf("%s: the refused node does not say %q:\n%s", name, refused.says, p.log)
 		}
-		eventually(t, 5*time.Second, func() bool { return strings.Contains(seed.log.String(), refused.logged) },
+		testkit.EventuallyWithReason(t, 5*time.Second, func() bool { return strings.Contains(seed.log.String(), refused.logged) },
 			func() string { return "the seed does not log " + refused.logged + ":\n" + seed.log.String() })
 	}
 	c.waitConverged(2, time.Second)
@@ -91,7 +93,7 @@ func TestWrongClusterOrKeyIsRejected(t *testing.T) {
 func TestWaitsForSeed(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	lone := start(t, "lone", addrs[0], "--join", addrs[1])
-	eventually(t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
 		r, err := lone.ping()
 		return err == nil && !r.Ready && strings.Contains(r.Why, "seed")
 	}, func() string { return "the lone node does not say that it is not ready" })

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // firstAndOthers starts a first node without seeds, and others that join through it.
@@ -145,6 +147,6 @@ func TestJoiningAddressReused(t *testing.T) {
 	theirs := []*process{l.daemon(l.hosts[0], "theirs-1", "--bootstrap"), l.daemon(l.hosts[2], "theirs-2", "--join", l.hosts[0].addr())}
 	l.waitConverged(20*time.Second, theirs...)
 	back := l.daemon(l.hosts[1], "ours-2", "--data-dir", dir)
-	eventually(t, 20*time.Second, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
+	testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
 	l.waitConverged(5*time.Second, theirs...)
 }

@@ -76,7 +76,7 @@ func (l *netCluster) waitConverged(timeout time.Duration, members ...*process) t
 	l.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(l.t, timeout, func() bool {
+	testkit.EventuallyWithReason(l.t, timeout, func() bool {
 		last = disagreement(l.ping, members)
 		return last == ""
 	}, func() string { return last })

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // waitForLog waits until a process has logged all of the given texts, and returns how long that took.
@@ -14,7 +16,7 @@ func waitForLog(t *testing.T, timeout time.Duration, p *process, texts ...string
 	t.Helper()
 	began := time.Now()
 	for _, text := range texts {
-		eventually(t, timeout, func() bool { return strings.Contains(p.log.String(), text) },
+		testkit.EventuallyWithReason(t, timeout, func() bool { return strings.Contains(p.log.String(), text) },
 			func() string { return fmt.Sprintf("%s does not log %q", p.name, text) })
 	}
 	return time.Since(began)

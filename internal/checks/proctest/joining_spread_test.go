@@ -99,12 +99,12 @@ func TestJoiningWithManyDeadMembers(t *testing.T) {
 		groups = append(groups, l.observers(fmt.Sprintf("observer-%d", i+1), 7200+100*i, 20))
 	}
 	for _, p := range groups {
-		eventually(t, 2*time.Minute, func() bool { return strings.Contains(p.log.String(), "joined") }, p.log.String)
+		testkit.EventuallyWithReason(t, 2*time.Minute, func() bool { return strings.Contains(p.log.String(), "joined") }, p.log.String)
 	}
 	for i, p := range groups {
 		p.kill()
 		left := len(all) + 20*(len(groups)-1-i)
-		eventually(t, 3*time.Minute, func() bool {
+		testkit.EventuallyWithReason(t, 3*time.Minute, func() bool {
 			return !slices.ContainsFunc(all, func(p *process) bool { return l.alive(p) > left })
 		}, func() string { return "the dead are not noticed" })
 	}
@@ -116,7 +116,7 @@ func TestJoiningWithManyDeadMembers(t *testing.T) {
 	}
 	l.waitConverged(2*time.Minute, all[:2]...)
 	l.waitConverged(2*time.Minute, all[2:]...)
-	eventually(t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
 		return !slices.ContainsFunc(all, func(p *process) bool { return len(l.members(p)) > 2 })
 	}, func() string { return "gossip has not forgotten the dead" })
 	l.heal(l.hosts)
@@ -130,7 +130,7 @@ func TestJoiningTCPOnly(t *testing.T) {
 	all := l.cluster(4)
 	l.block("udp", nil, l.hosts...)
 	began := time.Now()
-	eventually(t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, time.Minute, func() bool {
 		return l.members(all[1])["node-1"].Reach == adminrpc.ReachTCP
 	}, func() string { return fmt.Sprint(l.members(all[1])) })
 	checkDuration(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
@@ -158,14 +158,14 @@ func TestJoiningUDPOnly(t *testing.T) {
 	reach := func() bool {
 		return l.members(all[0])["node-2"].Reach == adminrpc.ReachUDP && l.members(all[1])["node-1"].Reach == adminrpc.ReachUDP
 	}
-	eventually(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
+	testkit.EventuallyWithReason(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 	checkDuration(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
 	if r := l.members(all[2])["node-1"].Reach; r != adminrpc.ReachOK {
 		t.Errorf("the third reaches the first: %q", r)
 	}
 	l.heal(l.hosts)
 	l.waitConverged(time.Minute, all...)
-	eventually(t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, time.Minute, func() bool {
 		return l.members(all[0])["node-2"].Reach == adminrpc.ReachOK && l.members(all[1])["node-1"].Reach == adminrpc.ReachOK
 	}, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 }
@@ -181,7 +181,7 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 	}
 	l.waitConverged(time.Minute, all[:3]...)
 	gone := func(name string) {
-		eventually(t, 2*time.Minute, func() bool {
+		testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
 			_, a := l.members(all[0])[name]
 			_, b := l.members(all[1])[name]
 			return !a && !b

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
@@ -191,7 +192,7 @@ func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[adminrp
 			}
 		})
 	}
-	eventually(t, 10*time.Second, func() bool { return l.calls.Load() > 500 },
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return l.calls.Load() > 500 },
 		func() string { return "the load does not get going" })
 	return l
 }

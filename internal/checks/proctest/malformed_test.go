@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node/client"
 )
@@ -49,7 +50,7 @@ func TestMalformedInput(t *testing.T) {
 		_ = nc.Close()
 		before[attack.counter]++
 	}
-	eventually(t, 5*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 5*time.Second, func() bool {
 		now := counters(t, cl)
 		for _, name := range []string{"streams_refused", "conns_refused", "mprpc_malformed"} {
 			if now[name] < before[name] {

@@ -49,7 +49,7 @@ func (c *boxCluster) run(p *process, command string) (output string, status int)
 // await repeats a command until it has the given status, and its output has all texts.
 func (c *boxCluster) await(p *process, command string, status int, texts ...string) (output string) {
 	c.t.Helper()
-	eventually(c.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
 		var got int
 		output, got = c.run(p, command)
 		return got == status && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(output, text) })
@@ -234,7 +234,7 @@ func TestMistakeFullDisks(t *testing.T) {
 		must(t, os.RemoveAll(dir+"/store"))
 	}
 	for _, dir := range dirs {
-		eventually(t, time.Minute, func() bool { _, err := os.Stat(dir + "/store/state.db"); return err == nil }, func() string { return "the file is not written again" })
+		testkit.EventuallyWithReason(t, time.Minute, func() bool { _, err := os.Stat(dir + "/store/state.db"); return err == nil }, func() string { return "the file is not written again" })
 	}
 	c.add(node, 1, request, 2)
 }

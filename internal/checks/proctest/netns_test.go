@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 )
 
@@ -157,7 +158,7 @@ func (is *partitionCluster) waitSide(members []*process, timeout time.Duration) 
 	is.chaos.t.Helper()
 	began := time.Now()
 	var last string
-	eventually(is.chaos.t, timeout, func() bool {
+	testkit.EventuallyWithReason(is.chaos.t, timeout, func() bool {
 		last = is.unsettled(len(members), members)
 		return last == ""
 	}, func() string { return last })

@@ -84,7 +84,7 @@ func TestOperateWithoutDowntime(t *testing.T) {
 		t.Errorf("%d plain calls ran %d times", o.plainCalls.Load(), o.plainRuns.Load())
 	}
 	var sum int64
-	eventually(t, time.Minute, func() bool { // messages may be pending
+	testkit.EventuallyWithReason(t, time.Minute, func() bool { // messages may be pending
 		sum = 0
 		for _, key := range keysOf(operatedKeys) {
 			count, err := countMethod.Call(t.Context(), o.shop, new(0), rpc.Key(key))

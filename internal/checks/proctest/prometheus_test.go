@@ -112,7 +112,7 @@ func (p *prometheus) series(query string) (n int, err error) {
 func (p *prometheus) await(query string, n int) {
 	p.t.Helper()
 	var last string
-	eventually(p.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(p.t, time.Minute, func() bool {
 		got, err := p.series(query)
 		last = fmt.Sprintf("%d series, %v", got, err)
 		return err == nil && got >= n

@@ -54,7 +54,7 @@ func (c *proxied) startNode(i int) *process {
 	}
 	p := start(c.t, fmt.Sprint("node-", i+1), at.mesh, append(args, c.args...)...)
 	c.members = append(c.members, p)
-	eventually(c.t, 30*time.Second, func() bool { return c.ready(i) }, func() string { return p.name + " is not ready" })
+	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool { return c.ready(i) }, func() string { return p.name + " is not ready" })
 	return p
 }
 
@@ -139,7 +139,7 @@ func (c *proxied) useThroughJoin(kind string) {
 	rounds := func() int { return strings.Count(client.log.String(), "round\n") }
 	awaitRounds := func() {
 		want := rounds() + 3
-		eventually(t, 30*time.Second, func() bool { return rounds() >= want }, func() string { return "the client is stuck or has failed" })
+		testkit.EventuallyWithReason(t, 30*time.Second, func() bool { return rounds() >= want }, func() string { return "the client is stuck or has failed" })
 	}
 	awaitRounds()
 	c.startNode(3)

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // upgradeEchoApp starts an app that accepts an HTTP upgrade and then echoes its input.
@@ -89,7 +91,7 @@ func TestProxyIdle(t *testing.T) {
 		return conn, resp.Header.Get("Mesh-Node")
 	}
 	by := make(map[string]int)
-	eventually(t, 20*time.Second, func() bool { // wait until both serve
+	testkit.EventuallyWithReason(t, 20*time.Second, func() bool { // wait until both serve
 		conn, node := open(len(by) + int(time.Now().UnixNano()%1000))
 		if conn != nil {
 			by[node]++

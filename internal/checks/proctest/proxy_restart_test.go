@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // slowApp answers /stream with 30 events in 3 s, /download with 2 MiB in 1 s, and the rest at once.
@@ -64,7 +66,7 @@ func TestProxyRollingRestart(t *testing.T) {
 	}
 	for i, p := range slices.Clone(c.members) {
 		streams := completed[2].Load()
-		eventually(t, 30*time.Second, func() bool { return completed[2].Load() > streams+3 }, func() string { return "no stream completes" })
+		testkit.EventuallyWithReason(t, 30*time.Second, func() bool { return completed[2].Load() > streams+3 }, func() string { return "no stream completes" })
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}

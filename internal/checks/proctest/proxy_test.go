@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // chats is a cluster in which each node runs testdata/chat behind its proxy.
@@ -68,7 +70,7 @@ func (c *chats) share(n int) {
 	c.waitConverged(n, 30*time.Second)
 	c.waitAppsHealthy()
 	var last string
-	eventually(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
 		last = c.checkRouting(n)
 		return last == ""
 	}, func() string { return last })
@@ -128,7 +130,7 @@ func (c *chats) load(through ...string) func() (requests int64, failed map[strin
 			}
 		})
 	}
-	eventually(c.t, 10*time.Second, func() bool { return requests.Load() > 200 }, func() string { return "the load does not get going" })
+	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool { return requests.Load() > 200 }, func() string { return "the load does not get going" })
 	return func() (int64, map[string]int) {
 		close(quit)
 		wg.Wait()
@@ -163,7 +165,7 @@ func (c *chats) hold(method, through, owner string) <-chan string {
 	c.t.Helper()
 	var room string
 	rooms := 0
-	eventually(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
 		rooms++
 		room = fmt.Sprintf("http://%s/rooms/%d", c.proxies[through], rooms)
 		resp, err := c.client.Head(room)
@@ -171,7 +173,7 @@ func (c *chats) hold(method, through, owner string) <-chan string {
 	}, func() string { return owner + " has no room" })
 	file, result := filepath.Join(c.t.TempDir(), "received"), make(chan string, 1)
 	go func() { result <- c.request(method, room+"?hold="+url.QueryEscape(file)) }()
-	eventually(c.t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool {
 		_, err := os.Stat(file)
 		return err == nil
 	}, func() string { return "no app has received the " + method })

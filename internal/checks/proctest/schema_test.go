@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 const tallyNodes, tallyCallers, tallyKeys = 5, 8, 200
@@ -140,7 +142,7 @@ func (c *tallyCluster) awaitRound() {
 		want[i] = c.rounds[i].Load() + 2
 	}
 	for i := range want {
-		eventually(c.t, time.Minute, func() bool { return c.rounds[i].Load() >= want[i] || c.t.Failed() }, func() string { return "the load has stalled" })
+		testkit.EventuallyWithReason(c.t, time.Minute, func() bool { return c.rounds[i].Load() >= want[i] || c.t.Failed() }, func() string { return "the load has stalled" })
 	}
 	if c.t.Failed() {
 		c.t.FailNow()

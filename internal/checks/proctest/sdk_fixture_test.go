@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 func TestSDKFixtureCleansUp(t *testing.T) {
@@ -37,7 +39,7 @@ func TestSDKFixtureCleansUp(t *testing.T) {
 					must(t, err)
 					awaitGone(t, []int{pid})
 				}
-				eventually(t, 30*time.Second, func() bool { left, _ := os.ReadDir(temp); return len(left) == 0 },
+				testkit.EventuallyWithReason(t, 30*time.Second, func() bool { left, _ := os.ReadDir(temp); return len(left) == 0 },
 					func() string { return "the temporary store remains" })
 				if _, err := os.Stat(filepath.Join(dir, "kept")); err == nil {
 					t.Error("the test used the project's data directory")

@@ -160,7 +160,7 @@ func (d *sdkDriver) run(t *testing.T, client object, steps []object) {
 		}
 		why := func() string { return fmt.Sprintf("step %d: %s\ngot %s", i+1, encodeJSON(given), encodeJSON(got)) }
 		if step["eventually"] == true {
-			eventually(t, 20*time.Second, passes, why)
+			testkit.EventuallyWithReason(t, 20*time.Second, passes, why)
 		} else if !passes() {
 			t.Fatal(why())
 		}

@@ -72,7 +72,7 @@ func (n *sdkNode) workerOf(t *testing.T, key string) appWorker {
 // served them twice in a row.
 func (n *sdkNode) awaitWorkers(t *testing.T) (keys map[string][]string) {
 	t.Helper()
-	eventually(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 		previous := fmt.Sprint(keys)
 		keys = map[string][]string{}
 		for _, key := range keysOf(41) { // an odd number, or round robin would pass
@@ -133,7 +133,7 @@ func TestSDKWorkerRestartFailsNoCall(t *testing.T) {
 
 		second, finish := n.hold(t, keys["2"][0])
 		sendSignal(t, second, syscall.SIGTERM)
-		eventually(t, 20*time.Second, func() bool { return n.workerOf(t, keys["2"][3]).Pid != second },
+		testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return n.workerOf(t, keys["2"][3]).Pid != second },
 			func() string { return "a draining worker still gets calls" })
 		finish()
 		awaitGone(t, []int{second})

@@ -22,7 +22,7 @@ func awaitMatch(t *testing.T, pattern string, get func() string) (match []string
 	t.Helper()
 	var text string
 	re := regexp.MustCompile(pattern)
-	eventually(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 		text = get()
 		match = re.FindStringSubmatch(text)
 		return match != nil

@@ -67,7 +67,7 @@ func (a *npmNode) pids(t *testing.T) (pids []int) {
 func awaitGone(t *testing.T, pids []int) {
 	t.Helper()
 	for _, pid := range pids {
-		eventually(t, 20*time.Second, func() bool { return syscall.Kill(pid, 0) != nil },
+		testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return syscall.Kill(pid, 0) != nil },
 			func() string { return fmt.Sprintf("process %d of %v still exists", pid, pids) })
 	}
 }

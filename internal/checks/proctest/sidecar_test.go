@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // sidecars is a cluster in which each node runs a copy of an app.
@@ -78,7 +80,7 @@ func (c *sidecars) add(name, addr string, args ...string) *process {
 func (c *cluster) waitAppsHealthy() {
 	c.t.Helper()
 	for _, p := range c.members {
-		eventually(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
+		testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
 			func() string { return "the app of " + p.name + " is not healthy" })
 	}
 }
@@ -88,7 +90,7 @@ func (c *sidecars) serves(name string) {
 	c.t.Helper()
 	c.waitAppsHealthy()
 	var last string
-	eventually(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
 		status, text, err := c.call(c.http[name], c.ready+"?peer="+name)
 		last = fmt.Sprint(status, text, err)
 		return status == 200
@@ -138,7 +140,7 @@ func (c *sidecars) put(what string, through ...string) func() (calls int64, long
 			}
 		})
 	}
-	eventually(c.t, 10*time.Second, func() bool { return calls.Load() > 200 }, func() string { return "the load does not get going" })
+	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool { return calls.Load() > 200 }, func() string { return "the load does not get going" })
 	return func() (int64, time.Duration) {
 		close(quit)
 		wg.Wait()
@@ -178,7 +180,7 @@ func (c *sidecars) checkRouting() string {
 func TestSidecar(t *testing.T) {
 	c := startSidecars(t, 3, "python3", "cart/cart.py", "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 	var last string
-	eventually(t, 10*time.Second, func() bool { // wait until all nodes see all apps as healthy
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { // wait until all nodes see all apps as healthy
 		last = c.checkRouting()
 		return last == ""
 	}, func() string { return last })
@@ -223,7 +225,7 @@ func TestSidecarLanguages(t *testing.T) {
 		t.Run(one.program, func(t *testing.T) {
 			c := startSidecars(t, 2, one.runs, one.program, "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 			var last string
-			eventually(t, 10*time.Second, func() bool {
+			testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
 				last = c.checkRouting()
 				return last == ""
 			}, func() string { return last })

@@ -52,7 +52,7 @@ func TestSidecarWatchKeepsState(t *testing.T) {
 	dev.launch(t)
 	await := func(pattern string) (match []string) {
 		t.Helper()
-		eventually(t, 30*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 			match = regexp.MustCompile(pattern).FindStringSubmatch(dev.log.String())
 			return match != nil
 		}, func() string { return "dev did not print " + pattern })
@@ -64,7 +64,7 @@ func TestSidecarWatchKeepsState(t *testing.T) {
 	call := func(url, id, want string) {
 		t.Helper()
 		var got []byte
-		eventually(t, 30*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("{}"))
 			if id != "" {
 				r.Header.Set("Idempotency-Key", id)

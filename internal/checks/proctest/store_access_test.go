@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -107,7 +108,7 @@ func must(t *testing.T, err error) {
 
 func (o *storeObserver) awaitOwners(service string, want int) {
 	o.t.Helper()
-	eventually(o.t, time.Minute, func() bool { return o.n.TableOf(service).Len() == want },
+	testkit.EventuallyWithReason(o.t, time.Minute, func() bool { return o.n.TableOf(service).Len() == want },
 		func() string {
 			return fmt.Sprintf("%d members serve %s; want %d", o.n.TableOf(service).Len(), service, want)
 		})
@@ -118,7 +119,7 @@ func (o *storeObserver) awaitOwners(service string, want int) {
 func (o *storeObserver) awaitVoters(removed ...string) (voters []admin.StoreNode) {
 	o.t.Helper()
 	var why string
-	eventually(o.t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(o.t, 2*time.Minute, func() bool {
 		status, err := admin.StoreStatus.Call(o.t.Context(), o.n, nil, rpc.Timeout(2*time.Second))
 		if err != nil {
 			why = err.Error()
@@ -152,7 +153,7 @@ func (o *storeObserver) messages(status store.Status) ([]store.Message, error) {
 func (o *storeObserver) deadLetters() (dead []store.Message) {
 	o.t.Helper()
 	var err error
-	eventually(o.t, time.Minute, func() bool { dead, err = o.messages(store.Dead); return err == nil }, func() string { return err.Error() })
+	testkit.EventuallyWithReason(o.t, time.Minute, func() bool { dead, err = o.messages(store.Dead); return err == nil }, func() string { return err.Error() })
 	return dead
 }
 

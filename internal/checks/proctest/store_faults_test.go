@@ -20,6 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -220,7 +221,7 @@ func (c *faultCluster) finalLogs(keys int) (logs map[string][]uint64) {
 		return nil
 	}
 	var err error
-	eventually(c.t, 2*time.Minute, func() bool { c.restartExited(); err = read(); return err == nil }, func() string { return err.Error() })
+	testkit.EventuallyWithReason(c.t, 2*time.Minute, func() bool { c.restartExited(); err = read(); return err == nil }, func() string { return err.Error() })
 	return logs
 }
 
@@ -259,7 +260,7 @@ func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.D
 	for _, addr := range c.addrs {
 		callers.Go(func() { load.runThrough(ctx, addr) })
 	}
-	eventually(t, time.Minute, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
+	testkit.EventuallyWithReason(t, time.Minute, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
 	for passes, enough := 0, false; passes < 3 && !enough; passes++ { // only an overloaded machine needs a second
 		faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second)
 		_, enough = load.transactions.Count()

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -47,7 +48,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 		}
 	}
 	t.Logf("a dead letter after %d crashes and %.1f s", crashes, time.Since(began).Seconds())
-	eventually(t, time.Minute, func() bool { crashes += c.restartExited(poisonStatus); err = c.undelivered(); return err == nil },
+	testkit.EventuallyWithReason(t, time.Minute, func() bool { crashes += c.restartExited(poisonStatus); err = c.undelivered(); return err == nil },
 		func() string { return err.Error() })
 	if _, err := poisonLog.Await(ctx, c.n, poison); rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "a process exited") {
 		t.Errorf("the poison call's outcome is %v", err)

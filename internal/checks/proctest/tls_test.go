@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/client"
@@ -145,7 +146,7 @@ func (c *cluster) checkUnauthenticatedClients(p *process) {
 		t.Errorf("a client of another CA: %v, %s", err, said)
 	}
 	failed := func() uint64 { return counters(t, cl)["tls_handshakes_failed"] - before["tls_handshakes_failed"] }
-	eventually(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may exit before the node has counted the failure
+	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may exit before the node has counted the failure
 		func() string { return fmt.Sprintf("%d failed handshakes are counted, want 3", failed()) })
 }
 
@@ -174,7 +175,7 @@ func (c *cluster) rotate() {
 		}
 		mine := p.client.Stats()["tls_reloads"]
 		change()
-		eventually(t, 15*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, 15*time.Second, func() bool {
 			for _, m := range c.members { // each check is also a handshake
 				if c.reloads(m) == before[m.name] {
 					return false
@@ -226,7 +227,7 @@ func (c *cluster) checkUntrustedNodes() {
 		*process
 		why string
 	}{{plain, "TLS is required"}, {foreign, "no CA that is trusted"}} {
-		eventually(t, 10*time.Second, func() bool { return strings.Contains(one.log.String(), one.why) },
+		testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return strings.Contains(one.log.String(), one.why) },
 			func() string { return one.name + " does not say why it is refused: " + one.log.String() })
 	}
 	c.waitConverged(len(c.members), time.Second)

@@ -96,7 +96,7 @@ func TestTopOnATerminal(t *testing.T) {
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	go func() { _, _ = io.Copy(p.log, screen) }()
 	p.launch(t)
-	eventually(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
 		_, latest, _ := strings.Cut(p.log.String(), "3 members")
 		return strings.Contains(latest, "3 members")
 	}, func() string { return "two views of three members, not " + p.log.String() })

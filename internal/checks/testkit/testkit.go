@@ -68,22 +68,6 @@ func Await[T any](t testing.TB, timeout time.Duration, what string, ch <-chan T)
 	return v
 }
 
-// Eventually polls cond until it is true and returns the elapsed time. It fails the test after the
-// timeout. what describes the condition in the failure message.
-func Eventually(t testing.TB, timeout time.Duration, what string, cond func() bool) time.Duration {
-	t.Helper()
-	start := time.Now()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		if time.Since(start) > timeout {
-			t.Fatalf("%s: timed out after %v", what, timeout)
-		}
-		<-tick.C
-	}
-	return time.Since(start)
-}
-
 // Log is a buffer that is safe for concurrent use. The zero value is ready to use.
 type Log struct {
 	mu  sync.Mutex

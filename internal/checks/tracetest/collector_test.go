@@ -118,13 +118,3 @@ func (c *collector) await(t *testing.T, what string) span {
 	t.Fatalf("no span %q has arrived, only\n%s", what, strings.Join(names, "\n"))
 	return span{}
 }
-
-// eventually waits until cond is true.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !cond(); <-time.After(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v", what, waitTimeout)
-		}
-	}
-}

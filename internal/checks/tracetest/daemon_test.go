@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // meshnode run traces an HTTP call through to its app, and flushes pending spans on exit.
@@ -77,7 +79,7 @@ func callOnce(t *testing.T, cmd *exec.Cmd) {
 			url = at.FindString(lines.Text())
 		}
 	}
-	eventually(t, "the program answers", func() bool { // calls fail until the app is healthy
+	testkit.Eventually(t, waitTimeout, "the program answers", func() bool { // calls fail until the app is healthy
 		resp, err := http.Post(url+"/v1/call/shop.Add?key=alice", "application/json", strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)

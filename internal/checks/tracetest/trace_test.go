@@ -21,6 +21,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -115,7 +116,7 @@ func TestOneTrace(t *testing.T) {
 	b := start(t, c, node.Config{Name: "b", Seeds: seeds}, func(n *node.Node) { _ = n.SetNodeServing(false) })
 	network := &lossyNetwork{Network: transport.System()}
 	g := start(t, c, node.Config{Name: "g", Seeds: seeds, Observer: true, Network: network}, func(*node.Node) {})
-	eventually(t, "the gateway knows a and b", func() bool {
+	testkit.Eventually(t, waitTimeout, "the gateway knows a and b", func() bool {
 		_, known := g.Members().Find("b")
 		return known && g.TableOf("shop").Len() == 1
 	})
@@ -123,7 +124,7 @@ func TestOneTrace(t *testing.T) {
 	if err := b.SetNodeServing(true); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "b owns keys", func() bool { return a.TableOf("shop").Len() == 2 && b.TableOf("shop").Len() == 2 })
+	testkit.Eventually(t, waitTimeout, "b owns keys", func() bool { return a.TableOf("shop").Len() == 2 && b.TableOf("shop").Len() == 2 })
 	keyOf := func(owner string) string {
 		for i := 0; ; i++ {
 			if _, name := a.TableOf("shop").Lookup(fmt.Sprint("key-", i)); name == owner {

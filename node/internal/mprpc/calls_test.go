@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -253,7 +254,7 @@ func TestNotifications(t *testing.T) {
 		[]any{0, 1, "echo", []any{"x"}},
 	)
 	c.answer().wantResult(t, "the only answer", "x")
-	eventually(t, "all ran", func() bool { return len(l.invoked()) == 3 && l.count(failures) == 2 })
+	testkit.Eventually(t, testTimeout, "all ran", func() bool { return len(l.invoked()) == 3 && l.count(failures) == 2 })
 	for _, call := range l.invoked() {
 		if call.OneWay != (call.Spec.Name() != "echo") {
 			t.Errorf("%s: one-way %v", call.Spec.Name(), call.OneWay)

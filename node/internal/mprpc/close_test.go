@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/sim/simtime"
 )
@@ -48,7 +49,7 @@ func TestClientDisconnects(t *testing.T) {
 	}
 	c := l.overTCP()
 	c.send([]any{0, 1, "wait", []any{}}, []any{2, "note", []any{}})
-	eventually(t, "both are under way", func() bool { return len(l.invoked()) == 2 })
+	testkit.Eventually(t, testTimeout, "both are under way", func() bool { return len(l.invoked()) == 2 })
 	_ = c.Close()
 	if err := await(t, "the request's end", ended); err != context.Canceled {
 		t.Errorf("the request ends with %v", err)
@@ -83,7 +84,7 @@ func TestDrain(t *testing.T) {
 	for i := range n {
 		c.send([]any{0, i, "block", []any{}})
 	}
-	eventually(t, "all are under way", func() bool { return len(l.invoked()) == n+1 })
+	testkit.Eventually(t, testTimeout, "all are under way", func() bool { return len(l.invoked()) == n+1 })
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
@@ -143,7 +144,7 @@ func TestDrainTimeout(t *testing.T) {
 	l.block("block")
 	c := l.connect()
 	c.send([]any{0, 1, "block", []any{}})
-	eventually(t, "it is under way", func() bool { return len(l.invoked()) == 1 })
+	testkit.Eventually(t, testTimeout, "it is under way", func() bool { return len(l.invoked()) == 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	l.Drain(ctx)
@@ -158,7 +159,7 @@ func TestCloseCancelsNotifications(t *testing.T) {
 	l.block("block")
 	c := l.connect()
 	c.send([]any{2, "block", []any{}})
-	eventually(t, "it is under way", func() bool { return len(l.invoked()) == 1 })
+	testkit.Eventually(t, testTimeout, "it is under way", func() bool { return len(l.invoked()) == 1 })
 	l.Close()
 	c.wantEnd("closed")
 }

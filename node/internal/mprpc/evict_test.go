@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // from is a connection with a given remote address.
@@ -51,7 +53,7 @@ func TestBusyConnsAreNotEvicted(t *testing.T) {
 	one, other := l.connectFrom("10.0.0.1"), l.connectFrom("10.0.0.1")
 	one.send([]any{0, 1, "block", []any{}})
 	other.send([]any{0, 1, "block", []any{}})
-	eventually(t, "two in flight", func() bool { return len(l.invoked()) == 2 })
+	testkit.Eventually(t, testTimeout, "two in flight", func() bool { return len(l.invoked()) == 2 })
 	l.connectFrom("10.0.0.1").wantEnd("third")
 	release()
 	one.answer().wantResult(t, "first", true)

@@ -261,9 +261,3 @@ func await[T any](t testing.TB, what string, ch <-chan T) T {
 	t.Helper()
 	return testkit.Await(t, testTimeout, what, ch)
 }
-
-// eventually waits until cond holds.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	testkit.Eventually(t, testTimeout, what, cond)
-}

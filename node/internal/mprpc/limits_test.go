@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -37,12 +38,12 @@ func TestMaxCalls(t *testing.T) {
 		}
 	}
 	c.send([]any{2, "note", []any{}}) // dropped, and counted
-	eventually(t, "the notification is dropped", func() bool { return l.count(overLimit) == 3 })
+	testkit.Eventually(t, testTimeout, "the notification is dropped", func() bool { return l.count(overLimit) == 3 })
 	release()
 	for range 4 {
 		c.answer().wantResult(t, "within the limit", true)
 	}
-	eventually(t, "none is in flight", func() bool { return l.inFlight.Load() == 0 })
+	testkit.Eventually(t, testTimeout, "none is in flight", func() bool { return l.inFlight.Load() == 0 })
 	c.ask(9, "x", "y").wantResult(t, "afterwards", "y")
 	l.wantCounts(map[string]uint64{"mprpc_conns": 1, "mprpc_calls": 5, "mprpc_errors": 3, "mprpc_over_limit": 3})
 }
@@ -53,12 +54,12 @@ func TestMaxAllCalls(t *testing.T) {
 	release := l.block("block")
 	one, other := l.connect(), l.connect()
 	one.send([]any{0, 1, "block", []any{}}, []any{0, 2, "block", []any{}})
-	eventually(t, "two in flight", func() bool { return len(l.invoked()) == 2 })
+	testkit.Eventually(t, testTimeout, "two in flight", func() bool { return len(l.invoked()) == 2 })
 	other.ask(3, "x").wantCode(t, "over the limit", rpc.ResourceExhausted)
 	release()
 	one.answer().wantResult(t, "within the limit", true)
 	one.answer().wantResult(t, "within the limit", true)
-	eventually(t, "none is in flight", func() bool { return l.inFlight.Load() == 0 })
+	testkit.Eventually(t, testTimeout, "none is in flight", func() bool { return l.inFlight.Load() == 0 })
 	other.ask(4, "x", "y").wantResult(t, "afterwards", "y")
 }
 
@@ -73,7 +74,7 @@ func TestHeldRequests(t *testing.T) {
 		for i := range int64(20) {
 			before := len(l.invoked())
 			c.send([]any{0, i, "block", []any{payload}})
-			eventually(t, "taken or refused", func() bool {
+			testkit.Eventually(t, testTimeout, "taken or refused", func() bool {
 				return len(l.invoked()) > before || l.count(overLimit) > 0
 			})
 			if l.count(overLimit) > 0 {
@@ -108,9 +109,9 @@ func TestHeldAnswers(t *testing.T) {
 	for i := range n {
 		c.send([]any{0, i, "big", []any{}})
 	}
-	eventually(t, "all are under way", func() bool { return len(l.invoked()) == n })
+	testkit.Eventually(t, testTimeout, "all are under way", func() bool { return len(l.invoked()) == n })
 	close(release)
-	eventually(t, "all are done", func() bool { return l.inFlight.Load() == 0 })
+	testkit.Eventually(t, testTimeout, "all are done", func() bool { return l.inFlight.Load() == 0 })
 	if held := l.held.Load(); held > 20<<10 {
 		t.Errorf("%d bytes are held", held)
 	}
