@@ -49,9 +49,8 @@ func comparisons() []comparison {
 		{"mongodb", "durable entities on 1, 2 and 4 shards, versus bare updates and the other stores; needs mongod and mongos", 3, 3 * s, s, runStore},
 		{"restate", "a Node.js counter over HTTP, versus one on Restate; needs npm", 3, 10 * s, s, runStore},
 		{"workflows", "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm", 3, 6 * s, s, runStore},
-		{"apps", "entities in Node.js and Python over HTTP, versus an earlier commit; needs npm", 7, 2 * s, s, runStore},
+		{"apps", "entities in Node.js and Python over HTTP, with small and large states; needs npm", 7, 2 * s, s, runStore},
 		{"sockets", "users' sockets: idle memory, a room of 1,000, and calls versus HTTP/1.1; needs npm", 3, 3 * s / 2, s / 4, runStore},
-		{"commits", "durable updates on both stores, with pruning, versus an earlier commit, etcd and bare updates", 3, 10 * s, s, runStore},
 		{"transfers", "transactions over two accounts on PostgreSQL, versus serializable ones in pgbench 15 or later", 3, 4 * s, s, runStore},
 		{"growth", "long lists, a large index, a neighbor of 10 MB and many messages to one key, on both stores", 3, 3 * s, s, runStore},
 		{"capacity", "memory, idle CPU, restart and catch-up of a full built-in store", 1, 20 * s, 2 * s, runStore},
@@ -71,7 +70,7 @@ type options struct {
 	stored, pending, size int
 	profile               string
 	cases, stores         []string
-	baseline, binary      string
+	binary                string
 	worker                []string
 }
 
@@ -95,10 +94,9 @@ func parse(args []string, usage io.Writer) (options, error) {
 	f.IntSliceVar(&o.callers, "callers", []int{1, 64, 512}, "calls, raw, large: numbers of concurrent callers")
 	f.StringVarP(&o.output, "output", "o", "text", "calls, raw, large: text or json")
 	f.StringSliceVar(&o.cases, "cases", nil, "apps: durable, hot, memory, large-node, large-python or neighbor;\n"+
-		"commits: baseline, current or peer; transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows; workflows: restate, position or sleeping (default all)")
-	f.StringSliceVar(&o.stores, "stores", nil, "commits, growth: builtin or postgres (default both);\nmongodb: also 1, 2 or 4, the number of shards (default all)")
+		"transfers: uniform, zipf or opposite;\ngrowth: messages, neighbor, find or rows; workflows: restate, position or sleeping (default all)")
+	f.StringSliceVar(&o.stores, "stores", nil, "growth: builtin or postgres (default both);\nmongodb: also 1, 2 or 4, the number of shards (default all)")
 	f.IntVar(&o.size, "size", 0, "growth: rows of the long list, and indexed entities (default 1,000,000)")
-	f.StringVar(&o.baseline, "baseline", "6b56148f", "apps, commits: a commit, a source directory in which you have built ./meshnode, or none")
 	f.StringVar(&o.binary, "binary", "", "apps, restate, sockets, workflows: use this `file` instead of building meshnode from this tree")
 	f.IntVar(&o.partitions, "partitions", 3, "workflows: partitions of Restate")
 	f.IntVar(&o.stored, "stored", 0, "capacity: entities to store (default 10,000,000)")

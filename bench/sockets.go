@@ -38,7 +38,7 @@ type page struct {
 // runSockets measures /v1/connect. Each round has a new node, because a process seldom returns memory.
 func (c *storeCluster) runSockets(ctx context.Context, o options, out io.Writer) {
 	c.makeDir()
-	b, users := c.buildTree(ctx, "current", "..", o.binary), 10_000
+	b, users := c.buildMeshnode(ctx, o.binary), 10_000
 	if o.quick {
 		users = roomSize
 	}

@@ -46,85 +46,50 @@ func appCases() []appCase {
 // appRun holds the columns of writeAppTable for one measurement.
 type appRun [6]float64
 
-// runApps compares this tree with the baseline.
+// runApps measures entities in Node.js and Python apps.
 func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
 	cases, err := pick(appCases(), o.cases, func(a appCase) string { return a.name })
 	c.check(err)
 	c.makeDir()
-	builds := []build{c.buildTree(ctx, "current", "..", o.binary)}
-	if o.baseline != "none" {
-		builds = append(builds, c.buildBaseline(ctx, o.baseline))
-	}
+	b := c.buildMeshnode(ctx, o.binary)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // spinning threads would take CPU from the nodes
-	fmt.Fprintf(out, "three nodes in %s; baseline %s; medians (and ranges) of %s of %v; CPU is per call\n", os.TempDir(), o.baseline, roundsText(o.rounds), o.window)
+	fmt.Fprintf(out, "three nodes in %s; %s of %v; CPU is per call\n", os.TempDir(), roundsText(o.rounds), o.window)
 	for _, a := range cases {
-		runs := c.alternate(ctx, builds, a, o)
+		runs := c.measureAppCase(ctx, b, a, o)
 		fmt.Fprintf(out, "\n%s: %s\n", a.name, a.title)
 		c.check(writeAppTable(out, runs))
 	}
 }
 
-// buildBaseline takes a commit, or a source directory that contains its daemon.
-func (c *storeCluster) buildBaseline(ctx context.Context, baseline string) build {
-	tree, daemon := c.baselineTree(ctx, baseline), ""
-	if tree == baseline {
-		daemon = filepath.Join(tree, "meshnode")
-	}
-	return c.buildTree(ctx, "baseline", tree, daemon)
-}
-
-// baselineTree returns the directory with the source of --baseline.
-func (c *storeCluster) baselineTree(ctx context.Context, baseline string) string {
-	if _, err := os.Stat(filepath.Join(baseline, "meshnode")); err == nil {
-		return baseline
-	}
-	archive := filepath.Join(c.dir, "source.tar")
-	c.output(exec.CommandContext(ctx, "git", "-C", "..", "archive", "--prefix", "source/", "-o", archive, baseline))
-	c.output(exec.CommandContext(ctx, "tar", "-C", c.dir, "-xf", archive))
-	return filepath.Join(c.dir, "source")
-}
-
-// alternate starts a cluster of each build, and loads them in turns. Short turns keep a change in the machine's
-// speed out of their ratios.
-func (c *storeCluster) alternate(ctx context.Context, builds []build, a appCase, o options) [][]appRun {
+// measureAppCase starts a new cluster, and returns one result per round.
+func (c *storeCluster) measureAppCase(ctx context.Context, b build, a appCase, o options) (runs []appRun) {
 	dir, stop := c.newCluster()
 	defer stop()
-	var clusters []appCluster
-	for _, b := range builds {
-		cluster := c.startApp(ctx, b, a, filepath.Join(dir, b.name))
-		c.measureApp(ctx, cluster, a, 3*o.window) // Node.js compiles its hot code
-		clusters = append(clusters, cluster)
+	cluster := c.startApp(ctx, b, a, dir)
+	c.measureApp(ctx, cluster, a, 3*o.window) // Node.js compiles its hot code
+	for range o.rounds {
+		runs = append(runs, c.measureApp(ctx, cluster, a, o.window))
 	}
-	runs := make([][]appRun, len(builds))
-	for round := range o.rounds {
-		for turn := range builds {
-			i := (turn + round) % len(builds)
-			runs[i] = append(runs[i], c.measureApp(ctx, clusters[i], a, o.window))
-		}
-	}
-	for _, cluster := range clusters {
-		c.check(cluster.verify())
-	}
+	c.check(cluster.verify())
 	return runs
 }
 
-// appCluster is a running build.
+// appCluster is a running cluster with the entities that a case needs.
 type appCluster struct {
 	*counterService
-	build     string
 	neighbors []int // their keys
 }
 
 func (c *storeCluster) startApp(ctx context.Context, b build, a appCase, dir string) appCluster {
 	s := c.startDaemons(ctx, b, a.app, dir)
 	if a.neighbors > 0 {
-		s.path += "&timeout=1m" // a slow build should show as latency, and not fail
+		s.path += "&timeout=1m" // a stall should show as latency, and not fail
 	}
 	c.connect(ctx, s)
 	if a.large {
 		c.callCounter(s, "Fill", 0, largeStateItems)
 	}
-	return appCluster{s, b.name, c.createNeighbors(s, a.neighbors)}
+	return appCluster{s, c.createNeighbors(s, a.neighbors)}
 }
 
 func (c *storeCluster) measureApp(ctx context.Context, cluster appCluster, a appCase, window time.Duration) appRun {
@@ -140,7 +105,7 @@ func (c *storeCluster) measureApp(ctx context.Context, cluster appCluster, a app
 			return err
 		})
 	}
-	g.Go(func() error { return c.profileNodes(ctx, a.name+"-"+cluster.build, s.urls, window) })
+	g.Go(func() error { return c.profileNodes(ctx, a.name, s.urls, window) })
 	before := cpuTimes(s.nodes)
 	r := c.loadCounters(ctx, s, a.callers, a.keys, window)
 	run := appRun{r.rate, micros(r.p50) / 1000, micros(r.p99) / 1000}
@@ -198,33 +163,15 @@ func cpuTimes(nodes []int) (times [3]time.Duration) {
 	return times
 }
 
-// writeAppTable prints the rounds of this tree and, if it has run, those of the baseline and their ratios.
-func writeAppTable(out io.Writer, runs [][]appRun) error {
-	lines := [][]string{{"", "calls/s", "p50, ms", "p99, ms", "nodes, µs", "apps, µs", "load, µs"}}
-	add := func(name string, value func(round, column int) float64) {
-		line := []string{name}
-		for column := range len(appRun{}) {
-			var values []float64
-			for round := range runs[0] {
-				values = append(values, value(round, column))
-			}
-			text := short(median(values))
-			if column < 2 && len(values) > 1 {
-				text += fmt.Sprintf(" (%s to %s)", short(slices.Min(values)), short(slices.Max(values)))
-			}
-			line = append(line, text)
+// writeAppTable prints the medians of the rounds, and their ranges if there are several.
+func writeAppTable(out io.Writer, runs []appRun) error {
+	lines := [][]string{{"", "median", "min", "max"}}
+	for column, name := range []string{"calls/s", "p50, ms", "p99, ms", "nodes, µs", "apps, µs", "load, µs"} {
+		var values []float64
+		for _, run := range runs {
+			values = append(values, run[column])
 		}
-		lines = append(lines, line)
-	}
-	add("current", func(round, column int) float64 { return runs[0][round][column] })
-	if len(runs) > 1 {
-		add("baseline", func(round, column int) float64 { return runs[1][round][column] })
-		add("ratio", func(round, column int) float64 {
-			if baseline := runs[1][round][column]; baseline > 0 {
-				return runs[0][round][column] / baseline
-			}
-			return 0
-		})
+		lines = append(lines, []string{name, short(median(values)), short(slices.Min(values)), short(slices.Max(values))})
 	}
 	var b bytes.Buffer
 	align(&b, lines)

@@ -106,8 +106,6 @@ func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		c.runSockets(ctx, o, stdout)
 	case "apps":
 		c.runApps(ctx, o, stdout)
-	case "commits":
-		c.runCommits(ctx, o, stdout)
 	case "transfers":
 		c.runTransfers(ctx, o, stdout)
 	case "growth":

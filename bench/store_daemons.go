@@ -17,17 +17,18 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// build is one version of meshnode and its SDKs.
+// build is a meshnode binary and the apps that it runs.
 type build struct {
-	name, daemon string
-	apps         string // a copy of the directory apps, with both SDKs installed in it
+	daemon string
+	apps   string // a copy of the directory apps, with both SDKs installed in it
 }
 
-// buildTree builds the SDKs of a source tree, and its daemon unless one is given. The working
+// buildMeshnode builds the SDKs, and the daemon unless one is given. The working
 // directory must be this package's.
-func (c *storeCluster) buildTree(ctx context.Context, name, tree, daemon string) build {
-	fmt.Fprintln(c.stderr, "building", name)
-	b := build{name, daemon, filepath.Join(c.dir, name)}
+func (c *storeCluster) buildMeshnode(ctx context.Context, daemon string) build {
+	const tree = ".."
+	fmt.Fprintln(c.stderr, "building meshnode")
+	b := build{daemon: daemon, apps: filepath.Join(c.dir, "apps")}
 	c.check(os.CopyFS(b.apps, os.DirFS("apps")))
 	if daemon == "" {
 		b.daemon = filepath.Join(b.apps, "daemon")

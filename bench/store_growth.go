@@ -39,7 +39,9 @@ func (c *storeCluster) runGrowth(ctx context.Context, o options, out io.Writer) 
 	c.check(err)
 	c.check(os.Setenv(growthEnv, "1"))
 	c.keys = c.keys[:1000]
-	for _, store := range c.pickStores(o) {
+	stores, err := pick([]string{"builtin", "postgres"}, o.stores, func(name string) string { return name })
+	c.check(err)
+	for _, store := range stores {
 		c.dir, c.db, c.workers, c.processes = "", nil, nil, map[string]workerProcess{}
 		_, stop := c.newCluster()
 		if c.makeDir(); store == "postgres" {

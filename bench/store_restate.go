@@ -27,7 +27,7 @@ type restateComparison struct {
 // runRestate compares the two. The working directory must be this package's.
 func (c *storeCluster) runRestate(ctx context.Context, o options, out io.Writer) {
 	c.makeDir()
-	r := &restateComparison{storeCluster: c, meshnode: c.buildTree(ctx, "current", "..", o.binary)}
+	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, o.binary)}
 	r.install(ctx)
 	fmt.Fprintf(out, "Restate %s with its SDK %s, Node.js %s; three nodes and three copies in %s, %d counters\n",
 		restateVersion, restateSDKVersion, strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version"))), os.TempDir(), counterKeys)

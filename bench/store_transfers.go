@@ -17,6 +17,8 @@ import (
 const (
 	openingBalance = 1_000_000_000 // no account runs out
 	zipfExponent   = 1.5
+	// untilPruning is how long a load runs before a store deletes the results of its first calls.
+	untilPruning = 26 * time.Second
 )
 
 // distribution draws the accounts of a transfer. The receiver is drawn again while it equals the sender.

@@ -20,7 +20,7 @@ func (c *storeCluster) runWorkflows(ctx context.Context, o options, out io.Write
 	cases, err := pick([]string{"restate", "position", "sleeping"}, o.cases, func(name string) string { return name })
 	c.check(err)
 	c.makeDir()
-	r := &restateComparison{storeCluster: c, meshnode: c.buildTree(ctx, "current", "..", o.binary)}
+	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, o.binary)}
 	position, sleepers := 5000, 100_000
 	if o.quick {
 		position, sleepers = 100, 200
