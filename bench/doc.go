@@ -1,13 +1,14 @@
-// Command bench compares meshnode with other systems on one machine, over loopback:
+// Command bench compares meshnode with other systems on one machine, over loopback. Each comparison
+// is a subcommand with its own flags:
 //
-//	go -C bench run .          # typed, keyed calls between two processes
-//	go -C bench run . --help   # the other comparisons
+//	go -C bench run . --help          # lists the comparisons
+//	go -C bench run . calls --help    # the flags of one
+//	go -C bench run . calls --quick   # one short round, to see that it works
 //
-// A peer is a client and a server of one library. A cell is a peer, a body size and a number of
-// callers. Each cell starts a fresh peer. Each round measures all cells, and rotates the order of
-// the peers. Because machine speed drifts, ratios are computed within a round, and the command
-// prints medians over the rounds. Dated results are in the directory reports.
+// Because machine speed drifts, a comparison measures all systems in each round, computes ratios
+// within a round, and prints medians over the rounds. A failed, lost or wrong reply makes the command
+// exit with status 1. Dated results are in the directory reports.
 //
-// A failed, lost, truncated or mismatched reply fails its measurement. The command omits that
-// result, reports the failure at the end and exits with status 1.
+// To add a comparison, write a function that returns its command, as entitiesCommand does. List it in
+// main.go, or in commands_unix.go if it needs a Unix system.
 package main

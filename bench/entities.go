@@ -15,6 +15,7 @@ import (
 	"github.com/asynkron/protoactor-go/cluster/clusterproviders/test"
 	"github.com/asynkron/protoactor-go/cluster/identitylookup/disthash"
 	"github.com/asynkron/protoactor-go/remote"
+	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/meshnode/meshnode/entity"
@@ -214,6 +215,17 @@ func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r
 	}
 	r.move, r.kept = time.Since(began).Seconds(), int(kept.Load())
 	return r, nil
+}
+
+func entitiesCommand() *cobra.Command {
+	return comparison{
+		name:        "entities",
+		summary:     "In-memory entities, versus the virtual actors of Proto.Actor",
+		rounds:      5,
+		window:      time.Second,
+		quickWindow: 200 * time.Millisecond,
+		run:         runEntities,
+	}.command()
 }
 
 // runEntities compares entities with the virtual actors of Proto.Actor.

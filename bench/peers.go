@@ -24,15 +24,9 @@ type peerType struct {
 	start func(ctx context.Context) (Peer, error)
 }
 
-// pick returns the rows with the given names, in the order of the table. No names means all rows.
+// pick returns the rows with the given names, in the order of the table.
 func pick[T any](table []T, names []string, nameOf func(T) string) ([]T, error) {
-	if len(names) == 0 {
-		return table, nil
-	}
-	var known []string
-	for _, row := range table {
-		known = append(known, nameOf(row))
-	}
+	known := namesOf(table, nameOf)
 	for _, name := range names {
 		if !slices.Contains(known, name) {
 			return nil, fmt.Errorf("unknown name %q; choose from %s", name, strings.Join(known, ", "))

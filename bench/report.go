@@ -77,6 +77,13 @@ func sizeText(size int) string {
 	return fmt.Sprintf("%d B", size)
 }
 
+func roundsText(n int) string {
+	if n == 1 {
+		return "1 round"
+	}
+	return fmt.Sprintf("%d rounds", n)
+}
+
 func callersText(n int) string {
 	if n == 1 {
 		return "1 caller"

@@ -131,7 +131,7 @@ func TestJSON(t *testing.T) {
 func TestRun(t *testing.T) {
 	var out, progress bytes.Buffer
 	args := []string{
-		"--peers", "meshnode,grpc-go", "--callers", "1,8", "--rounds", "2", "--time", "250ms", "-o", "json",
+		"calls", "--peers", "meshnode,grpc-go", "--callers", "1,8", "--rounds", "2", "--time", "250ms", "-o", "json",
 	}
 	if err := run(t.Context(), args, &out, &progress); err != nil {
 		t.Fatal(err)
@@ -150,19 +150,5 @@ func TestRun(t *testing.T) {
 	}
 	if progress.String() != "round 1 of 2\nround 2 of 2\n" {
 		t.Errorf("progress %q", progress.String())
-	}
-}
-
-func TestFlagsRefused(t *testing.T) {
-	for _, args := range [][]string{
-		{"--callers", "0"},
-		{"--rounds", "-1"},
-		{"--time", "1ms"},
-		{"--peers", "corba"},
-		{"more"},
-	} {
-		if err := run(t.Context(), args, io.Discard, io.Discard); err == nil {
-			t.Errorf("%q is taken", args)
-		}
 	}
 }

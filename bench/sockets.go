@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -35,10 +36,27 @@ type page struct {
 	lines       chan []byte // closed with conn
 }
 
+func socketsCommand() *cobra.Command {
+	var binary string
+	cmd := comparison{
+		name:        "sockets",
+		summary:     "Users' sockets: idle memory, a room of 1,000, and calls versus HTTP/1.1; needs npm",
+		rounds:      3,
+		window:      1500 * time.Millisecond,
+		quickWindow: 250 * time.Millisecond,
+		noProfile:   true,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runSockets(ctx, o, binary, out)
+		}),
+	}.command()
+	addBinaryFlag(cmd, &binary)
+	return cmd
+}
+
 // runSockets measures /v1/connect. Each round has a new node, because a process seldom returns memory.
-func (c *storeCluster) runSockets(ctx context.Context, o options, out io.Writer) {
+func (c *storeCluster) runSockets(ctx context.Context, o options, binary string, out io.Writer) {
 	c.makeDir()
-	b, users := c.buildMeshnode(ctx, o.binary), 10_000
+	b, users := c.buildMeshnode(ctx, binary), 10_000
 	if o.quick {
 		users = roomSize
 	}

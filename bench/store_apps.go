@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -46,15 +46,34 @@ func appCases() []appCase {
 // appRun holds the columns of writeAppTable for one measurement.
 type appRun [6]float64
 
+func appsCommand() *cobra.Command {
+	cases := selectAll(namesOf(appCases(), func(a appCase) string { return a.name })...)
+	var binary string
+	cmd := comparison{
+		name:        "apps",
+		summary:     "Entities in Node.js and Python over HTTP, with small and large states; needs npm",
+		rounds:      7,
+		window:      2 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runApps(ctx, o, cases, binary, out)
+		}),
+	}.command()
+	cases.addFlag(cmd, "cases", "the loads to measure")
+	addBinaryFlag(cmd, &binary)
+	return cmd
+}
+
 // runApps measures entities in Node.js and Python apps.
-func (c *storeCluster) runApps(ctx context.Context, o options, out io.Writer) {
-	cases, err := pick(appCases(), o.cases, func(a appCase) string { return a.name })
-	c.check(err)
+func (c *storeCluster) runApps(ctx context.Context, o options, cases *selection, binary string, out io.Writer) {
 	c.makeDir()
-	b := c.buildMeshnode(ctx, o.binary)
+	b := c.buildMeshnode(ctx, binary)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // spinning threads would take CPU from the nodes
 	fmt.Fprintf(out, "three nodes in %s; %s of %v; CPU is per call\n", os.TempDir(), roundsText(o.rounds), o.window)
-	for _, a := range cases {
+	for _, a := range appCases() {
+		if !cases.has(a.name) {
+			continue
+		}
 		runs := c.measureAppCase(ctx, b, a, o)
 		fmt.Fprintf(out, "\n%s: %s\n", a.name, a.title)
 		c.check(writeAppTable(out, runs))

@@ -8,21 +8,38 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store/builtin"
 )
 
+func builtinCommand() *cobra.Command {
+	peers := selectAll("meshnode", "etcd")
+	cmd := comparison{
+		name:        "builtin",
+		summary:     "Durable entities on the built-in store, versus puts to etcd",
+		rounds:      3,
+		window:      10 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runBuiltin(ctx, o, peers.has("etcd"), out)
+		}),
+	}.command()
+	peers.addFlag(cmd, "peers", "pass meshnode to skip etcd, which takes minutes to build")
+	return cmd
+}
+
 // runBuiltin compares calls to durable entities on the built-in store with puts to etcd.
-func (c *storeCluster) runBuiltin(ctx context.Context, o options, out io.Writer) {
+func (c *storeCluster) runBuiltin(ctx context.Context, o options, withEtcd bool, out io.Writer) {
 	c.makeDir()
 	c.start(ctx)
 	fmt.Fprintf(out, "built-in store in %s; %d node processes, %d entities with states of %d bytes\n", os.TempDir(), len(c.workers), len(c.keys), stateBytes)
 	loads := []updateLoad{c.entityLoad(ctx, o, "many"), c.entityLoad(ctx, o, "hot"), c.entityLoad(ctx, o, "single")}
-	if o.peers != nil && !slices.Contains(o.peers, "etcd") {
+	if !withEtcd {
 		c.compare(ctx, o, out, loads)
 		return
 	}

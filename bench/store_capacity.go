@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/admin"
@@ -31,9 +32,26 @@ type capacityBench struct {
 	updates []atomic.Int32 // the acknowledged calls of each stored entity
 }
 
+func capacityCommand() *cobra.Command {
+	var stored int
+	cmd := comparison{
+		name:        "capacity",
+		summary:     "Memory, idle CPU, restart and catch-up of a full built-in store",
+		window:      20 * time.Second,
+		quickWindow: 2 * time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.check(checkRange("--stored", stored, 1, 1e9))
+			c.runCapacity(ctx, o, stored, out)
+		}),
+	}.command()
+	cmd.Flags().IntVar(&stored, "stored", 10_000_000, "number of entities to store")
+	setQuickDefault(cmd, "stored", 100_000)
+	return cmd
+}
+
 // runCapacity fills the built-in store, and measures what its size costs.
-func (c *storeCluster) runCapacity(ctx context.Context, o options, out io.Writer) {
-	b := &capacityBench{storeCluster: c, out: out, updates: make([]atomic.Int32, o.stored)}
+func (c *storeCluster) runCapacity(ctx context.Context, o options, stored int, out io.Writer) {
+	b := &capacityBench{storeCluster: c, out: out, updates: make([]atomic.Int32, stored)}
 	c.makeDir()
 	c.start(ctx)
 	b.fill(ctx)

@@ -27,7 +27,7 @@ import (
 // use a PostgreSQL server with default settings if db is set, MongoDB if mongo is, or the built-in store.
 //
 // It is also the testing.TB that package pgtest needs. Its methods report an error by Fatal, which
-// panics, so only the goroutine of runStore may call them.
+// panics, so only the goroutine of withCluster may call them.
 type storeCluster struct {
 	testing.TB // nil; pgtest uses only the methods that are defined here
 
@@ -77,57 +77,37 @@ func (c *storeCluster) close() {
 	}
 }
 
-// runStore runs a benchmark of a store, or --worker.
-func runStore(ctx context.Context, o options, stdout, stderr io.Writer) (err error) {
-	if o.worker != nil {
-		return runWorker(ctx, o.worker, stdout, stderr)
-	}
-	c := &storeCluster{keys: keysOf("key-"), profiles: o.profile, stderr: stderr, processes: map[string]workerProcess{}}
-	defer func() {
-		c.close()
-		switch p := recover().(type) {
-		case nil:
-		case fatal:
-			err = p.error
-		default:
-			panic(p)
-		}
-	}()
-	switch o.comparison.name {
-	case "builtin":
-		c.runBuiltin(ctx, o, stdout)
-	case "mongodb":
-		c.runMongo(ctx, o, stdout)
-	case "restate":
-		c.runRestate(ctx, o, stdout)
-	case "workflows":
-		c.runWorkflows(ctx, o, stdout)
-	case "sockets":
-		c.runSockets(ctx, o, stdout)
-	case "apps":
-		c.runApps(ctx, o, stdout)
-	case "transfers":
-		c.runTransfers(ctx, o, stdout)
-	case "growth":
-		c.runGrowth(ctx, o, stdout)
-	case "capacity":
-		c.runCapacity(ctx, o, stdout)
-	default:
-		c.runOnPostgres(ctx, o, stdout)
-	}
-	return nil
+// newStoreCluster returns a cluster that has started nothing yet.
+func newStoreCluster(keys []string, profiles string, stderr io.Writer) *storeCluster {
+	return &storeCluster{keys: keys, profiles: profiles, stderr: stderr, processes: map[string]workerProcess{}}
 }
 
-func (c *storeCluster) runOnPostgres(ctx context.Context, o options, stdout io.Writer) {
+// withCluster gives measure a new storeCluster, and closes it afterwards. It turns a call of Fatal
+// into an error.
+func withCluster(measure func(ctx context.Context, c *storeCluster, o options, out io.Writer)) runFunc {
+	return func(ctx context.Context, o options, stdout, stderr io.Writer) (err error) {
+		c := newStoreCluster(keysOf("key-"), o.profile, stderr)
+		defer func() {
+			c.close()
+			switch p := recover().(type) {
+			case nil:
+			case fatal:
+				err = p.error
+			default:
+				panic(p)
+			}
+		}()
+		measure(ctx, c, o, stdout)
+		return nil
+	}
+}
+
+// startOnPostgres starts a database and the nodes, and describes them.
+func (c *storeCluster) startOnPostgres(ctx context.Context, out io.Writer) {
 	c.db = pgtest.Start(c)
 	c.start(ctx)
-	fmt.Fprintf(stdout, "PostgreSQL %s, fsync %s; %d node processes, %d entities with states of %d bytes\n",
+	fmt.Fprintf(out, "PostgreSQL %s, fsync %s; %d node processes, %d entities with states of %d bytes\n",
 		c.db.Query("SHOW server_version"), c.db.Query("SHOW fsync"), len(c.workers), len(c.keys), stateBytes)
-	if o.comparison.name == "postgres" {
-		c.runDurable(ctx, o, stdout)
-	} else {
-		c.runTimers(ctx, o, stdout)
-	}
 }
 
 // startNodes starts three workers and the observer.
@@ -175,7 +155,7 @@ func (c *storeCluster) startWorker(name string) {
 	if len(c.workers) > 0 {
 		seed = c.processes[c.workers[0]].addr
 	}
-	cmd := exec.Command(self, "--worker="+name, "--worker="+addr, "--worker="+seed, "--worker="+location)
+	cmd := exec.Command(self, "worker", "--name", name, "--bind", addr, "--seed", seed, "--store", location)
 	if _, err := fmt.Fscanln(c.startProcess(cmd), &addr); err != nil {
 		c.Fatalf("%s did not start: %v", name, err)
 	}

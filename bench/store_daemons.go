@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -21,6 +22,11 @@ import (
 type build struct {
 	daemon string
 	apps   string // a copy of the directory apps, with both SDKs installed in it
+}
+
+// addBinaryFlag adds the flag whose value buildMeshnode takes.
+func addBinaryFlag(cmd *cobra.Command, daemon *string) {
+	cmd.Flags().StringVar(daemon, "binary", "", "use this `file` instead of building meshnode from this tree")
 }
 
 // buildMeshnode builds the SDKs, and the daemon unless one is given. The working

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
@@ -40,8 +41,22 @@ func (c *storeCluster) createBareTable() {
 		INSERT INTO bare SELECT i, 0, repeat('x', %d)::bytea FROM generate_series(1, %d) i; ANALYZE bare`, stateBytes, entityKeys))
 }
 
-// runDurable compares calls to durable entities with one PostgreSQL transaction per update.
-func (c *storeCluster) runDurable(ctx context.Context, o options, out io.Writer) {
+func postgresCommand() *cobra.Command {
+	return comparison{
+		name:        "postgres",
+		summary:     "Durable entities on PostgreSQL, versus bare updates",
+		rounds:      3,
+		window:      10 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runPostgres(ctx, o, out)
+		}),
+	}.command()
+}
+
+// runPostgres compares calls to durable entities with one PostgreSQL transaction per update.
+func (c *storeCluster) runPostgres(ctx context.Context, o options, out io.Writer) {
+	c.startOnPostgres(ctx, out)
 	c.createBareTable()
 	r := c.compare(ctx, o, out, []updateLoad{
 		{fmt.Sprintf("bare updates, %d connections", bareConnections), func() updateRun { return c.pgbench(ctx, bareConnections, o.window) }},

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/admin"
@@ -22,8 +23,9 @@ import (
 // growthBench runs the cases of "bench growth" on one cluster.
 type growthBench struct {
 	*storeCluster
-	o   options
-	out io.Writer
+	o    options
+	size int // rows of the long list, and indexed entities
+	out  io.Writer
 }
 
 type growthCase struct {
@@ -31,30 +33,79 @@ type growthCase struct {
 	run  func(*growthBench, context.Context)
 }
 
+// growthCases lists last the cases that leave work in the background.
+func growthCases() []growthCase {
+	return []growthCase{
+		{"messages", (*growthBench).messages},
+		{"neighbor", (*growthBench).neighbor},
+		{"find", (*growthBench).find},
+		{"rows", (*growthBench).rows},
+	}
+}
+
+const minGrowthSize = 100
+
+// growthFlags holds the flags of "bench growth".
+type growthFlags struct {
+	cases  *selection
+	stores *selection
+	size   int
+}
+
+func growthCommand() *cobra.Command {
+	flags := growthFlags{
+		cases:  selectAll(namesOf(growthCases(), func(g growthCase) string { return g.name })...),
+		stores: selectAll("builtin", "postgres"),
+	}
+	cmd := comparison{
+		name:        "growth",
+		summary:     "Long lists, a large index, a neighbor of 10 MB, and many messages to one key",
+		rounds:      3,
+		window:      3 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runGrowth(ctx, o, flags, out)
+		}),
+	}.command()
+	flags.cases.addFlag(cmd, "cases", "the measurements to make")
+	flags.stores.addFlag(cmd, "stores", "the stores to measure")
+	cmd.Flags().IntVar(&flags.size, "size", 1_000_000, "rows of the long list, and indexed entities")
+	setQuickDefault(cmd, "size", 2000)
+	return cmd
+}
+
 // runGrowth measures what large entities, many entities and long queues cost.
-func (c *storeCluster) runGrowth(ctx context.Context, o options, out io.Writer) {
-	cases, err := pick([]growthCase{ // those that leave work in the background come last
-		{"messages", (*growthBench).messages}, {"neighbor", (*growthBench).neighbor}, {"find", (*growthBench).find}, {"rows", (*growthBench).rows},
-	}, o.cases, func(g growthCase) string { return g.name })
-	c.check(err)
+func (c *storeCluster) runGrowth(ctx context.Context, o options, flags growthFlags, out io.Writer) {
+	if flags.size < minGrowthSize {
+		c.Fatalf("--size: at least %d", minGrowthSize)
+	}
 	c.check(os.Setenv(growthEnv, "1"))
-	c.keys = c.keys[:1000]
-	stores, err := pick([]string{"builtin", "postgres"}, o.stores, func(name string) string { return name })
-	c.check(err)
-	for _, store := range stores {
-		c.dir, c.db, c.workers, c.processes = "", nil, nil, map[string]workerProcess{}
-		_, stop := c.newCluster()
-		if c.makeDir(); store == "postgres" {
-			c.db = pgtest.Start(c)
+	for _, store := range flags.stores.names {
+		b := &growthBench{
+			storeCluster: newStoreCluster(c.keys[:1000], c.profiles, c.stderr),
+			o:            o,
+			size:         flags.size,
+			out:          out,
 		}
-		c.start(ctx)
-		for _, g := range cases {
-			fmt.Fprintf(out, "%s, %s:\n", store, g.name)
-			stopProfile := c.profile(ctx, store+"-"+g.name)
-			g.run(&growthBench{c, o, out}, ctx)
-			stopProfile()
+		b.measureCases(ctx, store, flags.cases)
+	}
+}
+
+func (b *growthBench) measureCases(ctx context.Context, store string, cases *selection) {
+	defer b.close()
+	b.makeDir()
+	if store == "postgres" {
+		b.db = pgtest.Start(b.storeCluster)
+	}
+	b.start(ctx)
+	for _, g := range growthCases() {
+		if !cases.has(g.name) {
+			continue
 		}
-		stop()
+		fmt.Fprintf(b.out, "%s, %s:\n", store, g.name)
+		stopProfile := b.profile(ctx, store+"-"+g.name)
+		g.run(b, ctx)
+		stopProfile()
 	}
 }
 
@@ -73,7 +124,7 @@ func (b *growthBench) edit(ctx context.Context, key string, e roomEdit) {
 func (b *growthBench) messages(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	count := min(3000, b.o.size)
+	count := min(3000, b.size)
 	for round := range b.o.rounds {
 		key, began := fmt.Sprint("inbox-", round), time.Now()
 		var g errgroup.Group
@@ -166,7 +217,7 @@ func latencyText(h *histogram) string {
 
 // find looks up random topics, whose rooms are spread over all keys.
 func (b *growthBench) find(ctx context.Context) {
-	topics, began := b.o.size/pageSize, time.Now()
+	topics, began := b.size/pageSize, time.Now()
 	b.edit(ctx, storedKey(0), roomEdit{Topic: topicOf(0)})
 	const batch = 1000 // each is one transaction of PostgreSQL
 	g, filling := errgroup.WithContext(ctx)
@@ -210,10 +261,10 @@ func (b *growthBench) keysOfSpare(ctx context.Context, n int) (keys []string) {
 func (b *growthBench) rows(ctx context.Context) {
 	keys := b.keysOfSpare(ctx, 3)
 	short, long, probe, began := keys[0], keys[1], keys[2], time.Now()
-	for left := b.o.size; left > 0; left -= 10_000 {
+	for left := b.size; left > 0; left -= 10_000 {
 		b.edit(ctx, long, roomEdit{Push: min(left, 10_000)})
 	}
-	fmt.Fprintf(b.out, "  pushed %d rows in %.0f s\n", b.o.size, time.Since(began).Seconds())
+	fmt.Fprintf(b.out, "  pushed %d rows in %.0f s\n", b.size, time.Since(began).Seconds())
 	compare := func(title string, samples int, prepare func(), call func(key string)) {
 		var h [2]histogram
 		for range b.o.rounds {

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spf13/cobra"
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	mongooptions "go.mongodb.org/mongo-driver/v2/mongo/options"
@@ -22,11 +23,25 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
+func mongodbCommand() *cobra.Command {
+	stores := selectAll("1", "2", "4", "postgres", "builtin")
+	cmd := comparison{
+		name:        "mongodb",
+		summary:     "Durable entities on 1, 2 and 4 shards, versus bare updates and the other stores; needs mongod and mongos",
+		rounds:      3,
+		window:      3 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runMongo(ctx, o, stores.names, out)
+		}),
+	}.command()
+	stores.addFlag(cmd, "stores", "the stores to measure; a number stands for MongoDB with so many shards")
+	return cmd
+}
+
 // runMongo runs one load on sharded clusters and on the other stores. They run one after another,
 // because idle servers take CPU.
-func (c *storeCluster) runMongo(ctx context.Context, o options, out io.Writer) {
-	stores, err := pick([]string{"1", "2", "4", "postgres", "builtin"}, o.stores, func(s string) string { return s })
-	c.check(err)
+func (c *storeCluster) runMongo(ctx context.Context, o options, stores []string, out io.Writer) {
 	if o.quick {
 		c.keys = c.keys[:1000]
 	}
@@ -35,7 +50,7 @@ func (c *storeCluster) runMongo(ctx context.Context, o options, out io.Writer) {
 	}
 	fmt.Fprintf(out, "3 node processes, %d entities with states of %d bytes\n", len(c.keys), stateBytes)
 	for _, name := range stores {
-		each := &storeCluster{keys: c.keys, profiles: c.profiles, stderr: c.stderr, processes: map[string]workerProcess{}}
+		each := newStoreCluster(c.keys, c.profiles, c.stderr)
 		each.measureStore(ctx, o, name, out)
 	}
 }

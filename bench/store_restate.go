@@ -12,6 +12,8 @@ import (
 	"runtime"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 )
 
 const restateVersion, restateSDKVersion = "1.8.1", "1.17.2"
@@ -24,10 +26,26 @@ type restateComparison struct {
 	meshnode build
 }
 
+func restateCommand() *cobra.Command {
+	var binary string
+	cmd := comparison{
+		name:        "restate",
+		summary:     "A Node.js counter over HTTP, versus one on Restate; needs npm",
+		rounds:      3,
+		window:      10 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runRestate(ctx, o, binary, out)
+		}),
+	}.command()
+	addBinaryFlag(cmd, &binary)
+	return cmd
+}
+
 // runRestate compares the two. The working directory must be this package's.
-func (c *storeCluster) runRestate(ctx context.Context, o options, out io.Writer) {
+func (c *storeCluster) runRestate(ctx context.Context, o options, binary string, out io.Writer) {
 	c.makeDir()
-	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, o.binary)}
+	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, binary)}
 	r.install(ctx)
 	fmt.Fprintf(out, "Restate %s with its SDK %s, Node.js %s; three nodes and three copies in %s, %d counters\n",
 		restateVersion, restateSDKVersion, strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version"))), os.TempDir(), counterKeys)

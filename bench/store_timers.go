@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/meshnode/meshnode/rpc"
@@ -29,8 +30,26 @@ type timerBench struct {
 	set   int // timers
 }
 
+func timersCommand() *cobra.Command {
+	var pending int
+	cmd := comparison{
+		name:        "timers",
+		summary:     "Lateness of durable timers, and table sizes, on PostgreSQL",
+		window:      2 * time.Minute,
+		quickWindow: 3 * time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.check(checkRange("--pending", pending, entityKeys, 1000*entityKeys))
+			c.runTimers(ctx, o, pending, out)
+		}),
+	}.command()
+	cmd.Flags().IntVar(&pending, "pending", 1_000_000, "number of pending timers")
+	setQuickDefault(cmd, "pending", 20_000)
+	return cmd
+}
+
 // runTimers measures the cost and the lateness of durable timers, and checks that each fires once.
-func (c *storeCluster) runTimers(ctx context.Context, o options, out io.Writer) {
+func (c *storeCluster) runTimers(ctx context.Context, o options, pending int, out io.Writer) {
+	c.startOnPostgres(ctx, out)
 	b, window := &timerBench{storeCluster: c, out: out}, min(o.window, 20*time.Second)
 	fmt.Fprintf(out, "\n%d calls/s, each sets a timer of %v; sizes in MB:\n%8s", timerRate, timerDelay, "time")
 	for _, table := range storeTables {
@@ -40,12 +59,12 @@ func (c *storeCluster) runTimers(ctx context.Context, o options, out io.Writer) 
 	b.steady(ctx, "steady", o.window, b.printSizes)
 	fmt.Fprintln(out, c.idle(ctx, "idle", window, 1))
 
-	began, perKey := time.Now(), o.pending/len(c.keys)
+	began, perKey := time.Now(), pending/len(c.keys)
 	c.eachKey(ctx, func(ctx context.Context, key string) error {
 		_, err := arm.Call(ctx, c.n, key, &armRequest{First: b.names, Count: perKey, Delay: 24 * time.Hour}, rpc.Timeout(time.Minute))
 		return err
 	})
-	pending := perKey * len(c.keys)
+	pending = perKey * len(c.keys) // rounded down
 	b.names, b.set = b.names+perKey, b.set+pending
 	fmt.Fprintf(out, "\n%d timers are pending, set in %.1f s:\n", pending, time.Since(began).Seconds())
 	fmt.Fprintln(out, c.idle(ctx, "idle-pending", window, 1))

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 )
 
@@ -56,15 +58,36 @@ type transferBench struct {
 
 type transferCell struct{ peer, distribution string }
 
-func (c *storeCluster) runTransfers(ctx context.Context, o options, out io.Writer) {
-	if o.peers == nil {
-		o.peers = []string{"meshnode", "pgbench"}
+func transfersCommand() *cobra.Command {
+	peers := &selection{
+		all:   []string{"meshnode", "builtin", "pgbench", "read-committed"},
+		names: []string{"meshnode", "pgbench"},
 	}
-	peers, err := pick([]string{"meshnode", "builtin", "pgbench", "read-committed"}, o.peers, func(name string) string { return name })
-	c.check(err)
-	b := &transferBench{storeCluster: c, o: o, out: out, rates: map[transferCell][]float64{}, setups: map[transferCell]sqlSetup{}}
-	b.cases, err = pick(distributions(), o.cases, func(d distribution) string { return d.name })
-	c.check(err)
+	cases := selectAll(namesOf(distributions(), func(d distribution) string { return d.name })...)
+	cmd := comparison{
+		name:        "transfers",
+		summary:     "Transactions over two accounts on PostgreSQL, versus serializable ones; needs pgbench 15 or later",
+		rounds:      3,
+		window:      4 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runTransfers(ctx, o, peers.names, cases, out)
+		}),
+	}.command()
+	peers.addFlag(cmd, "peers", "the systems to measure; also builtin (meshnode on that store) or read-committed (pgbench at that level)")
+	cases.addFlag(cmd, "cases", "how the accounts are drawn")
+	return cmd
+}
+
+func (c *storeCluster) runTransfers(ctx context.Context, o options, peers []string, cases *selection, out io.Writer) {
+	b := &transferBench{
+		storeCluster: c,
+		o:            o,
+		out:          out,
+		cases:        slices.DeleteFunc(distributions(), func(d distribution) bool { return !cases.has(d.name) }),
+		rates:        map[transferCell][]float64{},
+		setups:       map[transferCell]sqlSetup{},
+	}
 	c.makeDir()
 	c.db = pgtest.Start(c)
 	fmt.Fprintf(out, "PostgreSQL %s, fsync %s; %d accounts; 3 nodes with %s; %v each\n",
@@ -91,7 +114,8 @@ func (c *storeCluster) runTransfers(ctx context.Context, o options, out io.Write
 // tables, so that neither pruning nor vacuuming takes time from pgbench.
 func (b *transferBench) measureNodes(ctx context.Context, peer string) {
 	dir, stop := b.newCluster()
-	c := &storeCluster{dir: dir, keys: slices.Clone(b.keys), stderr: b.stderr, profiles: b.profiles, processes: map[string]workerProcess{}}
+	c := newStoreCluster(slices.Clone(b.keys), b.profiles, b.stderr)
+	c.dir = dir
 	if peer == "meshnode" {
 		c.db = b.db
 		defer b.db.Query("DROP SCHEMA IF EXISTS meshnode CASCADE")

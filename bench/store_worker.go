@@ -5,7 +5,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +18,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
@@ -77,23 +77,36 @@ var (
 
 const storeClusterName = "bench-durable"
 
+// workerCommand is the process that storeCluster.startWorker starts.
+func workerCommand() *cobra.Command {
+	cfg := node.Config{Cluster: storeClusterName}
+	var location string
+	cmd := &cobra.Command{
+		Use:    "worker",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg.Logger = zerolog.New(cmd.ErrOrStderr()).Level(zerolog.WarnLevel)
+			return runWorker(cmd.Context(), cfg, location, cmd.OutOrStdout())
+		},
+	}
+	cmd.Flags().StringVar(&cfg.Name, "name", "", "the node's name")
+	cmd.Flags().StringVar(&cfg.Bind, "bind", "", "the address to listen on")
+	cmd.Flags().StringSliceVar(&cfg.Seeds, "seed", nil, "the address of a member to join")
+	cmd.Flags().StringVar(&location, "store", "", "the URL of a database, or the directory of the built-in store")
+	return cmd
+}
+
 // runWorker runs a node with default settings. It prints its address, and exits when its standard
 // input closes, so that it cannot outlive the benchmark.
-func runWorker(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	if len(args) != 4 {
-		return errors.New("--worker: want a name, an address, a seed, and a database or directory")
-	}
-	cfg := node.Config{Name: args[0], Bind: args[1], Cluster: storeClusterName, Logger: zerolog.New(stderr).Level(zerolog.WarnLevel)}
-	if args[2] != "" {
-		cfg.Seeds = []string{args[2]}
-	}
+func runWorker(ctx context.Context, cfg node.Config, location string, stdout io.Writer) error {
 	n, err := node.New(cfg)
 	if err != nil {
 		return err
 	}
 	defer n.Close()
 	w := new(storeWorker)
-	if w.store, err = openStore(ctx, n, args[3]); err != nil {
+	if w.store, err = openStore(ctx, n, location); err != nil {
 		return err
 	}
 	w.register(n, entity.NewHost(n, entity.WithStore(w.store)))

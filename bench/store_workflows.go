@@ -12,23 +12,47 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 )
 
+// workflowFlags holds the flags of "bench workflows".
+type workflowFlags struct {
+	cases      *selection
+	binary     string
+	partitions int // of Restate
+}
+
+func workflowsCommand() *cobra.Command {
+	flags := workflowFlags{cases: selectAll("restate", "position", "sleeping")}
+	cmd := comparison{
+		name:        "workflows",
+		summary:     "Node.js workflows versus Restate's, late steps, and 100,000 sleeping runs; needs npm",
+		rounds:      3,
+		window:      6 * time.Second,
+		quickWindow: time.Second,
+		run: withCluster(func(ctx context.Context, c *storeCluster, o options, out io.Writer) {
+			c.runWorkflows(ctx, o, flags, out)
+		}),
+	}.command()
+	flags.cases.addFlag(cmd, "cases", "the measurements to make")
+	cmd.Flags().IntVar(&flags.partitions, "partitions", 3, "number of Restate's partitions")
+	addBinaryFlag(cmd, &flags.binary)
+	return cmd
+}
+
 // runWorkflows measures apps/workflows.mjs. The working directory must be this package's.
-func (c *storeCluster) runWorkflows(ctx context.Context, o options, out io.Writer) {
-	cases, err := pick([]string{"restate", "position", "sleeping"}, o.cases, func(name string) string { return name })
-	c.check(err)
+func (c *storeCluster) runWorkflows(ctx context.Context, o options, flags workflowFlags, out io.Writer) {
 	c.makeDir()
-	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, o.binary)}
+	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, flags.binary)}
 	position, sleepers := 5000, 100_000
 	if o.quick {
 		position, sleepers = 100, 200
 	}
-	for _, name := range cases {
+	for _, name := range flags.cases.names {
 		switch name {
 		case "restate":
-			r.compareWorkflows(ctx, o, out)
+			r.compareWorkflows(ctx, o, flags.partitions, out)
 		case "position":
 			r.measurePosition(ctx, o, position, out)
 		case "sleeping":
@@ -73,7 +97,7 @@ func (r *restateComparison) startWorkflows(ctx context.Context) (_ *workflowServ
 	return &workflowService{counterService: s}, stop
 }
 
-func (r *restateComparison) compareWorkflows(ctx context.Context, o options, out io.Writer) {
+func (r *restateComparison) compareWorkflows(ctx context.Context, o options, partitions int, out io.Writer) {
 	r.install(ctx)
 	onMeshnode := func() []updateRun {
 		s, stop := r.startWorkflows(ctx)
@@ -83,7 +107,7 @@ func (r *restateComparison) compareWorkflows(ctx context.Context, o options, out
 	onRestate := func() []updateRun {
 		dir, stop := r.newCluster()
 		defer stop()
-		s := &workflowService{counterService: r.startRestate(ctx, dir, o.partitions, "RESTATE_DEFAULT_REPLICATION=2")}
+		s := &workflowService{counterService: r.startRestate(ctx, dir, partitions, "RESTATE_DEFAULT_REPLICATION=2")}
 		r.connect(ctx, s.counterService)
 		return r.loadOrders(ctx, o.window, nil, func(n *int) error { return s.postJSON("/order/run-%d/run", s.newRun(), `{"n":1}`, n) })
 	}
@@ -91,7 +115,7 @@ func (r *restateComparison) compareWorkflows(ctx context.Context, o options, out
 	for i := range rounds {
 		rounds[i] = append(onMeshnode(), onRestate()...)
 	}
-	fmt.Fprintf(out, "three steps on three nodes; Restate %s with %d partitions and replication 2\n", restateVersion, o.partitions)
+	fmt.Fprintf(out, "three steps on three nodes; Restate %s with %d partitions and replication 2\n", restateVersion, partitions)
 	writeRestateTable(out, o, rounds, "runs/s", 3, 0.5)
 }
 

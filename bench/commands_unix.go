@@ -1,0 +1,23 @@
+//go:build unix
+
+package main
+
+import "github.com/spf13/cobra"
+
+// unixCommands returns the commands that start stores or apps.
+func unixCommands() []*cobra.Command {
+	return []*cobra.Command{
+		builtinCommand(),
+		postgresCommand(),
+		mongodbCommand(),
+		restateCommand(),
+		workflowsCommand(),
+		appsCommand(),
+		socketsCommand(),
+		transfersCommand(),
+		growthCommand(),
+		capacityCommand(),
+		timersCommand(),
+		workerCommand(),
+	}
+}

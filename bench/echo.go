@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+const maxEchoCallers = 4096
+
+func callsCommand() *cobra.Command {
+	b := &echoBench{
+		name:      "calls",
+		bodyBytes: 64,
+		peers:     []peerType{grpcService.inChild(), meshTypedService.inChild(), ringpopService.inChild()},
+	}
+	return b.command("Typed, keyed calls between two processes, versus grpc-go and ringpop")
+}
+
+func rawCommand() *cobra.Command {
+	b := &echoBench{
+		name:      "raw",
+		bodyBytes: 64,
+		peers:     []peerType{{"limit", startLimit}, meshRawService.inProcess()},
+	}
+	return b.command("Raw inline calls in one process, versus a minimal multiplexed echo")
+}
+
+func largeCommand() *cobra.Command {
+	b := &echoBench{
+		name:      "large",
+		bodyBytes: 64 << 10,
+		peers:     []peerType{{"arpc", startARPC}, meshRawService.inProcess(), meshTypedService.inProcess()},
+	}
+	return b.command("Bodies of 64 KiB in one process, versus arpc")
+}
+
+// echoBench compares the echo calls of several peers. A peer is a client and a server of one library.
+// A cell is a peer, a body size and a number of callers. Each round measures all cells, each with a
+// fresh peer, and rotates the order of the peers. A failed cell is omitted, and reported at the end.
+//
+// Invariant: ratios refer to the first of peers, even if it is not selected.
+type echoBench struct {
+	name      string
+	bodyBytes int
+	peers     []peerType
+
+	// Flags.
+	selected *selection
+	callers  []int
+	output   string
+}
+
+func (b *echoBench) command(summary string) *cobra.Command {
+	cmd := comparison{
+		name:        b.name,
+		summary:     summary,
+		rounds:      5,
+		window:      time.Second,
+		quickWindow: 200 * time.Millisecond,
+		run:         b.run,
+	}.command()
+	b.selected = selectAll(namesOf(b.peers, func(p peerType) string { return p.name })...)
+	b.selected.addFlag(cmd, "peers", "the libraries to measure")
+	cmd.Flags().IntSliceVar(&b.callers, "callers", []int{1, 64, 512}, "numbers of concurrent callers")
+	cmd.Flags().StringVarP(&b.output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func (b *echoBench) checkFlags() error {
+	for _, n := range b.callers {
+		if err := checkRange("--callers", n, 1, maxEchoCallers); err != nil {
+			return err
+		}
+	}
+	if b.output != "text" && b.output != "json" {
+		return fmt.Errorf("--output: %q is neither text nor json", b.output)
+	}
+	return nil
+}
+
+func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {
+	if err := b.checkFlags(); err != nil {
+		return err
+	}
+	p := plan{
+		baseline: b.peers[0].name,
+		size:     b.bodyBytes,
+		callers:  b.callers,
+		rounds:   o.rounds,
+		timing:   timing{warm: o.window / 5, window: o.window},
+	}
+	for _, peer := range b.peers {
+		if b.selected.has(peer.name) {
+			p.peers = append(p.peers, peer)
+		}
+	}
+	stop, err := startProfile(o.profile, b.name)
+	if err != nil {
+		return err
+	}
+	defer stop()
+
+	rows, failed := p.run(ctx, stderr)
+	if len(rows) == 0 {
+		return failed
+	}
+	if b.output == "json" {
+		return errors.Join(failed, writeJSON(stdout, rows))
+	}
+	fmt.Fprintf(stdout, "%s, %s/%s, GOMAXPROCS=%d; medians of %s\n\n",
+		runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), roundsText(o.rounds))
+	return errors.Join(failed, writeTables(stdout, rows, p.baseline))
+}
