@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -185,7 +184,9 @@ func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r
 			return r, err
 		}
 	}
-	ignore, old, fresh := func(int) {}, keysOf("key-"), keysOf("new-")
+	ignore := func(int) {}
+	old := keysOf("key-")
+	fresh := keysOf("new-")
 	if _, err := each(ctx, p, old, ignore); err != nil { // warm up connections and let the join finish
 		return r, err
 	}
@@ -194,7 +195,8 @@ func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r
 		return r, err
 	}
 	r.activations = entityKeys / took.Seconds()
-	rounds, began := 1, time.Now()
+	rounds := 1
+	began := time.Now()
 	for ; time.Since(began) < window; rounds++ {
 		if _, err := each(ctx, p, old, ignore); err != nil {
 			return r, err
@@ -213,7 +215,8 @@ func measureEntities(ctx context.Context, p entityPeer, window time.Duration) (r
 	}); err != nil {
 		return r, err
 	}
-	r.move, r.kept = time.Since(began).Seconds(), int(kept.Load())
+	r.move = time.Since(began).Seconds()
+	r.kept = int(kept.Load())
 	return r, nil
 }
 
@@ -251,31 +254,29 @@ func runEntities(ctx context.Context, o options, out, progress io.Writer) error 
 			rows[name] = append(rows[name], row)
 		}
 	}
-	median := func(name string, of func(entityRow) float64) float64 {
-		var list []float64
-		for _, r := range rows[name] {
-			list = append(list, of(r))
-		}
-		slices.Sort(list)
-		return list[len(list)/2]
-	}
-	fmt.Fprintf(out, "%d entities on two nodes, %d callers at one of them; medians of %d rounds\n", entityKeys, entityCallers, o.rounds)
-	fmt.Fprintf(out, "%-14s %14s %12s %22s %16s\n", "", "activations/s", "calls/s", "a third node joins, ms", "states kept")
-	for _, name := range peers {
-		fmt.Fprintf(out, "%-14s %14.0f %12.0f %22.0f %16.0f\n", name,
-			median(name, func(r entityRow) float64 { return r.activations }), median(name, func(r entityRow) float64 { return r.calls }),
-			median(name, func(r entityRow) float64 { return 1000 * r.move }), median(name, func(r entityRow) float64 { return float64(r.kept) }))
-	}
-	times := func(of func(ours, theirs entityRow) float64) float64 {
-		var list []float64
-		for i, ours := range rows[peers[0]] {
-			list = append(list, of(ours, rows[peers[1]][i]))
-		}
-		slices.Sort(list)
-		return list[len(list)/2]
-	}
-	fmt.Fprintf(out, "%-14s %13.1fx %11.1fx %21.1fx\n", "within a round",
-		times(func(a, b entityRow) float64 { return a.activations / b.activations }),
-		times(func(a, b entityRow) float64 { return a.calls / b.calls }), times(func(a, b entityRow) float64 { return b.move / a.move }))
+	writeEntityTable(out, rows["meshnode"], rows["Proto.Actor"])
 	return nil
+}
+
+// writeEntityTable takes one row per round for each peer.
+func writeEntityTable(out io.Writer, ours, theirs []entityRow) {
+	fmt.Fprintf(out, "%d entities on two nodes, %d callers at one of them; medians of %s\n", entityKeys, entityCallers, roundsText(len(ours)))
+	fmt.Fprintf(out, "%-14s %14s %12s %22s %16s\n", "", "activations/s", "calls/s", "a third node joins, ms", "states kept")
+	writePeer := func(name string, rows []entityRow) {
+		fmt.Fprintf(out, "%-14s %14.0f %12.0f %22.0f %16.0f\n", name,
+			medianOf(rows, func(r entityRow) float64 { return r.activations }),
+			medianOf(rows, func(r entityRow) float64 { return r.calls }),
+			medianOf(rows, func(r entityRow) float64 { return 1000 * r.move }),
+			medianOf(rows, func(r entityRow) float64 { return float64(r.kept) }))
+	}
+	writePeer("meshnode", ours)
+	writePeer("Proto.Actor", theirs)
+
+	var activations, calls, move []float64 // how many times better we are in each round
+	for round := range ours {
+		activations = append(activations, ours[round].activations/theirs[round].activations)
+		calls = append(calls, ours[round].calls/theirs[round].calls)
+		move = append(move, theirs[round].move/ours[round].move)
+	}
+	fmt.Fprintf(out, "%-14s %13.1fx %11.1fx %21.1fx\n", "within a round", median(activations), median(calls), median(move))
 }

@@ -26,6 +26,7 @@ import (
 const (
 	socketIssuer  = "https://issuer.test"
 	callsInFlight = 48
+	pagesAtOnce   = 32   // that connect, subscribe or close
 	roomSize      = 1000 // also the users that call in turn, each within their rate limit
 )
 
@@ -56,30 +57,19 @@ func socketsCommand() *cobra.Command {
 // runSockets measures /v1/connect. Each round has a new node, because a process seldom returns memory.
 func (c *storeCluster) runSockets(ctx context.Context, o options, binary string, out io.Writer) {
 	c.makeDir()
-	b, users := c.buildMeshnode(ctx, binary), 10_000
+	b := c.buildMeshnode(ctx, binary)
+	users := 10_000
 	if o.quick {
 		users = roomSize
 	}
 	tokens := c.issueTokens(users)
-	var names []string
-	values := map[string][]float64{}
+	var table rangeTable
 	for range o.rounds {
-		c.socketRound(ctx, b, tokens, o.window, func(name string, value float64) {
-			if values[name] = append(values[name], value); len(values[name]) == 1 {
-				names = append(names, name)
-			}
-		})
+		c.socketRound(ctx, b, tokens, o.window, table.add)
 	}
-	fmt.Fprintf(out, "one node with an in-memory kind in Node.js, without TLS; %d users; %d calls in flight; %s\n\n", users, callsInFlight, roundsText(o.rounds))
-	lines := [][]string{{"", "median", "min", "max"}}
-	for _, name := range names {
-		v := values[name]
-		lines = append(lines, []string{name, short(median(v)), short(slices.Min(v)), short(slices.Max(v))})
-	}
-	var table bytes.Buffer
-	align(&table, lines)
-	_, err := table.WriteTo(out)
-	c.check(err)
+	fmt.Fprintf(out, "one node with an in-memory kind in Node.js, without TLS; %d users; %d calls in flight; %s\n\n",
+		users, callsInFlight, roundsText(o.rounds))
+	c.check(table.write(out))
 }
 
 // issueTokens also writes the node's key file and policy.
@@ -87,8 +77,10 @@ func (c *storeCluster) issueTokens(users int) (tokens []string) {
 	public, private, err := ed25519.GenerateKey(nil)
 	c.check(err)
 	encode := base64.RawURLEncoding.EncodeToString
-	c.check(os.WriteFile(filepath.Join(c.dir, "keys.json"), fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k","x":%q}]}`, encode(public)), 0o600))
-	c.check(os.WriteFile(filepath.Join(c.dir, "policy.yaml"), []byte("rules: [{role: user, methods: [room.Add, room.Say, room.WatchEvents]}]"), 0o600))
+	keys := fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"k","x":%q}]}`, encode(public))
+	c.check(os.WriteFile(filepath.Join(c.dir, "keys.json"), keys, 0o600))
+	policy := []byte("rules: [{role: user, methods: [room.Add, room.Say, room.WatchEvents]}]")
+	c.check(os.WriteFile(filepath.Join(c.dir, "policy.yaml"), policy, 0o600))
 	for i := range users {
 		claims := fmt.Appendf(nil, `{"iss":%q,"aud":"bench","sub":"user-%d","exp":%d}`, socketIssuer, i, time.Now().Add(time.Hour).Unix())
 		signed := encode([]byte(`{"alg":"EdDSA","kid":"k"}`)) + "." + encode(claims)
@@ -103,34 +95,46 @@ func (c *storeCluster) socketRound(ctx context.Context, b build, tokens []string
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute+10*window) // closes the sockets
 	defer cancel()
 	urls := c.freeURLs(3)
-	pid := c.startServer(nil, b.daemon, "run", "--bind", hostOf(urls[0]), "--http", hostOf(urls[1]), "--http-public", hostOf(urls[2]),
-		"--jwt-issuer", socketIssuer, "--jwt-audience", "bench", "--jwt-keys", filepath.Join(c.dir, "keys.json"),
-		"--policy", filepath.Join(c.dir, "policy.yaml"), "--log-level", "error", "--", "node", filepath.Join(b.apps, "room.mjs"))
-	c.awaitPost(ctx, urls[1], "/v1/call/room.Add?key=0", "")
-	pages, before := make([]page, len(tokens)), c.residentKiB(pid)
-	c.eachPage(pages, 32, func(i int, p *page) error {
-		p.name, p.token = strconv.Itoa(i), tokens[i]
-		return p.dial(ctx, urls[2])
+	meshURL, internalURL, publicURL := urls[0], urls[1], urls[2]
+	pid := c.startServer(nil, b.daemon, "run",
+		"--bind", hostOf(meshURL),
+		"--http", hostOf(internalURL),
+		"--http-public", hostOf(publicURL),
+		"--jwt-issuer", socketIssuer,
+		"--jwt-audience", "bench",
+		"--jwt-keys", filepath.Join(c.dir, "keys.json"),
+		"--policy", filepath.Join(c.dir, "policy.yaml"),
+		"--log-level", "error",
+		"--", "node", filepath.Join(b.apps, "room.mjs"),
+	)
+	c.awaitPost(ctx, internalURL, "/v1/call/room.Add?key=0", "")
+	pages := make([]page, len(tokens))
+	before := c.residentKiB(pid)
+	c.eachPage(pages, func(i int, p *page) error {
+		p.name = strconv.Itoa(i)
+		p.token = tokens[i]
+		return p.dial(ctx, publicURL)
 	})
 	record("RSS per idle socket, KiB", (c.residentKiB(pid)-before)/float64(len(pages)))
-	c.eachPage(pages, 32, func(i int, p *page) error {
+	c.eachPage(pages, func(i int, p *page) error {
 		return p.exchange(fmt.Appendf(nil, `{"id":100,"subscribe":{"kind":"room","key":"%d"}}`, i/roomSize), 1, `"open"`)
 	})
 	record("with a subscription, at its owner", (c.residentKiB(pid)-before)/float64(len(pages)))
-	h := c.measureRoom(ctx, urls[1], pages[:roomSize], 2*window)
-	record("1,000 subscribers, 20 events/s: p50, ms", micros(h.quantile(0.5))/1000)
-	record("1,000 subscribers, 20 events/s: p99, ms", micros(h.quantile(0.99))/1000)
-	c.eachPage(pages[roomSize:], 32, func(_ int, p *page) error { return p.conn.CloseNow() })
+	h := c.measureRoom(ctx, internalURL, pages[:roomSize], 2*window)
+	record("1,000 subscribers, 20 events/s: p50, ms", millis(h.quantile(0.5)))
+	record("1,000 subscribers, 20 events/s: p99, ms", millis(h.quantile(0.99)))
+	c.eachPage(pages[roomSize:], func(_ int, p *page) error { return p.conn.CloseNow() })
 	c.socketRate(ctx, pages[:roomSize], 6, window) // Node.js compiles its hot code
 	anonymous := slices.Clone(pages[:roomSize])
 	for i := range anonymous {
 		anonymous[i].token = ""
 	}
 	for _, depth := range []int{1, 6} {
-		title, rate := fmt.Sprint(depth, " at once per page: "), c.socketRate(ctx, pages[:roomSize], depth, window)
+		title := fmt.Sprint(depth, " at once per page: ")
+		rate := c.socketRate(ctx, pages[:roomSize], depth, window)
 		record(title+"calls/s", rate)
-		record(title+"ratio to HTTP/1.1", rate/c.httpRate(ctx, urls[2], pages[:roomSize], depth, window))
-		record(title+"ratio to HTTP/1.1 without tokens", rate/c.httpRate(ctx, urls[1], anonymous, depth, window))
+		record(title+"ratio to HTTP/1.1", rate/c.httpRate(ctx, publicURL, pages[:roomSize], depth, window))
+		record(title+"ratio to HTTP/1.1 without tokens", rate/c.httpRate(ctx, internalURL, anonymous, depth, window))
 	}
 }
 
@@ -142,9 +146,9 @@ func (c *storeCluster) residentKiB(pid int) float64 {
 	return n
 }
 
-func (c *storeCluster) eachPage(pages []page, limit int, f func(int, *page) error) {
+func (c *storeCluster) eachPage(pages []page, f func(int, *page) error) {
 	var g errgroup.Group
-	g.SetLimit(limit)
+	g.SetLimit(pagesAtOnce)
 	for i := range pages {
 		g.Go(func() error { return f(i, &pages[i]) })
 	}
@@ -189,7 +193,9 @@ func (c *storeCluster) measureRoom(ctx context.Context, url string, pages []page
 	conn, err := dialCounter(ctx, url)
 	c.check(err)
 	defer conn.Close()
-	events, each, start := int(window/interval), make([]histogram, len(pages)), time.Now().Add(4*interval)
+	events := int(window / interval)
+	each := make([]histogram, len(pages))
+	start := time.Now().Add(4 * interval)
 	due := func(n int) time.Time { return start.Add(time.Duration(n) * interval) }
 	var g errgroup.Group
 	for i := range pages {
@@ -230,7 +236,9 @@ func (c *storeCluster) callRate(ctx context.Context, pages []page, depth int, wi
 }
 
 func (c *storeCluster) httpRate(ctx context.Context, url string, pages []page, depth int, window time.Duration) float64 {
-	groups, conns := make(chan []*counterConn, callsInFlight), []*counterConn{}
+	const request = "POST /v1/call/room.Add?key=%s-%d HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\nContent-Length: 2\r\n\r\n{}"
+	groups := make(chan []*counterConn, callsInFlight)
+	var conns []*counterConn
 	for range callsInFlight {
 		conn, err := dialCounter(ctx, url)
 		c.check(err)
@@ -245,7 +253,7 @@ func (c *storeCluster) httpRate(ctx context.Context, url string, pages []page, d
 		group := <-groups
 		defer func() { groups <- group }()
 		for i, conn := range group { // if a write fails, so does the read
-			fmt.Fprintf(conn, "POST /v1/call/room.Add?key=%s-%d HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\nContent-Length: 2\r\n\r\n{}", p.name, i, p.token)
+			fmt.Fprintf(conn, request, p.name, i, p.token)
 		}
 		for _, conn := range group {
 			if _, err := conn.response("room.Add"); err != nil {

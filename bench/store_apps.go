@@ -43,8 +43,11 @@ func appCases() []appCase {
 	}
 }
 
-// appRun holds the columns of writeAppTable for one measurement.
-type appRun [6]float64
+// appRun is the result of one measurement.
+type appRun struct {
+	updateRun
+	perCall processCPU // zero if neighbors use most of the CPU
+}
 
 func appsCommand() *cobra.Command {
 	cases := selectAll(namesOf(appCases(), func(a appCase) string { return a.name })...)
@@ -127,10 +130,14 @@ func (c *storeCluster) measureApp(ctx context.Context, cluster appCluster, a app
 	g.Go(func() error { return c.profileNodes(ctx, a.name, s.urls, window) })
 	before := cpuTimes(s.nodes)
 	r := c.loadCounters(ctx, s, a.callers, a.keys, window)
-	run := appRun{r.rate, micros(r.p50) / 1000, micros(r.p99) / 1000}
-	if a.neighbors == 0 { // otherwise the CPU time is mostly theirs
-		for i, after := range cpuTimes(s.nodes) {
-			run[3+i] = micros(after-before[i]) / float64(r.updates)
+	run := appRun{updateRun: r}
+	if a.neighbors == 0 {
+		after := cpuTimes(s.nodes)
+		calls := time.Duration(max(r.updates, 1))
+		run.perCall = processCPU{
+			nodes: (after.nodes - before.nodes) / calls,
+			apps:  (after.apps - before.apps) / calls,
+			load:  (after.load - before.load) / calls,
 		}
 	}
 	finish()
@@ -155,45 +162,75 @@ func (c *storeCluster) createNeighbors(s *counterService, n int) (keys []int) {
 	return keys
 }
 
-// cpuTimes returns the CPU time of the nodes, of their descendants and of this process. The first two
-// are known only on Linux.
-func cpuTimes(nodes []int) (times [3]time.Duration) {
-	const parent, user, system, tick = 1, 11, 12, 10 * time.Millisecond // fields after the command's name
-	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
-	number := func(text string) int { n, _ := strconv.Atoi(text); return n }
-	parents, used := map[int]int{}, map[int]time.Duration{}
-	for _, path := range paths {
-		stat, _ := os.ReadFile(path)
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) <= system {
-			continue // it has exited
+// processCPU holds the CPU time of each group of processes. nodes and apps are known only on Linux.
+type processCPU struct {
+	nodes time.Duration
+	apps  time.Duration // the descendants of the nodes
+	load  time.Duration // this process
+}
+
+// cpuTimes returns the CPU time used so far. nodes holds process ids.
+func cpuTimes(nodes []int) (times processCPU) {
+	processes := readProcesses()
+	for pid, p := range processes {
+		if slices.Contains(nodes, pid) {
+			times.nodes += p.cpu
 		}
-		pid := number(filepath.Base(filepath.Dir(path)))
-		parents[pid], used[pid] = number(fields[parent]), time.Duration(number(fields[user])+number(fields[system]))*tick
-	}
-	for pid, cpu := range used {
-		for ancestor, group := pid, 0; ancestor != 0; ancestor, group = parents[ancestor], 1 {
+		for ancestor := p.parent; ancestor != 0; ancestor = processes[ancestor].parent {
 			if slices.Contains(nodes, ancestor) {
-				times[group] += cpu
+				times.apps += p.cpu
 			}
 		}
 	}
-	times[2], _ = cpuTime()
+	times.load, _ = cpuTime()
 	return times
 }
 
-// writeAppTable prints the medians of the rounds, and their ranges if there are several.
-func writeAppTable(out io.Writer, runs []appRun) error {
-	lines := [][]string{{"", "median", "min", "max"}}
-	for column, name := range []string{"calls/s", "p50, ms", "p99, ms", "nodes, µs", "apps, µs", "load, µs"} {
-		var values []float64
-		for _, run := range runs {
-			values = append(values, run[column])
-		}
-		lines = append(lines, []string{name, short(median(values)), short(slices.Min(values)), short(slices.Max(values))})
+// processStat is what /proc/PID/stat says about a running process.
+type processStat struct {
+	parent int
+	cpu    time.Duration
+}
+
+// readProcesses returns the running processes by their ids.
+func readProcesses() map[int]processStat {
+	const (
+		// Positions of fields after the command's name.
+		parentField = 1
+		userField   = 11
+		systemField = 12
+
+		clockTick = 10 * time.Millisecond
+	)
+	number := func(text string) int {
+		n, _ := strconv.Atoi(text)
+		return n
 	}
-	var b bytes.Buffer
-	align(&b, lines)
-	_, err := b.WriteTo(out)
-	return err
+	processes := map[int]processStat{}
+	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, path := range paths {
+		stat, _ := os.ReadFile(path)
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) <= systemField {
+			continue // it has exited
+		}
+		pid := number(filepath.Base(filepath.Dir(path)))
+		ticks := number(fields[userField]) + number(fields[systemField])
+		processes[pid] = processStat{parent: number(fields[parentField]), cpu: time.Duration(ticks) * clockTick}
+	}
+	return processes
+}
+
+// writeAppTable prints the median and the range of each result over the rounds.
+func writeAppTable(out io.Writer, runs []appRun) error {
+	var table rangeTable
+	for _, run := range runs {
+		table.add("calls/s", run.rate)
+		table.add("p50, ms", millis(run.p50))
+		table.add("p99, ms", millis(run.p99))
+		table.add("nodes' CPU, µs", micros(run.perCall.nodes))
+		table.add("apps' CPU, µs", micros(run.perCall.apps))
+		table.add("load's CPU, µs", micros(run.perCall.load))
+	}
+	return table.write(out)
 }

@@ -37,20 +37,39 @@ func builtinCommand() *cobra.Command {
 func (c *storeCluster) runBuiltin(ctx context.Context, o options, withEtcd bool, out io.Writer) {
 	c.makeDir()
 	c.start(ctx)
-	fmt.Fprintf(out, "built-in store in %s; %d node processes, %d entities with states of %d bytes\n", os.TempDir(), len(c.workers), len(c.keys), stateBytes)
-	loads := []updateLoad{c.entityLoad(ctx, o, "many"), c.entityLoad(ctx, o, "hot"), c.entityLoad(ctx, o, "single")}
+	fmt.Fprintf(out, "built-in store in %s; %d node processes, %d entities with states of %d bytes\n",
+		os.TempDir(), len(c.workers), len(c.keys), stateBytes)
+	const (
+		many = iota
+		hot
+		single
+		etcdMany
+		etcdSingle
+	)
+	loads := []updateLoad{
+		many:   c.entityLoad(ctx, o.window, "many"),
+		hot:    c.entityLoad(ctx, o.window, "hot"),
+		single: c.entityLoad(ctx, o.window, "single"),
+	}
 	if !withEtcd {
 		c.compare(ctx, o, out, loads)
 		return
 	}
+
 	etcd := c.startEtcd(ctx, c.dir, out)
+	etcdLoad := func(connections, callers int) updateLoad {
+		return updateLoad{"etcd, " + callersText(callers), func() updateRun { return etcd.puts(ctx, connections, callers, o.window) }}
+	}
 	connections := etcd.bestConnections(ctx, max(o.window/3, time.Second), out)
-	r := c.compare(ctx, o, out, append(loads,
-		updateLoad{"etcd, " + callersText(durableCallers), func() updateRun { return etcd.puts(ctx, connections, durableCallers, o.window) }},
-		updateLoad{"etcd, " + callersText(1), func() updateRun { return etcd.puts(ctx, 1, 1, o.window) }}))
-	fmt.Fprintf(out, "within a round:\n  rate of entities / etcd    %s (target: at least 2.5)\n", r.spread(func(r []updateRun) float64 { return r[0].rate / r[3].rate }))
-	fmt.Fprintf(out, "  p99 of entities / etcd     %5.2fx (target: at most 1)\n", r.median(func(r []updateRun) float64 { return float64(r[0].p99) / float64(r[3].p99) }))
-	fmt.Fprintf(out, "  p50 of one caller / etcd's %5.2fx (target: at most 1.2)\n", r.median(func(r []updateRun) float64 { return float64(r[2].p50) / float64(r[4].p50) }))
+	loads = append(loads, etcdLoad(connections, durableCallers), etcdLoad(1, 1))
+	rounds := c.compare(ctx, o, out, loads)
+	fmt.Fprintln(out, "within a round:")
+	fmt.Fprintf(out, "  rate of entities / etcd    %s (target: at least 2.5)\n",
+		rounds.spread(rateOf(many).over(rateOf(etcdMany))))
+	fmt.Fprintf(out, "  p99 of entities / etcd     %5.2fx (target: at most 1)\n",
+		rounds.median(p99Of(many).over(p99Of(etcdMany))))
+	fmt.Fprintf(out, "  p50 of one caller / etcd's %5.2fx (target: at most 1.2)\n",
+		rounds.median(p50Of(single).over(p50Of(etcdSingle))))
 }
 
 // makeDir creates c.dir in TMPDIR, which therefore selects the disk.
@@ -75,8 +94,9 @@ func hasVoters(status *admin.StoreStatusReply) bool {
 	}
 	voters := 0
 	for _, n := range status.Nodes {
+		isVoter := n.Role == "voter" || n.Role == "leader"
 		// Without a size, the node has not answered, and Healthy may describe its earlier process.
-		if (n.Role == "voter" || n.Role == "leader") && n.Healthy && n.Bytes > 0 {
+		if isVoter && n.Healthy && n.Bytes > 0 {
 			voters++
 		}
 	}

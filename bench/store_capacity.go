@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	fillBatch, fillCallers = 4000, 4 // a batch fits into one log entry
-	catchUpCallers         = 64
-	catchUpTimeout         = 10 * time.Minute
+	fillBatch      = 4000 // entities; they fit into one log entry
+	fillCallers    = 4
+	catchUpCallers = 64
+	catchUpTimeout = 10 * time.Minute
 )
 
 // capacityBench runs the phases of "bench capacity" on one cluster.
@@ -60,7 +61,8 @@ func (c *storeCluster) runCapacity(ctx context.Context, o options, stored int, o
 	c.sleep(ctx, o.window/4) // the joins settle
 	fmt.Fprintf(out, "of %d nodes, %s\n", len(c.workers), c.idle(ctx, "idle", o.window, 2))
 
-	stop, began := c.profile(ctx, "calls"), time.Now()
+	stop := c.profile(ctx, "calls")
+	began := time.Now()
 	b.printCalls("calls to random keys", durableCallers, c.closedLoop(ctx, durableCallers, o.window, b.call), began)
 	stop()
 	b.printHeap(ctx)
@@ -71,7 +73,9 @@ func (c *storeCluster) runCapacity(ctx context.Context, o options, stored int, o
 
 func (b *capacityBench) fill(ctx context.Context) {
 	defer b.profile(ctx, "fill")()
-	leader, began, total := rpc.Peer(b.awaitVoters(ctx).Leader), time.Now(), len(b.updates)
+	leader := rpc.Peer(b.awaitVoters(ctx).Leader)
+	began := time.Now()
+	total := len(b.updates)
 	g, filling := errgroup.WithContext(ctx)
 	g.SetLimit(fillCallers)
 	for first, printed := 0, began; first < total && filling.Err() == nil; first += fillBatch {
@@ -86,7 +90,8 @@ func (b *capacityBench) fill(ctx context.Context) {
 	}
 	b.check(g.Wait())
 	size := b.follower(ctx).Bytes
-	fmt.Fprintf(b.out, "stored %d entities of %d bytes in %.1f s; a copy has %.0f MB\n", total, stateBytes, time.Since(began).Seconds(), float64(size)/1e6)
+	fmt.Fprintf(b.out, "stored %d entities of %d bytes in %.1f s; a copy has %.0f MB\n",
+		total, stateBytes, time.Since(began).Seconds(), float64(size)/1e6)
 	b.printHeap(ctx)
 }
 
@@ -135,9 +140,12 @@ func (b *capacityBench) replace(ctx context.Context) {
 	b.killWorker(name)
 	b.check(os.RemoveAll(filepath.Join(b.dir, name)))
 	b.startWorker(name)
-	stop, began, all := b.profile(ctx, "catch-up"), time.Now(), new(histogram)
+	stop := b.profile(ctx, "catch-up")
+	began := time.Now()
+	all := new(histogram)
 	for printed := began; all.total == 0 || !hasVoters(b.storeStatus(ctx)); {
-		if all.merge(b.closedLoop(ctx, catchUpCallers, 500*time.Millisecond, b.call)); time.Since(began) > catchUpTimeout {
+		all.merge(b.closedLoop(ctx, catchUpCallers, 500*time.Millisecond, b.call))
+		if time.Since(began) > catchUpTimeout {
 			b.Fatalf("no new voter after %v: %+v", catchUpTimeout, b.storeStatus(ctx))
 		}
 		if time.Since(printed) > 10*time.Second {
@@ -157,7 +165,8 @@ func (b *capacityBench) verify(ctx context.Context) {
 	b.keys = nil
 	for i := 0; i < len(b.updates) && len(b.keys) < entityKeys; i++ {
 		if n := b.updates[i].Load(); n > 0 {
-			b.keys, want = append(b.keys, storedKey(i)), want+1+int64(n)
+			b.keys = append(b.keys, storedKey(i))
+			want = want + 1 + int64(n)
 		}
 	}
 	if applied := b.total(ctx, func(a *account) int { return a.Updates }); applied != want {

@@ -115,7 +115,12 @@ func (c *storeCluster) startNodes(ctx context.Context) {
 	for _, name := range []string{"node-1", "node-2", "node-3"} {
 		c.startWorker(name)
 	}
-	n, err := node.New(node.Config{Name: "callers", Cluster: storeClusterName, Seeds: []string{c.processes["node-1"].addr}, Observer: true})
+	n, err := node.New(node.Config{
+		Name:     "callers",
+		Cluster:  storeClusterName,
+		Seeds:    []string{c.processes["node-1"].addr},
+		Observer: true,
+	})
 	c.check(err)
 	c.n = n
 	c.Cleanup(n.Close)
@@ -151,7 +156,8 @@ func (c *storeCluster) startWorker(name string) {
 	} else if c.mongo != nil {
 		location = c.mongo.URL()
 	}
-	addr, seed := c.processes[name].addr, ""
+	addr := c.processes[name].addr
+	seed := ""
 	if len(c.workers) > 0 {
 		seed = c.processes[c.workers[0]].addr
 	}
@@ -159,7 +165,8 @@ func (c *storeCluster) startWorker(name string) {
 	if _, err := fmt.Fscanln(c.startProcess(cmd), &addr); err != nil {
 		c.Fatalf("%s did not start: %v", name, err)
 	}
-	c.workers, c.processes[name] = append(c.workers, name), workerProcess{cmd, addr}
+	c.workers = append(c.workers, name)
+	c.processes[name] = workerProcess{cmd, addr}
 }
 
 func (c *storeCluster) killWorker(name string) {
@@ -177,8 +184,15 @@ func (c *storeCluster) startProcess(cmd *exec.Cmd) io.Reader {
 	out, err := cmd.StdoutPipe()
 	c.check(err)
 	c.check(cmd.Start())
-	c.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	c.killOnClose(cmd)
 	return out
+}
+
+func (c *storeCluster) killOnClose(cmd *exec.Cmd) {
+	c.Cleanup(func() {
+		_ = cmd.Process.Kill() // it may have exited
+		_ = cmd.Wait()
+	})
 }
 
 func (c *storeCluster) sleep(ctx context.Context, d time.Duration) {

@@ -49,7 +49,8 @@ func dialCounter(ctx context.Context, url string) (*counterConn, error) {
 // post returns the body of a successful response.
 func (c *counterConn) post(path, body string) (string, error) {
 	_ = c.SetDeadline(time.Now().Add(time.Minute)) // if it fails, so does the write
-	if _, err := fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, c.RemoteAddr(), len(body), body); err != nil {
+	const request = "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+	if _, err := fmt.Fprintf(c, request, path, c.RemoteAddr(), len(body), body); err != nil {
 		return "", err
 	}
 	return c.response(path)
@@ -121,7 +122,7 @@ func (c *storeCluster) measureLoop(ctx context.Context, callers int, window time
 	h := c.closedLoop(ctx, callers, window, func(ctx context.Context) error {
 		return errors.Join(call(), ctx.Err())
 	})
-	return updateRun{rate: float64(h.total) / time.Since(began).Seconds(), p50: h.quantile(0.5), p99: h.quantile(0.99), updates: int64(h.total)}
+	return summarize(h, began)
 }
 
 // verify checks that each counter equals its acknowledged calls.
@@ -148,7 +149,8 @@ func (c *storeCluster) measureCounter(ctx context.Context, s *counterService, wi
 	load(counterConnections) // Node.js compiles its hot code
 	var g errgroup.Group
 	g.Go(during)
-	many, single = load(counterConnections), load(1)
+	many = load(counterConnections)
+	single = load(1)
 	c.check(errors.Join(g.Wait(), s.verify()))
 	return many, single
 }

@@ -41,7 +41,8 @@ func (c *storeCluster) buildMeshnode(ctx context.Context, daemon string) build {
 		c.output(exec.CommandContext(ctx, "go", "build", "-C", tree, "-o", b.daemon, "./cmd/meshnode"))
 	}
 	c.check(os.CopyFS(filepath.Join(b.apps, "meshnode"), os.DirFS(filepath.Join(tree, "sdk/python/meshnode"))))
-	source, sdk := filepath.Join(tree, "sdk/typescript"), filepath.Join(b.apps, "node_modules/meshnode")
+	source := filepath.Join(tree, "sdk/typescript")
+	sdk := filepath.Join(b.apps, "node_modules/meshnode")
 	c.check(os.CopyFS(filepath.Join(sdk, "src"), os.DirFS(filepath.Join(source, "src"))))
 	for _, name := range []string{"package.json", "package-lock.json", "tsconfig.json"} {
 		c.copyFile(filepath.Join(source, name), filepath.Join(sdk, name))
@@ -70,13 +71,21 @@ func (c *storeCluster) startDaemons(ctx context.Context, b build, app counterApp
 		command = []string{"--", "node", "--expose-gc", filepath.Join(b.apps, "workflows.mjs")}
 	}
 	for i, url := range s.urls {
-		name, storage := fmt.Sprint("node-", i+1), "memory"
+		name := fmt.Sprint("node-", i+1)
+		storage := "memory"
 		args := []string{
-			"run", "--name", name, "--bind", hostOf(urls[i]), "--join", hostOf(urls[0]), "--bootstrap-expect", "3",
-			"--http", hostOf(url), "--log-level", "error", "--pprof",
+			"run",
+			"--name", name,
+			"--bind", hostOf(urls[i]),
+			"--join", hostOf(urls[0]),
+			"--bootstrap-expect", "3",
+			"--http", hostOf(url),
+			"--log-level", "error",
+			"--pprof",
 		}
 		if !app.inMemory {
-			args, storage = append(args, "--store", "builtin", "--data-dir", filepath.Join(dir, name)), "durable"
+			args = append(args, "--store", "builtin", "--data-dir", filepath.Join(dir, name))
+			storage = "durable"
 		}
 		s.nodes = append(s.nodes, c.startServer([]string{"STORAGE=" + storage}, b.daemon, append(args, command...)...))
 	}
@@ -116,9 +125,11 @@ func (c *storeCluster) newCluster() (dir string, stop func()) {
 // startServer starts a process with additional environment variables, and logs its output.
 func (c *storeCluster) startServer(env []string, program string, args ...string) (pid int) {
 	cmd := exec.Command(program, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), c.stderr, c.stderr
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout = c.stderr
+	cmd.Stderr = c.stderr
 	c.check(cmd.Start())
-	c.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	c.killOnClose(cmd)
 	return cmd.Process.Pid
 }
 

@@ -126,7 +126,8 @@ func (b *growthBench) messages(ctx context.Context) {
 	defer cancel()
 	count := min(3000, b.size)
 	for round := range b.o.rounds {
-		key, began := fmt.Sprint("inbox-", round), time.Now()
+		key := fmt.Sprint("inbox-", round)
+		began := time.Now()
 		var g errgroup.Group
 		g.SetLimit(entityCallers)
 		for range count {
@@ -145,7 +146,8 @@ func (b *growthBench) messages(ctx context.Context) {
 				b.Fatalf("%d messages were sent, but %d applied", count, applied)
 			}
 		}
-		fmt.Fprintf(b.out, "  %d messages to one key: sent after %.2f s, applied after %.2f s (target: 3)\n", count, sent.Seconds(), time.Since(began).Seconds())
+		fmt.Fprintf(b.out, "  %d messages to one key: sent after %.2f s, applied after %.2f s (target: 3)\n",
+			count, sent.Seconds(), time.Since(began).Seconds())
 	}
 }
 
@@ -200,8 +202,11 @@ func (b *growthBench) neighbor(ctx context.Context) {
 			beside.merge(load())
 			b.check(g.Wait())
 		}
-		fmt.Fprintf(b.out, "  %s: %d failed; the p99 beside the writer is %.2fx (target: at most 3)\n    alone   %s\n    beside  %s\n    writer  %s\n",
-			title, failed.Swap(0), float64(beside.quantile(0.99))/float64(alone.quantile(0.99)), latencyText(&alone), latencyText(&beside), latencyText(&writes))
+		slowdown := float64(beside.quantile(0.99)) / float64(alone.quantile(0.99))
+		fmt.Fprintf(b.out, "  %s: %d failed; the p99 beside the writer is %.2fx (target: at most 3)\n", title, failed.Swap(0), slowdown)
+		fmt.Fprintf(b.out, "    alone   %s\n", latencyText(&alone))
+		fmt.Fprintf(b.out, "    beside  %s\n", latencyText(&beside))
+		fmt.Fprintf(b.out, "    writer  %s\n", latencyText(&writes))
 	}
 	measure("500 calls/s", func() *histogram {
 		h, err := openLoop(time.Second/500, b.o.window, func() error { return call(ctx) })
@@ -212,12 +217,14 @@ func (b *growthBench) neighbor(ctx context.Context) {
 }
 
 func latencyText(h *histogram) string {
-	return fmt.Sprintf("%d calls: p50 %.2f ms, p99 %.2f ms, max %.2f ms", h.total, millis(h.quantile(0.5)), millis(h.quantile(0.99)), millis(h.quantile(1)))
+	return fmt.Sprintf("%d calls: p50 %.2f ms, p99 %.2f ms, max %.2f ms",
+		h.total, millis(h.quantile(0.5)), millis(h.quantile(0.99)), millis(h.quantile(1)))
 }
 
 // find looks up random topics, whose rooms are spread over all keys.
 func (b *growthBench) find(ctx context.Context) {
-	topics, began := b.size/pageSize, time.Now()
+	topics := b.size / pageSize
+	began := time.Now()
 	b.edit(ctx, storedKey(0), roomEdit{Topic: topicOf(0)})
 	const batch = 1000 // each is one transaction of PostgreSQL
 	g, filling := errgroup.WithContext(ctx)
@@ -245,7 +252,8 @@ func (b *growthBench) keysOfSpare(ctx context.Context, n int) (keys []string) {
 	const spare = "node-4"
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for b.startWorker(spare); !b.n.TableOf(rooms.Name()).Has(spare); {
+	b.startWorker(spare)
+	for !b.n.TableOf(rooms.Name()).Has(spare) {
 		b.sleep(ctx, 10*time.Millisecond)
 	}
 	table := b.n.TableOf(rooms.Name())
@@ -260,7 +268,8 @@ func (b *growthBench) keysOfSpare(ctx context.Context, n int) (keys []string) {
 // rows compares a long list with one that starts with 100 rows. Both are in one partition, so they have the same owner.
 func (b *growthBench) rows(ctx context.Context) {
 	keys := b.keysOfSpare(ctx, 3)
-	short, long, probe, began := keys[0], keys[1], keys[2], time.Now()
+	short, long, probe := keys[0], keys[1], keys[2]
+	began := time.Now()
 	for left := b.size; left > 0; left -= 10_000 {
 		b.edit(ctx, long, roomEdit{Push: min(left, 10_000)})
 	}
@@ -300,7 +309,8 @@ func (b *growthBench) mover(ctx context.Context, key string) func() {
 	return func() {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		previous, toggle := owner(), admin.Uncordon
+		previous := owner()
+		toggle := admin.Uncordon
 		if previous == home {
 			toggle = admin.Drain
 		}

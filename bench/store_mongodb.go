@@ -61,7 +61,8 @@ func (c *storeCluster) measureStore(ctx context.Context, o options, name string,
 	c.makeDir()
 	shards, _ := strconv.Atoi(name)
 	if shards > 0 {
-		c.mongo, name = mongotest.Sharded(c, slices.Repeat([]int{1}, shards)...), "MongoDB, shards of one member: "+name
+		c.mongo = mongotest.Sharded(c, slices.Repeat([]int{1}, shards)...)
+		name = "MongoDB, shards of one member: " + name
 	} else if name == "postgres" {
 		c.db = pgtest.Start(c)
 	}
@@ -69,18 +70,27 @@ func (c *storeCluster) measureStore(ctx context.Context, o options, name string,
 	c.startNodes(ctx)
 	size := c.createAccounts(ctx, 0, len(c.keys))
 	c.total(ctx, func(*account) int { return 0 }) // fills the caches
-	loads, work := []updateLoad{c.entityLoad(ctx, o, "many"), c.entityLoad(ctx, options{window: o.window / 4}, "single")}, &shardWork{}
+	const (
+		many = iota
+		single
+		bare
+	)
+	loads := []updateLoad{
+		many:   c.entityLoad(ctx, o.window, "many"),
+		single: c.entityLoad(ctx, o.window/4, "single"),
+	}
+	var work shardWork
 	if shards > 0 {
-		loads[0] = work.count(ctx, c, loads[0])
+		loads[many] = work.count(ctx, c, loads[many])
 	}
 	if shards == 2 {
 		loads = append(loads, c.bareMongoLoad(ctx, o.window))
 	}
 	rounds := c.compare(ctx, o, out, loads)
-	fmt.Fprintln(out, "entity calls/s:", rounds.spread(func(r []updateRun) float64 { return r[0].rate }))
+	fmt.Fprintln(out, "entity calls/s:", rounds.spread(rateOf(many)))
 	if shards == 2 {
-		fmt.Fprintln(out, "bare updates/s:", rounds.spread(func(r []updateRun) float64 { return r[2].rate }))
-		fmt.Fprintln(out, "their ratio within a round (target: at least 2):", rounds.spread(func(r []updateRun) float64 { return r[0].rate / r[2].rate }))
+		fmt.Fprintln(out, "bare updates/s:", rounds.spread(rateOf(bare)))
+		fmt.Fprintln(out, "their ratio within a round (target: at least 2):", rounds.spread(rateOf(many).over(rateOf(bare))))
 	}
 	if name == "builtin" { // its file lacks the latest 50,000 keys or fewer, so it needs many more
 		size = c.createAccounts(ctx, len(c.keys), 100*len(c.keys))
@@ -88,17 +98,8 @@ func (c *storeCluster) measureStore(ctx context.Context, o options, name string,
 	fmt.Fprintf(out, "%.0f bytes per entity and copy, with indexes\n", size)
 	for i, s := range work.shards {
 		fmt.Fprintf(out, "shard %d, per call: %.3f documents read, %.3f written, %.3f index keys read, %.3f commands, %.0f µs of CPU\n",
-			i, s[0]/work.calls, s[1]/work.calls, s[2]/work.calls, s[3]/work.calls, s[4]/work.calls)
+			i, s.read/work.calls, s.written/work.calls, s.indexKeys/work.calls, s.commands/work.calls, s.cpuMicros/work.calls)
 	}
-}
-
-// spread formats the median and the range.
-func (rounds updateRounds) spread(of func([]updateRun) float64) string {
-	var list []float64
-	for _, round := range rounds {
-		list = append(list, of(round))
-	}
-	return fmt.Sprintf("%s (%s to %s)", short(median(list)), short(slices.Min(list)), short(slices.Max(list)))
 }
 
 // createAccounts writes to the store directly, so that no call results count toward the size.
@@ -136,25 +137,32 @@ func (c *storeCluster) storedBytes(ctx context.Context) float64 {
 // shardWork sums what the shards did during the same calls, including polling and pruning.
 type shardWork struct {
 	calls  float64
-	shards [][5]float64 // documents read and written, index keys, commands, µs of CPU
+	shards []shardCounters
+}
+
+// shardCounters holds differences of the counters in one shard's serverStatus.
+type shardCounters struct {
+	read, written float64 // documents
+	indexKeys     float64
+	commands      float64
+	cpuMicros     float64
 }
 
 func (w *shardWork) count(ctx context.Context, c *storeCluster, load updateLoad) updateLoad {
-	w.shards = make([][5]float64, len(c.mongo.Shards))
+	w.shards = make([]shardCounters, len(c.mongo.Shards))
 	add := func(sign float64) {
 		for i, shard := range c.mongo.Shards {
 			status, err := shard.Client.Database("admin").RunCommand(ctx, bson.M{"serverStatus": 1}).Raw()
 			c.check(err)
-			get := func(path ...string) int64 { return status.Lookup(path...).AsInt64() }
-			for j, n := range []int64{
-				get("metrics", "queryExecutor", "scannedObjects"),
-				get("metrics", "document", "inserted") + get("metrics", "document", "updated") + get("metrics", "document", "deleted"),
-				get("metrics", "queryExecutor", "scanned"),
-				get("network", "numRequests"),
-				get("extra_info", "user_time_us") + get("extra_info", "system_time_us"),
-			} {
-				w.shards[i][j] += sign * float64(n)
+			get := func(path ...string) float64 { return sign * float64(status.Lookup(path...).AsInt64()) }
+			s := &w.shards[i]
+			s.read += get("metrics", "queryExecutor", "scannedObjects")
+			for _, change := range []string{"inserted", "updated", "deleted"} {
+				s.written += get("metrics", "document", change)
 			}
+			s.indexKeys += get("metrics", "queryExecutor", "scanned")
+			s.commands += get("network", "numRequests")
+			s.cpuMicros += get("extra_info", "user_time_us") + get("extra_info", "system_time_us")
 		}
 	}
 	return updateLoad{load.name, func() updateRun {
@@ -173,7 +181,8 @@ func (c *storeCluster) bareMongoLoad(ctx context.Context, window time.Duration) 
 	c.Cleanup(func() { _ = client.Disconnect(ctx) })
 	shard := bson.D{{Key: "shardCollection", Value: "bare.accounts"}, {Key: "key", Value: bson.M{"_id": "hashed"}}}
 	c.check(client.Database("admin").RunCommand(ctx, shard).Err())
-	bare, state := client.Database("bare").Collection("accounts"), make([]byte, stateBytes)
+	bare := client.Database("bare").Collection("accounts")
+	state := make([]byte, stateBytes)
 	var documents []bson.M
 	for _, key := range c.keys {
 		documents = append(documents, bson.M{"_id": key, "version": 0, "state": state})
@@ -181,7 +190,8 @@ func (c *storeCluster) bareMongoLoad(ctx context.Context, window time.Duration) 
 	_, err = bare.InsertMany(ctx, documents, mongooptions.InsertMany().SetOrdered(false))
 	c.check(err)
 	call := func() error {
-		r, err := bare.UpdateByID(ctx, c.keys[randomIndex(len(c.keys))], bson.M{"$inc": bson.M{"version": 1}, "$set": bson.M{"state": state}})
+		change := bson.M{"$inc": bson.M{"version": 1}, "$set": bson.M{"state": state}}
+		r, err := bare.UpdateByID(ctx, c.keys[randomIndex(len(c.keys))], change)
 		if err != nil || r.ModifiedCount != 1 {
 			return cmp.Or(err, mongo.ErrNoDocuments)
 		}

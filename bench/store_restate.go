@@ -16,7 +16,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const restateVersion, restateSDKVersion = "1.8.1", "1.17.2"
+const (
+	restateVersion    = "1.8.1"
+	restateSDKVersion = "1.17.2"
+)
 
 // restateComparison runs a Node.js app on three nodes of meshnode or of Restate. Only one of
 // the two clusters exists at a time, so that neither pays for the other's background work.
@@ -47,8 +50,9 @@ func (c *storeCluster) runRestate(ctx context.Context, o options, binary string,
 	c.makeDir()
 	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, binary)}
 	r.install(ctx)
+	nodeVersion := strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version")))
 	fmt.Fprintf(out, "Restate %s with its SDK %s, Node.js %s; three nodes and three copies in %s, %d counters\n",
-		restateVersion, restateSDKVersion, strings.TrimSpace(c.output(exec.CommandContext(ctx, "node", "--version"))), os.TempDir(), counterKeys)
+		restateVersion, restateSDKVersion, nodeVersion, os.TempDir(), counterKeys)
 	partitions := 3
 	if !o.quick {
 		partitions = r.bestPartitions(ctx, max(o.window/2, time.Second), out)
@@ -62,14 +66,28 @@ func (c *storeCluster) runRestate(ctx context.Context, o options, binary string,
 
 // writeRestateTable prints rounds that have measured many callers and one, on meshnode and then on Restate.
 func writeRestateTable(out io.Writer, o options, rounds updateRounds, unit string, rateTarget, latencyTarget float64) {
-	fmt.Fprintf(out, "medians of %s of %v; all results are correct\n%-26s %10s %9s %9s\n", roundsText(o.rounds), o.window, "", unit, "p50, µs", "p99, µs")
-	many := fmt.Sprint(counterConnections, " connections")
-	for i, name := range []string{"meshnode, " + many, "meshnode, 1 caller", "Restate, " + many, "Restate, 1 caller"} {
-		fmt.Fprintf(out, "%-26s %10.0f %9.0f %9.0f\n", name, rounds.median(func(r []updateRun) float64 { return r[i].rate }),
-			rounds.median(func(r []updateRun) float64 { return micros(r[i].p50) }), rounds.median(func(r []updateRun) float64 { return micros(r[i].p99) }))
+	const (
+		many = iota
+		single
+		restateMany
+		restateSingle
+	)
+	names := []string{
+		many:          fmt.Sprintf("meshnode, %d connections", counterConnections),
+		single:        "meshnode, 1 caller",
+		restateMany:   fmt.Sprintf("Restate, %d connections", counterConnections),
+		restateSingle: "Restate, 1 caller",
 	}
-	fmt.Fprintf(out, "within a round:\n  %7s of meshnode / Restate  %s (target: at least %v)\n", unit, rounds.spread(func(r []updateRun) float64 { return r[0].rate / r[2].rate }), rateTarget)
-	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most %v)\n", rounds.median(func(r []updateRun) float64 { return float64(r[1].p50) / float64(r[3].p50) }), latencyTarget)
+	fmt.Fprintf(out, "medians of %s of %v; all results are correct\n", roundsText(o.rounds), o.window)
+	fmt.Fprintf(out, "%-26s %10s %9s %9s\n", "", unit, "p50, µs", "p99, µs")
+	for i, name := range names {
+		fmt.Fprintf(out, "%-26s %10.0f %9.0f %9.0f\n", name, rounds.median(rateOf(i)), rounds.median(p50Of(i)), rounds.median(p99Of(i)))
+	}
+	fmt.Fprintln(out, "within a round:")
+	fmt.Fprintf(out, "  %7s of meshnode / Restate  %s (target: at least %v)\n",
+		unit, rounds.spread(rateOf(many).over(rateOf(restateMany))), rateTarget)
+	fmt.Fprintf(out, "  p50 of one caller / Restate's  %5.2fx (target: at most %v)\n",
+		rounds.median(p50Of(single).over(p50Of(restateSingle))), latencyTarget)
 }
 
 // install installs Restate in the user's cache directory.
@@ -106,12 +124,22 @@ func (r *restateComparison) startRestate(ctx context.Context, dir string, partit
 	platform := runtime.GOOS + "-" + strings.Replace(runtime.GOARCH, "amd64", "x64", 1)
 	server := filepath.Join(r.packages, "node_modules/@restatedev/restate-server-"+platform, "bin/restate-server")
 	for i, url := range s.urls {
-		r.startServer(append([]string{
+		addresses := []string{
 			`RESTATE_METADATA_CLIENT__ADDRESSES=["` + strings.Join(fabric, `","`) + `"]`,
-			"RESTATE_ADMIN__BIND_ADDRESS=" + hostOf(admin[i]), "RESTATE_INGRESS__BIND_ADDRESS=" + hostOf(url),
-		}, env...), server, "--config-file", "restate/restate.toml", "--no-logo", "--listen-mode", "tcp", "--base-dir", dir,
-			"--node-name", fmt.Sprint("node-", i+1), "--bind-address", hostOf(fabric[i]), "--advertised-address", fabric[i],
-			"--auto-provision", fmt.Sprint(i == 0), "--default-num-partitions", fmt.Sprint(partitions))
+			"RESTATE_ADMIN__BIND_ADDRESS=" + hostOf(admin[i]),
+			"RESTATE_INGRESS__BIND_ADDRESS=" + hostOf(url),
+		}
+		r.startServer(append(addresses, env...), server,
+			"--config-file", "restate/restate.toml",
+			"--no-logo",
+			"--listen-mode", "tcp",
+			"--base-dir", dir,
+			"--node-name", fmt.Sprint("node-", i+1),
+			"--bind-address", hostOf(fabric[i]),
+			"--advertised-address", fabric[i],
+			"--auto-provision", fmt.Sprint(i == 0),
+			"--default-num-partitions", fmt.Sprint(partitions),
+		)
 	}
 	port := app[strings.LastIndex(app, ":")+1:]
 	r.startServer([]string{"PORT=" + port, "RESTATE_LOGGING=ERROR"}, "node", filepath.Join(r.packages, "restate.mjs"))
@@ -125,8 +153,11 @@ func (r *restateComparison) bestPartitions(ctx context.Context, window time.Dura
 	fmt.Fprint(out, "Restate's calls/s (and p50 of one caller, µs) by partitions:")
 	for _, partitions := range []int{1, 3, 6, 24} { // the last is its default
 		runs := r.measureRestate(ctx, partitions, window)
-		if fmt.Fprintf(out, " %d: %.0f (%.0f),", partitions, runs[0].rate, micros(runs[1].p50)); runs[0].rate > bestRate {
-			best, bestRate = partitions, runs[0].rate
+		many, single := runs[0], runs[1]
+		fmt.Fprintf(out, " %d: %.0f (%.0f),", partitions, many.rate, micros(single.p50))
+		if many.rate > bestRate {
+			best = partitions
+			bestRate = many.rate
 		}
 	}
 	fmt.Fprintln(out, " using", best)

@@ -50,7 +50,8 @@ func timersCommand() *cobra.Command {
 // runTimers measures the cost and the lateness of durable timers, and checks that each fires once.
 func (c *storeCluster) runTimers(ctx context.Context, o options, pending int, out io.Writer) {
 	c.startOnPostgres(ctx, out)
-	b, window := &timerBench{storeCluster: c, out: out}, min(o.window, 20*time.Second)
+	b := &timerBench{storeCluster: c, out: out}
+	window := min(o.window, 20*time.Second)
 	fmt.Fprintf(out, "\n%d calls/s, each sets a timer of %v; sizes in MB:\n%8s", timerRate, timerDelay, "time")
 	for _, table := range storeTables {
 		fmt.Fprintf(out, " %9s %8s", table, "indexes")
@@ -59,13 +60,15 @@ func (c *storeCluster) runTimers(ctx context.Context, o options, pending int, ou
 	b.steady(ctx, "steady", o.window, b.printSizes)
 	fmt.Fprintln(out, c.idle(ctx, "idle", window, 1))
 
-	began, perKey := time.Now(), pending/len(c.keys)
+	began := time.Now()
+	perKey := pending / len(c.keys)
 	c.eachKey(ctx, func(ctx context.Context, key string) error {
 		_, err := arm.Call(ctx, c.n, key, &armRequest{First: b.names, Count: perKey, Delay: 24 * time.Hour}, rpc.Timeout(time.Minute))
 		return err
 	})
 	pending = perKey * len(c.keys) // rounded down
-	b.names, b.set = b.names+perKey, b.set+pending
+	b.names = b.names + perKey
+	b.set = b.set + pending
 	fmt.Fprintf(out, "\n%d timers are pending, set in %.1f s:\n", pending, time.Since(began).Seconds())
 	fmt.Fprintln(out, c.idle(ctx, "idle-pending", window, 1))
 	b.steady(ctx, "steady-pending", window, func(time.Duration) {})
@@ -81,7 +84,9 @@ var storeTables = [...]string{"entities", "results", "result_log", "messages", "
 func (b *timerBench) printSizes(elapsed time.Duration) {
 	query := "SELECT ''"
 	for _, table := range storeTables {
-		query += fmt.Sprintf(" || format(' %%9s %%8s', round(pg_table_size('meshnode.%s') / 1e6, 1), round(pg_indexes_size('meshnode.%[1]s') / 1e6, 1))", table)
+		query += fmt.Sprintf(` || format(' %%9s %%8s',
+			round(pg_table_size('meshnode.%s') / 1e6, 1),
+			round(pg_indexes_size('meshnode.%[1]s') / 1e6, 1))`, table)
 	}
 	fmt.Fprintf(b.out, "%8v%s\n", elapsed.Round(time.Second), b.db.Query(query))
 }
@@ -89,8 +94,11 @@ func (b *timerBench) printSizes(elapsed time.Duration) {
 // steady sets timers at timerRate for d, in an open loop, and calls sample at regular intervals.
 func (b *timerBench) steady(ctx context.Context, phase string, d time.Duration, sample func(elapsed time.Duration)) {
 	defer b.profile(ctx, phase)()
-	count, first, began := int(d.Seconds()*timerRate), b.names, time.Now()
-	b.names, b.set = b.names+count, b.set+count
+	count := int(d.Seconds() * timerRate)
+	first := b.names
+	began := time.Now()
+	b.names = b.names + count
+	b.set = b.set + count
 	calls, loading := errgroup.WithContext(ctx)
 	calls.Go(func() error {
 		for i := 0; i < count && loading.Err() == nil; i++ {
@@ -123,7 +131,8 @@ func (b *timerBench) awaitTimers(ctx context.Context, count int, sample func([]*
 	for progress := time.Now(); h.total < uint64(count) || b.db.Query(noneDue) != "t"; {
 		b.sleep(ctx, 100*time.Millisecond)
 		before := h.total
-		if sample(b.usage(ctx, false, h)); h.total > before {
+		sample(b.usage(ctx, false, h))
+		if h.total > before {
 			progress = time.Now()
 		} else if time.Since(progress) > stallTimeout {
 			b.Fatalf("%d of %d timers have fired, and none for %v", h.total, count, stallTimeout)
@@ -143,9 +152,11 @@ func (c *storeCluster) idle(ctx context.Context, phase string, d time.Duration, 
 	var cpu time.Duration
 	var heap uint64
 	for i, u := range c.usage(ctx, false, new(histogram)) {
-		cpu, heap = max(cpu, u.CPU-before[i].CPU), max(heap, before[i].Heap)
+		cpu = max(cpu, u.CPU-before[i].CPU)
+		heap = max(heap, before[i].Heap)
 	}
-	return fmt.Sprintf("an idle node: %.2f %% of a core (target: under %d), %.1f MB of live heap", 100*cpu.Seconds()/time.Since(began).Seconds(), target, float64(heap)/1e6)
+	percent := 100 * cpu.Seconds() / time.Since(began).Seconds()
+	return fmt.Sprintf("an idle node: %.2f %% of a core (target: under %d), %.1f MB of live heap", percent, target, float64(heap)/1e6)
 }
 
 // burst makes all pending timers due in one transaction, and makes other calls while they fire.
@@ -160,10 +171,16 @@ func (b *timerBench) burst(ctx context.Context, pending int) {
 	var probes errgroup.Group
 	var plain, durable probe
 	probes.Go(func() error {
-		return plain.run(probing, func(key string) error { _, err := plainCall.Call(ctx, b.n, nil, rpc.Key(key)); return err })
+		return plain.run(probing, func(key string) error {
+			_, err := plainCall.Call(ctx, b.n, nil, rpc.Key(key))
+			return err
+		})
 	})
 	probes.Go(func() error {
-		return durable.run(probing, func(key string) error { _, err := update.Call(ctx, b.n, key, nil); return err })
+		return durable.run(probing, func(key string) error {
+			_, err := update.Call(ctx, b.n, key, nil)
+			return err
+		})
 	})
 	var memory uint64
 	began := time.Now()
@@ -175,7 +192,8 @@ func (b *timerBench) burst(ctx context.Context, pending int) {
 	took := time.Since(began).Seconds()
 	stop()
 	b.check(probes.Wait())
-	fmt.Fprintf(b.out, "\nall due at once: fired in %.1f s, %.0f a second; a node's memory peaked at %.0f MB\n", took, float64(pending)/took, float64(memory)/1e6)
+	fmt.Fprintf(b.out, "\nall due at once: fired in %.1f s, %.0f a second; a node's memory peaked at %.0f MB\n",
+		took, float64(pending)/took, float64(memory)/1e6)
 	fmt.Fprintf(b.out, "  plain calls meanwhile: %v\n  calls to durable entities: %v\n", &plain, &durable)
 }
 

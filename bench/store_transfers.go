@@ -191,7 +191,8 @@ func (k *bank) open(ctx context.Context) {
 // load transfers in a closed loop. The latencies include those of failed calls.
 func (k *bank) load(ctx context.Context, d distribution, window time.Duration) *histogram {
 	return k.closedLoop(ctx, durableCallers, window, func(ctx context.Context) error {
-		from, to := k.keys[d.draw()], k.keys[d.draw()]
+		from := k.keys[d.draw()]
+		to := k.keys[d.draw()]
 		for to == from {
 			to = k.keys[d.draw()]
 		}
@@ -208,7 +209,10 @@ func (k *bank) load(ctx context.Context, d distribution, window time.Duration) *
 func (k *bank) measure(ctx context.Context, phase string, d distribution, window time.Duration) (r updateRun, details string) {
 	k.load(ctx, d, window/5)
 	defer k.profile(ctx, phase)()
-	before, usedBefore, failedBefore, began := k.metrics(ctx), k.usage(ctx, false, new(histogram)), k.failed.Load(), time.Now()
+	before := k.metrics(ctx)
+	usedBefore := k.usage(ctx, false, new(histogram))
+	failedBefore := k.failed.Load()
+	began := time.Now()
 	h := k.load(ctx, d, window)
 	failed := k.failed.Load() - failedBefore
 	done := int64(h.total) - failed
@@ -235,7 +239,8 @@ func (k *bank) verify(ctx context.Context) {
 		balance, err := showBalance.Call(ctx, k.n, key, nil)
 		if err != nil {
 			return err
-		} else if want := k.expected[key].Load(); *balance != want && k.failed.Load() == 0 {
+		}
+		if want := k.expected[key].Load(); *balance != want && k.failed.Load() == 0 {
 			return fmt.Errorf("%s has %d, but the acknowledged transfers leave %d", key, *balance, want)
 		}
 		total.Add(*balance)

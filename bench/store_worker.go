@@ -148,7 +148,8 @@ type storeWorker struct {
 
 func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 	update.Handle(host, func(_ *entity.Context, a *account, _ *struct{}) (*int, error) {
-		if a.Updates++; a.Padding == nil {
+		a.Updates++
+		if a.Padding == nil {
 			a.Padding = make([]byte, paddingBytes)
 		}
 		return &a.Updates, nil
@@ -157,7 +158,8 @@ func (w *storeWorker) register(n *node.Node, host *entity.Host) {
 	arm.Handle(host, func(ctx *entity.Context, _ *account, r *armRequest) (*struct{}, error) {
 		due := time.Now().Add(r.Delay)
 		for i := range r.Count {
-			if err := fire.SetTimer(ctx, strconv.Itoa(r.First+i), entity.After(r.Delay), &due); err != nil { // burst could not move a wall time
+			// The timer has a delay, because timerBench.burst could not move a wall time.
+			if err := fire.SetTimer(ctx, strconv.Itoa(r.First+i), entity.After(r.Delay), &due); err != nil {
 				return nil, err
 			}
 		}
@@ -194,7 +196,8 @@ func (w *storeWorker) create(ctx context.Context, kind string, first, count int,
 	txns := make([]store.Txn, count)
 	for i := range txns {
 		c := contents(first + i)
-		c.Entity, c.Op = store.EntityID{Kind: kind, Key: storedKey(first + i)}, store.Put
+		c.Entity = store.EntityID{Kind: kind, Key: storedKey(first + i)}
+		c.Op = store.Put
 		txns[i].Changes = []store.Change{c}
 	}
 	outcomes, err := w.store.Commit(ctx, txns)
@@ -208,16 +211,24 @@ func (w *storeWorker) usage(_ context.Context, collect *bool) (*usage, error) {
 	if *collect {
 		runtime.GC()
 	}
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	samples := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/total:bytes"},
+		{Name: "/memory/classes/heap/released:bytes"},
+	}
 	metrics.Read(samples)
-	u := &usage{Heap: samples[0].Value.Uint64(), Memory: samples[1].Value.Uint64() - samples[2].Value.Uint64()}
+	live := samples[0].Value.Uint64()
+	mapped := samples[1].Value.Uint64()
+	released := samples[2].Value.Uint64()
+	u := &usage{Heap: live, Memory: mapped - released}
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	u.PeakHeap = stats.HeapSys
 	u.CPU, _ = cpuTime()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	u.Lateness, w.lateness = append(u.Lateness, w.lateness.counts[:]...), histogram{}
+	u.Lateness = append(u.Lateness, w.lateness.counts[:]...)
+	w.lateness = histogram{}
 	return u, nil
 }
 
@@ -228,7 +239,8 @@ type profiler struct{ file *os.File }
 func (p *profiler) set(path string) (err error) {
 	if p.file != nil {
 		pprof.StopCPUProfile()
-		err, p.file = p.file.Close(), nil
+		err = p.file.Close()
+		p.file = nil
 	}
 	if err != nil || path == "" {
 		return err

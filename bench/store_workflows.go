@@ -45,9 +45,11 @@ func workflowsCommand() *cobra.Command {
 func (c *storeCluster) runWorkflows(ctx context.Context, o options, flags workflowFlags, out io.Writer) {
 	c.makeDir()
 	r := &restateComparison{storeCluster: c, meshnode: c.buildMeshnode(ctx, flags.binary)}
-	position, sleepers := 5000, 100_000
+	position := 5000
+	sleepers := 100_000
 	if o.quick {
-		position, sleepers = 100, 200
+		position = 100
+		sleepers = 200
 	}
 	for _, name := range flags.cases.names {
 		switch name {
@@ -140,7 +142,10 @@ func (c *storeCluster) loadOrders(ctx context.Context, window time.Duration, pro
 
 // measurePosition compares the time from one step to the next, early and late in a run.
 func (r *restateComparison) measurePosition(ctx context.Context, o options, position int, out io.Writer) {
-	const early, sample = 10, 50
+	const (
+		early  = 10 // the position of the first early step
+		sample = 50 // steps at each position
+	)
 	s, stop := r.startWorkflows(ctx)
 	defer stop()
 	r.measureLoop(ctx, 8, o.window, func() error { return s.run("long", "20", new(any)) }) // a cold app would slow the early steps
@@ -150,8 +155,10 @@ func (r *restateComparison) measurePosition(ctx context.Context, o options, posi
 		for i, at := range times[1:] {
 			gaps = append(gaps, at-times[i])
 		}
-		first, last := median(gaps[early:early+sample]), median(gaps[position:])
-		fmt.Fprintf(out, "median of %d steps: %.2f ms from position %d, %.2f ms from %d: %.2fx (target: 1)\n", sample, first, early, last, position, last/first)
+		first := median(gaps[early : early+sample])
+		last := median(gaps[position:])
+		fmt.Fprintf(out, "median of %d steps: %.2f ms from position %d, %.2f ms from %d: %.2fx (target: 1)\n",
+			sample, first, early, last, position, last/first)
 	}
 }
 
@@ -173,7 +180,8 @@ func (r *restateComparison) measureSleepers(ctx context.Context, o options, runs
 	r.reportIdle(ctx, s, 2*o.window, out)
 	for id := runs - 1; id >= 0; id -= 100 {
 		var status struct{ Detail string }
-		if r.check(s.postJSON(workflowPath("sleeper.Status"), id, "{}", &status)); !strings.HasPrefix(status.Detail, "sleep:") {
+		r.check(s.postJSON(workflowPath("sleeper.Status"), id, "{}", &status))
+		if !strings.HasPrefix(status.Detail, "sleep:") {
 			r.Fatalf("run %d does not sleep: %q", id, status.Detail)
 		}
 	}
@@ -188,11 +196,12 @@ func (c *storeCluster) reportIdle(ctx context.Context, s *workflowService, windo
 	c.sleep(ctx, window/2)
 	var before []time.Duration
 	for _, pid := range s.nodes {
-		before = append(before, cpuTimes([]int{pid})[0])
+		before = append(before, cpuTimes([]int{pid}).nodes)
 	}
 	c.sleep(ctx, window)
 	for i, pid := range s.nodes {
-		name, used := fmt.Sprint("node-", i+1), cpuTimes([]int{pid})[0]-before[i]
+		name := fmt.Sprint("node-", i+1)
+		used := cpuTimes([]int{pid}).nodes - before[i]
 		fmt.Fprintf(out, "  %s: %.1f %% of a core; its app has %.1f MB of live heap, and %.0f MB resident\n",
 			name, 100*used.Seconds()/window.Seconds(), memory[name].HeapUsed/1e6, memory[name].RSS/1e6)
 	}
