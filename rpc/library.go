@@ -13,7 +13,7 @@ import (
 )
 
 // library adapts the msgpack library to pack.Library. It handles types with custom encodings: those
-// that implement the library's interfaces or are registered with it.
+// that implement the library's interfaces or are passed to RegisterType.
 type library struct{}
 
 // encoder is a msgpack encoder with its output buffer, and decoder one with its input. Each is

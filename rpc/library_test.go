@@ -110,6 +110,9 @@ func TestExtensions(t *testing.T) {
 			v.Field(0).SetInt(int64(o.B))
 			return err
 		})
+	RegisterType[sealed]()
+	RegisterType[spelled]()
+	RegisterType[proxied]()
 	type all struct {
 		C    coded
 		P    *coded
@@ -141,50 +144,6 @@ func TestExtensions(t *testing.T) {
 	}
 }
 
-// TestNotRegistered checks, for unregistered types of every kind, that Registered does not take
-// them for registered ones.
-func TestNotRegistered(t *testing.T) {
-	t.Parallel()
-	type (
-		emb   struct{ plain }
-		emp   struct{}
-		named map[string]int
-		fixed [3]plain
-		omit  struct {
-			A int `msgpack:"a,omitempty"`
-			b int
-			C map[string]emb
-		}
-		list struct {
-			_msgpack struct{} `msgpack:",as_array"`
-			A        int
-		}
-		flag   bool
-		onlyIn struct{ A int }
-	)
-	_, _ = list{}._msgpack, omit{}.b
-	for _, typ := range []reflect.Type{
-		reflect.TypeFor[plain](), reflect.TypeFor[nested](), reflect.TypeFor[emb](), reflect.TypeFor[emp](), reflect.TypeFor[named](),
-		reflect.TypeFor[fixed](), reflect.TypeFor[omit](), reflect.TypeFor[list](), reflect.TypeFor[flag](), reflect.TypeFor[onlyIn](),
-		reflect.TypeFor[int](), reflect.TypeFor[string](), reflect.TypeFor[[]byte](), reflect.TypeFor[blob](), reflect.TypeFor[Code](),
-		reflect.TypeFor[time.Duration](), reflect.TypeFor[chan int](), reflect.TypeFor[func()](),
-		reflect.TypeFor[struct{ A chan int }](), reflect.TypeFor[[1 << 20]plain](), reflect.TypeFor[complex128](),
-		reflect.TypeFor[struct{ In onlyRead }](), reflect.TypeFor[onlyRead](), reflect.TypeFor[onlyWrite](),
-	} {
-		if (library{}).Registered(typ) {
-			t.Errorf("%v counts as registered", typ)
-		}
-	}
-}
-
-type (
-	onlyRead  struct{ A int }
-	onlyWrite struct{ A int }
-)
-
-func (*onlyRead) UnmarshalText([]byte) error     { return nil }
-func (onlyWrite) MarshalBinary() ([]byte, error) { return nil, errors.New("never") }
-
 type (
 	// color has no text for its zero value.
 	color int
@@ -199,7 +158,7 @@ type (
 
 func (color) MarshalText() ([]byte, error) { return nil, errors.New("no such color") }
 
-// A type is not mistaken for a registered one just because the library cannot encode it.
+// Types that the library cannot encode follow the same rules as all others.
 func TestTypesThatTheLibraryFailsOn(t *testing.T) {
 	t.Parallel()
 	const tooLarge = "\x81\xa1N\xcd\x01\x2c"

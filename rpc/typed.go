@@ -10,7 +10,8 @@ import (
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
-// types caches the compiled encoders and decoders of all types.
+// types caches the compiled encoders and decoders of all types. The nodes of a process can share it,
+// because the encoding of a type, registered or not, never changes after its first use.
 var types = sync.OnceValue(func() *pack.Types {
 	return pack.New(pack.Config{Tag: "msgpack", Fallback: fallbackTag, MaxDepth: wire.MaxBodyDepth, Library: library{}})
 })
@@ -19,7 +20,7 @@ var types = sync.OnceValue(func() *pack.Types {
 type lazyCodec[T any] struct{ cached atomic.Pointer[pack.Codec[T]] }
 
 // codec returns the compiled codec. Compilation is deferred until after the method's declaration,
-// because the application may register types with the msgpack library in an init function.
+// because the application may call RegisterType in an init function.
 func (t *lazyCodec[T]) codec() (*pack.Codec[T], error) {
 	if c := t.cached.Load(); c != nil {
 		return c, nil

@@ -112,6 +112,7 @@ func TestRegistered(t *testing.T) {
 	t.Parallel()
 	type holder struct{ List []registered }
 	c := codecFor[holder]()
+	RegisterType[registered]()
 	msgpack.Register(registered{}, func(e *msgpack.Encoder, v reflect.Value) error {
 		return e.EncodeString(strings.Repeat("*", int(v.Field(0).Int())))
 	}, func(d *msgpack.Decoder, v reflect.Value) error {

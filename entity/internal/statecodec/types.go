@@ -51,7 +51,11 @@ func (seen stateCheck) checkFields(t reflect.Type, path string) error {
 	}
 	for _, f := range dataFields(t) {
 		if !isEncoded(f) {
-			return fmt.Errorf(`%s.%s is not exported, so it would be lost after each call; export it, or tag it msgpack:"-"`, path, f.Name)
+			advice := `export it, or tag it msgpack:"-"`
+			if hasOnlyHiddenFields(t) {
+				advice += fmt.Sprintf("; if %v is registered with the msgpack library, first call rpc.RegisterType for it", t)
+			}
+			return fmt.Errorf("%s.%s is not exported, so it would be lost after each call; %s", path, f.Name, advice)
 		}
 		if err := seen.check(f.Type, path+"."+f.Name); err != nil {
 			return err
@@ -60,12 +64,16 @@ func (seen stateCheck) checkFields(t reflect.Type, path string) error {
 	return checkNames(t, path, map[string]string{}, nil)
 }
 
-// isRegistered reports whether a struct has no visible fields but an encoding registered with the
-// msgpack library.
+// isRegistered reports whether a struct has no visible fields but an encoding from rpc.RegisterType.
 func isRegistered(t reflect.Type) bool {
+	return hasOnlyHiddenFields(t) && !bytes.Equal(encodeZero(t), encodeZero(reflect.TypeFor[struct{}]()))
+}
+
+// hasOnlyHiddenFields reports whether a struct holds data, but none that the default encoding sees.
+func hasOnlyHiddenFields(t reflect.Type) bool {
 	visible := func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous }
 	fields := dataFields(t)
-	return len(fields) > 0 && !slices.ContainsFunc(fields, visible) && !bytes.Equal(encodeZero(t), encodeZero(reflect.TypeFor[struct{}]()))
+	return len(fields) > 0 && !slices.ContainsFunc(fields, visible)
 }
 
 // checkNames fails if two fields have the same encoded name. names maps the encoded names seen so

@@ -36,11 +36,14 @@ type customCodec struct {
 // customCodecOf returns the custom marshalling of t, or nil if it has none. Methods for the msgpack
 // library take precedence over those of package encoding, as in the library itself.
 func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
-	if k := t.Kind(); k == reflect.Interface || k == reflect.Pointer || t == reflect.TypeFor[time.Time]() {
+	if hasFixedEncoding(t) {
 		return nil
 	}
 	if t == reflect.TypeFor[Raw]() {
 		return &customCodec{encode: verbatim, decode: verbatim}
+	}
+	if c.isRegistered(t) {
+		return &customCodec{encode: byLibrary, decode: byLibrary}
 	}
 	var o customCodec
 	if lib := c.types.cfg.Library; lib != nil {
@@ -51,23 +54,12 @@ func (c *compiler) customCodecOf(t reflect.Type) *customCodec {
 		if decodes {
 			o.decode = byLibrary
 		}
-		if !encodes && !decodes && !c.checkOnly && lib.Registered(t) {
-			return libraryCodec()
-		}
 	}
 	o.addStdMethods(t)
 	if o.encode == byKind && o.decode == byKind {
 		return nil
 	}
 	return &o
-}
-
-// libraryCodec returns the customCodec of types that are registered with the library.
-func libraryCodec() *customCodec { return &customCodec{encode: byLibrary, decode: byLibrary} }
-
-func (c *compiler) registered(t reflect.Type) bool {
-	k := t.Kind()
-	return c.types.cfg.Library != nil && k != reflect.Interface && k != reflect.Pointer && c.types.cfg.Library.Registered(t)
 }
 
 // encodesItself reports whether an embedded struct is encoded as one value, not as a set of fields.

@@ -146,7 +146,7 @@ func (r *reader) extension() (any, error) {
 		r.pos = from
 		return r.timestamp()
 	case r.types.cfg.Library != nil:
-		return r.types.cfg.Library.Extension(b)
+		return r.types.extension(b)
 	}
 	return nil, fmt.Errorf("an extension value of type %d, which nobody knows", int8(kind))
 }

@@ -74,7 +74,7 @@ type compiler struct {
 	types     *Types
 	known     map[reflect.Type]*node
 	done      []reflect.Type // the types in known whose nodes are complete, in order of completion
-	checkOnly bool           // check for library registration only if planning by kind fails
+	checkOnly bool           // the plans are discarded, so their types can still be registered
 }
 
 // maxPointerChain limits consecutive pointer types, to detect a type that points to itself.
@@ -118,12 +118,7 @@ func (c *compiler) rollback(from int) {
 func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
 	custom, from := c.customCodecOf(t), len(c.done)
 	if custom == nil {
-		planned, err := c.plan(t)
-		if err == nil || !c.checkOnly || !c.registered(t) {
-			return planned, err
-		}
-		c.rollback(from)
-		custom = libraryCodec()
+		return c.plan(t)
 	}
 	n.op = opCustom
 	planned := &node{op: opCustom, typ: t, custom: custom, bytes: true, maps: true}

@@ -82,19 +82,18 @@ type (
 	back struct{ To *inKnown }
 )
 
-// knows is a library with one registered type.
-type knows struct {
-	Library
-	typ reflect.Type
-}
+// noMethods is a library whose interfaces no type implements.
+type noMethods struct{ Library }
 
-func (knows) Methods(reflect.Type) (encodes, decodes bool) { return false, false }
-func (k knows) Registered(t reflect.Type) bool             { return t == k.typ }
+func (noMethods) Methods(reflect.Type) (encodes, decodes bool) { return false, false }
 
 // The failed plan of one type does not affect other types.
 func TestFailedPlans(t *testing.T) {
 	t.Parallel()
-	ts := New(Config{Tag: "msgpack", Fallback: "json", MaxDepth: maxDepth, Library: knows{typ: reflect.TypeFor[known]()}})
+	ts := New(Config{Tag: "msgpack", Fallback: "json", MaxDepth: maxDepth, Library: noMethods{}})
+	if err := ts.Register(reflect.TypeFor[known]()); err != nil {
+		t.Fatal(err)
+	}
 	if err := ts.Check(reflect.TypeFor[struct{ K known }]()); err != nil {
 		t.Error(err)
 	}

@@ -17,13 +17,11 @@ type Config struct {
 	Library  Library
 }
 
-// Library delegates to a third-party msgpack library the types that implement its interfaces or are
-// registered with it. It may be nil.
+// Library delegates to a third-party msgpack library the types that implement its interfaces, and
+// those passed to Types.Register. It may be nil.
 type Library interface {
 	// Methods reports whether t, or a pointer to it, has methods that encode and decode it.
 	Methods(t reflect.Type) (encodes, decodes bool)
-	// Registered reports whether an encoding of t is registered with the library.
-	Registered(t reflect.Type) bool
 	// Append appends one value within the bounds. v is addressable.
 	Append(dst []byte, v reflect.Value, b Bounds) ([]byte, error)
 	// Decode reads b, which is one well-formed value, into v.
@@ -41,16 +39,19 @@ type Bounds struct {
 
 // Types holds the plans of all types used so far. It is safe for concurrent use.
 //
-// Invariant: a plan in nodes is complete and never changes.
+// Invariants: a plan in nodes is complete and never changes. An entry of registered never changes,
+// and all plans agree with it.
 type Types struct {
 	cfg   Config
 	nodes sync.Map // of reflect.Type to *node
+	// registered maps a reflect.Type to true after Register, or to false once it has been planned without.
+	registered sync.Map
 }
 
 func New(cfg Config) *Types { return &Types{cfg: cfg} }
 
 // Check returns an error, with the Go path of the field, if values of type t cannot be encoded. It
-// caches no plan, so later registrations with the library still take effect. A type that can be
+// caches no plan, so a later Register still takes effect. A type that can be
 // encoded only through the library must be registered before Check.
 func (ts *Types) Check(t reflect.Type) error {
 	c := &compiler{types: ts, known: make(map[reflect.Type]*node), checkOnly: true}

@@ -1,0 +1,23 @@
+package rpc
+
+import (
+	"fmt"
+	"reflect"
+)
+
+// RegisterType makes calls, entities and workflows encode T with the functions that are registered for
+// it in github.com/vmihailenco/msgpack/v5: by Register, or by RegisterExtEncoder and RegisterExtDecoder.
+// That library does not tell which types it knows, so without RegisterType such functions are ignored.
+//
+// You need it only for a type that you cannot give methods. A type with MarshalMsgpack or EncodeMsgpack,
+// which includes any type passed to msgpack.RegisterExt, always goes through the library.
+//
+// The registration holds for the whole process, and may be repeated. Make it before you declare a
+// method or kind that uses T. RegisterType panics if T has already been used with its default encoding,
+// and if T is a pointer, an interface, time.Time, or a predeclared or unnamed type.
+func RegisterType[T any]() {
+	t := reflect.TypeFor[T]()
+	if err := types().Register(t); err != nil {
+		panic(fmt.Sprintf("rpc: RegisterType[%v]: %v", t, err))
+	}
+}
