@@ -224,7 +224,10 @@ func (f *callFlags) destination(cmd *cobra.Command, req *forward.Request) error 
 	case len(given) > 1:
 		return cli.Usagef("%s are different destinations; give one", strings.Join(given, " and "))
 	}
-	req.Keyed, req.Key, req.Peer, req.All = given[0] == "--key", f.key, f.peer, f.all
+	req.Keyed = given[0] == "--key"
+	req.Key = f.key
+	req.Peer = f.peer
+	req.All = f.all
 	req.Policy = f.any
 	if given[0] == "--peer" && f.peer == "" {
 		return cli.Usagef("--peer needs the name of a node; 'meshnode members' lists them")
@@ -319,7 +322,8 @@ func toJSON(a *forward.Answer) answerJSON {
 		return out
 	}
 	if len(a.Body) == 0 {
-		out.Reply, out.Absent = json.RawMessage("null"), true
+		out.Reply = json.RawMessage("null")
+		out.Absent = true
 		return out
 	}
 	reply, err := jsonpack.ToJSON(a.Body)
@@ -347,7 +351,8 @@ func printAnswer(a *cli.App, answer answerJSON) error {
 // printAnswers prints the result of a call to all nodes. It returns an error if any node failed.
 func printAnswers(a *cli.App, answers []forward.Answer) error {
 	all := make([]answerJSON, len(answers))
-	failed, notExecuted := 0, true
+	failed := 0
+	notExecuted := true
 	for i := range answers {
 		all[i] = toJSON(&answers[i])
 		notExecuted = notExecuted && rpc.NotExecuted(answers[i].Err())

@@ -24,10 +24,16 @@ type policyFlags struct {
 }
 
 func (f *policyFlags) add(cmd *cobra.Command) {
-	cli.Flag(cmd, &f.hedge, "hedge", "", "", "also send an idempotent call to another node if there is no reply after this `duration`; p95 uses the 95th percentile latency", parseHedge)
+	cli.Flag(cmd, &f.hedge, "hedge", "", "",
+		"also send an idempotent call to another node if there is no reply after this `duration`; p95 uses the 95th percentile latency",
+		parseHedge)
 	cli.Flag(cmd, &f.retries, "retries", "", "", "retry a failed call at most `n` times; 0 disables retries", parseRetries)
-	cli.Flag(cmd, &f.spill, "spill", "", "", "with --key: send an idempotent call to a fallback owner when the owner's load exceeds its fair share by this `factor`, such as 1.25; the method must allow it", parseSpill)
-	cli.Flag(cmd, &f.priority, "priority", "", "", "load shedding `class`: critical (rejected last), default or sheddable (rejected first)", parsePriority)
+	cli.Flag(cmd, &f.spill, "spill", "", "",
+		"with --key: send an idempotent call to a fallback owner when the owner's load exceeds its fair share by this `factor`, such as 1.25; the method must allow it",
+		parseSpill)
+	cli.Flag(cmd, &f.priority, "priority", "", "",
+		"load shedding `class`: critical (rejected last), default or sheddable (rejected first)",
+		parsePriority)
 	cmd.Flags().BoolVar(&f.ownerOnly, "owner-only", false, "with --key: do not fail over when the owner is unreachable")
 	cli.CompleteChoices(cmd, "priority", []string{"critical", "default", "sheddable"})
 	cli.CompleteChoices(cmd, "hedge", []string{"p95"})
@@ -43,7 +49,10 @@ func (f *policyFlags) apply(req *forward.Request) error {
 	case (f.spill != 0 || f.hedge != 0) && !req.Idempotent:
 		return cli.Usagef("--spill and --hedge can execute a call twice; add --idempotent if that is safe")
 	}
-	req.OwnerOnly, req.Spill, req.Retries, req.Priority = f.ownerOnly, f.spill, f.retries, f.priority
+	req.OwnerOnly = f.ownerOnly
+	req.Spill = f.spill
+	req.Retries = f.retries
+	req.Priority = f.priority
 	req.HedgeUS = int64(f.hedge)
 	if f.hedge > 0 {
 		req.HedgeUS = max(f.hedge.Microseconds(), 1)

@@ -157,7 +157,8 @@ func (l *histogram) quantile(q float64) time.Duration {
 	rank := max(int(math.Ceil(q*float64(l.total))), 1)
 	seen := 0
 	for i, n := range l.counts {
-		if seen += int(n); n > 0 && seen >= rank {
+		seen += int(n)
+		if n > 0 && seen >= rank {
 			return min(time.Duration(latencyCeiling(i))*time.Microsecond, l.max)
 		}
 	}

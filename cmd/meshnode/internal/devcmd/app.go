@@ -48,7 +48,9 @@ func (s *snapshot) appFailure() *appFailure {
 			fallthrough
 		case exited && !f.exited:
 			f.Nodes = slices.Insert(f.Nodes, 0, p.name)
-			f.Reason, f.Output, f.exited = p.ping.App.Reason, appOutput(p.logTail()), exited
+			f.Reason = p.ping.App.Reason
+			f.Output = appOutput(p.logTail())
+			f.exited = exited
 		default:
 			f.Nodes = append(f.Nodes, p.name)
 		}
@@ -138,9 +140,13 @@ func appOutput(log string) []string {
 			current = append(current, strings.Repeat(" ", indent)+strings.TrimSpace(text))
 		}
 		if own != nil && strings.HasPrefix(own[2], "the app exited") {
-			last, current, exited = current, nil, true
+			last = current
+			current = nil
+			exited = true
 		} else if own != nil && strings.HasPrefix(own[2], "restarting the app") {
-			last, current, exited = nil, nil, false
+			last = nil
+			current = nil
+			exited = false
 		}
 	}
 	if !exited {

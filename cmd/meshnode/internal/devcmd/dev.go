@@ -14,10 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/filewatch"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
@@ -115,18 +113,22 @@ func Commands(a *cli.App) []*cobra.Command {
 	cli.Flag(cmd, &f.nodes, "nodes", "n", "5", "run `n` nodes", cli.ParseCount(1, maxNodes))
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
-	flags.BoolVar(&f.test, "test", false, "for test fixtures: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
+	flags.BoolVar(&f.test, "test", false,
+		"for test fixtures: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
 	flags.BoolVarP(&f.verbose, "verbose", "v", false, "copy the nodes' logs to stderr")
-	flags.StringVar(&f.logDir, "log-dir", "", "keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
-	flags.StringVar(&f.dataDir, "data-dir", "", "keep the nodes' data, including the store, under this `directory`; by default it is temporary")
+	flags.StringVar(&f.logDir, "log-dir", "",
+		"keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
+	flags.StringVar(&f.dataDir, "data-dir", "",
+		"keep the nodes' data, including the store, under this `directory`; by default it is temporary")
 	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
 	flags.StringVar(&f.appCommand, "app-command", "", "shell `command` that starts each node's app, which uses an SDK or serves HTTP on $PORT")
-	flags.StringVar(&f.program, "program", "", "instead of nodes, run this shell `command`, a Go program that embeds its own; only --watch and --watch-ignore apply")
+	flags.StringVar(&f.program, "program", "",
+		"instead of nodes, run this shell `command`, a Go program that embeds its own; only --watch and --watch-ignore apply")
 	flags.StringVar(&f.policy, "policy", "", "let users call the methods and keys that this YAML `file` allows; it is reloaded on change")
 	f.users.Add(cmd)
 	f.app.AddRouting(cmd)
@@ -203,7 +205,8 @@ func runDev(ctx context.Context, a *cli.App, f *devFlags) (err error) {
 	defer func() {
 		w.close()
 		clean := stopAll(a, c, a.JSON() || f.test)
-		if (clean && (err == nil || errors.Is(err, context.Canceled))) || a.JSON() {
+		succeeded := clean && (err == nil || errors.Is(err, context.Canceled))
+		if succeeded || a.JSON() {
 			err = errors.Join(err, cleanup())
 		} else if c.logDir != "" {
 			fmt.Fprintf(a.Stderr, "the logs are in %s\n", c.logDir)
@@ -261,8 +264,16 @@ func newProcesses(addrs, web []string, profile string) []*process {
 	for i, addr := range addrs {
 		p := &process{name: fmt.Sprintf("node-%d", i+1), addr: addr, http: web[i]}
 		p.args = []string{
-			"run", "--name", p.name, "--cluster", node.DefaultCluster, "--bind", addr, "--profile", profile, "--rebalance",
-			"--bootstrap-expect", strconv.Itoa(len(addrs)), "--log-format", cli.LogConsole, "--join", seeds, "--http", p.http,
+			"run",
+			"--name", p.name,
+			"--cluster", node.DefaultCluster,
+			"--bind", addr,
+			"--profile", profile,
+			"--rebalance",
+			"--bootstrap-expect", strconv.Itoa(len(addrs)),
+			"--log-format", cli.LogConsole,
+			"--join", seeds,
+			"--http", p.http,
 		}
 		if i == 0 {
 			p.args = append(p.args, "--bootstrap")
@@ -281,7 +292,8 @@ func (f *devFlags) appArgs(proxy string) []string {
 	if proxy != "" {
 		args = append(args, "--proxy", proxy)
 	}
-	return append(append(args, "--"), shellArgs(f.appCommand)...)
+	args = append(args, "--")
+	return append(args, shellArgs(f.appCommand)...)
 }
 
 // openLogs creates --log-dir or, unless --verbose is set, a temporary one that cleanup removes.
@@ -302,7 +314,8 @@ func (c *cluster) openLogs(flags *devFlags) (cleanup func() error, err error) {
 
 // stopAll stops all processes and reports whether they all exited with status 0.
 func stopAll(a *cli.App, c *cluster, quiet bool) (clean bool) {
-	began, running := time.Now(), 0
+	began := time.Now()
+	running := 0
 	for _, p := range c.all {
 		if p.running() {
 			running++
@@ -333,60 +346,4 @@ func shellArgs(command string) []string {
 		command = "exec " + command
 	}
 	return []string{"/bin/sh", "-c", command}
-}
-
-const clientName = "client"
-
-// setUpTLS creates a temporary CA, a gossip key and a certificate for each process, and adds the
-// matching flags to procs. It returns the TLS configuration for dev's own connections. cleanup
-// removes the files.
-func setUpTLS(a *cli.App, procs []*process) (tlsConfig *transport.TLS, cleanup func() error, err error) {
-	dir, err := os.MkdirTemp("", "meshnode-dev-tls-")
-	if err != nil {
-		return nil, nil, err
-	}
-	cleanup = func() error { return os.RemoveAll(dir) }
-	files, err := writeCredentials(dir, procs)
-	if err == nil {
-		tlsConfig, err = files.Load(zerolog.Nop())
-	}
-	if err != nil {
-		return nil, nil, errors.Join(err, cleanup())
-	}
-	if !a.JSON() {
-		fmt.Fprintf(a.Stderr, "TLS is enabled; connect with --tls-ca %s --tls-cert %s --tls-key %s\n",
-			render.ShellQuote(files.CA), render.ShellQuote(files.Cert), render.ShellQuote(files.Key))
-	}
-	return tlsConfig, cleanup, nil
-}
-
-func writeCredentials(dir string, procs []*process) (*cli.TLSFlags, error) {
-	ca, err := certs.NewAuthority(certs.AuthorityOptions{Name: "meshnode dev"})
-	if err != nil {
-		return nil, err
-	}
-	caFile, gossip := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "gossip.key")
-	if err := os.WriteFile(caFile, ca.Pair().Cert, 0o600); err != nil { // the CA's key is never written to disk
-		return nil, err
-	}
-	if err := os.WriteFile(gossip, []byte(membership.FormatKey(membership.GenerateKey())), 0o600); err != nil {
-		return nil, err
-	}
-	write := func(name string, pair *certs.Pair, err error) (*cli.TLSFlags, error) {
-		if err != nil {
-			return nil, err
-		}
-		f := &cli.TLSFlags{CA: caFile, Cert: filepath.Join(dir, name+".crt"), Key: filepath.Join(dir, name+".key")}
-		return f, pair.WriteFiles(f.Cert, f.Key, false)
-	}
-	for _, p := range procs {
-		pair, err := ca.IssueNode(p.name, certs.DefaultValid)
-		f, err := write(p.name, pair, err)
-		if err != nil {
-			return nil, err
-		}
-		p.args = append(p.args, "--gossip-key", "@"+gossip, "--tls-ca", f.CA, "--tls-cert", f.Cert, "--tls-key", f.Key)
-	}
-	pair, err := ca.IssueClientWithRole(clientName, "admin", certs.DefaultValid)
-	return write(clientName, pair, err)
 }

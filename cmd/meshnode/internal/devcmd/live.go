@@ -33,19 +33,22 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 		watching.Go(func() { f.files.Run(ctx, func(reason string) { latest.Store(&restart{time.Now(), reason}) }) })
 	}
 	var kinds []entityrpc.Kind
-	for began, started := time.Now(), false; ; {
+	began := time.Now()
+	storeStarted := false
+	for {
 		s := w.poll(ctx)
 		if f.appCommand != "" && s.app == nil {
 			if now, ok := w.kinds(ctx, s); ok {
 				kinds = now
 			}
 		}
-		s.kinds, s.restart = kinds, *latest.Load()
+		s.kinds = kinds
+		s.restart = *latest.Load()
 		if f.policy != "" && !f.verbose {
 			s.reloadFailure = reloadFailure(w.procs[0].logTail())
 		}
-		if i := s.firstReady(); i >= 0 && !started {
-			started = true
+		if i := s.firstReady(); i >= 0 && !storeStarted {
+			storeStarted = true
 			if err := startStore(ctx, w.clients[i]); err != nil && ctx.Err() == nil {
 				fmt.Fprintln(a.Stderr, render.OneLine(err.Error()))
 			}
@@ -53,8 +56,8 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 		if ctx.Err() != nil {
 			return nil // interrupted by the user
 		}
-		if since := time.Since(s.restart.at); s.app != nil && (since < restartGrace || !s.app.exited && min(since, time.Since(began)) < appStartGrace) {
-			s.app = nil // still starting
+		if s.app != nil && s.appMayBeStarting(began) {
+			s.app = nil
 		}
 		if err := show(s); err != nil {
 			return err
@@ -68,6 +71,17 @@ func runLive(ctx context.Context, a *cli.App, w *watcher, f *devFlags) error {
 			return nil
 		}
 	}
+}
+
+// appMayBeStarting reports whether it is too early to show the failure in s.app, which must be set.
+// began is when dev started.
+func (s *snapshot) appMayBeStarting(began time.Time) bool {
+	sinceRestart := time.Since(s.restart.at)
+	if sinceRestart < restartGrace {
+		return true
+	}
+	sinceStart := min(sinceRestart, time.Since(began))
+	return !s.app.exited && sinceStart < appStartGrace
 }
 
 // viewFor returns the function that displays a snapshot. On a terminal it redraws the view in
@@ -114,13 +128,17 @@ func (s *snapshot) rows() []liveRow {
 		row := liveRow{Name: p.name, Addr: p.addr, State: stateStarting, PID: p.cmd.Process.Pid, HTTP: p.http, Proxy: p.proxy}
 		switch {
 		case p.exit != "":
-			row.State, row.Note, row.PID = stateEnded, p.describe(), 0
+			row.State = stateEnded
+			row.Note = p.describe()
+			row.PID = 0
 		case p.ping == nil:
 			row.Note = "no answer yet"
 		case !p.ping.Ready:
-			row.Table, row.Note = p.ping.Fingerprint, p.describe()
+			row.Table = p.ping.Fingerprint
+			row.Note = p.describe()
 		case p.ping.App != nil && !p.ping.App.Healthy:
-			row.Table, row.Note = p.ping.Fingerprint, render.AppDown
+			row.Table = p.ping.Fingerprint
+			row.Note = render.AppDown
 		default:
 			row.Table = p.ping.Fingerprint
 		}
@@ -133,7 +151,9 @@ func (s *snapshot) rows() []liveRow {
 			i = len(rows)
 			rows = append(rows, liveRow{Name: m.Name})
 		}
-		rows[i].Addr, rows[i].State, rows[i].Share = m.Addr, m.State, m.Share
+		rows[i].Addr = m.Addr
+		rows[i].State = m.State
+		rows[i].Share = m.Share
 	}
 	return rows
 }
@@ -168,18 +188,30 @@ func liveLines(s *snapshot) []render.Line {
 		if r.PID != 0 {
 			pid = fmt.Sprint(r.PID)
 		}
-		t.Add(r.Name, r.State, r.Addr, render.Percent(r.Share), render.Bar(r.Share, render.BarWidth), r.Table[:min(8, len(r.Table))], pid, r.Note)
+		t.Add(
+			r.Name,
+			r.State,
+			r.Addr,
+			render.Percent(r.Share),
+			render.Bar(r.Share, render.BarWidth),
+			r.Table[:min(8, len(r.Table))],
+			pid,
+			r.Note,
+		)
 	}
 	lines := []render.Line{{Text: s.summary(), Color: render.Bold}, {}}
 	lines = append(lines, t.Colored(func(i int) string { return render.StateColor(rows[i].State) })...)
+	addParagraph := func(text, color string) {
+		lines = append(lines, render.Line{}, render.Line{Text: text, Color: color})
+	}
 	if s.restart.reason != "" {
-		lines = append(lines, render.Line{}, render.Line{Text: s.restart.String(), Color: render.Dim})
+		addParagraph(s.restart.String(), render.Dim)
 	}
 	if s.reloadFailure != "" {
-		lines = append(lines, render.Line{}, render.Line{Text: s.reloadFailure, Color: render.Red})
+		addParagraph(s.reloadFailure, render.Red)
 	}
 	if s.app != nil {
-		lines = append(lines, render.Line{}, render.Line{Text: s.app.summary(), Color: render.Red})
+		addParagraph(s.app.summary(), render.Red)
 		for _, text := range s.app.quotedOutput() {
 			lines = append(lines, render.Line{Text: text})
 		}
@@ -189,9 +221,11 @@ func liveLines(s *snapshot) []render.Line {
 	}
 	first := s.procs[0]
 	if first.proxy != "" {
-		lines = append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Send app requests to http://%s, or to the following ports.", first.proxy), Color: render.Dim})
+		addParagraph(fmt.Sprintf("Send app requests to http://%s, or to the following ports.", first.proxy), render.Dim)
 	}
-	return append(lines, render.Line{}, render.Line{Text: fmt.Sprintf("Ctrl-C stops all nodes. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr), Color: render.Dim})
+	hint := fmt.Sprintf("Ctrl-C stops all nodes. Open http://%s in a browser, or try: meshnode owner alice --addr %s", first.http, first.addr)
+	addParagraph(hint, render.Dim)
+	return lines
 }
 
 // lineView prints one line of text for each change in the cluster.
@@ -234,22 +268,35 @@ func (v *lineView) show(s *snapshot) error {
 		lines = append(lines, now+"  "+summary)
 	}
 	if texts := s.entityLines(); !slices.Equal(texts, v.entities) {
-		v.entities, lines = texts, append(lines, texts...)
+		v.entities = texts
+		lines = append(lines, texts...)
 	}
 	if s.restart != v.restart {
-		v.restart, v.shown, lines = s.restart, nil, append(lines, s.restart.String())
+		v.restart = s.restart
+		v.shown = nil
+		lines = append(lines, s.restart.String())
 	}
 	if s.reloadFailure != "" && s.reloadFailure != v.reload {
 		lines = append(lines, now+"  "+s.reloadFailure)
 	}
 	v.reload = s.reloadFailure
-	if s.app == nil {
+	return v.app.PrintLines(append(lines, v.failureLines(s.app, now)...)...)
+}
+
+// failureLines describes a failure of the app when it begins, and again if the app then exits.
+func (v *lineView) failureLines(failure *appFailure, now string) []string {
+	if failure == nil {
 		v.shown = nil
-	} else if v.shown == nil || s.app.exited && !v.shown.exited {
-		v.shown = s.app
-		lines = append(append(lines, now+"  "+s.app.summary()), s.app.quotedOutput()...)
+		return nil
 	}
-	return v.app.PrintLines(lines...)
+	if v.shown != nil {
+		hasExitedSince := failure.exited && !v.shown.exited
+		if !hasExitedSince {
+			return nil
+		}
+	}
+	v.shown = failure
+	return append([]string{now + "  " + failure.summary()}, failure.quotedOutput()...)
 }
 
 // jsonView prints one JSON object for each change in the cluster.
@@ -275,17 +322,34 @@ type liveJSON struct {
 }
 
 func (v *jsonView) show(s *snapshot) error {
-	rows, reason := s.rows(), ""
+	rows := s.rows()
+	reason := ""
 	if s.app != nil {
 		reason = s.app.Reason
 	}
-	if slices.Equal(rows, v.last) && reason == v.reason && slices.Equal(s.kindNames(), v.kinds) && s.restart == v.restart && s.reloadFailure == v.reload {
+	unchanged := slices.Equal(rows, v.last) &&
+		reason == v.reason &&
+		slices.Equal(s.kindNames(), v.kinds) &&
+		s.restart == v.restart &&
+		s.reloadFailure == v.reload
+	if unchanged {
 		return nil
 	}
-	v.last, v.reason, v.kinds, v.restart, v.reload = rows, reason, s.kindNames(), s.restart, s.reloadFailure
+	v.last = rows
+	v.reason = reason
+	v.kinds = s.kindNames()
+	v.restart = s.restart
+	v.reload = s.reloadFailure
 	fingerprint, have, ready := s.common()
 	return v.app.PrintJSONLine(liveJSON{
-		At: time.Now().UTC(), Fingerprint: fingerprint, Agree: have, Ready: ready, Members: rows, App: s.app,
-		Reload: v.reload, Kinds: v.kinds, RestartedAt: s.restart.at.UTC(),
+		At:          time.Now().UTC(),
+		Fingerprint: fingerprint,
+		Agree:       have,
+		Ready:       ready,
+		Members:     rows,
+		App:         s.app,
+		Reload:      v.reload,
+		Kinds:       v.kinds,
+		RestartedAt: s.restart.at.UTC(),
 	})
 }

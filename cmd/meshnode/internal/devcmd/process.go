@@ -74,7 +74,8 @@ func (c *cluster) startOne(p *process) error {
 		if err != nil {
 			return err
 		}
-		p.log, cmd.Stderr = log, log
+		p.log = log
+		cmd.Stderr = log
 	}
 	if c.echo != nil {
 		cmd.Stderr = &prefixWriter{prefix: p.name + " │ ", out: c.echo, mu: &c.mu}
@@ -87,7 +88,8 @@ func (c *cluster) startOne(p *process) error {
 		_ = p.log.Close() // harmless if nil
 		return err
 	}
-	p.cmd, p.done = cmd, make(chan struct{})
+	p.cmd = cmd
+	p.done = make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // cmd.ProcessState has the same information
 		_ = p.log.Close()

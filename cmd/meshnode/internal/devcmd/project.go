@@ -28,10 +28,14 @@ const projectFile = "meshnode.yaml"
 func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 	path := cmp.Or(f.project, projectFile)
 	text, err := os.ReadFile(path)
-	if err != nil && (f.project != "" || !errors.Is(err, fs.ErrNotExist)) {
-		return err
-	} else if dir := projectAbove(); err != nil && dir != "" {
-		fmt.Fprintf(a.Stderr, "not using the project in %s; to get its app and its state, run dev there\n", dir)
+	if err != nil {
+		hasNoProject := f.project == "" && errors.Is(err, fs.ErrNotExist)
+		if !hasNoProject {
+			return err
+		}
+		if dir := projectAbove(); dir != "" {
+			fmt.Fprintf(a.Stderr, "not using the project in %s; to get its app and its state, run dev there\n", dir)
+		}
 	}
 	if err := applyProject(cmd.Flags(), string(text)); err != nil {
 		return cli.Usagef("%s: %w", path, err)
@@ -40,8 +44,13 @@ func (f *devFlags) load(a *cli.App, cmd *cobra.Command) error {
 		if f.appCommand == "" {
 			return cli.Usagef("there is no app to test: run the tests in a directory whose %s sets app-command", projectFile)
 		}
-		f.nodes, f.basePort, f.dataDir, f.logDir = 1, 0, "", ""
-		f.tls, f.verbose, f.watch = false, true, runcmd.WatchFlags{}
+		f.nodes = 1
+		f.basePort = 0
+		f.dataDir = ""
+		f.logDir = ""
+		f.tls = false
+		f.verbose = true
+		f.watch = runcmd.WatchFlags{}
 	}
 	return nil
 }

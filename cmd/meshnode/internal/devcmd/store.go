@@ -39,7 +39,8 @@ func (f *devFlags) openDataDir() (closeDir func() error, err error) {
 	lock, err := disk.System().Lock(filepath.Join(f.dataDir, "LOCK"))
 	if _, used := errors.AsType[*disk.InUseError](err); used {
 		return nil, fmt.Errorf("%s is in use: stop the other dev, or use another --data-dir", f.dataDir)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 	return lock.Close, nil
@@ -50,11 +51,13 @@ func (f *devFlags) checkKeptNodes() error {
 	if f.dataDir == "" {
 		return nil
 	}
+	hasStore := func(number int) bool {
+		_, err := os.Stat(filepath.Join(f.dataDir, fmt.Sprintf("node-%d", number), "store"))
+		return err == nil
+	}
 	kept := f.nodes
-	for ; ; kept++ {
-		if _, err := os.Stat(filepath.Join(f.dataDir, fmt.Sprintf("node-%d", kept+1), "store")); err != nil {
-			break
-		}
+	for hasStore(kept + 1) {
+		kept++
 	}
 	if kept > f.nodes {
 		return cli.Usagef("%s holds the state of %d nodes: use --nodes %d, or another --data-dir to start empty", f.dataDir, kept, kept)
@@ -65,13 +68,18 @@ func (f *devFlags) checkKeptNodes() error {
 // startStore creates the store unless it exists, and waits until it accepts writes. c leads to a
 // ready node, which therefore knows all of dev's processes and their data directories.
 func startStore(ctx context.Context, c rpc.Caller) error {
-	for created, deadline := false, time.Now().Add(storeTimeout); ; {
+	deadline := time.Now().Add(storeTimeout)
+	created := false
+	for {
 		method := admin.StoreInit
 		if created {
 			method = admin.StoreStatus
 		}
 		s, err := method.Call(ctx, c, &struct{}{}, rpc.Timeout(storeTimeout))
-		if created = created || err == nil || errors.Is(err, rpc.AlreadyExists); err == nil {
+		if err == nil || errors.Is(err, rpc.AlreadyExists) {
+			created = true
+		}
+		if err == nil {
 			if s.Problem == "" {
 				return nil
 			}

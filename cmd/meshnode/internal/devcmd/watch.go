@@ -62,7 +62,8 @@ func (w *watcher) poll(ctx context.Context) *snapshot {
 		}
 	}
 	wg.Wait()
-	s.members, s.app = w.members(ctx, s), s.appFailure()
+	s.members = w.members(ctx, s)
+	s.app = s.appFailure()
 	return s
 }
 
@@ -127,8 +128,11 @@ func (s *snapshot) common() (fingerprint string, have, ready int) {
 		}
 		ready++
 		f := p.ping.Fingerprint
-		if counts[f]++; counts[f] > have || counts[f] == have && f < fingerprint {
-			fingerprint, have = f, counts[f]
+		counts[f]++
+		winsTie := counts[f] == have && f < fingerprint
+		if counts[f] > have || winsTie {
+			fingerprint = f
+			have = counts[f]
 		}
 	}
 	return fingerprint, have, ready
@@ -164,7 +168,9 @@ func (w *watcher) await(ctx context.Context, timeout time.Duration) (*snapshot, 
 	for {
 		s := w.poll(ctx)
 		fingerprint, ok := s.agreed()
-		if ok && s.members != nil && s.app == nil || s.app != nil && s.app.exited {
+		converged := ok && s.members != nil && s.app == nil
+		appExited := s.app != nil && s.app.exited
+		if converged || appExited {
 			return s, fingerprint, nil
 		}
 		if ok && s.app != nil {

@@ -49,7 +49,9 @@ func (t *target) String() string { return t.kind + " " + render.Printable(t.key)
 
 func Commands(a *cli.App) []*cobra.Command {
 	kinds := &cobra.Command{
-		Use: "kinds", Short: "List the kinds of entities, with their methods and indexes", Args: cli.NoArgs,
+		Use:     "kinds",
+		Short:   "List the kinds of entities, with their methods and indexes",
+		Args:    cli.NoArgs,
 		Example: "  meshnode entity kinds\n  meshnode entity kinds -o json | jq -r '.[].name'",
 		RunE:    a.WithClient(func(ctx context.Context, c rpc.Caller, _ []string) error { return listKinds(ctx, a, c) }),
 	}
@@ -98,7 +100,8 @@ func listKinds(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	}
 	t := render.NewTable("KIND", "STATE", "HANDLERS", ">ACTIVE", "METHODS")
 	for _, k := range kinds {
-		state, handlers := "in memory", "Go"
+		state := "in memory"
+		handlers := "Go"
 		if k.Durable {
 			state = "durable"
 		}
@@ -131,7 +134,8 @@ func newList(a *cli.App) *cobra.Command {
 	var req entityrpc.ListRequest
 	var after string
 	cmd := &cobra.Command{
-		Use: "list KIND", Short: "List the entities of a kind, sorted by key",
+		Use:     "list KIND",
+		Short:   "List the entities of a kind, sorted by key",
 		Args:    cli.ArgCount(1, 1, "want one kind; 'meshnode entity kinds' shows them"),
 		Example: "  meshnode entity list cart\n  meshnode entity list cart --prefix eu/ -o json | jq -r '.entities[].key'",
 	}
@@ -179,7 +183,10 @@ type deletion struct {
 func newDelete(a *cli.App) *cobra.Command {
 	var timer string
 	cmd := &cobra.Command{
-		Use: "delete KIND KEY", Short: "Delete an entity, or one of its timers", Long: deleteLong, Args: kindAndKey(),
+		Use:     "delete KIND KEY",
+		Short:   "Delete an entity, or one of its timers",
+		Long:    deleteLong,
+		Args:    kindAndKey(),
 		Example: "  meshnode entity delete cart alice\n  meshnode entity delete cart alice --timer remind",
 	}
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) (err error) {

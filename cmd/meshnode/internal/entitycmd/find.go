@@ -23,7 +23,9 @@ it has found, warns with the progress, and exits with status 1.`
 func newFind(a *cli.App) *cobra.Command {
 	var req entityrpc.FindRequest
 	cmd := &cobra.Command{
-		Use: "find KIND INDEX", Short: "Find entities by their value in an index", Long: findLong,
+		Use:     "find KIND INDEX",
+		Short:   "Find entities by their value in an index",
+		Long:    findLong,
 		Args:    cli.ArgCount(2, 2, "want a kind and an index; 'meshnode entity kinds' shows them"),
 		Example: "  meshnode entity find order status --equals unpaid\n  meshnode entity find order total --from 100 --reverse -o json | jq -r '.entities[].key'",
 	}
@@ -33,7 +35,10 @@ func newFind(a *cli.App) *cobra.Command {
 		return t.find(ctx, &req)
 	})
 	optional := func(field **string, name, usage string) { // the empty string is a value too
-		flags.Func(name, usage, func(value string) error { *field = &value; return nil })
+		flags.Func(name, usage, func(value string) error {
+			*field = &value
+			return nil
+		})
 	}
 	optional(&req.Equals, "equals", "find this `value`")
 	flags.StringVar(&req.Prefix, "prefix", "", "find values that start with this `text`")
@@ -63,7 +68,8 @@ func (t *target) find(ctx context.Context, req *entityrpc.FindRequest) error {
 	if err := t.app.Print(matches, table.Lines()...); err != nil {
 		return err
 	}
-	if t.suggestNextPage("--cursor", matches.Next); !matches.Incomplete {
+	t.suggestNextPage("--cursor", matches.Next)
+	if !matches.Incomplete {
 		return nil
 	}
 	return cli.Failf(rpc.Unavailable, "the index %s is incomplete, so matches may be missing: %s", req.Index, t.progress(ctx, req.Index))

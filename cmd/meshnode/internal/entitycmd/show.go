@@ -18,7 +18,10 @@ without running a handler. With --collection, prints a page of that collection's
 func newShow(a *cli.App) *cobra.Command {
 	var req entityrpc.RowsRequest
 	cmd := &cobra.Command{
-		Use: "show KIND KEY", Short: "Show an entity's state, collections and timers, as JSON", Long: showLong, Args: kindAndKey(),
+		Use:     "show KIND KEY",
+		Short:   "Show an entity's state, collections and timers, as JSON",
+		Long:    showLong,
+		Args:    kindAndKey(),
 		Example: "  meshnode entity show cart alice | jq .state\n  meshnode entity show room lobby --collection messages --after 99",
 	}
 	cmd.RunE = withTarget(a, func(ctx context.Context, t *target) error {

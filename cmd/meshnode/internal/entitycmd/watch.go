@@ -24,7 +24,10 @@ events and their gaps also have "transient".`
 func newWatch(a *cli.App) *cobra.Command {
 	var after *entityrpc.Cursor
 	cmd := &cobra.Command{
-		Use: "watch KIND KEY", Short: "Print an entity's events as it publishes them", Long: watchLong, Args: kindAndKey(),
+		Use:     "watch KIND KEY",
+		Short:   "Print an entity's events as it publishes them",
+		Long:    watchLong,
+		Args:    kindAndKey(),
 		Example: "  meshnode entity watch cart alice\n  meshnode entity watch cart alice --after h8zq3k1x2c-7 -o json",
 		RunE:    withTarget(a, func(ctx context.Context, t *target) error { return t.watch(ctx, after) }),
 	}

@@ -196,12 +196,16 @@ const (
 
 // lines formats the explanation as text. If all is set, the row limits do not apply.
 func (x *explanation) lines(all bool) (lines []string) {
-	groups, members, silent := shownGroups, shownOfGroup, shownSilent
+	groups := shownGroups
+	members := shownOfGroup
+	silent := shownSilent
 	if len(x.Groups) == 1 {
 		members = shownMembers
 	}
 	if all {
-		groups, members, silent = unlimitedRows, unlimitedRows, unlimitedRows
+		groups = unlimitedRows
+		members = unlimitedRows
+		silent = unlimitedRows
 	}
 	lines = append(lines, x.heading())
 	moreViews := len(x.Groups) > x.tables()
@@ -235,9 +239,11 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 			owners[i] += " (" + render.OneLine(o.Zone) + ")"
 		}
 	}
-	owner, then := "none", "none"
+	owner := "none"
+	then := "none"
 	if len(owners) > 0 {
-		owner, then = owners[0], cmp.Or(strings.Join(owners[1:], ", "), then)
+		owner = owners[0]
+		then = cmp.Or(strings.Join(owners[1:], ", "), then)
 	}
 	lines := []string{
 		fmt.Sprintf("owner        %s", owner),
@@ -252,13 +258,18 @@ func (g *viewGroup) lines(limit int, digest bool) []string {
 		lines = append(lines, fmt.Sprintf("processes    %s, of %s", g.MembersDigest, render.Plural(first.Members, "live member", "live members")))
 	}
 	if c := first.LastChange; c != nil {
-		lines = append(lines, fmt.Sprintf("last change  %s ago: %s; %s", render.Age(first.AgeSeconds), whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved")))
+		lines = append(lines, fmt.Sprintf("last change  %s ago: %s; %s",
+			render.Age(first.AgeSeconds), whoChanged(c), render.Plural(c.Moved, "partition moved", "partitions moved")))
 	}
 	t := render.NewTable("MEMBER", ">SEES", ">CHANGED", "NOTE")
 	members := slices.Clone(g.Members)
-	slices.SortStableFunc(members, func(a, b adminrpc.ExplainReply) int {
-		return cmp.Compare(min(len(explainNote(&b)), 1), min(len(explainNote(&a)), 1))
-	})
+	rank := func(m *adminrpc.ExplainReply) int { // members with a note come first
+		if explainNote(m) != "" {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(members, func(a, b adminrpc.ExplainReply) int { return cmp.Compare(rank(&a), rank(&b)) })
 	for _, m := range members[:min(len(members), limit)] {
 		changed := "never"
 		if m.LastChange != nil {

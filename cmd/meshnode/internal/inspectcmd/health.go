@@ -51,10 +51,12 @@ func runHealth(ctx context.Context, a *cli.App, ready bool) error {
 		return err
 	}
 	if p.Ready && p.Problem != "" {
-		p.Ready, p.Why = false, p.Problem
+		p.Ready = false
+		p.Why = p.Problem
 	}
 	if p.Ready && p.App != nil {
-		p.Ready, p.Why = p.App.Healthy, p.App.Reason
+		p.Ready = p.App.Healthy
+		p.Why = p.App.Reason
 	}
 	if a.JSON() {
 		err = a.PrintJSON(p)

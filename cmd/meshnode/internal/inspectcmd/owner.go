@@ -55,9 +55,11 @@ func runOwner(ctx context.Context, a *cli.App, c rpc.Caller, keys []string, owne
 	}
 	t := render.NewTable("KEY", ">PARTITION", "OWNER", "THEN", "TABLE")
 	for _, o := range reply.Owners {
-		first, then := "", ""
+		first := ""
+		then := ""
 		if len(o.Owners) > 0 {
-			first, then = o.Owners[0], strings.Join(o.Owners[1:], ", ")
+			first = o.Owners[0]
+			then = strings.Join(o.Owners[1:], ", ")
 		}
 		t.Add(render.Printable(o.Key), strconv.FormatUint(uint64(o.Partition), 10), render.Dash(first), render.Dash(then), o.Fingerprint)
 	}

@@ -62,6 +62,35 @@ func ringLines(r *adminrpc.RingReply, all bool, now time.Time) []string {
 	lines := []string{fmt.Sprintf("table %s of %s: %s, %s partitions, slack %d‰, spread %.3f, %s KiB",
 		r.Fingerprint, r.Node, render.Plural(len(r.Shares), "owner", "owners"), render.Thousands(int64(r.Partitions)), r.Slack, r.Spread,
 		render.Thousands((r.Bytes+1023)/1024))}
+	lines = slices.Concat(lines, shareLines(r, all), planLines(r, all))
+	for _, w := range r.Waiting {
+		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, render.OneLine(w.Text)))
+	}
+	if len(r.Changes) == 0 {
+		return lines
+	}
+	changes := render.NewTable(">AGO", ">OWNERS", ">MOVED", ">REQUIRED", ">RATIO", "WHAT", "TABLE")
+	for _, c := range slices.Backward(r.Changes) {
+		ratio := "-"
+		if c.Required > 0 {
+			ratio = fmt.Sprintf("%.2f", float64(c.Moved)/float64(c.Required))
+		}
+		changes.Add(
+			render.Age(now.Sub(c.At).Seconds()),
+			fmt.Sprint(c.Owners),
+			render.Thousands(c.Moved),
+			render.Thousands(c.Required),
+			ratio,
+			whoChanged(&c),
+			c.New,
+		)
+	}
+	lines = append(lines, "", "recent table changes:")
+	return append(lines, changes.Lines()...)
+}
+
+// shareLines returns the table of members. Unless all is set, it omits the middle of a long one.
+func shareLines(r *adminrpc.RingReply, all bool) []string {
 	shares := slices.Clone(r.Shares)
 	cut := !all && len(shares) > 2*shownShares
 	if cut {
@@ -80,25 +109,18 @@ func ringLines(r *adminrpc.RingReply, all bool, now time.Time) []string {
 		case cut && i > shownShares && i < len(shares)-shownShares:
 			continue
 		}
-		t.Add(s.Name, render.Dash(render.OneLine(s.Zone)), strconv.FormatFloat(s.Weight, 'f', -1, 64), render.Thousands(s.Partitions),
-			render.Thousands(s.Capacity), render.Percent(s.Fraction), fmt.Sprintf("%.3f", s.Load), render.Bar(s.Fraction/max(most, 1e-9)/2, render.BarWidth))
+		t.Add(
+			s.Name,
+			render.Dash(render.OneLine(s.Zone)),
+			strconv.FormatFloat(s.Weight, 'f', -1, 64),
+			render.Thousands(s.Partitions),
+			render.Thousands(s.Capacity),
+			render.Percent(s.Fraction),
+			fmt.Sprintf("%.3f", s.Load),
+			render.Bar(s.Fraction/max(most, 1e-9)/2, render.BarWidth),
+		)
 	}
-	lines = slices.Concat(lines, t.Lines(), planLines(r, all))
-	for _, w := range r.Waiting {
-		lines = append(lines, fmt.Sprintf("%s at %s: %s", w.Service, r.Node, render.OneLine(w.Text)))
-	}
-	if len(r.Changes) == 0 {
-		return lines
-	}
-	changes := render.NewTable(">AGO", ">OWNERS", ">MOVED", ">REQUIRED", ">RATIO", "WHAT", "TABLE")
-	for _, c := range slices.Backward(r.Changes) {
-		ratio := "-"
-		if c.Required > 0 {
-			ratio = fmt.Sprintf("%.2f", float64(c.Moved)/float64(c.Required))
-		}
-		changes.Add(render.Age(now.Sub(c.At).Seconds()), fmt.Sprint(c.Owners), render.Thousands(c.Moved), render.Thousands(c.Required), ratio, whoChanged(&c), c.New)
-	}
-	return append(append(lines, "", "recent table changes:"), changes.Lines()...)
+	return t.Lines()
 }
 
 // planLines describes the rollout and the plan. Unless all is set, it lists only the busiest overrides.
@@ -114,7 +136,8 @@ func planLines(r *adminrpc.RingReply, all bool) (lines []string) {
 			lines = append(lines, fmt.Sprintf("balancing lowered the weight of %s to %d%%: it was overloaded", s.Name, percent))
 		}
 	}
-	for i, o := range slices.SortedStableFunc(slices.Values(r.Plan.Overrides), func(a, b placement.Override) int { return cmp.Compare(b.Share, a.Share) }) {
+	busiestFirst := func(a, b placement.Override) int { return cmp.Compare(b.Share, a.Share) }
+	for i, o := range slices.SortedStableFunc(slices.Values(r.Plan.Overrides), busiestFirst) {
 		if i == shownShares && !all {
 			return append(lines, fmt.Sprintf("… %d more", len(r.Plan.Overrides)-i))
 		}

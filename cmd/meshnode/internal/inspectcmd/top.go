@@ -67,8 +67,10 @@ func newTop(a *cli.App) *cobra.Command {
 type topView func(m *overview.Mesh, rows int) []render.Line
 
 func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool, view topView) error {
-	once = once || !a.JSON() && !render.IsTerminal(a.Stdout)
-	survey, screen := overview.New(overview.Config{Caller: c}), &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
+	canRefresh := a.JSON() || render.IsTerminal(a.Stdout)
+	once = once || !canRefresh
+	survey := overview.New(overview.Config{Caller: c})
+	screen := &render.Canvas{Out: a.Stdout, Color: render.UseColor(a.Stdout)}
 	for {
 		began := time.Now()
 		mesh, err := survey.Poll(ctx)
@@ -88,7 +90,8 @@ func runTop(ctx context.Context, a *cli.App, c rpc.Caller, once bool, view topVi
 		if err != nil {
 			return err
 		}
-		if !pause.For(ctx, time.Until(began.Add(overview.Interval(len(mesh.Members))))) {
+		nextPoll := began.Add(overview.Interval(len(mesh.Members)))
+		if !pause.For(ctx, time.Until(nextPoll)) {
 			return nil
 		}
 	}
@@ -123,12 +126,14 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 	tail := topCalls(methods[:min(len(methods), topMethods)])
 	events := topEvents
 	if len(m.HotKeys) > 0 {
-		tail = slices.Concat(tail, []render.Line{{}}, keyTable(sortedKeys(m, byCalls)[:min(len(m.HotKeys), topKeys)]))
+		hottest := sortedKeys(m, byCalls)[:min(len(m.HotKeys), topKeys)]
+		tail = slices.Concat(tail, []render.Line{{}}, keyTable(hottest))
 		events -= topKeys
 	}
 	tail = append(tail, render.Line{})
 	for _, e := range slices.Backward(m.Events[max(len(m.Events)-events, 0):]) {
-		tail = append(tail, render.Line{Text: e.At.Local().Format(time.TimeOnly) + "  " + render.OneLine(eventText(&e)), Color: eventColor(e.Kind)})
+		text := e.At.Local().Format(time.TimeOnly) + "  " + render.OneLine(eventText(&e))
+		tail = append(tail, render.Line{Text: text, Color: eventColor(e.Kind)})
 	}
 	lines = append(lines, topMembers(m, max(rows-len(lines)-len(tail), 2))...)
 	lines = append(lines, tail...)
@@ -136,28 +141,42 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 }
 
 func topSummary(m *overview.Mesh) []render.Line {
-	live, agree := 0, "all agree"
+	live := 0
 	for i := range m.Members {
 		if m.Members[i].Live() {
 			live++
 		}
 	}
-	if len(m.Silent) > 0 {
-		agree = fmt.Sprintf("%d silent", len(m.Silent))
-	} else if slices.ContainsFunc(m.Members, func(one overview.Member) bool { return one.Answered && one.Why != "" }) {
-		agree = "not all are ready"
-	} else if !m.Agree {
-		agree = "their tables differ"
-	}
-	served, made := m.Total.Served, m.Total.Made
+	heading := fmt.Sprintf("%s  %s, %s  %s",
+		render.OneLine(m.Cluster), render.Plural(live, "member", "members"), agreementText(m), m.At.Local().Format(time.TimeOnly))
+
+	served := m.Total.Served
+	made := m.Total.Made
 	timed := served
 	if timed.P99 == 0 { // inline handlers are not timed; use the callers' latency
 		timed = made
 	}
-	return append([]render.Line{
-		{Text: fmt.Sprintf("%s  %s, %s  %s", render.OneLine(m.Cluster), render.Plural(live, "member", "members"), agree, m.At.Local().Format(time.TimeOnly)), Color: render.Bold},
-		{Text: fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s", render.Rate(max(served.Calls, made.Calls)), render.Rate(max(served.Errors, made.Errors)), render.Millis(timed.P50), render.Millis(timed.P99))},
-	}, topApps(m)...)
+	traffic := fmt.Sprintf("%s calls/s  %s errors/s  p50 %s  p99 %s",
+		render.Rate(max(served.Calls, made.Calls)),
+		render.Rate(max(served.Errors, made.Errors)),
+		render.Millis(timed.P50),
+		render.Millis(timed.P99),
+	)
+	lines := []render.Line{{Text: heading, Color: render.Bold}, {Text: traffic}}
+	return append(lines, topApps(m)...)
+}
+
+func agreementText(m *overview.Mesh) string {
+	isUnready := func(one overview.Member) bool { return one.Answered && one.Why != "" }
+	switch {
+	case len(m.Silent) > 0:
+		return fmt.Sprintf("%d silent", len(m.Silent))
+	case slices.ContainsFunc(m.Members, isUnready):
+		return "not all are ready"
+	case !m.Agree:
+		return "their tables differ"
+	}
+	return "all agree"
 }
 
 // topApps returns a line about unhealthy apps, if any, followed by an empty line.
@@ -177,15 +196,18 @@ func topApps(m *overview.Mesh) []render.Line {
 func topMembers(m *overview.Mesh, limit int) []render.Line {
 	members := slices.Clone(m.Members)
 	slices.SortStableFunc(members, func(x, y overview.Member) int {
-		if healthy := memberStatus(&x) == statusServing; healthy != (memberStatus(&y) == statusServing) {
-			if healthy {
-				return 1
-			}
+		xServes := memberStatus(&x) == statusServing
+		yServes := memberStatus(&y) == statusServing
+		switch {
+		case xServes && !yServes:
+			return 1
+		case yServes && !xServes:
 			return -1
 		}
 		return cmp.Compare(y.Calls, x.Calls)
 	})
-	shown, busiest := members, 0.0
+	shown := members
+	busiest := 0.0
 	if len(members) > limit-1 {
 		shown = members[:max(limit-2, 0)]
 	}
@@ -199,7 +221,15 @@ func topMembers(m *overview.Mesh, limit int) []render.Line {
 		if busiest > 0 {
 			load = one.Calls / busiest
 		}
-		t.Add(one.Name, memberStatus(one), render.Dash(render.Truncate(render.OneLine(one.Zone), 16)), render.Percent(one.Share), fmt.Sprint(one.Running), render.Rate(one.Calls), render.Bar(load, render.BarWidth/4))
+		t.Add(
+			one.Name,
+			memberStatus(one),
+			render.Dash(render.Truncate(render.OneLine(one.Zone), 16)),
+			render.Percent(one.Share),
+			fmt.Sprint(one.Running),
+			render.Rate(one.Calls),
+			render.Bar(load, render.BarWidth/4),
+		)
 	}
 	lines := t.Colored(func(i int) string {
 		if shown[i].AppUnhealthy {
@@ -233,7 +263,13 @@ func topCalls(methods []overview.Method) []render.Line {
 		if r.Calls == 0 {
 			r = m.Made
 		}
-		t.Add(render.Truncate(render.OneLine(m.Name), 34), render.Rate(r.Calls), render.Rate(r.Errors), render.Millis(r.P50), render.Millis(r.P99))
+		t.Add(
+			render.Truncate(render.OneLine(m.Name), 34),
+			render.Rate(r.Calls),
+			render.Rate(r.Errors),
+			render.Millis(r.P50),
+			render.Millis(r.P99),
+		)
 	}
 	return append([]render.Line{{}}, t.Colored(func(int) string { return "" })...)
 }
@@ -256,7 +292,8 @@ func keyLines(m *overview.Mesh, order string) []render.Line {
 	var keys []adminrpc.HotKey
 	perService := map[string]int{}
 	for _, k := range sortedKeys(m, order) {
-		if perService[k.Service]++; perService[k.Service] <= hotkeys.Top {
+		perService[k.Service]++
+		if perService[k.Service] <= hotkeys.Top {
 			keys = append(keys, k)
 		}
 	}
@@ -267,7 +304,13 @@ func keyTable(keys []adminrpc.HotKey) []render.Line {
 	t := render.NewTable("KEY", "SERVICE", "MEMBER", ">CALLS/S", ">TIME/S")
 	for _, k := range keys {
 		quoted := strconv.Quote(k.Key) // callers choose the keys, and must not control the terminal
-		t.Add(render.Truncate(quoted[1:len(quoted)-1], 40), render.OneLine(k.Service), render.OneLine(k.Node), render.Rate(k.Calls), render.Millis(1000*k.Busy))
+		t.Add(
+			render.Truncate(quoted[1:len(quoted)-1], 40),
+			render.OneLine(k.Service),
+			render.OneLine(k.Node),
+			render.Rate(k.Calls),
+			render.Millis(1000*k.Busy),
+		)
 	}
 	return t.Colored(func(int) string { return "" })
 }
@@ -283,7 +326,8 @@ func eventText(e *overview.Event) string {
 	case adminrpc.EventTakeover:
 		return fmt.Sprintf("%s served %s as the fallback owner for %s", e.By, render.Plural(e.Count, "call", "calls"), e.Member)
 	case adminrpc.EventMerged:
-		return fmt.Sprintf("%s merged %s from %s, with %s", e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
+		return fmt.Sprintf("%s merged %s from %s, with %s",
+			e.By, render.Plural(e.Count, "partition", "partitions"), e.Member, render.Plural(e.Conflicts, "conflict", "conflicts"))
 	case adminrpc.EventMoved:
 		if c := e.Change; c.Cause != "" {
 			return fmt.Sprintf("%s: %s moved, %s", render.Join(c.Services, 3), render.Plural(c.Moved, "partition", "partitions"), c.Cause)

@@ -34,23 +34,34 @@ it is interrupted, run it again with the same file.`
 func addBackupCommands(a *cli.App, add addFunc) {
 	var force bool
 	oneFile := cli.ArgCount(1, 1, "want one file")
-	add(&cobra.Command{
-		Use: "backup FILE", Short: "Write a consistent backup while the cluster runs", Long: backupLong, Args: oneFile,
+	cmd := add(&cobra.Command{
+		Use:     "backup FILE",
+		Short:   "Write a consistent backup while the cluster runs",
+		Long:    backupLong,
+		Args:    oneFile,
 		Example: "  meshnode store backup mesh.backup",
 	}, func(ctx context.Context, c *client.Client, args []string) error {
 		return writeBackup(ctx, a, c, args[0], force)
-	}).Flags().BoolVar(&force, "force", false, "replace FILE, whatever it holds")
-	add(&cobra.Command{
-		Use: "restore FILE", Short: "Restore a backup", Long: restoreLong, Args: oneFile,
+	})
+	cmd.Flags().BoolVar(&force, "force", false, "replace FILE, whatever it holds")
+
+	cmd = add(&cobra.Command{
+		Use:     "restore FILE",
+		Short:   "Restore a backup",
+		Long:    restoreLong,
+		Args:    oneFile,
 		Example: "  meshnode store restore mesh.backup",
 	}, func(ctx context.Context, c *client.Client, args []string) error {
 		return restore(ctx, a, c, args[0], force)
-	}).Flags().BoolVar(&force, "force", false, "first delete all that the store holds")
+	})
+	cmd.Flags().BoolVar(&force, "force", false, "first delete all that the store holds")
 }
 
 // checkReplace fails if the file at path may hold data that the new backup lacks.
 func checkReplace(path string, next backup.Summary) error {
-	if info, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
+	info, err := os.Stat(path)
+	isEmpty := err == nil && info.Size() == 0
+	if isEmpty || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	f, err := os.Open(path)
@@ -102,10 +113,11 @@ func writeBackup(ctx context.Context, a *cli.App, c rpc.Caller, path string, for
 	if err := disk.System().SyncDir(dir); err != nil {
 		return err
 	}
-	return a.Print(struct {
+	result := struct {
 		backup.Summary
 		Bytes int64 `json:"bytes"`
-	}{summary, p.done}, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(p.done)))
+	}{summary, p.done}
+	return a.Print(result, fmt.Sprintf("wrote %s to %s (%s)", counts(summary), path, render.Bytes(p.done)))
 }
 
 func restore(ctx context.Context, a *cli.App, c rpc.Caller, path string, force bool) error {
@@ -145,8 +157,12 @@ func restore(ctx context.Context, a *cli.App, c rpc.Caller, path string, force b
 }
 
 func counts(s backup.Summary) string {
-	return fmt.Sprintf("%s, %s, %s and %s", render.Plural(s.Entities, "entity", "entities"), render.Plural(s.Rows, "row", "rows"),
-		render.Plural(s.Results, "call result", "call results"), render.Plural(s.Messages, "message", "messages"))
+	return fmt.Sprintf("%s, %s, %s and %s",
+		render.Plural(s.Entities, "entity", "entities"),
+		render.Plural(s.Rows, "row", "rows"),
+		render.Plural(s.Results, "call result", "call results"),
+		render.Plural(s.Messages, "message", "messages"),
+	)
 }
 
 // progress counts the bytes that are written to it. It shows them in place on a terminal, and
@@ -169,7 +185,7 @@ func newProgress(ctx context.Context, a *cli.App, label string, total int64) *pr
 
 func (p *progress) Write(b []byte) (int, error) {
 	p.done += int64(len(b))
-	if since := time.Since(p.shown); since >= 10*time.Second || since >= 100*time.Millisecond && render.IsTerminal(p.out) {
+	if p.isDue() {
 		p.shown = time.Now()
 		line := p.label + ": " + render.Bytes(p.done)
 		if p.total > 0 {
@@ -181,6 +197,19 @@ func (p *progress) Write(b []byte) (int, error) {
 		}
 	}
 	return len(b), p.ctx.Err()
+}
+
+// isDue reports whether it is time to show the count again.
+func (p *progress) isDue() bool {
+	const (
+		redrawInterval = 100 * time.Millisecond // on a terminal
+		lineInterval   = 10 * time.Second
+	)
+	since := time.Since(p.shown)
+	if since < redrawInterval {
+		return false
+	}
+	return since >= lineInterval || render.IsTerminal(p.out)
 }
 
 func (p *progress) clear() { render.Progress(p.out, "") }

@@ -35,7 +35,9 @@ type canStop struct {
 
 func (f *canStop) command() *cobra.Command {
 	return &cobra.Command{
-		Use: "can-stop [NAME...]", Short: "Check that the store survives the stop of some members", Long: canStopLong,
+		Use:     "can-stop [NAME...]",
+		Short:   "Check that the store survives the stop of some members",
+		Long:    canStopLong,
 		Example: "  meshnode store can-stop node-2 node-3\n  meshnode store can-stop --self --timeout 1m\n  meshnode store can-stop --tolerate 1",
 		PreRunE: func(_ *cobra.Command, names []string) error {
 			if len(names) == 0 && !f.self && f.tolerate == 0 { // for example, a script's variable is empty
@@ -111,16 +113,19 @@ func checkQuorum(s *admin.StoreStatusReply, names []string, tolerate int) error 
 	}
 	cost := len(losses) + tolerate
 	hasVoters := s.ID != "" && s.Replicas > 0
-	if !hasVoters && len(s.Warnings) > 0 && !strings.HasPrefix(s.Warnings[0], adminrpc.LossWarning) { // the node that has answered may have the wrong store
+	membersDisagree := len(s.Warnings) > 0 && !strings.HasPrefix(s.Warnings[0], adminrpc.LossWarning)
+	if !hasVoters && membersDisagree { // the node that has answered may have the wrong store
 		return cli.Failf(rpc.FailedPrecondition, "the members disagree about the store: %s", render.OneLine(s.Warnings[0]))
 	}
-	if !hasVoters || cost == 0 || s.Leader != "" && cost <= s.Tolerates {
+	keepsMajority := s.Leader != "" && cost <= s.Tolerates
+	if !hasVoters || cost == 0 || keepsMajority {
 		return nil
 	}
 	if tolerate > 0 {
 		losses = append(losses, "any "+render.Plural(tolerate, "voter", "voters"))
 	}
-	reason := fmt.Sprintf("the store would have no majority of its %s without %s", render.Plural(voters, "voter", "voters"), strings.Join(losses, " and "))
+	reason := fmt.Sprintf("the store would have no majority of its %s without %s",
+		render.Plural(voters, "voter", "voters"), strings.Join(losses, " and "))
 	if s.Leader == "" {
 		reason = "the store has no leader"
 	}

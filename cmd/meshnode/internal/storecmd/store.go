@@ -65,7 +65,9 @@ Without --force it changes nothing, and prints what a recovery would do.`
 
 func Commands(a *cli.App) []*cobra.Command {
 	parent := cli.Parent(&cobra.Command{
-		Use: "store", Short: "Create, inspect, back up and restore the store", Long: storeLong,
+		Use:     "store",
+		Short:   "Create, inspect, back up and restore the store",
+		Long:    storeLong,
 		Example: "  meshnode store init\n  meshnode store status\n  meshnode store backup mesh.backup",
 	})
 	add := func(cmd *cobra.Command, body func(context.Context, *client.Client, []string) error) *cobra.Command {
@@ -97,7 +99,10 @@ func addStoreCommands(a *cli.App, add addFunc) {
 	var timeout time.Duration
 	var nodes int
 	cmd := add(&cobra.Command{
-		Use: "init", Short: "Create the store", Long: initLong, Args: cli.NoArgs,
+		Use:     "init",
+		Short:   "Create the store",
+		Long:    initLong,
+		Args:    cli.NoArgs,
 		Example: "  meshnode store init --addr 127.0.0.1:7101",
 	}, func(ctx context.Context, c *client.Client, _ []string) error {
 		return initStore(ctx, a, c, nodes, timeout)
@@ -106,7 +111,10 @@ func addStoreCommands(a *cli.App, add addFunc) {
 	cli.Flag(cmd, &timeout, "timeout", "t", "2m", "wait up to this `duration` for the store to accept writes", cli.ParseTimeout)
 
 	add(&cobra.Command{
-		Use: "status", Short: "Show the store's health, replicas and clocks", Long: statusLong, Args: cli.NoArgs,
+		Use:     "status",
+		Short:   "Show the store's health, replicas and clocks",
+		Long:    statusLong,
+		Args:    cli.NoArgs,
 		Example: "  meshnode store status\n  meshnode store status -o json | jq .tolerates",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return status(ctx, a, c) })
 
@@ -114,13 +122,19 @@ func addStoreCommands(a *cli.App, add addFunc) {
 	canStop.addFlags(add(canStop.command(), canStop.run))
 
 	add(&cobra.Command{
-		Use: "compact", Short: "Return the built-in store's free space to the volumes", Long: compactLong, Args: cli.NoArgs,
+		Use:     "compact",
+		Short:   "Return the built-in store's free space to the volumes",
+		Long:    compactLong,
+		Args:    cli.NoArgs,
 		Example: "  meshnode store compact",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return compact(ctx, a, c) })
 
 	var req adminrpc.StoreRecoverRequest
 	cmd = add(&cobra.Command{
-		Use: "recover", Short: "Restart the built-in store after the loss of a majority", Long: recoverLong, Args: cli.NoArgs,
+		Use:     "recover",
+		Short:   "Restart the built-in store after the loss of a majority",
+		Long:    recoverLong,
+		Args:    cli.NoArgs,
 		Example: "  meshnode store recover\n  meshnode store recover --force\n  meshnode store recover --keep node-2 --force",
 	}, func(ctx context.Context, c *client.Client, _ []string) error { return recoverStore(ctx, a, c, &req) })
 	cmd.Flags().BoolVar(&req.Force, "force", false, "recover, and accept the loss of recent writes")
@@ -134,6 +148,8 @@ func explainUnimplemented(ctx context.Context, c rpc.Caller) error {
 	}
 	return cli.Failf(rpc.Unimplemented, "the node has no store; use the --addr of a node that runs with --store")
 }
+
+const statusPollInterval = 200 * time.Millisecond
 
 // createStore creates the store. If nodes is not zero, it returns an existing store instead, and
 // creates one only after that many nodes with a data directory have answered.
@@ -149,7 +165,7 @@ func createStore(ctx context.Context, c rpc.Caller, nodes int, timeout time.Dura
 		if time.Since(began) > timeout {
 			return nil, cli.Failf(rpc.DeadlineExceeded, "only %d of %d nodes with a data directory answer, and the others may have a store", len(s.Nodes), nodes)
 		}
-		if !pause.For(ctx, 200*time.Millisecond) {
+		if !pause.For(ctx, statusPollInterval) {
 			return nil, ctx.Err()
 		}
 	}
@@ -161,16 +177,18 @@ func initStore(ctx context.Context, a *cli.App, c rpc.Caller, nodes int, timeout
 	if err != nil {
 		return err
 	}
-	began, shown := time.Now(), ""
+	began := time.Now()
+	shown := ""
 	for s.Problem != "" {
 		if time.Since(began) > timeout {
 			return cli.Failf(rpc.DeadlineExceeded, "the store is created, but does not accept writes yet: %s; check it with 'meshnode store status'", s.Problem)
 		}
-		if s.Problem != shown && !a.JSON() && time.Since(began) > time.Second { // adding the voters takes a moment
+		isSlow := time.Since(began) > time.Second // adding the voters takes a moment
+		if isSlow && s.Problem != shown && !a.JSON() {
 			shown = s.Problem
 			fmt.Fprintln(a.Stderr, "waiting:", render.OneLine(shown))
 		}
-		if !pause.For(ctx, 200*time.Millisecond) {
+		if !pause.For(ctx, statusPollInterval) {
 			return ctx.Err()
 		}
 		if next, err := admin.StoreStatus.Call(ctx, c, &struct{}{}); err == nil {
@@ -192,7 +210,8 @@ func status(ctx context.Context, a *cli.App, c rpc.Caller) error {
 	}
 	if s.Problem != "" {
 		return cli.Failf(rpc.Unavailable, "%s", s.Problem)
-	} else if len(s.Warnings) > 0 {
+	}
+	if len(s.Warnings) > 0 {
 		return cli.Failf(rpc.FailedPrecondition, "the store accepts writes, but has %s", render.Plural(len(s.Warnings), "warning", "warnings"))
 	}
 	return nil
@@ -202,12 +221,16 @@ func statusLines(s *admin.StoreStatusReply) []string {
 	voters := 0
 	nodes := render.NewTable("NODE", "ZONE", "ROLE", ">LAG", ">SIZE", ">FREE", "HEALTH")
 	for _, n := range s.Nodes {
-		lag, size, free, health := "-", "-", "-", render.OneLine(n.Problem)
+		lag := "-"
+		size := "-"
+		free := "-"
+		health := render.OneLine(n.Problem)
 		if n.Healthy && (n.Role == "leader" || n.Role == "voter") {
 			voters++
 		}
 		if n.Replica != "" && n.Bytes > 0 {
-			lag, size = render.Thousands(n.Lag), render.Bytes(n.Bytes)
+			lag = render.Thousands(n.Lag)
+			size = render.Bytes(n.Bytes)
 		}
 		if n.Free > 0 {
 			free = render.Bytes(n.Free)
@@ -217,14 +240,15 @@ func statusLines(s *admin.StoreStatusReply) []string {
 		}
 		nodes.Add(n.Node, render.Dash(n.Zone), n.Role, lag, size, free, render.Dash(health))
 	}
-	t, builtin := render.NewTable("", ""), s.Replicas > 0
+	t := render.NewTable("", "")
+	builtin := s.Replicas > 0
 	t.Add("store", render.Dash(s.ID))
 	if s.ID != "" && builtin {
 		t.Add("leader", fmt.Sprintf("%s (term %d)", cmp.Or(s.Leader, "none"), s.Term))
 		t.Add("voters", fmt.Sprintf("%d of %d are healthy", voters, s.Replicas))
-	}
-	if s.ID != "" && builtin && s.Tolerates >= 0 {
-		t.Add("tolerates", render.Plural(s.Tolerates, "failure", "failures"))
+		if s.Tolerates >= 0 {
+			t.Add("tolerates", render.Plural(s.Tolerates, "failure", "failures"))
+		}
 	}
 	t.Add("clocks", describeSkew(s))
 	for _, warning := range s.Warnings {
@@ -232,7 +256,8 @@ func statusLines(s *admin.StoreStatusReply) []string {
 	}
 	lines := t.Lines()[1:] // skip the empty heading
 	if builtin {
-		lines = append(append(lines, ""), nodes.Lines()...)
+		lines = append(lines, "")
+		lines = append(lines, nodes.Lines()...)
 	}
 	return lines
 }
@@ -260,7 +285,8 @@ func compact(ctx context.Context, a *cli.App, c rpc.Caller) error {
 		}
 	})
 	s, err := adminrpc.StoreCompact.Call(ctx, c, &struct{}{})
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
 	return a.Print(s, fmt.Sprintf("compacted all copies from %s to %s", totalSize(before), totalSize(s)))
@@ -286,9 +312,13 @@ func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *adminrpc.S
 	if err != nil {
 		return err
 	}
-	missing, lost, outcome := "writes that only the lost voters have", "lost voters", recoverPreview
+	missing := "writes that only the lost voters have"
+	lost := "lost voters"
+	outcome := recoverPreview
 	if req.Keep != "" {
-		missing, lost, outcome = "writes that only the other history has", "other history", keepPreview
+		missing = "writes that only the other history has"
+		lost = "other history"
+		outcome = keepPreview
 	} else if !r.LastWrite.IsZero() {
 		missing = "writes after " + r.LastWrite.UTC().Format("2006-01-02 15:04:05 MST")
 	}
@@ -299,8 +329,9 @@ func recoverStore(ctx context.Context, a *cli.App, c rpc.Caller, req *adminrpc.S
 	if req.Force {
 		outcome = "The store is recovered. It accepts writes once it has all its voters again; see 'meshnode store status'."
 	}
-	return a.Print(struct {
+	result := struct {
 		*adminrpc.StoreRecoverReply
 		Recovered bool `json:"recovered"`
-	}{r, req.Force}, append(t.Lines()[1:], "", outcome)...)
+	}{r, req.Force}
+	return a.Print(result, append(t.Lines()[1:], "", outcome)...)
 }

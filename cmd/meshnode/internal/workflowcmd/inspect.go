@@ -18,19 +18,26 @@ import (
 )
 
 func newList(a *cli.App) *cobra.Command {
-	req, status, limit := entityrpc.FindRequest{Index: wf.StatusIndex, Reverse: true}, "", 0
+	req := entityrpc.FindRequest{Index: wf.StatusIndex, Reverse: true}
+	var status string
+	var limit int
 	cmd := &cobra.Command{
-		Use: "list [WORKFLOW]", Short: "List runs by status, the unfinished ones first", Args: cli.ArgCount(0, 1, "want at most one workflow"),
+		Use:     "list [WORKFLOW]",
+		Short:   "List runs by status, the unfinished ones first",
+		Args:    cli.ArgCount(0, 1, "want at most one workflow"),
 		Example: "  meshnode workflow list\n  meshnode workflow list checkout --status failed -o json | jq -r '.runs[].id'",
 	}
 	cmd.RunE = a.WithClient(func(ctx context.Context, c rpc.Caller, args []string) error {
 		names, err := workflows(ctx, c, args)
 		if err != nil {
 			return err
-		} else if status != "any" {
+		}
+		if status != "any" {
 			req.Equals = &status
 		}
-		runs, more, table := []map[string]any{}, false, render.NewTable("WORKFLOW", "ID", "STATUS")
+		runs := []map[string]any{}
+		more := false
+		table := render.NewTable("WORKFLOW", "ID", "STATUS")
 		for _, name := range names {
 			found, err := find(ctx, c, name, req, limit+1)
 			if err != nil {
@@ -56,15 +63,18 @@ func newList(a *cli.App) *cobra.Command {
 
 // find returns up to limit runs. The entity of a cron schedule has no status, so it never matches.
 func find(ctx context.Context, c rpc.Caller, workflow string, req entityrpc.FindRequest, limit int) (all []entityrpc.Match, _ error) {
-	for more := true; more; more = req.Cursor != "" && len(all) < limit {
+	for {
 		req.Limit = min(limit-len(all), entityrpc.PageSize)
 		page, err := entityrpc.Of(workflow).Find.Call(ctx, c, &req, rpc.Key(req.KeyPrefix))
 		if err != nil {
 			return nil, err
 		}
-		all, req.Cursor = append(all, page.Entities...), page.Next
+		all = append(all, page.Entities...)
+		req.Cursor = page.Next
+		if req.Cursor == "" || len(all) >= limit {
+			return all, nil
+		}
 	}
-	return all, nil
 }
 
 // details is the JSON output of show.
@@ -75,7 +85,9 @@ type details struct {
 
 func newShow(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "show WORKFLOW ID", Short: "Show a run's timeline of steps, attempts, errors and waits", Args: workflowAndID(),
+		Use:     "show WORKFLOW ID",
+		Short:   "Show a run's timeline of steps, attempts, errors and waits",
+		Args:    workflowAndID(),
 		Example: "  meshnode workflow show checkout order-7\n  meshnode workflow show checkout order-7 -o json | jq .journal",
 		RunE:    withRun(a, show),
 	}
@@ -86,20 +98,22 @@ func show(ctx context.Context, r *run, _ []string) error {
 	if err != nil {
 		return err
 	}
-	out, began := details{Status: s}, map[wf.Op]int64{}
+	out := details{Status: s}
+	began := map[wf.Op]int64{}
 	table := render.NewTable("TIME", "OPERATION", ">TOOK", "OUTCOME")
 	for left := int(s.Entries); left > 0; left = int(s.Entries) - len(out.Journal) {
 		page, err := r.Journal.Call(ctx, r.client, &wf.JournalRequest{From: int64(len(out.Journal))}, rpc.Key(r.id))
 		if err != nil {
 			return err
-		} else if len(*page) == 0 { // the run has continued with an empty journal
+		}
+		if len(*page) == 0 { // the run has continued with an empty journal
 			break
 		}
 		for _, e := range (*page)[:min(left, len(*page))] {
 			took := ""
-			if since := cmp.Or(e.Began, began[e.Op]); e.Type == wf.EntryWait {
+			if e.Type == wf.EntryWait {
 				began[e.Op] = e.Time
-			} else if since != 0 {
+			} else if since := cmp.Or(e.Began, began[e.Op]); since != 0 {
 				took = duration(e.Time - since)
 			}
 			table.Add(timestamp(e.Time), render.Printable(cmp.Or(string(e.Op), e.Type)), took, render.OneLine(outcome(&e)))
@@ -108,9 +122,11 @@ func show(ctx context.Context, r *run, _ []string) error {
 		}
 	}
 	for _, step := range s.Steps {
-		at, state := "", "is queued"
+		at := ""
+		state := "is queued"
 		if step.Began != 0 {
-			at, state = timestamp(step.Began), "is running"
+			at = timestamp(step.Began)
+			state = "is running"
 		}
 		table.Add(at, render.Printable(string(step.Op)), "", fmt.Sprintf("attempt %d %s on %s", step.Attempt, state, s.Node))
 	}

@@ -32,7 +32,9 @@ func Commands(a *cli.App) []*cobra.Command {
 		a.OutputFlag(cmd)
 	}
 	return []*cobra.Command{cli.Parent(&cobra.Command{
-		Use: "workflow", Short: "Start, list, show, signal, cancel and retry runs of workflows", Long: workflowLong,
+		Use:     "workflow",
+		Short:   "Start, list, show, signal, cancel and retry runs of workflows",
+		Long:    workflowLong,
 		Example: "  meshnode workflow list --status paused\n  meshnode workflow show checkout order-7",
 	}, subs...)}
 }
@@ -127,7 +129,8 @@ func jsonText(v any) string {
 
 func newStart(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "start WORKFLOW ID [INPUT]", Short: "Start a run, unless there is one with this id",
+		Use:     "start WORKFLOW ID [INPUT]",
+		Short:   "Start a run, unless there is one with this id",
 		Args:    cli.ArgCount(2, 3, "want a workflow, an id for the run, and optionally its input as JSON"),
 		Example: `  meshnode workflow start checkout order-7 '{"item":"tea"}' --wait`,
 	}
@@ -152,7 +155,8 @@ func newStart(a *cli.App) *cobra.Command {
 
 func newSignal(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "signal WORKFLOW ID NAME [VALUE]", Short: "Send a signal to a run",
+		Use:     "signal WORKFLOW ID NAME [VALUE]",
+		Short:   "Send a signal to a run",
 		Args:    cli.ArgCount(3, 4, "want a workflow, the id of a run, the signal's name, and optionally its value as JSON"),
 		Example: "  meshnode workflow signal checkout order-7 approved",
 		RunE: withRun(a, func(ctx context.Context, r *run, args []string) error {
@@ -168,7 +172,9 @@ func newSignal(a *cli.App) *cobra.Command {
 func newCancel(a *cli.App) *cobra.Command {
 	var req wf.Cancel
 	cmd := &cobra.Command{
-		Use: "cancel WORKFLOW ID", Short: "Ask a run to stop, unless it has ended", Args: workflowAndID(),
+		Use:     "cancel WORKFLOW ID",
+		Short:   "Ask a run to stop, unless it has ended",
+		Args:    workflowAndID(),
 		Example: "  meshnode workflow cancel checkout order-7",
 		RunE: withRun(a, func(ctx context.Context, r *run, _ []string) error {
 			return r.printStatus(r.Cancel.Call(ctx, r.client, &req, rpc.Key(r.id)))
@@ -180,7 +186,9 @@ func newCancel(a *cli.App) *cobra.Command {
 
 func newRetry(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "retry WORKFLOW ID", Short: "Resume a failed or paused run", Args: workflowAndID(),
+		Use:     "retry WORKFLOW ID",
+		Short:   "Resume a failed or paused run",
+		Args:    workflowAndID(),
 		Example: "  meshnode workflow retry checkout order-7",
 		RunE: withRun(a, func(ctx context.Context, r *run, _ []string) error {
 			return r.printStatus(r.Retry.Call(ctx, r.client, nil, rpc.Key(r.id)))
