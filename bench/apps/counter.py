@@ -1,4 +1,4 @@
-"""examples/counter, with a state that can be large. It must also run on the baseline's SDK."""
+"""examples/counter, with a state that can be large."""
 
 from meshnode import Entity, serve
 
