@@ -14,17 +14,22 @@ import (
 )
 
 const (
+	// renewInterval is how often a borrower renews a loan.
 	renewInterval = lease / 4
-	pingInterval  = 250 * time.Millisecond
+	// pingInterval is how often a borrower checks a lender that it waits for, or that has failed.
+	pingInterval = 250 * time.Millisecond
 	// answerTimeout is how long a lender may be silent.
 	answerTimeout = time.Second
 )
 
 // loan is a granted request. It renews itself until end.
 type loan struct {
+	// The entities of request are those that the batch has not released yet.
 	request
-	id      loanID
+	id loanID
+	// records has the lender's copy of each entity that was requested, or nil for one that must be loaded.
 	records []*store.Record
+	// renewal starts the goroutine that renews the loan. Most loans end before it fires.
 	renewal *time.Timer
 	ended   atomic.Bool
 }
@@ -34,44 +39,76 @@ func (l *loan) end() {
 	l.renewal.Stop()
 }
 
-// ask sends a request. It returns the loan, a busy entity, or the lender's failure.
-func (s *Service) ask(r request, deadline time.Time) (_ *loan, busy *store.EntityID, _ error) {
-	req := &lendRequest{Loan: loanID{s.node.Name(), r.lender, s.lastLoan.Add(1)}, Entities: r.entities, Wait: max(time.Until(deadline), 0), Terms: r.terms}
-	reply, err := s.callLend(req)
-	switch {
-	case err != nil:
-		return nil, nil, err
-	case reply.Busy != nil:
-		s.stats.busy.Add(1)
-		return nil, reply.Busy, nil
-	case len(reply.Records) != len(r.entities):
-		return nil, nil, errors.New("its reply lacks entities")
-	}
-	l := &loan{request: r, id: req.Loan, records: reply.Records}
-	l.renewal = time.AfterFunc(renewInterval, func() {
-		for ok := true; ok && !l.ended.Load(); ok = pause.For(s.ctx, renewInterval) {
-			s.sendSettlements(l, nil)
-		}
-	})
-	return l, nil, nil
+// busyError means that a lender has stopped waiting for an entity, and has granted nothing.
+type busyError struct {
+	entity store.EntityID
 }
 
-// callLend pings the lender while it waits, to tell a long queue from a silent node.
+func (*busyError) Error() string { return "the entity is busy" }
+
+// ask sends a request, and returns the loan. It fails with a *busyError, or with the failure of the lender, which
+// later requests then avoid.
+func (s *Service) ask(r request, deadline time.Time) (*loan, error) {
+	req := &lendRequest{
+		Loan:     loanID{Borrower: s.node.Name(), Lender: r.lender, Number: s.lastLoan.Add(1)},
+		Entities: r.entities,
+		Wait:     max(time.Until(deadline), 0),
+		Terms:    r.terms,
+	}
+	reply, err := s.callLend(req)
+	if err != nil {
+		s.avoid(r.lender, err)
+		return nil, err
+	}
+	if reply.Busy != nil {
+		s.stats.busy.Add(1)
+		return nil, &busyError{entity: *reply.Busy}
+	}
+	if len(reply.Records) != len(r.entities) {
+		err := errors.New("its reply lacks entities")
+		s.avoid(r.lender, err)
+		return nil, err
+	}
+
+	l := &loan{request: r, id: req.Loan, records: reply.Records}
+	l.renewal = time.AfterFunc(renewInterval, func() { s.renew(l) })
+	return l, nil
+}
+
+// renew renews a loan until it has ended.
+func (s *Service) renew(l *loan) {
+	for !l.ended.Load() {
+		s.sendSettlements(l, nil)
+		if !pause.For(s.ctx, renewInterval) {
+			return
+		}
+	}
+}
+
+// callLend calls the lender, and pings it while it waits, to tell a long queue from a silent node.
 func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 	lender := req.Loan.Lender
 	if lender == s.node.Name() {
 		return s.lender.lend(s.ctx, req), nil
 	}
-	ctx, cancel := context.WithCancelCause(context.Background()) // the node fails its calls when it closes
+
+	// The context need not end with the node, which fails its calls when it closes.
+	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
+
 	peer := s.nextHop(lender)
-	defer time.AfterFunc(pingInterval, func() {
-		for ok := true; ok; ok = pause.For(ctx, pingInterval) {
+	pinger := time.AfterFunc(pingInterval, func() {
+		for {
 			if err := s.ping(lender, peer); err != nil {
 				cancel(err)
 			}
+			if !pause.For(ctx, pingInterval) {
+				return
+			}
 		}
-	}).Stop()
+	})
+	defer pinger.Stop()
+
 	reply, err := lendMethod.Call(ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
@@ -79,38 +116,56 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 	return reply, nil
 }
 
-// sendSettlements renews a loan, and sends the settlements in as many messages as they need. The lender reloads a record that fits into none, and
-// its subscribers get a gap for such events.
-func (s *Service) sendSettlements(l *loan, all []durable.Settlement) {
-	room, from, used := s.roomFor(l.lender), 0, 0
-	var err error
-	for i := range all {
-		next := &all[i]
-		if next.Size() > room {
-			next.Record, next.Stale = nil, true
+// sendSettlements renews a loan, and sends the settlements, which may be none. If the lender fails, its lease ends
+// the loan.
+func (s *Service) sendSettlements(l *loan, settlements []durable.Settlement) {
+	room := s.roomFor(l.lender)
+	for {
+		n := fillMessage(settlements, room)
+		req := &settleRequest{Loan: l.id, Entities: settlements[:n]}
+		if err := s.send(s.nextHop(l.lender), req); err != nil {
+			s.avoid(l.lender, err)
+			return
 		}
-		if next.Size() > room {
-			next.Events, next.Emitted = nil, nil
+
+		settlements = settlements[n:]
+		if len(settlements) == 0 {
+			return
 		}
-		used += next.Size()
-		if used > room && err == nil {
-			err = s.send(s.nextHop(l.lender), &settleRequest{l.id, all[from:i]})
-			from, used = i, next.Size()
-		}
-	}
-	if err == nil {
-		err = s.send(s.nextHop(l.lender), &settleRequest{l.id, all[from:]})
-	}
-	if err != nil {
-		s.avoid(l.lender, err)
 	}
 }
 
-func (s *Service) send(peer string, req *settleRequest) (err error) {
+// fillMessage returns how many of the first settlements make a message of room bytes. The first one always counts.
+//
+// It shrinks a settlement that is too large for any message. The lender then reloads the record, and if that is not
+// enough, its subscribers get a gap instead of the events.
+func fillMessage(settlements []durable.Settlement, room int) int {
+	used := 0
+	for i := range settlements {
+		next := &settlements[i]
+		if next.Size() > room {
+			next.Record = nil
+			next.Stale = true
+		}
+		if next.Size() > room {
+			next.Events = nil
+			next.Emitted = nil
+		}
+
+		used += next.Size()
+		if used > room && i > 0 {
+			return i
+		}
+	}
+	return len(settlements)
+}
+
+// send delivers a request to peer, which is the lender or its relay.
+func (s *Service) send(peer string, req *settleRequest) error {
 	if peer == s.node.Name() {
 		s.lender.settle(s.ctx, req)
-	} else {
-		_, err = settleMethod.Call(s.ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
+		return nil
 	}
+	_, err := settleMethod.Call(s.ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
 	return err
 }

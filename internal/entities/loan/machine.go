@@ -19,7 +19,9 @@ import (
 // Invariant: a batch waits without limit only in order, and only while it holds nothing but busy entities. All
 // loans of a batch that is out of order are slow, so in any cycle of waits, one ends with a stall.
 type machine struct {
+	// todo has the requests of the current try that are not granted yet, in the order in which to send them.
 	todo []request
+	// busy has the entities that lenders have refused in earlier tries.
 	busy []store.EntityID
 }
 
@@ -32,8 +34,10 @@ type request struct {
 
 // terms say how a request waits, and how others wait for it.
 type terms struct {
-	Unlimited bool `msgpack:"u"` // a stall does not end its wait
-	Slow      bool `msgpack:"s"` // waiting for this loan counts towards a stall
+	// Unlimited means that the request waits until the batch's deadline, even if its entity stalls.
+	Unlimited bool `msgpack:"u"`
+	// Slow means that the loan may last long, so the time that others wait for it counts towards a stall.
+	Slow bool `msgpack:"s"`
 }
 
 // place is an entity with the node that is to lend it.
@@ -42,21 +46,34 @@ type place struct {
 	entity store.EntityID
 }
 
-// begin starts a try. The batch must hold nothing.
+func comparePlaces(a, b place) int {
+	return cmp.Or(strings.Compare(a.lender, b.lender), Compare(a.entity, b.entity))
+}
+
+// begin starts a try. The batch must hold no loans.
 func (m *machine) begin(wanted []place) {
-	slices.SortFunc(wanted, func(a, b place) int { return cmp.Or(strings.Compare(a.lender, b.lender), Compare(a.entity, b.entity)) })
+	slices.SortFunc(wanted, comparePlaces)
 	m.todo = nil
-	for _, busy := range [...]bool{true, false} {
-		for _, p := range wanted {
-			if slices.Contains(m.busy, p.entity) == busy {
-				m.want(p, terms{Unlimited: busy, Slow: len(m.busy) > 0})
-			}
+
+	// The busy entities come first, which breaks the common order.
+	outOfOrder := len(m.busy) > 0
+	for _, p := range wanted {
+		if slices.Contains(m.busy, p.entity) {
+			m.want(p, terms{Unlimited: true, Slow: outOfOrder})
+		}
+	}
+	for _, p := range wanted {
+		if !slices.Contains(m.busy, p.entity) {
+			m.want(p, terms{Slow: outOfOrder})
 		}
 	}
 }
 
+// want adds an entity to the last request, or to a new one if the lender or the terms differ.
 func (m *machine) want(p place, t terms) {
-	if n := len(m.todo); n == 0 || m.todo[n-1].lender != p.lender || m.todo[n-1].terms != t {
+	n := len(m.todo)
+	continuesLast := n > 0 && m.todo[n-1].lender == p.lender && m.todo[n-1].terms == t
+	if !continuesLast {
 		m.todo = append(m.todo, request{lender: p.lender, terms: t})
 	}
 	last := &m.todo[len(m.todo)-1]
@@ -66,32 +83,40 @@ func (m *machine) want(p place, t terms) {
 // next returns the next request. ok is false once the batch has all entities.
 func (m *machine) next() (r request, ok bool) {
 	if len(m.todo) == 0 {
-		return r, false
+		return request{}, false
 	}
 	return m.todo[0], true
 }
 
+// granted reports that the lender has granted the request that next has returned.
 func (m *machine) granted() { m.todo = m.todo[1:] }
 
 // refused reports a busy entity. The batch must release all loans, keep only the transactions that need this
 // entity, and begin again. If a lender fails instead, it begins again with another.
 func (m *machine) refused(busy store.EntityID) { m.busy = append(m.busy, busy) }
 
-// A lender observes a waiting request every stallTick. Its entity is busy after stallTicks in a row.
-const stallTick, stallTicks = 50 * time.Millisecond, 20
+const (
+	// stallTick is how often a lender observes a waiting request.
+	stallTick = 50 * time.Millisecond
+	// stallTicks is the number of observations without progress after which the awaited entity is busy.
+	stallTicks = 20
+)
 
 // stall decides when a lender stops waiting for an entity. It is pure. The zero value has observed nothing.
 //
 // Invariant: a queue of ordinary loans is no stall, however long. Each of them ends soon, or meets a stall itself,
 // and splitting the batches behind it would only make the queue longer.
 type stall struct {
+	// entity is the one that the request was waiting for at the latest observation.
 	entity store.EntityID
-	ticks  int
+	// ticks counts the observations since the request has last made progress.
+	ticks int
 }
 
 // observe reports whether the awaited entity is busy. briefLoan means that a loan holds it, and is not slow.
 func (s *stall) observe(awaited store.EntityID, briefLoan bool) bool {
-	if briefLoan || awaited != s.entity {
+	progressing := briefLoan || awaited != s.entity
+	if progressing {
 		*s = stall{entity: awaited}
 	}
 	s.ticks++

@@ -19,15 +19,21 @@ import (
 //
 // Invariant: nothing that it stages has any effect before Commit.
 type Txn struct {
-	call      *backend.Call
-	entities  []store.EntityID // distinct; the first is the called one
+	call *backend.Call
+	// entities are distinct, and the first is the called one.
+	entities []store.EntityID
+	// rollbacks counts the call's earlier runs that have failed to commit.
 	rollbacks int
 	deadline  time.Time
-	begun     chan error
-	ended     chan struct{}
-	batch     *batch // set before begun receives nil
 
-	// batch.lock guards these.
+	// begun receives nil when the transaction has its turn, or the reason why it gets none.
+	begun chan error
+	// ended is closed when the transaction gives up its turn, together with setting closed.
+	ended chan struct{}
+	// batch is set before begun receives nil.
+	batch *batch
+
+	// The batch's lock guards these.
 	draft  durable.Draft
 	closed bool
 }
@@ -40,11 +46,20 @@ func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, m
 		s.stats.wait.Observe(time.Since(began))
 		c.Trace.Steps().Add(txntrace.Step{Name: txntrace.StepBorrow, Began: began, Err: err})
 	}(time.Now())
+
 	for retries := 0; ; retries++ {
-		t := &Txn{call: c, entities: entities, rollbacks: rollbacks, deadline: mailbox.Deadline(c), begun: make(chan error), ended: make(chan struct{})}
+		t := &Txn{
+			call:      c,
+			entities:  entities,
+			rollbacks: rollbacks,
+			deadline:  mailbox.Deadline(c),
+			begun:     make(chan error),
+			ended:     make(chan struct{}),
+		}
 		if !s.enqueue(t, maxQueued) {
 			return nil, mailbox.ErrFull
 		}
+
 		select {
 		case err := <-t.begun:
 			switch {
@@ -53,24 +68,37 @@ func (s *Service) Begin(c *backend.Call, entities []store.EntityID, rollbacks, m
 				return t, nil
 			case err == mailbox.ErrShed:
 				return nil, err
-			case errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries):
+			case !awaitRetry(c, err, retries):
 				return nil, errLoad(c, err)
 			}
 		case <-c.Done():
-			return nil, rpc.Errorf(rpc.CodeOf(c.Err()), "%s has timed out or was canceled while it waited for its entity and its participants", c.Info.Method)
+			return nil, rpc.Errorf(rpc.CodeOf(c.Err()),
+				"%s has timed out or was canceled while it waited for its entity and its participants", c.Info.Method)
 		}
 	}
 }
 
+// awaitRetry pauses after the store has failed to load entities, and reports whether the call should try again.
+func awaitRetry(c *backend.Call, cause error, retries int) bool {
+	if errors.Is(cause, store.ErrNoQuorum) {
+		return false
+	}
+	return durable.BackOff(c, retries)
+}
+
+// enqueue starts a transaction, or makes it wait for a batch. It returns false if maxQueued wait for that already.
 func (s *Service) enqueue(t *Txn, maxQueued int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b := s.queue.blocker(t); b != nil && len(b.waiting) >= maxQueued {
-		b.waiting = slices.DeleteFunc(b.waiting, (*Txn).abandoned)
-		if len(b.waiting) >= maxQueued {
+
+	blocker := s.queue.blocker(t)
+	if blocker != nil && len(blocker.waiting) >= maxQueued {
+		blocker.waiting = slices.DeleteFunc(blocker.waiting, (*Txn).abandoned)
+		if len(blocker.waiting) >= maxQueued {
 			return false
 		}
 	}
+
 	s.start(s.queue.add(t))
 	return true
 }
@@ -87,8 +115,10 @@ func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn
 		for _, id := range entities {
 			b.workspace.Put(s.backendOf(id.Kind), id.Key, nil)
 		}
+
 		sameInstant, err := b.workspace.Load(c)
 		if err == nil && !sameInstant {
+			// A commit that only checks the versions proves that the states are still all current.
 			b.workspace.Check(entities)
 			err = b.workspace.Commit(c)
 		}
@@ -97,17 +127,19 @@ func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn
 			use(t)
 			t.Close()
 		}
+
 		switch {
 		case err == backend.ErrRolledBack || b.workspace.Overtaken():
 			return backend.ErrRolledBack
 		case err == nil:
 			return nil
-		case errors.Is(err, store.ErrNoQuorum) || !durable.BackOff(c, retries):
+		case !awaitRetry(c, err, retries):
 			return errLoad(c, err)
 		}
 	}
 }
 
+// abandoned reports whether the call has timed out or was canceled.
 func (t *Txn) abandoned() bool { return t.call.Err() != nil }
 
 // begin lets Begin return, and reports whether it was still waiting.
@@ -120,7 +152,7 @@ func (t *Txn) begin(err error) bool {
 	}
 }
 
-// locked runs f, unless the transaction cannot commit any more.
+// locked runs f under the batch's lock, unless the transaction cannot commit any more.
 func (t *Txn) locked(f func(*durable.Workspace) error) error {
 	t.batch.lock()
 	defer t.batch.unlock()
@@ -136,16 +168,21 @@ func (t *Txn) Snapshot(id store.EntityID, c *backend.Call) (s backend.Snapshot, 
 		s = w.Snapshot(&t.draft, id, c)
 		return nil
 	})
-	if source := s.Rows; source != nil {
-		s.Rows = func(q store.RowQuery) (page rows.Page, err error) {
-			err = t.locked(func(*durable.Workspace) (err error) {
-				page, err = source(q)
-				return err
-			})
-			return page, err
-		}
+	if s.Rows != nil {
+		s.Rows = t.lockedRows(s.Rows)
 	}
 	return s, err
+}
+
+// lockedRows makes a source of rows take the batch's lock, because it reads the workspace.
+func (t *Txn) lockedRows(source rows.Source) rows.Source {
+	return func(q store.RowQuery) (page rows.Page, err error) {
+		err = t.locked(func(*durable.Workspace) (err error) {
+			page, err = source(q)
+			return err
+		})
+		return page, err
+	}
 }
 
 // AwaitCommits commits the earlier transactions of the batch, and returns an entity's version.
@@ -209,20 +246,25 @@ func (t *Txn) CommitReadOnly() (*backend.Pending, error) {
 func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err error) {
 	if err := t.call.Err(); err != nil {
 		return nil, err
-	} else if effects.Err != nil {
+	}
+	if effects.Err != nil {
 		t.Discard()
 	}
-	b := t.batch
+
 	err = t.locked(func(w *durable.Workspace) error {
 		if err := w.Stage(&t.draft, t.entities[0], t.call, effects, nil); err != nil {
 			return err
 		}
+
+		// A draft that cannot be merged with those of the earlier transactions goes into a commit after theirs.
 		for !w.Accept(&t.draft) {
-			if err := b.flushEarly(); err != nil {
+			if err := t.batch.flushEarly(); err != nil {
 				return err
 			}
 		}
-		pending, t.closed = b.nextCommit(), true
+
+		pending = t.batch.nextCommit()
+		t.closed = true
 		close(t.ended)
 		return nil
 	})
@@ -232,17 +274,21 @@ func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err er
 // Close ends a transaction that has not reached Commit.
 func (t *Txn) Close() {
 	select {
-	case <-t.ended: // so it need not wait for the lock
-		return
+	case <-t.ended:
+		return // This avoids the wait for the lock, which the batch holds while it commits.
 	default:
 	}
+
 	t.batch.lock()
 	defer t.batch.unlock()
-	if !t.closed {
-		for _, id := range t.entities { // a stale state may have caused the failure
-			t.batch.workspace.MarkStale(id)
-		}
-		t.closed = true
-		close(t.ended)
+	if t.closed {
+		return
 	}
+
+	// A stale state may have caused the failure, and no commit will check it, so the lenders must reload it.
+	for _, id := range t.entities {
+		t.batch.workspace.MarkStale(id)
+	}
+	t.closed = true
+	close(t.ended)
 }

@@ -534,7 +534,7 @@
   reports: no answer to account.Add
   edits:
     - file: internal/entities/loan/lender.go
-      old: g.end(true)
+      old: 'g.release(durable.Settlement{Stale: true})'
       new: ''
 
 - name: relay-without-loan
