@@ -10,8 +10,14 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// The limits of a Cache in bytes: for all entities, and for one.
-const maxCache, maxCachedEntity = 64 << 20, 16 << 20
+const (
+	// maxCacheBytes limits a Cache. Above it, the least recently used entities are evicted.
+	maxCacheBytes = 64 << 20
+	// maxCachedEntityBytes limits the rows of one entity. Above it, the cache forgets all of them.
+	maxCachedEntityBytes = 16 << 20
+	// entityOverheadBytes is about the memory of a cached entity without its key and its rows.
+	entityOverheadBytes = 400
+)
 
 // Cache holds committed rows of the entities of one kind. It also remembers where there are none. The zero value
 // is empty. It is safe for concurrent use.
@@ -19,36 +25,44 @@ const maxCache, maxCachedEntity = 64 << 20, 16 << 20
 // Invariant: an entity's layer is true for its version, outside discarded ranges. Versions never repeat, so
 // nothing needs to be invalidated.
 type Cache struct {
-	mu       sync.Mutex
+	mu sync.Mutex
+	// entities has the elements of recent, by the key of their entity.
 	entities map[string]*list.Element
-	recent   list.List // of *cached, most recently used first
-	size     int
+	// recent is a list of *cached, with the most recently used first.
+	recent list.List
+	// size is the sum of counted over all entities.
+	size int
 }
 
+// cached is what a Cache knows about one entity.
 type cached struct {
 	key     string
 	version store.Version
 	layer   Layer
-	counted int // its share of Cache.size
+	// counted is the entity's size in bytes, as of the latest limitLocked.
+	counted int
 }
 
 // Read returns the beginning of q, and the version at which that holds. ok is false on a miss.
 func (c *Cache) Read(key string, q store.RowQuery) (page Page, version store.Version, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.useLocked(key); e != nil {
-		page, ok = e.layer.known(q)
-		version = e.version
+	e := c.useLocked(key)
+	if e == nil {
+		return Page{}, 0, false
 	}
-	return page, version, ok
+	page, ok = e.layer.known(q)
+	return page, e.version, ok
 }
 
 // Fill adds a page that the store has returned at a version.
 func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page Page) {
-	found, rest := slices.Clone(page.Rows), page.covered(q)
+	descending := slices.Clone(page.Rows)
 	if !q.Reverse {
-		slices.Reverse(found)
+		slices.Reverse(descending)
 	}
+	rest := page.covered(q)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.useLocked(key)
@@ -60,16 +74,22 @@ func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page P
 		e = &cached{key: strings.Clone(key), version: version}
 		c.entities[e.key] = c.recent.PushFront(e)
 	case e.version < version:
-		e.version, e.layer = version, Layer{}
+		e.version = version
+		e.layer = Layer{}
 	case e.version > version:
 		return
 	}
+
+	// The span of each row reaches up to the next row, which records that there are none between them.
 	e.layer.forget(rest)
-	for _, row := range found { // from the highest key. A value may be part of a larger buffer.
-		e.layer.insert(span{store.Range{From: row.Key, To: rest.To}, bytes.Clone(row.Value)})
+	for _, row := range descending {
+		e.layer.insert(span{
+			Range: store.Range{From: row.Key, To: rest.To},
+			value: bytes.Clone(row.Value), // The original may keep a much larger buffer alive.
+		})
 		rest.To = row.Key
 	}
-	e.layer.insert(span{Range: rest})
+	e.layer.insert(span{Range: rest}) // No row precedes the lowest one.
 	c.limitLocked(e)
 }
 
@@ -77,16 +97,20 @@ func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page P
 func (c *Cache) Advance(key string, from, to store.Version, w Writes) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.useLocked(key); e != nil && e.version == from {
-		e.version = to
-		e.layer.Write(w.Rows...)
-		for _, keys := range w.Discard {
-			e.layer.forget(keys)
-		}
-		c.limitLocked(e)
+	e := c.useLocked(key)
+	if e == nil || e.version != from {
+		return
 	}
+
+	e.version = to
+	e.layer.Write(w.Rows...)
+	for _, keys := range w.Discard {
+		e.layer.forget(keys)
+	}
+	c.limitLocked(e)
 }
 
+// useLocked returns an entity or nil, and marks it as the most recently used.
 func (c *Cache) useLocked(key string) *cached {
 	element := c.entities[key]
 	if element == nil {
@@ -98,12 +122,14 @@ func (c *Cache) useLocked(key string) *cached {
 
 // limitLocked counts the new size of e, and evicts what exceeds the limits.
 func (c *Cache) limitLocked(e *cached) {
-	if e.layer.size > maxCachedEntity {
+	if e.layer.size > maxCachedEntityBytes {
 		e.layer = Layer{}
 	}
-	const entityOverhead = 400
-	size := entityOverhead + len(e.key) + e.layer.size
-	for c.size, e.counted = c.size+size-e.counted, size; c.size > maxCache; {
+	size := entityOverheadBytes + len(e.key) + e.layer.size
+	c.size += size - e.counted
+	e.counted = size
+
+	for c.size > maxCacheBytes {
 		oldest := c.recent.Remove(c.recent.Back()).(*cached)
 		delete(c.entities, oldest.key)
 		c.size -= oldest.counted

@@ -20,16 +20,29 @@ import (
 //
 // Invariant: a list has exactly the rows from First up to Next, and none of them changes once it is committed.
 type Collection struct {
-	Name        string
-	List        bool
-	First, Next int64 // 0 in a map
-	id          uint64
+	Name string
+	List bool
+	// First is the lowest index of a list. It is 0 in a map.
+	First int64
+	// Next is the index of the next row that is pushed to a list. It is 0 in a map.
+	Next int64
+	// id is random, so a collection that is cleared and written again does not find its earlier rows.
+	id uint64
 }
 
+// A row's key is the prefix of its collection, which is a tag and the id, followed by the map's key or the list's
+// index. Numbers are big-endian, so that keys sort by index. Sizes are in bytes.
 const (
-	mapTag, listTag = 'm', 'l'
-	prefixSize      = 1 + 8
-	afterText       = "\xff" // follows all UTF-8 texts and all indexes
+	mapTag  = 'm'
+	listTag = 'l'
+
+	tagSize    = 1
+	idSize     = 8
+	prefixSize = tagSize + idSize
+	indexSize  = 8
+
+	// afterText sorts after all UTF-8 texts and all indexes.
+	afterText = "\xff"
 )
 
 func tagOf(list bool) byte {
@@ -39,6 +52,7 @@ func tagOf(list bool) byte {
 	return mapTag
 }
 
+// prefix returns the beginning of the keys of all rows of the collection.
 func (c Collection) prefix() string {
 	return string(binary.BigEndian.AppendUint64([]byte{tagOf(c.List)}, c.id))
 }
@@ -51,6 +65,7 @@ func (c Collection) keys() store.Range {
 	return store.Range{From: c.prefix(), To: c.prefix() + afterText}
 }
 
+// between returns the range of a list's rows with the indexes from from up to, but not including, to.
 func (c Collection) between(from, to int64) store.Range {
 	return store.Range{From: listKey(c.prefix(), from), To: listKey(c.prefix(), to)}
 }
@@ -59,7 +74,7 @@ func listKey(prefix string, index int64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(prefix), uint64(index)))
 }
 
-func isListKey(key string) bool { return len(key) == prefixSize+8 && key[0] == listTag }
+func isListKey(key string) bool { return len(key) == prefixSize+indexSize && key[0] == listTag }
 
 func indexOf(key string) int64 { return int64(binary.BigEndian.Uint64([]byte(key[prefixSize:]))) }
 
@@ -71,10 +86,15 @@ func successor(key string) string {
 	return key + "\x00"
 }
 
+// rangeOf returns the range that has this key, and no other that a row can have.
+func rangeOf(key string) store.Range { return store.Range{From: key, To: successor(key)} }
+
 // Directory lists the collections of an entity. It is immutable, and nil if there are none.
 type Directory struct {
+	// collections are sorted by name.
 	collections []Collection
-	damaged     []byte // a stored form that cannot be parsed
+	// damaged is the stored form if that cannot be parsed. There are no collections then.
+	damaged []byte
 }
 
 func newDirectory(collections []Collection) *Directory {
@@ -92,16 +112,24 @@ func (d *Directory) All() []Collection {
 	return d.collections
 }
 
+// check fails if the directory is damaged.
 func (d *Directory) check() error {
 	if d != nil && d.damaged != nil {
-		return rpc.Errorf(rpc.Internal, "the stored directory of the entity's collections is damaged; restore a backup, or delete the entity")
+		return rpc.Errorf(rpc.Internal,
+			"the stored directory of the entity's collections is damaged; restore a backup, or delete the entity")
 	}
 	return nil
 }
 
-// entrySize is the size of an encoded collection without its name: the tag, the id, First, Next and the
-// name's length.
-const entrySize = prefixSize + 8 + 8 + 1
+// The stored form of a directory is one entry per collection. These are the offsets of an entry's fields, in bytes.
+const (
+	tagOffset        = 0
+	idOffset         = tagOffset + tagSize
+	firstOffset      = idOffset + idSize
+	nextOffset       = firstOffset + indexSize
+	nameLengthOffset = nextOffset + indexSize
+	nameOffset       = nameLengthOffset + 1
+)
 
 // Append appends the stored form of the directory.
 func (d *Directory) Append(b []byte) []byte {
@@ -109,9 +137,11 @@ func (d *Directory) Append(b []byte) []byte {
 		b = append(b, d.damaged...)
 	}
 	for _, c := range d.All() {
-		b = binary.BigEndian.AppendUint64(append(b, c.prefix()...), uint64(c.First))
+		b = append(b, c.prefix()...)
+		b = binary.BigEndian.AppendUint64(b, uint64(c.First))
 		b = binary.BigEndian.AppendUint64(b, uint64(c.Next))
-		b = append(append(b, byte(len(c.Name))), c.Name...)
+		b = append(b, byte(len(c.Name)))
+		b = append(b, c.Name...)
 	}
 	return b
 }
@@ -120,16 +150,36 @@ func (d *Directory) Append(b []byte) []byte {
 // still be inspected and deleted.
 func ParseDirectory(stored []byte) *Directory {
 	var collections []Collection
-	for b, number := stored, binary.BigEndian.Uint64; len(b) > 0; {
-		if len(b) < entrySize || len(b) < entrySize+int(b[entrySize-1]) {
+	for rest := stored; len(rest) > 0; {
+		c, ok := parseEntry(rest)
+		if !ok {
 			return &Directory{damaged: stored}
 		}
-		name := b[entrySize:][:b[entrySize-1]]
-		c := Collection{Name: string(name), List: b[0] == listTag, id: number(b[1:]), First: int64(number(b[9:])), Next: int64(number(b[17:]))}
-		if b[0] != tagOf(c.List) || c.First < 0 || c.Next < c.First {
-			return &Directory{damaged: stored}
-		}
-		collections, b = append(collections, c), b[entrySize+len(name):]
+		collections = append(collections, c)
+		rest = rest[nameOffset+len(c.Name):]
 	}
 	return newDirectory(collections)
+}
+
+// parseEntry parses the entry at the beginning of b. ok is false if it is truncated or invalid.
+func parseEntry(b []byte) (c Collection, ok bool) {
+	if len(b) < nameOffset {
+		return Collection{}, false
+	}
+	end := nameOffset + int(b[nameLengthOffset])
+	if len(b) < end {
+		return Collection{}, false
+	}
+
+	tag := b[tagOffset]
+	c = Collection{
+		Name:  string(b[nameOffset:end]),
+		List:  tag == listTag,
+		First: int64(binary.BigEndian.Uint64(b[firstOffset:])),
+		Next:  int64(binary.BigEndian.Uint64(b[nextOffset:])),
+		id:    binary.BigEndian.Uint64(b[idOffset:]),
+	}
+	knownTag := tag == mapTag || tag == listTag
+	validIndexes := 0 <= c.First && c.First <= c.Next
+	return c, knownTag && validIndexes
 }

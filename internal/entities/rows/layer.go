@@ -18,6 +18,7 @@ type Source func(store.RowQuery) (Page, error)
 // its Limit. Rest is smaller than that range.
 type Page struct {
 	Rows []store.Row
+	// Rest is the part of the query's range that the page does not answer. It is empty if there is none.
 	Rest store.Range
 }
 
@@ -34,7 +35,7 @@ func PageOf(q store.RowQuery, found []store.Row) Page {
 // pageUntil returns the page that ends with the last of the rows.
 func pageUntil(q store.RowQuery, found []store.Row) Page {
 	last := found[len(found)-1].Key
-	return Page{found, after(q, store.Range{From: last, To: successor(last)})}
+	return Page{Rows: found, Rest: after(q, rangeOf(last))}
 }
 
 // after returns what follows read in the range and the order of q.
@@ -58,54 +59,84 @@ func (p Page) covered(q store.RowQuery) store.Range {
 
 // IsCompleteList reports whether the page is of a list, and has a row for each index that it covers.
 func (p Page) IsCompleteList(q store.RowQuery) bool {
-	r := p.covered(q)
-	return isListKey(r.From) && isListKey(r.To) && indexOf(r.To)-indexOf(r.From) == int64(len(p.Rows))
+	covered := p.covered(q)
+	if !isListKey(covered.From) || !isListKey(covered.To) {
+		return false
+	}
+	indexes := indexOf(covered.To) - indexOf(covered.From)
+	return indexes == int64(len(p.Rows))
 }
 
-// span is a range with at most one row, which has its first key.
+// span is a range with at most one row, whose key is the first of the range.
 type span struct {
 	store.Range
-	value []byte // empty if there is no row
+	// value is that of the row, or empty if there is no row.
+	value []byte
 }
 
-// spanOverhead is about the memory of a span without its bytes.
-const spanOverhead = 96
+// spanOverheadBytes is about the memory of a span without its keys and its value.
+const spanOverheadBytes = 96
 
-func (s span) size() int { return spanOverhead + 2*len(s.From) + len(s.value) }
+// size estimates the memory of the span in bytes. Its two keys have about the same length.
+func (s span) size() int { return spanOverheadBytes + 2*len(s.From) + len(s.value) }
+
+func (s span) hasRow() bool { return len(s.value) > 0 }
+
+func (s span) row() store.Row { return store.Row{Key: s.From, Value: s.value} }
+
+// spanAt returns the value with which to look up the span that starts at key.
+func spanAt(key string) span { return span{Range: store.Range{From: key}} }
+
+// newSpanTree returns an empty tree that is ordered by the spans' first keys.
+func newSpanTree() *btree.BTreeG[span] {
+	const degree = 16
+	less := func(a, b span) bool { return a.From < b.From }
+	// Most layers are small and short-lived, so the default free list would only cost memory.
+	return btree.NewWithFreeListG(degree, less, btree.NewFreeListG[span](0))
+}
 
 // Layer knows the rows of some ranges: those that were written, or in a cache also read. The zero value knows
 // none. It may be read concurrently.
 //
 // Invariant: its spans do not overlap.
 type Layer struct {
+	// spans is nil before the first insert.
 	spans *btree.BTreeG[span]
-	size  int // of the spans
+	// size is the sum of the spans' sizes.
+	size int
 }
-
-func at(key string) span { return span{Range: store.Range{From: key}} }
 
 // walk visits the spans that overlap q's range, in its order, until visit returns false.
 func (l *Layer) walk(q store.RowQuery, visit func(span) bool) {
-	switch {
-	case l.spans == nil:
-	case q.Reverse:
-		l.spans.DescendLessOrEqual(at(q.To), func(s span) bool { return s.From == q.To || s.To > q.From && visit(s) })
-	default:
-		first := at(q.From)
-		l.spans.DescendLessOrEqual(first, func(s span) bool {
-			if s.To > q.From {
-				first = s
-			}
-			return false
-		})
-		l.spans.AscendRange(first, at(q.To), visit)
+	if l.spans == nil {
+		return
 	}
+
+	if q.Reverse {
+		l.spans.DescendLessOrEqual(spanAt(q.To), func(s span) bool {
+			if s.From == q.To {
+				return true // The range excludes its upper bound, so skip this span.
+			}
+			return s.To > q.From && visit(s)
+		})
+		return
+	}
+
+	// One span may start before the range, and reach into it.
+	first := spanAt(q.From)
+	l.spans.DescendLessOrEqual(first, func(s span) bool {
+		if s.To > q.From {
+			first = s
+		}
+		return false
+	})
+	l.spans.AscendRange(first, spanAt(q.To), visit)
 }
 
 // insert adds a span that overlaps no other, unless it is empty.
 func (l *Layer) insert(s span) {
 	if l.spans == nil {
-		l.spans = btree.NewWithFreeListG(16, func(a, b span) bool { return a.From < b.From }, btree.NewFreeListG[span](0))
+		l.spans = newSpanTree()
 	}
 	if !isEmpty(s.Range) {
 		l.spans.ReplaceOrInsert(s)
@@ -120,10 +151,13 @@ func (l *Layer) forget(r store.Range) {
 		overlapping = append(overlapping, s)
 		return true
 	})
+
 	for _, s := range overlapping {
 		l.spans.Delete(s)
 		l.size -= s.size()
-		l.insert(span{store.Range{From: s.From, To: r.From}, s.value})
+
+		// Keep the parts of the span below and above the range. Either may be empty.
+		l.insert(span{Range: store.Range{From: s.From, To: r.From}, value: s.value})
 		l.insert(span{Range: store.Range{From: r.To, To: s.To}})
 	}
 }
@@ -131,7 +165,7 @@ func (l *Layer) forget(r store.Range) {
 // Write sets rows, and marks those with an empty value as deleted.
 func (l *Layer) Write(written ...store.Row) {
 	for _, row := range written {
-		s := span{store.Range{From: row.Key, To: successor(row.Key)}, row.Value}
+		s := span{Range: rangeOf(row.Key), value: row.Value}
 		l.forget(s.Range)
 		l.insert(s)
 	}
@@ -139,8 +173,9 @@ func (l *Layer) Write(written ...store.Row) {
 
 // Written returns the last Write of each key, in order.
 func (l *Layer) Written() (written []store.Row) {
-	l.walk(store.RowQuery{Range: store.Range{To: afterText}}, func(s span) bool {
-		written = append(written, store.Row{Key: s.From, Value: s.value})
+	everything := store.RowQuery{Range: store.Range{To: afterText}}
+	l.walk(everything, func(s span) bool {
+		written = append(written, s.row())
 		return true
 	})
 	return written
@@ -150,11 +185,17 @@ func (l *Layer) Written() (written []store.Row) {
 func (l *Layer) known(q store.RowQuery) (page Page, ok bool) {
 	page.Rest = q.Range
 	l.walk(q, func(s span) bool {
-		if q.Reverse && s.To < page.Rest.To || !q.Reverse && s.From > page.Rest.From { // a gap
+		// The answer ends at the first gap between two spans, because the layer does not know what is there.
+		adjacent := s.From <= page.Rest.From
+		if q.Reverse {
+			adjacent = s.To >= page.Rest.To
+		}
+		if !adjacent {
 			return false
 		}
-		if len(s.value) > 0 && q.Contains(s.From) {
-			page.Rows = append(page.Rows, store.Row{Key: s.From, Value: s.value})
+
+		if s.hasRow() && q.Contains(s.From) {
+			page.Rows = append(page.Rows, s.row())
 		}
 		page.Rest = after(q, s.Range)
 		return len(page.Rows) < q.Limit
@@ -162,7 +203,8 @@ func (l *Layer) known(q store.RowQuery) (page Page, ok bool) {
 	return page, page.Rest != q.Range
 }
 
-// Over returns the source that has the layer's writes, and otherwise the rows of below. nil has none.
+// Over returns the source that has the layer's writes, and otherwise the rows of below. If below is nil, there are no
+// other rows.
 func (l *Layer) Over(below Source) Source {
 	return func(q store.RowQuery) (page Page, err error) {
 		if known, ok := l.known(q); ok {
@@ -178,15 +220,20 @@ func (l *Layer) Over(below Source) Source {
 	}
 }
 
+// overlay applies the layer's writes to a page that answers q. It reuses the memory of page.Rows.
 func (l *Layer) overlay(q store.RowQuery, page Page) Page {
-	merged := slices.DeleteFunc(page.Rows, func(row store.Row) bool { return l.spans.Has(at(row.Key)) })
-	limit := len(merged) + q.Limit
+	overwritten := func(row store.Row) bool { return l.spans.Has(spanAt(row.Key)) }
+	merged := slices.DeleteFunc(page.Rows, overwritten)
+
+	// Only the first q.Limit rows of the layer can be among the first q.Limit of the result.
+	enough := len(merged) + q.Limit
 	l.walk(store.RowQuery{Range: page.covered(q), Reverse: q.Reverse}, func(s span) bool {
-		if len(s.value) > 0 {
-			merged = append(merged, store.Row{Key: s.From, Value: s.value})
+		if s.hasRow() {
+			merged = append(merged, s.row())
 		}
-		return len(merged) < limit
+		return len(merged) < enough
 	})
+
 	slices.SortFunc(merged, func(a, b store.Row) int { return strings.Compare(a.Key, b.Key) })
 	if q.Reverse {
 		slices.Reverse(merged)
@@ -194,5 +241,5 @@ func (l *Layer) overlay(q store.RowQuery, page Page) Page {
 	if len(merged) >= q.Limit {
 		return pageUntil(q, merged[:q.Limit])
 	}
-	return Page{merged, page.Rest}
+	return Page{Rows: merged, Rest: page.Rest}
 }

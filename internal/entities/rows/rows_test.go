@@ -150,16 +150,16 @@ func TestCacheServesTheTailOfAListAndAbsentKeys(t *testing.T) {
 
 func TestCacheIsBounded(t *testing.T) {
 	var c Cache
-	value := make([]byte, maxValue)
+	value := make([]byte, maxValueBytes)
 	for i := range 300 {
 		key := fmt.Sprint(i / 100 * i) // first one entity, and then many
 		c.Fill(key, 1, store.RowQuery{Range: store.Range{From: "a", To: "b"}}, Page{})
 		c.Advance(key, 1, 1, Writes{Rows: []store.Row{{Key: fmt.Sprint(i), Value: value}}})
 		held := 0
 		for _, e := range c.entities {
-			held += (e.Value.(*cached).layer.size / maxValue) * maxValue
+			held += (e.Value.(*cached).layer.size / maxValueBytes) * maxValueBytes
 		}
-		if held > maxCache || i < 100 && held > maxCachedEntity {
+		if held > maxCacheBytes || i < 100 && held > maxCachedEntityBytes {
 			t.Fatalf("%d bytes after %d rows", held, i)
 		}
 	}

@@ -11,22 +11,25 @@ import (
 
 // Table holds all rows of an in-memory entity, by the prefix of their collection. nil is empty. It may be read
 // concurrently.
+//
+// Invariant: each span of its layers has a row. Nothing lies below a table, so a deleted row needs no span.
 type Table map[string]*Layer
 
 // Read is a Source.
 func (t Table) Read(q store.RowQuery) (Page, error) {
-	if l := t[q.From[:prefixSize]]; l != nil {
-		return l.overlay(q, Page{}), nil
+	layer := t[q.From[:prefixSize]]
+	if layer == nil {
+		return Page{}, nil
 	}
-	return Page{}, nil
+	return layer.overlay(q, Page{}), nil
 }
 
 // Size estimates the memory of the rows, in bytes.
-func (t Table) Size() (bytes int) {
-	for _, l := range t {
-		bytes += l.size
+func (t Table) Size() (size int) {
+	for _, layer := range t {
+		size += layer.size
 	}
-	return bytes
+	return size
 }
 
 // Set adds a row, or deletes it if its value is empty. It ignores a key that no collection can have.
@@ -37,13 +40,16 @@ func (t *Table) Set(row store.Row) {
 	if *t == nil {
 		*t = Table{}
 	}
-	l := (*t)[row.Key[:prefixSize]]
-	if l == nil {
-		l = new(Layer)
-		(*t)[row.Key[:prefixSize]] = l
+	prefix := row.Key[:prefixSize]
+	layer := (*t)[prefix]
+	if layer == nil {
+		layer = new(Layer)
+		(*t)[prefix] = layer
 	}
-	if l.Write(row); len(row.Value) == 0 {
-		l.forget(store.Range{From: row.Key, To: successor(row.Key)})
+
+	layer.Write(row)
+	if len(row.Value) == 0 {
+		layer.forget(rangeOf(row.Key))
 	}
 }
 
@@ -52,12 +58,18 @@ func (t *Table) Apply(w *Writes, d *Directory) {
 	for _, row := range w.Rows {
 		t.Set(row)
 	}
+
 	for _, keys := range w.Discard {
 		prefix := keys.From[:prefixSize]
-		if l := (*t)[prefix]; l != nil && slices.ContainsFunc(d.All(), func(c Collection) bool { return c.prefix() == prefix }) {
-			l.forget(keys)
-		} else {
+		layer := (*t)[prefix]
+		if layer == nil {
+			continue
+		}
+		cleared := !slices.ContainsFunc(d.All(), func(c Collection) bool { return c.prefix() == prefix })
+		if cleared {
 			delete(*t, prefix)
+		} else {
+			layer.forget(keys)
 		}
 	}
 }
@@ -66,8 +78,8 @@ func (t *Table) Apply(w *Writes, d *Directory) {
 // with a change or with itself.
 func (t Table) Clone() Table {
 	clone := maps.Clone(t)
-	for prefix, l := range t {
-		clone[prefix] = &Layer{l.spans.Clone(), l.size}
+	for prefix, layer := range t {
+		clone[prefix] = &Layer{spans: layer.spans.Clone(), size: layer.size}
 	}
 	return clone
 }
@@ -75,8 +87,8 @@ func (t Table) Clone() Table {
 // Rows iterates over the rows of a collection, in order.
 func (t Table) Rows(c Collection) iter.Seq[store.Row] {
 	return func(yield func(store.Row) bool) {
-		if l := t[c.prefix()]; l != nil {
-			l.walk(store.RowQuery{Range: c.keys()}, func(s span) bool { return yield(store.Row{Key: s.From, Value: s.value}) })
+		if layer := t[c.prefix()]; layer != nil {
+			layer.walk(store.RowQuery{Range: c.keys()}, func(s span) bool { return yield(s.row()) })
 		}
 	}
 }
@@ -85,7 +97,8 @@ func (t Table) Rows(c Collection) iter.Seq[store.Row] {
 type Copy struct {
 	*Directory
 	Table
-	Base *Directory // the latest earlier one that another copy may have too
+	// Base is the latest earlier directory that another copy may have too.
+	Base *Directory
 }
 
 // inherited reports whether the row of a list is older than the copy's own changes.
@@ -97,33 +110,49 @@ func (c Copy) inherited(row store.Row) bool {
 // newer. A list gets the rows of older, and then those that only newer has. If a name is a map in one and a
 // list in the other, newer wins.
 func Union(newer, older Copy) Copy {
-	collections, table := slices.Clone(older.All()), older.Clone()
+	collections := slices.Clone(older.All())
+	table := older.Clone()
 	for _, from := range newer.All() {
 		i, exists := search(collections, from.Name)
 		if exists && collections[i].List != from.List {
 			delete(table, collections[i].prefix())
-			collections, exists = slices.Delete(collections, i, i+1), false
+			collections = slices.Delete(collections, i, i+1)
+			exists = false
 		}
 		if !exists {
-			collections = slices.Insert(collections, i, Collection{Name: from.Name, List: from.List, First: from.First, Next: from.First, id: from.id})
+			empty := from
+			empty.Next = empty.First
+			collections = slices.Insert(collections, i, empty)
 		}
+
 		to := &collections[i]
 		for row := range newer.Rows(from) {
-			switch {
-			case !to.List:
+			if !to.List {
 				table.Set(store.Row{Key: to.prefix() + row.Key[prefixSize:], Value: row.Value})
-			case to.id == from.id && newer.inherited(row) && older.inherited(row) && (indexOf(row.Key) < to.First || older.has(row)): // of their common history
-			default:
-				table.Set(store.Row{Key: listKey(to.prefix(), to.Next), Value: row.Value})
-				to.Next++
+				continue
 			}
+			if to.id == from.id && isCommon(row, newer, older, to.First) {
+				continue
+			}
+			table.Set(store.Row{Key: listKey(to.prefix(), to.Next), Value: row.Value})
+			to.Next++
 		}
 	}
 	return Copy{Directory: newDirectory(collections), Table: table}
 }
 
+// isCommon reports whether a row of a list in newer belongs to the common history of both copies, so that a union
+// must not append it again. olderFirst is the list's first index in older.
+func isCommon(row store.Row, newer, older Copy, olderFirst int64) bool {
+	if !newer.inherited(row) || !older.inherited(row) {
+		return false
+	}
+	trimmedByOlder := indexOf(row.Key) < olderFirst
+	return trimmedByOlder || older.has(row)
+}
+
 // has reports whether the table has a row with this key and value.
 func (t Table) has(row store.Row) bool {
-	page, _ := t.Read(store.RowQuery{Range: store.Range{From: row.Key, To: successor(row.Key)}, Limit: 1})
+	page, _ := t.Read(store.RowQuery{Range: rangeOf(row.Key), Limit: 1})
 	return len(page.Rows) == 1 && bytes.Equal(page.Rows[0].Value, row.Value)
 }
