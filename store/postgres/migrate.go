@@ -22,9 +22,10 @@ type migration struct {
 }
 
 var migrations = [...]migration{
-	{1},
-	{2}, // version 0.1 does not confirm store time
-	{3}, // older releases would leave rows and index entries behind, and miss logged results
+	{oldestClient: 1},
+	{oldestClient: 2}, // Release 0.1 does not confirm store time.
+	{oldestClient: 3}, // Older releases would leave rows and index entries behind, and miss logged results.
+	{oldestClient: 3}, // Only the text of the routines has changed, so release 0.2 keeps running.
 }
 
 const schemaVersion = len(migrations)

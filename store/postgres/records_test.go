@@ -71,9 +71,10 @@ func testMigrationKeepsData(t *testing.T, db *pgtest.Server) {
 		cancel()
 		wantError(t, <-done, store.ErrUnavailable)
 		exec("ROLLBACK")
-		db.Await("SELECT max(version) = 3 FROM meshnode.migrations")
+		db.Await(fmt.Sprintf("SELECT max(version) = %d FROM meshnode.migrations", schemaVersion))
 
 		wantError(t, s.run(t.Context(), "SELECT", "check_call", new(args).int(2), nil), ErrNewerSchema)
+		wantError(t, s.run(t.Context(), "SELECT", "check_call", new(args).int(3), nil), nil) // release 0.2
 		wantConflict(t, s, put("a", 7, "new", "call"))
 		if page, err := s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Without: "i", Limit: 9}); len(page) != 1 {
 			t.Errorf("without the index: %v, %v", page, err)

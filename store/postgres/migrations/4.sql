@@ -1,0 +1,2 @@
+-- Migration 4: the tables stay as they are. It only installs the routines again, which now have named constants, and a
+-- function for each step of commit_batch. Every routine of version 3 keeps its arguments and its behaviour.
