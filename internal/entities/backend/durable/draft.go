@@ -2,7 +2,6 @@ package durable
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/feed"
@@ -14,8 +13,10 @@ import (
 //
 // Invariant: it makes one valid store transaction, which checks the version of each entity that a run has seen.
 type Draft struct {
-	parts    []*part
-	messages []store.Message // not in the parts, so that they keep their order
+	// parts has one element for each entity.
+	parts []*part
+	// messages are those that are not timers. They are kept outside the parts, so that they stay in order.
+	messages []store.Message
 }
 
 // part is what a Draft does to one entity. Its size includes the entity's events and messages.
@@ -36,8 +37,10 @@ func (p *part) change() *store.Change { return &p.Changes[0] }
 
 // find returns nil if the draft has no part for the entity.
 func (d *Draft) find(id store.EntityID) *part {
-	if i := slices.IndexFunc(d.parts, func(p *part) bool { return p.change().Entity == id }); i >= 0 {
-		return d.parts[i]
+	for _, p := range d.parts {
+		if p.change().Entity == id {
+			return p
+		}
 	}
 	return nil
 }
@@ -52,6 +55,7 @@ func (d *Draft) include(id store.EntityID) *part {
 	return p
 }
 
+// size returns an upper bound of the size of the draft's transaction and events, in bytes.
 func (d *Draft) size() (size int) {
 	for _, p := range d.parts {
 		size += p.size + len(p.change().State)
@@ -62,37 +66,57 @@ func (d *Draft) size() (size int) {
 // add adds the effects of a run, or fails with backend.InvalidEffects.
 func (d *Draft) add(txn store.Txn, events *feed.Batch, emitted [][]byte) error {
 	change := &txn.Changes[0]
-	p, size := d.include(change.Entity), txn.Size()-len(change.State)+sizeOfEvents(emitted)
+	p := d.include(change.Entity)
+
+	// The state does not count towards a part's size, because each run replaces it.
+	size := txn.Size() - len(change.State) + sizeOfEvents(emitted)
 	if events != nil {
 		size += sizeOfEvents(events.Events)
 	}
-	invalid := txn.Validate()
-	if total := d.size() + size + max(len(change.State)-len(p.change().State), 0); total > store.MaxTxnSize {
-		invalid = fmt.Errorf("%w: %d bytes with the other participants; want at most %d", store.ErrTooLarge, total, store.MaxTxnSize)
+	if err := d.check(p, &txn, size); err != nil {
+		return backend.InvalidEffects{Err: err}
 	}
-	if invalid != nil {
-		return backend.InvalidEffects{Err: rejection(change.Entity, invalid)}
-	} else if p.change().Op == store.Delete && change.Op.Writes() {
-		return backend.InvalidEffects{Err: rpc.Errorf(rpc.FailedPrecondition,
-			"this transaction has deleted %s %.128q, so it cannot write it again; reset its state instead", change.Entity.Kind, change.Entity.Key)}
-	}
-	sent := txn.Send
-	txn.Send = nil
-	for _, m := range sent {
+
+	var timers []store.Message
+	for _, m := range txn.Send {
 		if m.Timer == "" {
 			d.messages = append(d.messages, m)
 		} else {
-			txn.Send = append(txn.Send, m)
+			timers = append(timers, m)
 		}
 	}
+	txn.Send = timers
+
 	p.merge(&txn)
-	p.size, p.emitted = p.size+size, append(p.emitted, emitted...)
+	p.size += size
+	p.emitted = append(p.emitted, emitted...)
 	if events != nil {
 		p.events = append(p.events, *events)
 	}
 	return nil
 }
 
+// check returns the caller's error if txn, which adds size bytes to the part p, would make the draft invalid.
+func (d *Draft) check(p *part, txn *store.Txn, size int) *rpc.Error {
+	change := &txn.Changes[0]
+	stateGrowth := max(len(change.State)-len(p.change().State), 0)
+	total := d.size() + size + stateGrowth
+	if total > store.MaxTxnSize {
+		return rejection(change.Entity, fmt.Errorf("%w: %d bytes with the other participants; want at most %d",
+			store.ErrTooLarge, total, store.MaxTxnSize))
+	}
+	if err := txn.Validate(); err != nil {
+		return rejection(change.Entity, err)
+	}
+	if p.change().Op == store.Delete && change.Op.Writes() {
+		return rpc.Errorf(rpc.FailedPrecondition,
+			"this transaction has deleted %s %.128q, so it cannot write it again; reset its state instead",
+			change.Entity.Kind, change.Entity.Key)
+	}
+	return nil
+}
+
+// sizeOfEvents returns an upper bound of the encoding of events, in bytes.
 func sizeOfEvents(events [][]byte) (size int) {
 	const overhead = 64
 	for _, event := range events {
@@ -111,10 +135,19 @@ func (d *Draft) Discard() {
 
 // accepts reports whether next can be merged into d.
 func (d *Draft) accepts(next *Draft) bool {
-	return len(d.parts) == 0 || d.size()+next.size() <= maxMerged && !slices.ContainsFunc(next.parts, func(p *part) bool {
+	if len(d.parts) == 0 {
+		return true
+	}
+	if d.size()+next.size() > maxMergedBytes {
+		return false
+	}
+	for _, p := range next.parts {
 		own := d.find(p.change().Entity)
-		return own != nil && !own.accepts(&p.Txn, p.size)
-	})
+		if own != nil && !own.accepts(&p.Txn, p.size) {
+			return false
+		}
+	}
+	return true
 }
 
 // merge gives d the effect of d followed by next. Do not use next afterwards.
@@ -128,6 +161,8 @@ func (d *Draft) merge(next *Draft) {
 		}
 		p.change().Rows = p.rows.Written()
 		own.merge(&p.Txn)
-		own.size, own.events, own.emitted = own.size+p.size, append(own.events, p.events...), append(own.emitted, p.emitted...)
+		own.size += p.size
+		own.events = append(own.events, p.events...)
+		own.emitted = append(own.emitted, p.emitted...)
 	}
 }

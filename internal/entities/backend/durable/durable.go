@@ -23,15 +23,17 @@ import (
 // Invariant: an entity is in idle if and only if it is in entities and has no pins. An entity's lock is
 // taken before mu.
 type Backend struct {
-	cfg       backend.Config
-	store     *storeclient.Client
-	retention time.Duration // of the results of calls with an idempotency key
+	cfg   backend.Config
+	store *storeclient.Client
+	// retention is how long the store keeps the result of a call with an idempotency key.
+	retention time.Duration
 	memory    memoryWatch
 	rows      rows.Cache
 
 	mu       sync.Mutex
 	entities map[string]*entity
-	idle     list.List // of *entity, least recently used first
+	// idle is a list of *entity, with the least recently used first.
+	idle list.List
 }
 
 // New returns the backend of a kind.
@@ -62,9 +64,11 @@ func (b *Backend) pin(key string) *entity {
 	defer b.mu.Unlock()
 	e := b.entities[key]
 	switch {
-	case e == nil && len(b.entities) >= b.cfg.MaxEntities && !b.evictLocked(0):
-		return nil
 	case e == nil:
+		full := len(b.entities) >= b.cfg.MaxEntities
+		if full && !b.evictLocked(0) {
+			return nil
+		}
 		e = &entity{backend: b, key: strings.Clone(key)}
 		b.entities[e.key] = e
 		b.cfg.Stats.Active.Add(1)
@@ -80,9 +84,15 @@ func (b *Backend) pin(key string) *entity {
 func (b *Backend) unpin(e *entity, exists bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e.pins--; e.pins == 0 && exists {
-		e.element, e.idleSince = b.idle.PushBack(e), time.Now()
-	} else if e.pins == 0 {
+	e.pins--
+	if e.pins > 0 {
+		return
+	}
+
+	if exists {
+		e.element = b.idle.PushBack(e)
+		e.idleSince = time.Now()
+	} else {
 		delete(b.entities, e.key)
 		b.cfg.Stats.Active.Add(-1)
 	}
@@ -97,26 +107,39 @@ func (b *Backend) peek(key string) *entity {
 
 // Evict also evicts half of the entities if the process nears its memory limit.
 func (b *Backend) Evict() {
-	evict := func(idle time.Duration) bool { // one at a time, so that calls do not wait for the lock
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		return b.evictLocked(idle)
+	for b.evictOne(b.cfg.Idle) {
 	}
-	for evict(b.cfg.Idle) {
-	}
+
 	if b.memory.underPressure() {
-		for n := b.cfg.Stats.Active.Load(); n > 0 && evict(0); n -= 2 {
+		half := (b.cfg.Stats.Active.Load() + 1) / 2
+		for range half {
+			if !b.evictOne(0) {
+				break
+			}
 		}
 	}
 }
 
+// evictOne is evictLocked. It takes the lock for one entity at a time, so that calls do not wait for long.
+func (b *Backend) evictOne(idle time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.evictLocked(idle)
+}
+
 // evictLocked evicts the least recently used entity if it has been idle that long, and reports success.
 func (b *Backend) evictLocked(idle time.Duration) bool {
-	oldest := b.idle.Front()
-	if oldest == nil || time.Since(oldest.Value.(*entity).idleSince) < idle {
+	element := b.idle.Front()
+	if element == nil {
 		return false
 	}
-	delete(b.entities, b.idle.Remove(oldest).(*entity).key)
+	oldest := element.Value.(*entity)
+	if time.Since(oldest.idleSince) < idle {
+		return false
+	}
+
+	b.idle.Remove(element)
+	delete(b.entities, oldest.key)
 	b.cfg.Stats.Active.Add(-1)
 	b.cfg.Stats.Evicted.Add(1)
 	return true
@@ -127,18 +150,26 @@ const memoryThreshold = 0.8
 
 // memoryWatch notices when the process nears its memory limit (GOMEMLIMIT).
 type memoryWatch struct {
-	next uint64 // the first GC cycle that reflects the last eviction
+	// nextCycle is the first GC cycle whose live heap reflects the last eviction.
+	nextCycle uint64
 }
 
 // underPressure reports whether the live heap has reached memoryThreshold. After it has returned
 // true, it returns false for two GC cycles.
 func (w *memoryWatch) underPressure() bool {
-	s := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
-	metrics.Read(s)
-	cycles, live, limit := s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()
-	if cycles < w.next || float64(live) < memoryThreshold*float64(limit) {
+	samples := []metrics.Sample{
+		{Name: "/gc/cycles/total:gc-cycles"},
+		{Name: "/gc/heap/live:bytes"},
+		{Name: "/gc/gomemlimit:bytes"},
+	}
+	metrics.Read(samples)
+	cycles := samples[0].Value.Uint64()
+	liveBytes := samples[1].Value.Uint64()
+	limitBytes := samples[2].Value.Uint64()
+
+	if cycles < w.nextCycle || float64(liveBytes) < memoryThreshold*float64(limitBytes) {
 		return false
 	}
-	w.next = cycles + 2 // a cycle may already be in progress
+	w.nextCycle = cycles + 2 // One cycle may be in progress already.
 	return true
 }

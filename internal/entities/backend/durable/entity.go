@@ -22,28 +22,47 @@ type entity struct {
 	key     string
 	mailbox mailbox.Mailbox
 
-	// Backend.mu guards these fields.
-	pins      int
+	// Backend.mu guards this group of fields.
+
+	// pins counts the calls, loans and pending commits that keep the entity in memory.
+	pins int
+	// element is the entity's place in Backend.idle, and idleSince is when it got there. Both are valid without pins.
 	element   *list.Element
 	idleSince time.Time
 
-	mu          sync.Mutex
-	pipeline    pipeline[*pendingRun]
-	linger      *time.Timer   // submits the pipeline; nil unless it lingers
-	native      bool          // backend.State.Native of the pipeline's head
-	cache       any           // left by the run that produced the head
-	running     *backend.Call // has begun on the head; nil after a rollback
-	awaited     bool          // the latest run has had to wait for the commits
-	followed    bool          // see backend.Dedup.Followed; of the latest run in the pipeline
-	fresh       bool          // the head was loaded for the running call, so its reads need no version check
+	// mu guards the fields below. The head is the state that the latest run in the pipeline has left.
+	mu       sync.Mutex
+	pipeline pipeline[*pendingRun]
+	// linger submits the pipeline when it fires. It is nil unless the pipeline lingers.
+	linger *time.Timer
+
+	// running is the call that has begun on the head, or nil. A rollback resets it, which makes that call stale.
+	running *backend.Call
+	// cache is the Effects.Cache of the run that has produced the head, until the next run takes it.
+	cache any
+	// native is backend.State.Native of the head.
+	native bool
+	// fresh means that the head was loaded for the running call, so a run that only reads needs no version check.
+	fresh bool
+	// awaited means that the latest run has had to wait for the commits, so lingering would delay the next one too.
+	awaited bool
+	// followed is backend.Dedup.Followed of the latest run in the pipeline.
+	followed bool
+
+	// lentBriefly means that a loan holds the entity, and is not slow.
 	lentBriefly bool
-	// hold delays the next commit, after which nextHold replaces it. Both may be nil.
-	hold, nextHold *hold
-	lent           chan struct{} // closed when the entity's loan ends; nil without one
+	// lent is closed when the entity's loan ends. It is nil without a loan.
+	lent chan struct{}
+
+	// hold delays the next commit or loan. It may be nil.
+	hold *hold
+	// nextHold replaces hold when the commit or the loan in progress ends. It may be nil.
+	nextHold *hold
+
 	// committed is the latest record, for cached reads. Unlike the pipeline, it survives a rollback.
-	// checked is when it was last set or a refresh was tried; zero if never.
 	committed store.Record
-	checked   time.Time
+	// checked is when committed was last set, or a refresh was tried. It is zero if neither has happened.
+	checked time.Time
 }
 
 // pendingRun is a run in the pipeline.
@@ -55,6 +74,7 @@ type pendingRun struct {
 
 func (e *entity) Mailbox() *mailbox.Mailbox { return &e.mailbox }
 
+// uncommitted returns the number of calls in the pipeline.
 func (e *entity) uncommitted() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -71,31 +91,53 @@ func (e *entity) idle() bool {
 func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	p := &e.pipeline
-	if e.fresh = !p.Loaded() || c.Streamed && p.Len() == 0; e.fresh {
-		if e.mailbox.Ahead(&c.Ticket) > 0 { // earlier calls were rolled back after this one got its turn
+
+	// A streamed call cannot run again, so it does not trust the cache unless commits in progress will verify that.
+	e.fresh = !e.pipeline.Loaded() || (c.Streamed && e.pipeline.Len() == 0)
+	if e.fresh {
+		if e.mailbox.Ahead(&c.Ticket) > 0 {
+			// Earlier calls were rolled back after this one got its turn, and must run first.
 			return backend.Snapshot{}, backend.ErrStale
 		}
-		known := e.committed
-		e.mu.Unlock() // the pipeline is idle, so no rollback can intervene
-		record, err := e.backend.reload(c, known)
-		e.mu.Lock()
-		if err != nil {
+		if err := e.reloadLocked(c); err != nil {
 			return backend.Snapshot{}, err
 		}
-		if !p.Loaded() || record.Version != p.Committed().Version {
-			e.native, e.cache = false, nil
-		}
-		p.Load(record)
-		e.committed, e.checked = record, time.Now()
 	}
-	s := SnapshotOf(p.Head())
-	s.Version, s.Cache, s.Tick = p.Committed().Version, e.cache, tickOf(c)
+
+	s := SnapshotOf(e.pipeline.Head())
+	s.Version = e.pipeline.Committed().Version
+	s.Native = e.native
+	s.Cache = e.cache
+	s.Tick = tickOf(c)
 	if s.Collections != nil {
 		s.Rows = e.headRows(c)
 	}
-	s.Native, e.cache, e.running, e.awaited = e.native, nil, c, false
+
+	e.running = c
+	e.cache = nil // The run may modify it.
+	e.awaited = false
 	return s, nil
+}
+
+// reloadLocked loads the pipeline from the store, and releases the lock while it waits. The pipeline must be idle, so
+// that no rollback can intervene.
+func (e *entity) reloadLocked(c *backend.Call) error {
+	known := e.committed
+	e.mu.Unlock()
+	record, err := e.backend.reload(c, known)
+	e.mu.Lock()
+	if err != nil {
+		return err
+	}
+
+	unchanged := e.pipeline.Loaded() && record.Version == e.pipeline.Committed().Version
+	if !unchanged {
+		e.native = false
+		e.cache = nil
+	}
+	e.pipeline.Load(record)
+	e.rememberLocked(record)
+	return nil
 }
 
 func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Version, error) {
@@ -122,7 +164,8 @@ func (e *entity) AwaitCommits(ctx context.Context, c *backend.Call) (store.Versi
 func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pending, error) {
 	txn := e.backend.transaction(c, effects)
 	canceled := c.Err()
-	invalid := txn.Validate() // now, or it would fail the calls that are merged with it
+	invalid := txn.Validate() // The store would also fail the calls that are merged with an invalid transaction.
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	switch {
@@ -132,37 +175,59 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 		return nil, canceled
 	case invalid != nil:
 		return nil, backend.InvalidEffects{Err: rejection(e.backend.idOf(e.key), invalid)}
-	case effects.Op != store.Check:
+	}
+
+	if effects.Op != store.Check {
 		e.native = effects.State.Native
 	}
-	e.running, e.cache = nil, effects.Cache
-	e.mailbox.Release(&c.Ticket) // under the lock, so that it precedes a rollback
+	e.running = nil
+	e.cache = effects.Cache
+	e.mailbox.Release(&c.Ticket) // This happens under the lock, so that it precedes a rollback of the call.
 	if e.fresh && isReadOnly(&txn) {
 		return nil, nil
 	}
-	run := &pendingRun{backend.Pending{Done: make(chan struct{})}, &c.Ticket, effects.Events}
+
+	run := &pendingRun{
+		Pending: backend.Pending{Done: make(chan struct{})},
+		ticket:  &c.Ticket,
+		events:  effects.Events,
+	}
 	e.followed = effects.Err == nil && c.Followed
-	if wasIdle := e.pipeline.Append(run, txn); wasIdle {
+	wasIdle := e.pipeline.Append(run, txn)
+	if wasIdle {
 		e.backend.pin(e.key)
 		e.submitLocked()
-	} else if e.linger != nil && e.mailbox.Waiting() == 0 && !e.followed {
-		e.hurryLocked()
+	} else if e.linger != nil && !e.expectsLocked(1) {
+		e.hurryLocked() // This was the last of the calls for which the pipeline lingers.
 	}
 	return &run.Pending, nil
 }
 
 // While lingerQueue calls or a batch of messages wait for their turn, a commit waits up to maxLinger for them. A commit
 // for every few calls would take the CPU from the handler, which limits a hot key.
-const lingerQueue, maxLinger = 8, 10 * time.Millisecond
+const (
+	lingerQueue = 8
+	maxLinger   = 10 * time.Millisecond
+)
 
+// expectsLocked reports whether at least this many calls wait for their turn, or the next message of a batch does.
+func (e *entity) expectsLocked(calls int) bool {
+	return e.mailbox.Waiting() >= calls || e.followed
+}
+
+// submitLocked submits the pipeline to the store client, at once or after it has lingered.
 func (e *entity) submitLocked() {
-	delay := maxLinger
-	if e.hold.active() {
+	var delay time.Duration
+	switch {
+	case e.hold.active():
 		delay = maxHold
-	} else if e.awaited || e.mailbox.Waiting() < lingerQueue && !e.followed {
+	case !e.awaited && e.expectsLocked(lingerQueue):
+		delay = maxLinger
+	default:
 		e.backend.store.Submit(e)
 		return
 	}
+
 	e.linger = time.AfterFunc(delay, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -192,11 +257,16 @@ func (e *entity) Close(c *backend.Call) {
 	if e.running == c {
 		e.running = nil
 		if e.pipeline.Len() == 0 && !c.RelayAttempted {
-			e.pipeline.Abort() // the next call reloads, because a stale state may have caused the failure
+			e.pipeline.Abort() // The next call reloads, because a stale state may have caused the failure.
 		}
 	}
 	e.mailbox.Leave(&c.Ticket)
-	e.backend.unpin(e, e.committed.Version != 0)
+	e.unpinLocked()
+}
+
+func (e *entity) unpinLocked() {
+	exists := e.committed.Version != 0
+	e.backend.unpin(e, exists)
 }
 
 // Prepare implements storeclient.Job.
@@ -220,14 +290,16 @@ func (e *entity) Finish(outcome store.Outcome, err error) {
 	default:
 		e.rollBackLocked(rejection(e.backend.idOf(e.key), outcome.Err))
 	}
-	e.hold, e.nextHold = e.nextHold, nil
+
+	e.advanceHoldLocked()
 	if e.pipeline.Len() > 0 {
 		e.submitLocked()
 	} else {
-		e.backend.unpin(e, e.committed.Version != 0)
+		e.unpinLocked()
 	}
 }
 
+// confirmLocked publishes the events of the transaction in flight, which has succeeded, and lets its calls reply.
 func (e *entity) confirmLocked(version store.Version) {
 	feeds := e.backend.cfg.Feeds
 	e.backend.advanceRows(e.pipeline.Sent(), version)
@@ -237,7 +309,7 @@ func (e *entity) confirmLocked(version store.Version) {
 		}
 		close(run.Done)
 	}
-	e.committed, e.checked = e.pipeline.Committed(), time.Now()
+	e.rememberLocked(e.pipeline.Committed())
 	feeds.Advance(e.key, SnapshotOf(e.committed).Position)
 }
 
@@ -246,13 +318,18 @@ func (e *entity) confirmLocked(version store.Version) {
 func (e *entity) rollBackLocked(cause error) {
 	runs, sent := e.pipeline.Abort()
 	e.running = nil
+
 	tickets := make([]*mailbox.Ticket, len(runs))
 	for i, run := range runs {
-		tickets[i], run.Err = run.ticket, backend.ErrRolledBack
+		tickets[i] = run.ticket
 		if i < sent {
 			run.Err = cause
+		} else {
+			run.Err = backend.ErrRolledBack
 		}
 	}
+
+	// Each call must be back in the mailbox before it learns of the failure.
 	e.mailbox.Requeue(tickets...)
 	for _, run := range runs {
 		close(run.Done)
@@ -266,53 +343,10 @@ func rejection(id store.EntityID, cause error) *rpc.Error {
 	case errors.Is(cause, store.ErrFull):
 		err.Code = rpc.Unavailable
 	case errors.Is(cause, store.ErrTooLarge):
-		err.Code, err.RetryAfter = rpc.ResourceExhausted, rpc.NeverRetry
+		err.Code = rpc.ResourceExhausted
+		err.RetryAfter = rpc.NeverRetry
 	case !errors.Is(cause, store.ErrInvalid):
 		err.Code = rpc.Internal
 	}
 	return err
-}
-
-// A cached read reloads a record that was last checked more than cacheTTL ago, and waits at most
-// refreshTimeout for the store.
-const (
-	cacheTTL       = time.Second
-	refreshTimeout = 100 * time.Millisecond
-)
-
-// readCached returns the last committed record that this node knows. It fails only if it knows none.
-func (e *entity) readCached(c *backend.Call) (record store.Record, err error) {
-	e.mu.Lock()
-	known, checked := e.committed, e.checked
-	e.mu.Unlock()
-	var v store.Value
-	switch read := (store.Read{Entity: e.backend.idOf(e.key)}); {
-	case checked.IsZero():
-		if v, err = e.backend.load(c, read); err != nil {
-			return record, err
-		}
-	case time.Since(checked) > cacheTTL:
-		defer addLoadWait(c, time.Now())
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(c), refreshTimeout) // it counts for all callers
-		defer cancel()
-		v, err = e.backend.store.Load(ctx, read)
-	default:
-		return known, nil
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.checked = time.Now()
-	if err == nil && e.committed.Version == known.Version { // else a commit has replaced it
-		e.committed = v.Record
-	}
-	return e.committed, nil
-}
-
-// expireCached makes the next cached read ask the store.
-func (e *entity) expireCached() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if !e.checked.IsZero() {
-		e.checked = time.Now().Add(-2 * cacheTTL)
-	}
 }

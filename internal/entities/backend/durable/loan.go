@@ -24,12 +24,17 @@ type Lent struct {
 
 // Settlement tells a lender what was committed to an entity. One with only Entity releases it unchanged.
 type Settlement struct {
-	Entity  store.EntityID `msgpack:"e"`
-	Record  *store.Record  `msgpack:"r,omitempty"` // a committed one; nil if the lender has it
-	Stale   bool           `msgpack:"s,omitempty"` // the lender must reload the record
-	Events  []feed.Batch   `msgpack:"p,omitempty"`
-	Emitted [][]byte       `msgpack:"t,omitempty"`
-	Keep    bool           `msgpack:"k,omitempty"` // the loan goes on, and is slow from now on
+	Entity store.EntityID `msgpack:"e"`
+	// Record is the latest committed record, or nil if the lender has it already.
+	Record *store.Record `msgpack:"r,omitempty"`
+	// Stale means that the lender must reload the record. It takes precedence over Record.
+	Stale bool `msgpack:"s,omitempty"`
+	// Events are the events that were published.
+	Events []feed.Batch `msgpack:"p,omitempty"`
+	// Emitted are the transient events.
+	Emitted [][]byte `msgpack:"t,omitempty"`
+	// Keep means that the loan goes on, and is slow from now on.
+	Keep bool `msgpack:"k,omitempty"`
 }
 
 // Lend waits for the entity's turn like a call, and for its pending commits. It never reads the store. It fails
@@ -45,18 +50,29 @@ func (b *Backend) Lend(ctx context.Context, key string, slow bool) (*Lent, error
 		e.Close(&l.call)
 		return nil, err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.lent, e.lentBriefly, e.cache = make(chan struct{}), !slow, nil
-	for end := time.Now().Add(maxHold); e.hold.active() && time.Now().Before(end); { // like a commit of this node
-		e.mu.Unlock()
-		pause.For(context.Background(), time.Millisecond)
-		e.mu.Lock()
-	}
+	e.lent = make(chan struct{})
+	e.lentBriefly = !slow
+	e.cache = nil
+	e.awaitHoldLocked()
 	if e.pipeline.Loaded() {
 		l.Record = new(e.pipeline.Committed())
 	}
 	return l, nil
+}
+
+// awaitHoldLocked lets the queries of the hold delay a loan as they would delay a commit of this node. It releases the
+// lock while it waits.
+func (e *entity) awaitHoldLocked() {
+	const pollInterval = time.Millisecond
+	deadline := time.Now().Add(maxHold)
+	for e.hold.active() && time.Now().Before(deadline) {
+		e.mu.Unlock()
+		pause.For(context.Background(), pollInterval)
+		e.mu.Lock()
+	}
 }
 
 // LentBriefly reports whether a loan holds the entity, and is not slow.
@@ -70,63 +86,95 @@ func (b *Backend) LentBriefly(key string) bool {
 	return e.lentBriefly
 }
 
+// acquire waits until the loan has the entity's turn, and the commits of all earlier calls have succeeded.
 func (l *Lent) acquire(ctx context.Context) error {
-	e, ticket := l.entity, &l.call.Ticket
-	queued, err := e.mailbox.Enter(ticket, math.MaxInt) // borrowers limit their own queues
+	e := l.entity
+	ticket := &l.call.Ticket
+	queued, err := e.mailbox.Enter(ticket, math.MaxInt) // Borrowers limit their own queues.
 	if queued {
 		err = e.mailbox.Wait(ticket)
 	}
-	for err == nil {
+	if err != nil {
+		return err
+	}
+
+	for {
 		e.mu.Lock()
 		e.running = &l.call
 		e.mu.Unlock()
-		if _, err = e.AwaitCommits(ctx, &l.call); err == backend.ErrStoreTimeout || err == nil && e.mailbox.Ahead(ticket) == 0 {
-			break
+
+		_, err := e.AwaitCommits(ctx, &l.call)
+		if err == backend.ErrStoreTimeout {
+			return err
 		}
-		e.mailbox.Requeue(ticket) // behind the calls that were rolled back
-		err = e.mailbox.Wait(ticket)
+		if err == nil && e.mailbox.Ahead(ticket) == 0 {
+			return nil
+		}
+
+		// Earlier calls were rolled back, and must run again first.
+		e.mailbox.Requeue(ticket)
+		if err := e.mailbox.Wait(ticket); err != nil {
+			return err
+		}
 	}
-	return err
 }
 
-// Settle updates the entity's cache and feed.
+// Settle updates the entity's cache and feed, and ends the loan unless s.Keep is set.
 func (l *Lent) Settle(s *Settlement) {
-	e, feeds := l.entity, l.entity.backend.cfg.Feeds
+	e := l.entity
 	if s.Stale {
 		e.expireCached()
 	}
+
 	e.mu.Lock()
+	e.applySettlementLocked(s)
+	e.lentBriefly = false
+	if !s.Keep {
+		close(e.lent)
+		e.lent = nil
+		e.running = nil
+		e.advanceHoldLocked()
+	}
+	e.mu.Unlock()
+
+	if !s.Keep {
+		e.Close(&l.call)
+	}
+}
+
+func (e *entity) applySettlementLocked(s *Settlement) {
+	feeds := e.backend.cfg.Feeds
 	for _, event := range s.Emitted {
 		feeds.Emit(e.key, event)
 	}
 	for i := range s.Events {
 		feeds.Publish(e.key, &s.Events[i])
 	}
-	if s.Stale {
+
+	switch {
+	case s.Stale:
 		e.pipeline.Abort()
-	} else if s.Record != nil {
+	case s.Record != nil:
 		e.pipeline.Load(*s.Record)
-		e.native, e.committed, e.checked = false, *s.Record, time.Now()
+		e.native = false // Another process may have encoded the state.
+		e.rememberLocked(*s.Record)
 		feeds.Advance(e.key, SnapshotOf(e.committed).Position)
 	}
-	e.lentBriefly = false
-	if !s.Keep {
-		close(e.lent)
-		e.running, e.lent, e.hold, e.nextHold = nil, nil, e.nextHold, nil
-		defer e.Close(&l.call)
-	}
-	e.mu.Unlock()
 }
 
 // Size returns an upper bound of the settlement's encoding, in bytes.
 func (s *Settlement) Size() int {
-	const overhead = 256
-	size := overhead + 2*(len(s.Entity.Kind)+len(s.Entity.Key)) + sizeOfEvents(s.Emitted)
+	const overhead = 256 // This covers the field names and the numbers of one struct.
+	idSize := len(s.Entity.Kind) + len(s.Entity.Key)
+
+	size := overhead + 2*idSize // The record repeats the id.
+	size += sizeOfEvents(s.Emitted)
 	for _, batch := range s.Events {
 		size += overhead + sizeOfEvents(batch.Events)
 	}
 	if r := s.Record; r != nil {
-		size += len(r.State) + len(r.Meta) + len(r.Indexes)*(overhead+store.MaxIndexValue)
+		size += len(r.State) + len(r.Meta)
+		size += len(r.Indexes) * (overhead + store.MaxIndexValue)
 	}
 	return size
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// maxMerged is the size in bytes up to which transactions are merged, not counting the state.
-const maxMerged = 1 << 20
+// maxMergedBytes is the size up to which transactions are merged, not counting the state.
+const maxMergedBytes = 1 << 20
 
 // pipeline holds an entity's last committed record and the transactions that build on it. Calls, of type C,
 // run on each other's uncommitted state. While one transaction is in flight, the effects of later calls are
@@ -17,23 +17,33 @@ const maxMerged = 1 << 20
 // Invariant: the transactions commit in order, and only the first may be in flight. If one fails,
 // all are discarded, because the later ones depend on it. There are none unless it is loaded.
 type pipeline[C any] struct {
+	// committed is the last committed record. It is valid only if loaded is set.
 	committed store.Record
 	loaded    bool
-	pending   []*transaction[C]
-	inFlight  bool
-	calls     int // in pending
+	// pending has the uncommitted transactions, oldest first.
+	pending []*transaction[C]
+	// inFlight means that the first of pending was sent to the store, so nothing more can be merged into it.
+	inFlight bool
+	// calls counts the calls of all pending transactions.
+	calls int
 }
 
 // transaction is the merged effect of consecutive calls.
 type transaction[C any] struct {
+	// Txn has exactly one Change.
 	store.Txn
 	calls []C
-	rows  rows.Layer // becomes Change.Rows in Send
-	size  int        // an upper bound of Txn.Size, without the state
+	// rows has the last write of each row. It becomes Change.Rows when the transaction is sent.
+	rows rows.Layer
+	// size is an upper bound of Txn.Size, without the state.
+	size int
 }
 
 // Load installs the record that the store has returned. The pipeline must be idle.
-func (p *pipeline[C]) Load(r store.Record) { p.committed, p.loaded = r, true }
+func (p *pipeline[C]) Load(r store.Record) {
+	p.committed = r
+	p.loaded = true
+}
 
 // Loaded reports whether there is a state for the next call.
 func (p *pipeline[C]) Loaded() bool { return p.loaded }
@@ -69,9 +79,17 @@ const uncommitted store.Version = 1
 func apply(r *store.Record, c *store.Change, version store.Version) {
 	switch c.Op {
 	case store.Put:
-		*r = store.Record{Entity: c.Entity, Version: version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
+		*r = store.Record{
+			Entity:  c.Entity,
+			Version: version,
+			Schema:  c.Schema,
+			State:   c.State,
+			Meta:    c.Meta,
+			Indexes: c.Indexes,
+		}
 	case store.Patch:
-		r.Version, r.Meta = version, c.Meta
+		r.Version = version
+		r.Meta = c.Meta
 	case store.Delete:
 		*r = store.Record{Entity: c.Entity}
 	}
@@ -91,72 +109,123 @@ func (p *pipeline[C]) Over(source rows.Source) rows.Source {
 func (p *pipeline[C]) Append(call C, txn store.Txn) (wasIdle bool) {
 	p.calls++
 	size := txn.Size() - len(txn.Changes[0].State)
-	if n := len(p.pending); n > 1 || n == 1 && !p.inFlight {
-		if last := p.pending[n-1]; last.accepts(&txn, size) {
-			last.merge(&txn)
-			last.calls, last.size = append(last.calls, call), last.size+size
-			return false
-		}
+
+	last := p.lastUnsent()
+	if last != nil && last.accepts(&txn, size) {
+		last.merge(&txn)
+		last.calls = append(last.calls, call)
+		last.size += size
+		return false
 	}
+
 	t := &transaction[C]{Txn: txn, calls: []C{call}, size: size}
 	t.rows.Write(txn.Changes[0].Rows...)
 	p.pending = append(p.pending, t)
 	return len(p.pending) == 1
 }
 
-// accepts reports whether next can be merged into t. The store checks all preconditions before it
-// applies anything, so next must not have one that t affects.
+// lastUnsent returns the latest transaction, or nil if there is none or it is in flight.
+func (p *pipeline[C]) lastUnsent() *transaction[C] {
+	n := len(p.pending)
+	if n == 0 || (n == 1 && p.inFlight) {
+		return nil
+	}
+	return p.pending[n-1]
+}
+
+// accepts reports whether next, which has size bytes without its state, can be merged into t. The store checks all
+// preconditions before it applies anything, so next must not have one that t affects.
 func (t *transaction[C]) accepts(next *store.Txn, size int) bool {
-	own, change := &t.Changes[0], &next.Changes[0]
-	total := t.size + size
-	if own.Op == store.Delete || total > maxMerged || total+max(len(own.State), len(change.State)) > store.MaxTxnSize {
+	own := &t.Changes[0]
+	change := &next.Changes[0]
+	if own.Op == store.Delete {
 		return false
 	}
+
+	merged := t.size + size
+	withState := merged + max(len(own.State), len(change.State))
+	if merged > maxMergedBytes || withState > store.MaxTxnSize {
+		return false
+	}
+
 	for _, r := range change.Results {
-		if slices.ContainsFunc(own.Results, func(o store.Result) bool { return o.Call == r.Call }) {
+		sameCall := func(stored store.Result) bool { return stored.Call == r.Call }
+		if slices.ContainsFunc(own.Results, sameCall) {
 			return false
 		}
 	}
 	for _, u := range next.Updates {
-		if slices.ContainsFunc(t.Updates, func(o store.Update) bool { return o.ID == u.ID }) || slices.Contains(t.Remove, store.MessageID{Target: u.Target, ID: u.ID}) || t.sends(u.ID) >= 0 {
+		if t.affects(store.MessageID{Target: u.Target, ID: u.ID}) {
 			return false
 		}
 	}
 	return true
 }
 
-// sends returns the index of a message in t.Send, or -1.
-func (t *transaction[C]) sends(id string) int {
+// affects reports whether t updates, removes or sends a message.
+func (t *transaction[C]) affects(m store.MessageID) bool {
+	return slices.ContainsFunc(t.Updates, func(u store.Update) bool { return u.ID == m.ID }) ||
+		slices.Contains(t.Remove, m) ||
+		t.indexOfSend(m.ID) >= 0
+}
+
+// indexOfSend returns the index of a message in t.Send, or -1.
+func (t *transaction[C]) indexOfSend(id string) int {
 	return slices.IndexFunc(t.Send, func(m store.Message) bool { return m.ID == id })
 }
 
 // merge gives t the effect of t followed by next.
 func (t *transaction[C]) merge(next *store.Txn) {
-	own, change := &t.Changes[0], &next.Changes[0]
+	t.mergeChange(&next.Changes[0])
+	t.mergeMessages(next)
+}
+
+func (t *transaction[C]) mergeChange(change *store.Change) {
+	own := &t.Changes[0]
 	if change.Op == store.Patch && own.Op == store.Put {
-		own.Meta = change.Meta
+		own.Meta = change.Meta // The earlier state must still be written, so the change remains a Put.
 	} else if change.Op != store.Check {
-		own.Op, own.Schema, own.State, own.Meta, own.Indexes = change.Op, change.Schema, change.State, change.Meta, change.Indexes
+		own.Op = change.Op
+		own.Schema = change.Schema
+		own.State = change.State
+		own.Meta = change.Meta
+		own.Indexes = change.Indexes
 	}
+
 	if change.Op == store.Delete {
-		t.rows, own.Discard = rows.Layer{}, nil
+		t.rows = rows.Layer{}
+		own.Discard = nil
 	}
 	t.rows.Write(change.Rows...)
 	for _, keys := range change.Discard {
 		own.Discard = rows.AppendRange(own.Discard, keys)
 	}
+
 	own.Results = append(own.Results, change.Results...)
+}
+
+func (t *transaction[C]) mergeMessages(next *store.Txn) {
 	t.Updates = append(t.Updates, next.Updates...)
 	t.Remove = append(t.Remove, next.Remove...)
-	if change.Op == store.Delete || len(next.Remove) > 0 {
+
+	// The store sends after it deletes and removes, so the timers that next cancels must not be sent at all.
+	cancelsAll := next.Changes[0].Op == store.Delete
+	if cancelsAll || len(next.Remove) > 0 {
 		t.Send = slices.DeleteFunc(t.Send, func(m store.Message) bool {
-			return m.Timer != "" && (change.Op == store.Delete || slices.Contains(next.Remove, store.MessageID{Target: m.Target, ID: m.ID}))
+			if m.Timer == "" {
+				return false
+			}
+			return cancelsAll || slices.Contains(next.Remove, store.MessageID{Target: m.Target, ID: m.ID})
 		})
 	}
+
+	// As in the store, a timer replaces the one with its id, and any other duplicate is skipped.
 	for _, m := range next.Send {
-		if i := t.sends(m.ID); i < 0 {
+		i := t.indexOfSend(m.ID)
+		switch {
+		case i < 0:
 			t.Send = append(t.Send, m)
-		} else if m.Timer != "" {
+		case m.Timer != "":
 			t.Send[i] = m
 		}
 	}
@@ -165,7 +234,9 @@ func (t *transaction[C]) merge(next *store.Txn) {
 // Send returns the oldest transaction, and marks it as in flight until Confirm or Abort.
 func (p *pipeline[C]) Send() store.Txn {
 	t := p.pending[0]
-	p.inFlight, t.Changes[0].Version, t.Changes[0].Rows = true, p.committed.Version, t.rows.Written()
+	t.Changes[0].Version = p.committed.Version
+	t.Changes[0].Rows = t.rows.Written()
+	p.inFlight = true
 	return t.Txn
 }
 
@@ -177,7 +248,9 @@ func (p *pipeline[C]) Sent() *store.Change { return &p.pending[0].Changes[0] }
 func (p *pipeline[C]) Confirm(version store.Version) []C {
 	t := p.pending[0]
 	apply(&p.committed, p.Sent(), version)
-	p.pending, p.inFlight, p.calls = slices.Delete(p.pending, 0, 1), false, p.calls-len(t.calls)
+	p.pending = slices.Delete(p.pending, 0, 1)
+	p.inFlight = false
+	p.calls -= len(t.calls)
 	return t.calls
 }
 

@@ -14,10 +14,19 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// BackOff waits 5 to 320 ms before the store is tried again after the given number of retries. It
-// returns false if ctx is done first.
+const (
+	// firstBackOff is the pause before the first retry. It doubles up to maxDoublings times, to 320 ms.
+	firstBackOff = 5 * time.Millisecond
+	maxDoublings = 6
+
+	// syncFeedTimeout limits the read of SyncFeed.
+	syncFeedTimeout = time.Second
+)
+
+// BackOff pauses before the store is tried again after the given number of retries. It returns false if ctx is done
+// first.
 func BackOff(ctx context.Context, retries int) bool {
-	return pause.For(ctx, 5*time.Millisecond<<min(retries, 6))
+	return pause.For(ctx, firstBackOff<<min(retries, maxDoublings))
 }
 
 // load reads a record. It retries until the call times out, to outlast a database restart, unless the
@@ -25,7 +34,8 @@ func BackOff(ctx context.Context, retries int) bool {
 func (b *Backend) load(c *backend.Call, read store.Read) (store.Value, error) {
 	defer addLoadWait(c, time.Now())
 	for retries := 0; ; retries++ {
-		switch v, err := b.store.Load(c, read); {
+		v, err := b.store.Load(c, read)
+		switch {
 		case err == nil:
 			return v, nil
 		case errors.Is(err, store.ErrNoQuorum):
@@ -40,6 +50,7 @@ func addLoadWait(c *backend.Call, since time.Time) {
 	c.Trace.AddLoadWait(since)
 }
 
+// read returns the committed record of the call's entity, without waiting for its turn.
 func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 	if cached {
 		if e := b.pin(c.Key); e != nil {
@@ -47,6 +58,7 @@ func (b *Backend) read(c *backend.Call, cached bool) (store.Record, error) {
 			return e.readCached(c)
 		}
 	}
+
 	var known store.Record
 	if e := b.peek(c.Key); e != nil {
 		e.mu.Lock()
@@ -66,39 +78,66 @@ func (b *Backend) reload(c *backend.Call, known store.Record) (store.Record, err
 }
 
 func (b *Backend) LookUp(c *backend.Call) (*backend.Outcome, error) {
-	var out backend.Outcome
+	lookUp := b.lookUpResult
 	if c.Receipt != nil {
-		v, err := b.load(c, store.Read{Type: store.ReadMessage, Entity: b.idOf(c.Key), ID: c.Receipt.ID})
-		if m := v.Message; err != nil || m != nil && m.Seq == c.Receipt.Seq && m.Status == store.Pending {
-			return nil, err
-		}
-	} else {
-		v, err := b.load(c, store.Read{Type: store.ReadResult, Entity: b.idOf(c.Key), ID: c.ID.Stored()})
-		if err != nil || v.Result == nil {
-			return nil, err
-		}
-		out = b.decodeResult(c, v.Result.Value)
+		lookUp = b.lookUpMessage
 	}
+	outcome, err := lookUp(c)
+	if outcome == nil {
+		return nil, err
+	}
+
 	if e := b.peek(c.Key); e != nil {
-		e.expireCached() // it has not seen that commit
+		e.expireCached() // The cache may not have seen the commit of that outcome.
 	}
-	return &out, nil
+	return outcome, nil
+}
+
+// lookUpResult returns the outcome that is stored for the call's id, or nil.
+func (b *Backend) lookUpResult(c *backend.Call) (*backend.Outcome, error) {
+	v, err := b.load(c, store.Read{Type: store.ReadResult, Entity: b.idOf(c.Key), ID: c.ID.Stored()})
+	if err != nil || v.Result == nil {
+		return nil, err
+	}
+	return new(b.decodeResult(c, v.Result.Value)), nil
+}
+
+// lookUpMessage returns nil while the message that the call delivers is pending, and then an empty outcome.
+func (b *Backend) lookUpMessage(c *backend.Call) (*backend.Outcome, error) {
+	v, err := b.load(c, store.Read{Type: store.ReadMessage, Entity: b.idOf(c.Key), ID: c.Receipt.ID})
+	if err != nil {
+		return nil, err
+	}
+	m := v.Message
+	pending := m != nil && m.Seq == c.Receipt.Seq && m.Status == store.Pending
+	if pending {
+		return nil, nil
+	}
+	return new(backend.Outcome), nil
 }
 
 func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) {
-	messages, err := b.store.Messages(c, store.MessageQuery{Target: new(b.idOf(c.Key)), Timers: true, Limit: entityrpc.PageSize})
+	query := store.MessageQuery{Target: new(b.idOf(c.Key)), Timers: true, Limit: entityrpc.PageSize}
+	messages, err := b.store.Messages(c, query)
 	for _, m := range messages {
 		var header delivery.Header
-		_ = rpc.Decode(m.Header, &header) // show the rest of a damaged timer
+		_ = rpc.Decode(m.Header, &header) // The rest of a damaged timer is still worth showing.
 		timers = append(timers, entityrpc.Timer{
-			ID: m.ID, Name: m.Timer, Method: m.Method, Due: b.store.ToWall(m.Due), Schedule: header.Schedule, Error: m.Error, Dead: m.Status == store.Dead,
+			ID:       m.ID,
+			Name:     m.Timer,
+			Method:   m.Method,
+			Due:      b.store.ToWall(m.Due),
+			Schedule: header.Schedule,
+			Error:    m.Error,
+			Dead:     m.Status == store.Dead,
 		})
 	}
 	return timers, err
 }
 
 func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []entityrpc.Summary, err error) {
-	records, err := b.store.Scan(ctx, store.ScanQuery{Kind: b.cfg.Kind, Prefix: req.Prefix, From: req.From, Limit: req.Limit})
+	query := store.ScanQuery{Kind: b.cfg.Kind, Prefix: req.Prefix, From: req.From, Limit: req.Limit}
+	records, err := b.store.Scan(ctx, query)
 	for _, r := range records {
 		page = append(page, entityrpc.Summary{Key: r.Entity.Key, Version: uint64(r.Version), Schema: r.Schema})
 	}
@@ -107,7 +146,7 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 
 // SyncFeed fails if the store does, or if a commit is in flight, which the store may have applied already.
 func (b *Backend) SyncFeed(c *backend.Call, sub *feed.Subscriber) bool {
-	ctx, cancel := context.WithTimeout(c, time.Second)
+	ctx, cancel := context.WithTimeout(c, syncFeedTimeout)
 	defer cancel()
 	updates := sub.Updates()
 	v, err := b.store.Load(ctx, store.Read{Entity: b.idOf(c.Key)})

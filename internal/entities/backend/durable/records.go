@@ -3,7 +3,6 @@ package durable
 import (
 	"bytes"
 	"encoding/binary"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -30,28 +29,59 @@ func (b *Backend) transaction(c *backend.Call, effects *backend.Effects) store.T
 		change.Results = []store.Result{result}
 	}
 	txn := store.Txn{Changes: []store.Change{change}, Send: effects.Messages}
-	if c.Receipt != nil && effects.Err == nil {
+
+	consumesMessage := c.Receipt != nil && effects.Err == nil
+	if consumesMessage {
 		txn.Updates = []store.Update{c.Receipt.Complete(change.Entity, effects.Reply)}
-		if to := c.Receipt.ReplyTo; to != nil {
-			outcome := delivery.Outcome{To: to, ID: c.Receipt.ID, Method: c.Info.Method, Key: c.Key, Request: to.Request, Reply: effects.Reply}
-			txn.Send = append(txn.Send, outcome.Message(c.Info.Metadata))
+		if c.Receipt.ReplyTo != nil {
+			txn.Send = append(txn.Send, replyMessage(c, effects.Reply))
 		}
 	}
+
 	for _, t := range effects.Timers {
-		id := delivery.TimerID(change.Entity, t.Name)
-		if t.Method == "" {
-			txn.Remove = append(txn.Remove, store.MessageID{Target: change.Entity, ID: id})
-			continue
+		id := store.MessageID{Target: change.Entity, ID: delivery.TimerID(change.Entity, t.Name)}
+		cancels := t.Method == ""
+		if cancels {
+			txn.Remove = append(txn.Remove, id)
+		} else {
+			txn.Send = append(txn.Send, b.timerMessage(id, t))
 		}
-		header, due := delivery.Header{Schedule: t.Periodic}, t.At
-		if t.FollowsWall() {
-			header.At, due = due.UnixMicro(), delivery.DueAt(due, b.store.Offset())
-		}
-		txn.Send = append(txn.Send, store.Message{
-			ID: id, Target: change.Entity, Method: t.Method, Body: t.Body, Header: header.Encode(), Timer: t.Name, Due: due, Delay: t.Delay,
-		})
 	}
 	return txn
+}
+
+// replyMessage returns the message that carries a reply to the sender of the message that the call delivers.
+func replyMessage(c *backend.Call, reply []byte) store.Message {
+	outcome := delivery.Outcome{
+		To:      c.Receipt.ReplyTo,
+		ID:      c.Receipt.ID,
+		Method:  c.Info.Method,
+		Key:     c.Key,
+		Request: c.Receipt.ReplyTo.Request,
+		Reply:   reply,
+	}
+	return outcome.Message(c.Info.Metadata)
+}
+
+// timerMessage returns the stored form of a timer.
+func (b *Backend) timerMessage(id store.MessageID, t backend.Timer) store.Message {
+	header := delivery.Header{Schedule: t.Periodic}
+	due := t.At
+	if t.FollowsWall() {
+		// The header keeps the wall time, because its offset to store time may change before the timer is due.
+		header.At = t.At.UnixMicro()
+		due = delivery.DueAt(t.At, b.store.Offset())
+	}
+	return store.Message{
+		ID:     id.ID,
+		Target: id.Target,
+		Method: t.Method,
+		Body:   t.Body,
+		Header: header.Encode(),
+		Timer:  t.Name,
+		Due:    due,
+		Delay:  t.Delay,
+	}
 }
 
 // tickOf returns the timer that makes a call, or nil.
@@ -60,7 +90,12 @@ func tickOf(c *backend.Call) *backend.Timer {
 	if r == nil || r.Timer == "" {
 		return nil
 	}
-	tick := &backend.Timer{Name: r.Timer, Method: c.Info.Method, Body: c.Request, Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule}}
+	tick := &backend.Timer{
+		Name:     r.Timer,
+		Method:   c.Info.Method,
+		Body:     c.Request,
+		Schedule: schedule.Schedule{At: r.At, Periodic: r.Schedule},
+	}
 	if r.At.IsZero() {
 		tick.At = r.Due
 	}
@@ -69,65 +104,102 @@ func tickOf(c *backend.Call) *backend.Timer {
 
 // isReadOnly reports whether a transaction only checks its entity's version.
 func isReadOnly(txn *store.Txn) bool {
-	c := &txn.Changes[0]
-	return c.Op == store.Check && len(c.Results)+len(txn.Updates)+len(txn.Remove)+len(txn.Send) == 0
+	change := &txn.Changes[0]
+	touchesMessages := len(txn.Updates) > 0 || len(txn.Remove) > 0 || len(txn.Send) > 0
+	return change.Op == store.Check && len(change.Results) == 0 && !touchesMessages
 }
 
 // A record's Meta is the position of its events, and then its rows.Directory. It may be empty if both are.
 // Version 0.1 put positionMarker, which MessagePack never uses, and the position before the state instead.
+// Sizes are in bytes.
 const (
-	positionSize   = 8 + 8
+	epochSize      = 8
+	seqSize        = 8
+	positionSize   = epochSize + seqSize
 	positionMarker = 0xc1
+
+	// typicalMetaSize has room for the position and one collection.
+	typicalMetaSize = 64
 )
 
 // changeOf returns the change for the effects on the state and the rows.
-func changeOf(id store.EntityID, e *backend.Effects) store.Change {
-	change, s := store.Change{Entity: id, Op: e.Op}, &e.State
-	if !e.Op.Writes() {
+func changeOf(id store.EntityID, effects *backend.Effects) store.Change {
+	change := store.Change{Entity: id, Op: effects.Op}
+	if !effects.Op.Writes() {
 		return change
 	}
-	if e.Op == store.Put {
-		change.Schema, change.State, change.Indexes = s.Schema, s.Data, e.Indexes
+
+	state := &effects.State
+	if effects.Op == store.Put {
+		change.Schema = state.Schema
+		change.State = state.Data
+		change.Indexes = effects.Indexes
 	}
-	if e.Op == store.Patch || s.Collections != nil || s.Position != (entityrpc.Position{}) {
-		change.Meta = s.Collections.Append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(make([]byte, 0, 64), s.Position.Epoch), s.Position.Seq))
+
+	// A Patch with an empty Meta would keep the old one.
+	hasMeta := state.Collections != nil || state.Position != (entityrpc.Position{})
+	if hasMeta || effects.Op == store.Patch {
+		meta := appendPosition(make([]byte, 0, typicalMetaSize), state.Position)
+		change.Meta = state.Collections.Append(meta)
 	}
-	if e.Rows != nil {
-		change.Rows, change.Discard = e.Rows.Rows, e.Rows.Discard
+
+	if effects.Rows != nil {
+		change.Rows = effects.Rows.Rows
+		change.Discard = effects.Rows.Discard
 	}
 	return change
 }
 
 // SnapshotOf decodes a record. It leaves Rows unset.
 func SnapshotOf(r store.Record) backend.Snapshot {
-	s := backend.State{Data: r.State, Schema: r.Schema}
-	switch {
-	case r.Version == 0:
+	if r.Version == 0 {
 		return backend.Snapshot{}
-	case r.State == nil:
-		s.Data = []byte{}
-	case len(r.State) > positionSize && r.State[0] == positionMarker:
-		s.Data, s.Position = r.State[1+positionSize:], parsePosition(r.State[1:])
+	}
+
+	state := backend.State{Data: r.State, Schema: r.Schema}
+	if r.State == nil {
+		state.Data = []byte{} // nil would mean that the entity does not exist.
+	}
+	positionInState := len(r.State) > positionSize && r.State[0] == positionMarker
+	if positionInState {
+		state.Position = parsePosition(r.State[1:])
+		state.Data = r.State[1+positionSize:]
 	}
 	if len(r.Meta) >= positionSize {
-		s.Position, s.Collections = parsePosition(r.Meta), rows.ParseDirectory(r.Meta[positionSize:])
+		state.Position = parsePosition(r.Meta)
+		state.Collections = rows.ParseDirectory(r.Meta[positionSize:])
 	}
-	return backend.Snapshot{State: s, Version: r.Version, Indexes: r.Indexes}
+	return backend.Snapshot{State: state, Version: r.Version, Indexes: r.Indexes}
+}
+
+func appendPosition(b []byte, p entityrpc.Position) []byte {
+	b = binary.BigEndian.AppendUint64(b, p.Epoch)
+	return binary.BigEndian.AppendUint64(b, p.Seq)
 }
 
 func parsePosition(b []byte) entityrpc.Position {
-	return entityrpc.Position{Epoch: binary.BigEndian.Uint64(b), Seq: binary.BigEndian.Uint64(b[8:])}
+	return entityrpc.Position{
+		Epoch: binary.BigEndian.Uint64(b),
+		Seq:   binary.BigEndian.Uint64(b[epochSize:]),
+	}
 }
 
-// A stored result is the fingerprint of its call (8 bytes), then resultReply and the encoded reply,
-// or resultError and the encoded rpc.Error. For an idempotency key, resultCaller and the digest of the caller
-// (32 bytes) follow the fingerprint. Version 0.1 did not record the caller.
+// A stored result consists of these parts, in this order:
+//
+//   - The fingerprint of its call.
+//   - For an idempotency key, the tag resultCaller and the digest of the caller. Version 0.1 did not record these.
+//   - The tag resultReply and the encoded reply, or the tag resultError and the encoded storedError.
 const (
-	resultReply = iota
-	resultError
-	resultCaller
+	resultReply  = 0
+	resultError  = 1
+	resultCaller = 2
+
+	// These sizes are in bytes.
+	fingerprintSize = 8
+	tagSize         = 1
 )
 
+// storedError is the part of an rpc.Error that a retry of its call gets.
 type storedError struct {
 	Code       rpc.Code `msgpack:"c"`
 	Message    string   `msgpack:"m"`
@@ -143,41 +215,86 @@ func fingerprint(c *backend.Call) uint64 {
 // storedCaller returns the part of a stored result that names the caller.
 func storedCaller(c *backend.Call) []byte {
 	caller := c.Info.Caller
-	caller.Member = caller.Member || caller.Name != "" && caller.Name == c.Info.Peer // a node that has just joined
+	// A node that has only just joined is not known as a member yet, but must get the same digest as it will later.
+	isPeer := caller.Name != "" && caller.Name == c.Info.Peer
+	caller.Member = caller.Member || isPeer
 	return append([]byte{resultCaller}, callid.Digest(dispatch.Principal(caller))...)
 }
 
-func encodeResult(c *backend.Call, out backend.Outcome) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, 9+len(out.Reply)), fingerprint(c))
+// encodeResult returns the stored result for the outcome of a call.
+func encodeResult(c *backend.Call, outcome backend.Outcome) []byte {
+	b := make([]byte, 0, fingerprintSize+tagSize+len(outcome.Reply))
+	b = binary.BigEndian.AppendUint64(b, fingerprint(c))
 	if c.ID.Explicit() {
 		b = append(b, storedCaller(c)...)
 	}
-	if out.Err == nil {
-		return append(append(b, resultReply), out.Reply...)
+	if outcome.Err == nil {
+		b = append(b, resultReply)
+		return append(b, outcome.Reply...)
 	}
-	b, _ = rpc.Encode(append(b, resultError), &storedError{out.Err.Code, out.Err.Message, out.Err.Detail, httpstatus.Exact(out.Err)}) // it can be encoded
+
+	b = append(b, resultError)
+	b, _ = rpc.Encode(b, &storedError{ // Encoding this type cannot fail.
+		Code:       outcome.Err.Code,
+		Message:    outcome.Err.Message,
+		Detail:     outcome.Err.Detail,
+		HTTPStatus: httpstatus.Exact(outcome.Err),
+	})
 	return b
 }
 
-// decodeResult returns the outcome for a call whose id has a stored result.
+// decodeResult returns the outcome for a call whose id has a stored result. That is an error of its own if the result
+// is damaged, or belongs to another use of the call's idempotency key.
 func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
-	if len(result) > 8 && result[8] == resultCaller {
-		rest, same := bytes.CutPrefix(result[8:], storedCaller(c))
-		if !same {
-			return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition, "the idempotency key %q was used by another caller of %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
+	if len(result) < fingerprintSize+tagSize {
+		return damagedResult(c)
+	}
+	storedFingerprint := binary.BigEndian.Uint64(result)
+	rest := result[fingerprintSize:]
+
+	if rest[0] == resultCaller {
+		var sameCaller bool
+		rest, sameCaller = bytes.CutPrefix(rest, storedCaller(c))
+		if !sameCaller {
+			return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition,
+				"the idempotency key %q was used by another caller of %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 		}
-		result = slices.Concat(result[:8], rest)
 	}
-	var e storedError
-	switch {
-	case len(result) < 9 || result[8] != resultReply && (result[8] != resultError || rpc.Decode(result[9:], &e) != nil):
-		return backend.Outcome{Err: rpc.Errorf(rpc.Internal, "%s was executed before, but its stored result cannot be decoded", c.Info.Method).After(rpc.NeverRetry)}
-	case c.ID.Explicit() && binary.BigEndian.Uint64(result) != fingerprint(c):
-		return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition, "the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
-	case result[8] == resultError:
-		err := &rpc.Error{Code: e.Code, Message: e.Message, Detail: e.Detail}
-		httpstatus.Restore(err, e.HTTPStatus)
-		return backend.Outcome{Err: err}
+
+	outcome, ok := decodeOutcome(rest)
+	if !ok {
+		return damagedResult(c)
 	}
-	return backend.Outcome{Reply: result[9:]}
+	if c.ID.Explicit() && storedFingerprint != fingerprint(c) {
+		return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition,
+			"the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
+	}
+	return outcome
+}
+
+// decodeOutcome decodes the last part of a stored result. ok is false if it is damaged.
+func decodeOutcome(b []byte) (outcome backend.Outcome, ok bool) {
+	if len(b) < tagSize {
+		return backend.Outcome{}, false
+	}
+	body := b[tagSize:]
+
+	switch b[0] {
+	case resultReply:
+		return backend.Outcome{Reply: body}, true
+	case resultError:
+		var stored storedError
+		if rpc.Decode(body, &stored) != nil {
+			return backend.Outcome{}, false
+		}
+		err := &rpc.Error{Code: stored.Code, Message: stored.Message, Detail: stored.Detail}
+		httpstatus.Restore(err, stored.HTTPStatus)
+		return backend.Outcome{Err: err}, true
+	}
+	return backend.Outcome{}, false
+}
+
+func damagedResult(c *backend.Call) backend.Outcome {
+	err := rpc.Errorf(rpc.Internal, "%s was executed before, but its stored result cannot be decoded", c.Info.Method)
+	return backend.Outcome{Err: err.After(rpc.NeverRetry)}
 }

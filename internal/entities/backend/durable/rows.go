@@ -19,16 +19,22 @@ var errOvertaken = errors.New("the entity has changed during the query; it runs 
 // not, because a restore may lie between.
 func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 	return func(q store.RowQuery) (rows.Page, error) {
-		if page, cached, ok := b.rows.Read(c.Key, q); ok && (cached == version || cached > version && page.IsCompleteList(q)) {
-			return page, nil
+		if page, cachedAt, ok := b.rows.Read(c.Key, q); ok {
+			usable := cachedAt == version || (cachedAt > version && page.IsCompleteList(q))
+			if usable {
+				return page, nil
+			}
 		}
+
 		b.cfg.Stats.RowLoads.Add(1)
 		v, err := b.load(c, store.Read{Type: store.ReadRows, Entity: b.idOf(c.Key), Rows: q})
 		if err != nil {
 			return rows.Page{}, err
 		}
 		page := rows.PageOf(q, v.Rows)
-		if !b.peek(c.Key).mayBeCommitting(v.Record.Version) { // else Fill would drop what that commit is about to advance
+
+		// Filling the cache at the version of a commit in flight would drop the rows that it is about to advance.
+		if !b.peek(c.Key).mayBeCommitting(v.Record.Version) {
 			b.rows.Fill(c.Key, v.Record.Version, q, page)
 		}
 		if v.Record.Version != version && !page.IsCompleteList(q) {
@@ -40,7 +46,8 @@ func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 
 // advanceRows applies a committed change to the cache.
 func (b *Backend) advanceRows(c *store.Change, version store.Version) {
-	if len(c.Meta) > positionSize { // it has collections
+	hasCollections := len(c.Meta) > positionSize
+	if hasCollections {
 		b.rows.Advance(c.Entity.Key, c.Version, version, rows.Writes{Rows: c.Rows, Discard: c.Discard})
 	}
 }
@@ -60,19 +67,26 @@ func (e *entity) headRows(c *backend.Call) rows.Source {
 	return func(q store.RowQuery) (rows.Page, error) {
 		for {
 			e.mu.Lock()
-			base, current := e.pipeline.Committed().Version, e.running == c
+			current := e.running == c
+			base := e.pipeline.Committed().Version
 			source := e.pipeline.Over(e.backend.rowsAt(c, base))
 			e.mu.Unlock()
 			if !current {
 				return rows.Page{}, backend.ErrStale
 			}
-			if page, err := source(q); err != errOvertaken {
+
+			page, err := source(q)
+			if err != errOvertaken {
 				return page, err
 			}
+
 			// Either the pipeline has moved on, or another node has written. Once it is idle, its version tells which.
-			if settled, err := e.AwaitCommits(c, c); err != nil {
+			settled, err := e.AwaitCommits(c, c)
+			if err != nil {
 				return rows.Page{}, err
-			} else if settled == base {
+			}
+			writtenElsewhere := settled == base
+			if writtenElsewhere {
 				e.mu.Lock()
 				e.rollBackLocked(backend.ErrRolledBack)
 				e.mu.Unlock()
@@ -81,17 +95,24 @@ func (e *entity) headRows(c *backend.Call) rows.Source {
 	}
 }
 
-// A query that a commit has overtaken runs up to heldRuns more times. Each run delays a commit by at most maxHold.
-const heldRuns, maxHold = 3, 250 * time.Millisecond
-
-// maxHoldWait limits the wait for a hold to begin. A loan lasts as long as its handler, which may be waiting for this query.
-const maxHoldWait = time.Second
+const (
+	// maxHeldRuns is how often a query that a commit has overtaken runs again, each time in a hold.
+	maxHeldRuns = 3
+	// maxHold is the longest that a hold delays a commit.
+	maxHold = 250 * time.Millisecond
+	// maxHoldWait limits the wait for a hold to begin. A loan lasts as long as its handler, which may be waiting for
+	// this very query.
+	maxHoldWait = time.Second
+)
 
 func (b *Backend) Read(c *backend.Call, cached bool, use func(backend.Snapshot)) error {
 	err := b.readOnce(c, cached, use)
-	for runs := 0; err == errOvertaken; runs++ {
-		if b.cfg.Stats.Overtaken.Add(1); runs == heldRuns {
-			return rpc.Errorf(rpc.Aborted, "%s %.128q keeps changing while %s reads its rows; read them within %v, or use a method", b.cfg.Kind, c.Key, c.Info.Method, maxHold)
+	for heldRuns := 0; err == errOvertaken; heldRuns++ {
+		b.cfg.Stats.Overtaken.Add(1)
+		if heldRuns == maxHeldRuns {
+			return rpc.Errorf(rpc.Aborted,
+				"%s %.128q keeps changing while %s reads its rows; read them within %v, or use a method",
+				b.cfg.Kind, c.Key, c.Info.Method, maxHold)
 		}
 		err = b.readHeld(c, use)
 	}
@@ -109,6 +130,8 @@ func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapsh
 		use(s)
 		return nil
 	}
+
+	// The first failure sticks, so that it counts even if the handler ignores it.
 	var failure error
 	s.Rows = func(q store.RowQuery) (page rows.Page, _ error) {
 		if failure == nil {
@@ -124,23 +147,35 @@ func (b *Backend) readOnce(c *backend.Call, cached bool, use func(backend.Snapsh
 // joins the next hold, so neither starves.
 type hold struct{ queries int }
 
+// active reports whether the hold has queries. h may be nil.
 func (h *hold) active() bool { return h != nil && h.queries > 0 }
+
+// join counts one more query, and returns the hold. If h is nil, that is a new one.
+func (h *hold) join() *hold {
+	if h == nil {
+		h = new(hold)
+	}
+	h.queries++
+	return h
+}
+
+// advanceHoldLocked begins the next hold. Call it when a commit or a loan has ended.
+func (e *entity) advanceHoldLocked() {
+	e.hold = e.nextHold
+	e.nextHold = nil
+}
 
 // readHeld is readOnce between two commits or loans of this node.
 func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
 	e := b.pin(c.Key)
-	if e == nil { // the entity is not in memory, so it has no commits here
-		return b.readOnce(c, false, use)
+	if e == nil {
+		return b.readOnce(c, false, use) // The entity is not in memory, so it has no commits here.
 	}
 	defer e.Close(c)
 	e.expireCached()
+
 	h, begins := e.joinHold()
-	defer func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		h.queries--
-		e.hurryLocked()
-	}()
+	defer e.leaveHold(h)
 	if begins != nil {
 		select {
 		case <-begins:
@@ -152,19 +187,26 @@ func (b *Backend) readHeld(c *backend.Call, use func(backend.Snapshot)) error {
 	return b.readOnce(c, false, use)
 }
 
-// joinHold adds a query to a hold. begins is closed when the hold begins, or nil if it has.
+// joinHold adds a query to a hold. begins is closed when the hold begins, or nil if it has begun.
 func (e *entity) joinHold() (h *hold, begins <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	joined := &e.hold
-	if e.pipeline.Len() > 0 {
-		joined, begins = &e.nextHold, e.pipeline.First().Done
-	} else if e.lent != nil {
-		joined, begins = &e.nextHold, e.lent
+	switch {
+	case e.pipeline.Len() > 0:
+		e.nextHold = e.nextHold.join()
+		return e.nextHold, e.pipeline.First().Done
+	case e.lent != nil:
+		e.nextHold = e.nextHold.join()
+		return e.nextHold, e.lent
 	}
-	if *joined == nil {
-		*joined = new(hold)
-	}
-	(*joined).queries++
-	return *joined, begins
+	e.hold = e.hold.join()
+	return e.hold, nil
+}
+
+// leaveHold removes a query from its hold. The last one lets the delayed commit proceed.
+func (e *entity) leaveHold(h *hold) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	h.queries--
+	e.hurryLocked()
 }

@@ -1,7 +1,6 @@
 package durable
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -16,16 +15,21 @@ import (
 //
 // Invariant: a copy may be stale, whoever has provided it. Only the version checks of Commit decide.
 type Workspace struct {
-	store     *storeclient.Client
-	copies    map[store.EntityID]*workingCopy
-	accepted  Draft // uncommitted
+	store  *storeclient.Client
+	copies map[store.EntityID]*workingCopy
+	// accepted is the merged effect of the drafts that the next Commit commits.
+	accepted Draft
+	// overtaken means that a read of rows has found a copy to be stale.
 	overtaken bool
 }
 
+// workingCopy is an entity in a Workspace.
 type workingCopy struct {
 	backend *Backend
-	record  *store.Record // the last committed one, and immutable; nil before Load
-	unsent  Settlement    // what the lender does not know yet
+	// record is the last committed one. It is immutable, because lenders share it, and may be nil before Load.
+	record *store.Record
+	// unsent is what the lender does not know yet.
+	unsent Settlement
 }
 
 // NewWorkspace returns a workspace without entities.
@@ -49,36 +53,48 @@ func (w *Workspace) Load(ctx context.Context) (sameInstant bool, _ error) {
 	if len(reads) == 0 {
 		return true, nil
 	}
+
 	values, err := w.store.LoadTogether(ctx, reads)
 	sameInstant = true
 	for i, v := range values {
 		c := w.copies[reads[i].Entity]
 		c.record = new(v.Record)
-		c.unsent.Record, sameInstant = c.record, sameInstant && (i == 0 || v.SameInstant)
+		c.unsent.Record = c.record
+		if i > 0 && !v.SameInstant {
+			sameInstant = false
+		}
 	}
 	return sameInstant, err
 }
 
 // Snapshot returns the state of the call's entity after the accepted drafts and d, and makes d check its version.
 func (w *Workspace) Snapshot(d *Draft, id store.EntityID, c *backend.Call) backend.Snapshot {
-	entity, own := w.copies[id], d.include(id)
+	entity := w.copies[id]
+	staged := d.include(id)
+
 	head := *entity.record
-	if p := w.accepted.find(id); p != nil {
-		apply(&head, p.change(), uncommitted)
+	if accepted := w.accepted.find(id); accepted != nil {
+		apply(&head, accepted.change(), uncommitted)
 	}
-	apply(&head, own.change(), uncommitted)
+	apply(&head, staged.change(), uncommitted)
+
 	s := SnapshotOf(head)
-	s.Version, s.Tick = entity.record.Version, tickOf(c)
+	s.Version = entity.record.Version
+	s.Tick = tickOf(c)
 	if s.Collections == nil {
 		return s
 	}
-	s.Rows = own.rows.Over(func(q store.RowQuery) (rows.Page, error) {
+
+	// The layers below the staged rows are chosen for each read, because a Commit may happen during the run.
+	s.Rows = staged.rows.Over(func(q store.RowQuery) (rows.Page, error) {
 		source := entity.backend.rowsAt(c, entity.record.Version)
-		if p := w.accepted.find(id); p != nil {
-			source = p.rows.Over(source)
+		if accepted := w.accepted.find(id); accepted != nil {
+			source = accepted.rows.Over(source)
 		}
 		page, err := source(q)
-		w.overtaken = w.overtaken || err == errOvertaken
+		if err == errOvertaken {
+			w.overtaken = true
+		}
 		return page, err
 	})
 	return s
@@ -95,12 +111,16 @@ func (w *Workspace) Schema(id store.EntityID) uint32 { return w.copies[id].recor
 
 // Emit adds a transient event to an entity's next settlement.
 func (w *Workspace) Emit(id store.EntityID, event []byte) {
-	w.copies[id].unsent.Emitted = append(w.copies[id].unsent.Emitted, event)
+	unsent := &w.copies[id].unsent
+	unsent.Emitted = append(unsent.Emitted, event)
 }
 
 // Stage adds the effects and the transient events of a run to d, or fails with backend.InvalidEffects.
-func (w *Workspace) Stage(d *Draft, id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte) error {
-	return d.add(w.copies[id].backend.transaction(c, effects), effects.Events, emitted)
+func (w *Workspace) Stage(
+	d *Draft, id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte,
+) error {
+	txn := w.copies[id].backend.transaction(c, effects)
+	return d.add(txn, effects.Events, emitted)
 }
 
 // Accept adds d to the next Commit. It returns false if the drafts before it must be committed first.
@@ -127,18 +147,25 @@ func (w *Workspace) Commit(ctx context.Context) error {
 	w.accepted = Draft{}
 	for _, p := range parts {
 		change := p.change()
-		change.Version, change.Rows = w.Version(change.Entity), p.rows.Written()
+		change.Version = w.Version(change.Entity)
+		change.Rows = p.rows.Written()
 		txn.Changes = append(txn.Changes, *change)
-		txn.Updates, txn.Remove, txn.Send = append(txn.Updates, p.Updates...), append(txn.Remove, p.Remove...), append(txn.Send, p.Send...)
+		txn.Updates = append(txn.Updates, p.Updates...)
+		txn.Remove = append(txn.Remove, p.Remove...)
+		txn.Send = append(txn.Send, p.Send...)
 	}
+
 	outcome, err := w.store.Commit(ctx, txn)
+	applied := err == nil && outcome.Err == nil
 	for _, p := range parts {
-		if id := p.change().Entity; cmp.Or(err, outcome.Err) != nil {
-			w.MarkStale(id)
-		} else {
+		id := p.change().Entity
+		if applied {
 			w.copies[id].confirm(p, outcome.Version)
+		} else {
+			w.MarkStale(id)
 		}
 	}
+
 	switch {
 	case err != nil:
 		return backend.ErrUnknown
@@ -150,23 +177,28 @@ func (w *Workspace) Commit(ctx context.Context) error {
 	return nil
 }
 
+// confirm applies a part that the store has committed with this version.
 func (c *workingCopy) confirm(p *part, version store.Version) {
-	if change := p.change(); change.Op != store.Check {
+	change := p.change()
+	if change.Op != store.Check {
 		c.backend.advanceRows(change, version)
-		c.record = new(*c.record)
-		apply(c.record, change, version)
-		c.unsent.Record = c.record
+		next := *c.record
+		apply(&next, change, version)
+		c.record = &next
+		c.unsent.Record = &next
 	}
-	c.unsent.Events, c.unsent.Emitted = append(c.unsent.Events, p.events...), append(c.unsent.Emitted, p.emitted...)
+	c.unsent.Events = append(c.unsent.Events, p.events...)
+	c.unsent.Emitted = append(c.unsent.Emitted, p.emitted...)
 }
 
 // MarkStale makes the lender of an entity reload it.
 func (w *Workspace) MarkStale(id store.EntityID) { w.copies[id].unsent.Stale = true }
 
 // TakeSettlement returns what has happened to an entity since the previous call.
-func (w *Workspace) TakeSettlement(id store.EntityID) (s Settlement) {
+func (w *Workspace) TakeSettlement(id store.EntityID) Settlement {
 	c := w.copies[id]
-	s, c.unsent = c.unsent, Settlement{}
+	s := c.unsent
 	s.Entity = id
+	c.unsent = Settlement{}
 	return s
 }
