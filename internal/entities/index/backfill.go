@@ -22,9 +22,11 @@ import (
 
 const (
 	// The pause between passes doubles from minPause to maxPause while entities fail.
-	minPause, maxPause = 2 * time.Second, time.Minute
+	minPause = 2 * time.Second
+	maxPause = time.Minute
 	// concurrency bounds the states in memory, and the load on the store and the app.
-	concurrency   = 16
+	concurrency = 16
+	// entityTimeout limits the work on one entity.
 	entityTimeout = 10 * time.Second
 )
 
@@ -42,9 +44,12 @@ type Backfill struct {
 	Entries func(context.Context, store.Record) ([]store.IndexEntry, error)
 	Log     zerolog.Logger
 
-	failed   atomic.Bool // an entity has, in the current pass
-	mu       sync.Mutex
-	progress map[string]entityrpc.Index // of the incomplete indexes, by stored name
+	// failed means that an entity could not be indexed in the current pass.
+	failed atomic.Bool
+
+	mu sync.Mutex
+	// progress has the incomplete indexes, by their stored names.
+	progress map[string]entityrpc.Index
 }
 
 // Progress returns a copy of the indexes, with the progress of those that are being filled.
@@ -53,16 +58,20 @@ func (b *Backfill) Progress(indexes []entityrpc.Index) []entityrpc.Index {
 	defer b.mu.Unlock()
 	indexes = slices.Clone(indexes)
 	for i, x := range indexes {
-		indexes[i] = cmp.Or(b.progress[storedName(x.Name, x.Version)], x)
+		if filling, ok := b.progress[storedName(x.Name, x.Version)]; ok {
+			indexes[i] = filling
+		}
 	}
 	return indexes
 }
 
 // Run fills the indexes until ctx is done.
 func (b *Backfill) Run(ctx context.Context) {
-	for wait := minPause; pause.For(ctx, wait); {
+	wait := minPause
+	for pause.For(ctx, wait) {
 		b.failed.Store(false)
-		if b.pass(ctx); b.failed.Load() {
+		b.pass(ctx)
+		if b.failed.Load() {
 			wait = min(2*wait, maxPause)
 		} else {
 			wait = minPause
@@ -72,20 +81,27 @@ func (b *Backfill) Run(ctx context.Context) {
 
 // pass counts the entities that lack an index, and then fills them.
 func (b *Backfill) pass(ctx context.Context) {
-	assigned, progress := b.Assigned(), map[string]entityrpc.Index{}
+	assigned := b.Assigned()
+	progress := map[string]entityrpc.Index{}
 	for i, x := range b.Progress(assigned) {
 		x.Missing = 0
-		if !b.scan(ctx, assigned[i], func(string) { x.Missing++ }) {
+		complete := b.scan(ctx, assigned[i], func(string) { x.Missing++ })
+		if !complete {
 			return
-		} else if x.Missing > 0 {
+		}
+		if x.Missing > 0 {
 			progress[storedName(x.Name, x.Version)] = x
 		}
 	}
+
 	b.mu.Lock()
 	b.progress = progress
 	b.mu.Unlock()
+
 	for i := range assigned {
-		if x := b.Progress(assigned)[i]; x.Missing > 0 { // filling one index may complete the next
+		// Read the progress again each time, because filling one index may complete the next.
+		x := b.Progress(assigned)[i]
+		if x.Missing > 0 {
 			b.Log.Info().Str("kind", b.Kind).Str("index", x.Name).Int64("entities", x.Missing).Msg("filling an index")
 			b.fill(ctx, assigned[i])
 		}
@@ -95,7 +111,8 @@ func (b *Backfill) pass(ctx context.Context) {
 // scan visits the keys that lack x. It returns false if the store fails, which its client logs, or if x is no
 // longer assigned.
 func (b *Backfill) scan(ctx context.Context, x entityrpc.Index, visit func(key string)) bool {
-	for q := (store.ScanQuery{Kind: b.Kind, Without: storedName(x.Name, x.Version), Limit: entityrpc.PageSize}); slices.Contains(b.Assigned(), x); {
+	q := store.ScanQuery{Kind: b.Kind, Without: storedName(x.Name, x.Version), Limit: entityrpc.PageSize}
+	for slices.Contains(b.Assigned(), x) {
 		page, err := b.Store.Scan(ctx, q)
 		for _, r := range page {
 			visit(r.Entity.Key)
@@ -108,31 +125,47 @@ func (b *Backfill) scan(ctx context.Context, x entityrpc.Index, visit func(key s
 	return false
 }
 
+// fill indexes the entities that lack x, several at a time.
 func (b *Backfill) fill(ctx context.Context, x entityrpc.Index) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	name, slots := storedName(x.Name, x.Version), make(chan struct{}, concurrency)
+
+	name := storedName(x.Name, x.Version)
+	slots := make(chan struct{}, concurrency)
 	b.scan(ctx, x, func(key string) {
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			panics.GuardTo(func() (any, error) { return nil, b.fillEntity(ctx, name, key) }, func(err error) error { return err }, func(_ any, err error) {
-				if err != nil && ctx.Err() == nil {
-					b.fail(name, key, err)
-				}
-			})
+			b.fillGuarded(ctx, name, key)
 		})
 	})
+}
+
+// fillGuarded runs fillEntity, and records its error or its panic.
+func (b *Backfill) fillGuarded(ctx context.Context, name, key string) {
+	work := func() (any, error) { return nil, b.fillEntity(ctx, name, key) }
+	onPanic := func(err error) error { return err }
+	done := func(_ any, err error) {
+		if err != nil && ctx.Err() == nil {
+			b.fail(name, key, err)
+		}
+	}
+	panics.GuardTo(work, onPanic, done)
 }
 
 // fillEntity adds all entries that this node knows, which must include name, and keeps those of other nodes.
 func (b *Backfill) fillEntity(ctx context.Context, name, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, entityTimeout)
 	defer cancel()
+
 	v, err := b.Store.Load(ctx, store.Read{Entity: store.EntityID{Kind: b.Kind, Key: key}})
-	if err != nil || v.Record.Version == 0 {
+	if err != nil {
 		return err
 	}
+	if v.Record.Version == 0 {
+		return nil // The entity was deleted after the scan.
+	}
+
 	entries, err := b.Entries(ctx, v.Record)
 	if _, found := search(entries, name); !found {
 		return cmp.Or(err, errors.New("the app has returned no value for the index"))
@@ -140,12 +173,17 @@ func (b *Backfill) fillEntity(ctx context.Context, name, key string) error {
 	for _, old := range v.Record.Indexes {
 		entries = insert(entries, old)
 	}
-	outcome, err := b.Store.Commit(ctx, store.Txn{Changes: []store.Change{{Entity: v.Record.Entity, Version: v.Record.Version, Op: store.Reindex, Indexes: entries}}})
-	if err = cmp.Or(err, outcome.Err); err == nil {
-		b.count(v.Record.Indexes)
-	} else if !errors.Is(err, store.ErrConflict) { // else the call has indexed it, or the next pass does
+
+	change := store.Change{Entity: v.Record.Entity, Version: v.Record.Version, Op: store.Reindex, Indexes: entries}
+	outcome, err := b.Store.Commit(ctx, store.Txn{Changes: []store.Change{change}})
+	err = cmp.Or(err, outcome.Err)
+	if errors.Is(err, store.ErrConflict) {
+		return nil // The call that has changed the entity has indexed it, or else the next pass does.
+	}
+	if err != nil {
 		return err
 	}
+	b.count(v.Record.Indexes)
 	return nil
 }
 
@@ -155,12 +193,14 @@ func (b *Backfill) count(before []store.IndexEntry) {
 	defer b.mu.Unlock()
 	for name, x := range b.progress {
 		if _, had := search(before, name); !had {
-			x.Filled, x.Missing = x.Filled+1, max(x.Missing-1, 0)
+			x.Filled++
+			x.Missing = max(x.Missing-1, 0)
 			b.progress[name] = x
 		}
 	}
 }
 
+// fail records that an entity could not be indexed.
 func (b *Backfill) fail(name, key string, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -168,5 +208,6 @@ func (b *Backfill) fail(name, key string, err error) {
 	x := b.progress[name]
 	x.Error = fmt.Sprintf("key %.128q: %.512s", key, rpc.AsError(err).Message)
 	b.progress[name] = x
-	b.Log.Error().Str("kind", b.Kind).Str("index", x.Name).Str("error", x.Error).Msg("cannot index an entity; the index stays incomplete")
+	b.Log.Error().Str("kind", b.Kind).Str("index", x.Name).Str("error", x.Error).
+		Msg("cannot index an entity; the index stays incomplete")
 }

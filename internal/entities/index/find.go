@@ -20,103 +20,154 @@ import (
 const afterText = "\xff"
 
 // Find serves entityrpc.Methods.Find. The reply, including its cursor, names no key outside req.KeyPrefix.
-func Find(ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
-	q, errQuery := newQuery(kind, req)
-	ranges, errRanges := rangesOf(req)
-	if err := cmp.Or(errQuery, errRanges); err != nil {
+func Find(
+	ctx context.Context, s *storeclient.Client, kind *entityrpc.Kind, req *entityrpc.FindRequest,
+) (*entityrpc.Matches, error) {
+	q, err := newQuery(kind, req)
+	if err != nil {
 		return nil, err
 	}
+	ranges, err := rangesOf(req)
+	if err != nil {
+		return nil, err
+	}
+
 	limit := min(cmp.Or(req.Limit, entityrpc.PageSize), entityrpc.PageSize)
-	reply, last := &entityrpc.Matches{Entities: []entityrpc.Match{}}, store.Match{}
-	for q.Limit = limit + 1; len(ranges) > 0 && ctx.Err() == nil; {
+	q.Limit = limit + 1 // The extra match reveals whether another page follows.
+
+	reply := &entityrpc.Matches{Entities: []entityrpc.Match{}}
+	var last store.Match
+	for len(ranges) > 0 && ctx.Err() == nil {
 		q.Range = ranges[0]
 		found, err := s.Find(q)
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
 		reply.Incomplete = reply.Incomplete || found.Incomplete
+
 		for _, m := range found.Page {
 			if !strings.HasPrefix(m.Key, req.KeyPrefix) {
 				continue
 			}
 			if len(reply.Entities) == limit {
-				reply.Next = base64.RawURLEncoding.EncodeToString([]byte(last.Value)) + "." + base64.RawURLEncoding.EncodeToString([]byte(last.Key))
+				reply.Next = encodeCursor(last)
 				return reply, nil
 			}
-			reply.Entities, last = append(reply.Entities, entityrpc.Match{Key: m.Key, Value: decode(m.Value)}), m
+			reply.Entities = append(reply.Entities, entityrpc.Match{Key: m.Key, Value: decode(m.Value)})
+			last = m
 		}
+
 		if len(found.Page) < q.Limit {
 			ranges = ranges[1:]
 		} else {
-			q.After, q.Limit = skipOtherKeys(found.Page[q.Limit-1], req), entityrpc.PageSize
+			// The page had keys without the prefix. There may be many more, so continue with large pages.
+			q.After = skipOtherKeys(found.Page[q.Limit-1], req)
+			q.Limit = entityrpc.PageSize
 		}
 	}
 	return reply, ctx.Err()
 }
 
-// skipOtherKeys returns where to continue after m. That is further on if no key up to there can have the prefix.
+// skipOtherKeys returns where to continue after m. The matches of one value are sorted by key, so it can skip those
+// whose keys cannot have the prefix.
 func skipOtherKeys(m store.Match, req *entityrpc.FindRequest) *store.Match {
-	prefix, top := req.KeyPrefix, strings.Repeat(afterText, store.MaxKey)
-	switch below := m.Key < prefix; {
-	case strings.HasPrefix(m.Key, prefix):
-	case below && req.Reverse:
+	prefix := req.KeyPrefix
+	if strings.HasPrefix(m.Key, prefix) {
+		return &m
+	}
+
+	afterAllKeys := strings.Repeat(afterText, store.MaxKey)
+	below := m.Key < prefix
+	switch {
+	case req.Reverse && below: // Go on to the previous value.
 		m.Key = ""
-	case req.Reverse:
-		m.Key = min(m.Key, prefix+top)
-	case !below:
-		m.Key = top
-	case prefix[len(prefix)-1] > 0:
-		m.Key = prefix[:len(prefix)-1] + string([]byte{prefix[len(prefix)-1] - 1}) + top
+	case req.Reverse: // Go back to the last key with the prefix.
+		m.Key = min(m.Key, prefix+afterAllKeys)
+	case !below: // Go on to the next value.
+		m.Key = afterAllKeys
+	default: // Go on to the first key with the prefix, by continuing after a key that only just precedes it.
+		end := len(prefix) - 1
+		if prefix[end] > 0 {
+			m.Key = prefix[:end] + string([]byte{prefix[end] - 1}) + afterAllKeys
+		}
 	}
 	return &m
+}
+
+// encodeCursor returns the cursor of the page that follows a match.
+func encodeCursor(m store.Match) string {
+	value := base64.RawURLEncoding.EncodeToString([]byte(m.Value))
+	key := base64.RawURLEncoding.EncodeToString([]byte(m.Key))
+	return value + "." + key
+}
+
+// decodeCursor reverses encodeCursor. It returns nil if the cursor is invalid.
+func decodeCursor(cursor string) *store.Match {
+	encodedValue, encodedKey, ok := strings.Cut(cursor, ".")
+	if !ok {
+		return nil
+	}
+	value, err := base64.RawURLEncoding.DecodeString(encodedValue)
+	if err != nil || len(value) > store.MaxIndexValue {
+		return nil
+	}
+	key, err := base64.RawURLEncoding.DecodeString(encodedKey)
+	if err != nil || len(key) > store.MaxKey {
+		return nil
+	}
+	return &store.Match{Value: string(value), Key: string(key)}
 }
 
 func invalid(format string, args ...any) error {
 	return rpc.Errorf(rpc.InvalidArgument, format, args...)
 }
 
+// newQuery checks a request, and returns its query without the range and the limit.
 func newQuery(kind *entityrpc.Kind, req *entityrpc.FindRequest) (q store.FindQuery, err error) {
 	var names []string
 	for _, x := range kind.Indexes {
 		names = append(names, x.Name)
 	}
 	i := slices.Index(names, req.Index)
+	hasBounds := req.Prefix != "" || req.From != nil || req.To != nil
 	switch {
 	case i < 0:
-		return q, invalid("%s has no index %.64q; it has %s", kind.Name, req.Index, cmp.Or(strings.Join(names, ", "), "none"))
-	case req.Equals != nil && (req.Prefix != "" || req.From != nil || req.To != nil):
+		declared := cmp.Or(strings.Join(names, ", "), "none")
+		return q, invalid("%s has no index %.64q; it has %s", kind.Name, req.Index, declared)
+	case req.Equals != nil && hasBounds:
 		return q, invalid("equals excludes prefix, from and to")
 	case req.Limit < 0:
 		return q, invalid("a limit of %d; want 1 to %d", req.Limit, entityrpc.PageSize)
 	case len(req.KeyPrefix) > store.MaxKey:
 		return q, invalid("a key prefix of %d bytes; want at most %d", len(req.KeyPrefix), store.MaxKey)
 	}
-	q = store.FindQuery{Kind: kind.Name, Index: storedName(req.Index, max(kind.Indexes[i].Version, req.Version)), Reverse: req.Reverse}
-	if req.Cursor == "" {
-		return q, nil
+
+	version := max(kind.Indexes[i].Version, req.Version)
+	q = store.FindQuery{Kind: kind.Name, Index: storedName(req.Index, version), Reverse: req.Reverse}
+	if req.Cursor != "" {
+		q.After = decodeCursor(req.Cursor)
+		if q.After == nil {
+			return q, invalid("bad cursor %.64q; want the next of the previous page", req.Cursor)
+		}
 	}
-	first, second, ok := strings.Cut(req.Cursor, ".")
-	value, errValue := base64.RawURLEncoding.DecodeString(first)
-	key, errKey := base64.RawURLEncoding.DecodeString(second)
-	if !ok || errValue != nil || errKey != nil || len(value) > store.MaxIndexValue || len(key) > store.MaxKey {
-		return q, invalid("bad cursor %.64q; want the next of the previous page", req.Cursor)
-	}
-	q.After = &store.Match{Value: string(value), Key: string(key)}
 	return q, nil
 }
 
-// rangesOf returns the stored values that req selects, in its order.
+// rangesOf returns the stored values that req selects, in its order. A request without a type selects both numbers
+// and strings, unless its bounds make sense only for strings.
 func rangesOf(req *entityrpc.FindRequest) ([]store.Range, error) {
 	numbers, errNumbers := rangeOf(req, numberTag)
 	texts, errTexts := rangeOf(req, stringTag)
 	switch {
 	case req.Type == "number":
 		return []store.Range{numbers}, errNumbers
-	case req.Type == "string", req.Type == "" && errNumbers != nil:
+	case req.Type == "string":
 		return []store.Range{texts}, errTexts
 	case req.Type != "":
 		return nil, invalid("bad type %.64q; want string or number", req.Type)
-	case numbers.To == texts.From: // all values
+	case errNumbers != nil:
+		return []store.Range{texts}, errTexts
+	case numbers.To == texts.From: // The ranges are adjacent, because there are no bounds.
 		return []store.Range{{From: numbers.From, To: texts.To}}, nil
 	case req.Reverse:
 		return []store.Range{texts, numbers}, errTexts
@@ -126,6 +177,7 @@ func rangesOf(req *entityrpc.FindRequest) ([]store.Range, error) {
 
 // rangeOf returns the stored values that req selects if its values have the type of tag.
 func rangeOf(req *entityrpc.FindRequest, tag string) (r store.Range, err error) {
+	// bound encodes the text of a parameter. If that is invalid, it sets the error that rangeOf returns.
 	bound := func(name, text string) string {
 		encoded, bad := encodeText(text, tag)
 		if bad != nil {
@@ -133,12 +185,17 @@ func rangeOf(req *entityrpc.FindRequest, tag string) (r store.Range, err error) 
 		}
 		return encoded
 	}
+
 	if tag == stringTag {
 		r.From = bound("prefix", req.Prefix)
 		r.To = r.From + afterText
-	} else if r.From, r.To = numberTag, stringTag; req.Prefix != "" {
-		return r, invalid("prefix applies to strings, not to numbers")
+	} else {
+		r = store.Range{From: numberTag, To: stringTag}
+		if req.Prefix != "" {
+			return r, invalid("prefix applies to strings, not to numbers")
+		}
 	}
+
 	if req.Equals != nil {
 		r.From = bound("equals", *req.Equals)
 		r.To = r.From + "\x00"
@@ -152,6 +209,7 @@ func rangeOf(req *entityrpc.FindRequest, tag string) (r store.Range, err error) 
 	return r, err
 }
 
+// encodeText encodes a bound as a value with the type of tag. An infinite number becomes the nearest finite one.
 func encodeText(text, tag string) (string, error) {
 	if tag == stringTag {
 		return encode(text)

@@ -20,20 +20,31 @@ import (
 
 const (
 	// maxIndexes limits those of a kind. It leaves room for the entries of another version of its app.
-	maxIndexes         = store.MaxIndexes / 2
-	maxName, maxString = 48, 512 // in bytes
-	nameCharacters     = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-"
+	maxIndexes = store.MaxIndexes / 2
+
+	maxNameBytes   = 48
+	maxStringBytes = 512
+	nameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-"
 )
 
-// A stored value starts with its type. Values then compare bytewise.
-const numberTag, stringTag = "n", "s"
+// A stored value starts with the tag of its type. Values then compare bytewise, and all numbers precede all strings.
+const (
+	numberTag = "n"
+	stringTag = "s"
+
+	tagSize    = 1
+	numberSize = tagSize + 8
+)
 
 // Declare returns the indexes of a kind with one more, sorted by name, or why it cannot have that one.
 func Declare(declared []entityrpc.Index, name string, version uint32) ([]entityrpc.Index, error) {
-	i, exists := slices.BinarySearchFunc(declared, name, func(x entityrpc.Index, name string) int { return strings.Compare(x.Name, name) })
+	i, exists := slices.BinarySearchFunc(declared, name, func(x entityrpc.Index, name string) int {
+		return strings.Compare(x.Name, name)
+	})
+	validName := name != "" && len(name) <= maxNameBytes && strings.Trim(name, nameCharacters) == ""
 	switch {
-	case name == "" || len(name) > maxName || strings.Trim(name, nameCharacters) != "":
-		return nil, fmt.Errorf("bad index name %.64q; want 1 to %d letters, digits, _ and -", name, maxName)
+	case !validName:
+		return nil, fmt.Errorf("bad index name %.64q; want 1 to %d letters, digits, _ and -", name, maxNameBytes)
 	case exists:
 		return nil, fmt.Errorf("the index %s occurs twice", name)
 	case version == 0:
@@ -41,6 +52,8 @@ func Declare(declared []entityrpc.Index, name string, version uint32) ([]entityr
 	case len(declared) == maxIndexes:
 		return nil, fmt.Errorf("no room for the index %s; a kind has at most %d", name, maxIndexes)
 	}
+
+	// Clip makes Insert allocate, so that declared stays unchanged.
 	return slices.Insert(slices.Clip(declared), i, entityrpc.Index{Name: name, Version: version}), nil
 }
 
@@ -61,10 +74,12 @@ func Add(entries []store.IndexEntry, name string, version uint32, value any) ([]
 
 // Covers reports whether there is an entry for each of the indexes.
 func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
-	return !slices.ContainsFunc(indexes, func(x entityrpc.Index) bool {
-		_, found := search(entries, storedName(x.Name, x.Version))
-		return !found
-	})
+	for _, x := range indexes {
+		if _, found := search(entries, storedName(x.Name, x.Version)); !found {
+			return false
+		}
+	}
+	return true
 }
 
 // insert adds an entry, unless there is one for its index, or no room.
@@ -76,26 +91,28 @@ func insert(entries []store.IndexEntry, entry store.IndexEntry) []store.IndexEnt
 	return slices.Insert(entries, i, entry)
 }
 
-func search(entries []store.IndexEntry, name string) (int, bool) {
-	return slices.BinarySearchFunc(entries, name, func(e store.IndexEntry, name string) int { return strings.Compare(e.Index, name) })
+// search returns the position that the entry of a stored name has in entries, or at which it would be inserted.
+func search(entries []store.IndexEntry, name string) (i int, exists bool) {
+	return slices.BinarySearchFunc(entries, name, func(e store.IndexEntry, name string) int {
+		return strings.Compare(e.Index, name)
+	})
 }
 
+// encode returns the stored form of a value. That of nil is empty, which leaves the entity out of the index.
 func encode(value any) (string, error) {
 	switch v := value.(type) {
 	case nil:
 		return "", nil
 	case string:
-		if len(v) > maxString || !utf8.ValidString(v) || strings.Contains(v, "\x00") {
-			return "", fmt.Errorf("the value %.64q of %d bytes; want at most %d bytes of UTF-8 without NUL", v, len(v), maxString)
+		valid := len(v) <= maxStringBytes && utf8.ValidString(v) && !strings.Contains(v, "\x00")
+		if !valid {
+			return "", fmt.Errorf("the value %.64q of %d bytes; want at most %d bytes of UTF-8 without NUL",
+				v, len(v), maxStringBytes)
 		}
 		return stringTag + v, nil
 	case float64:
 		if !math.IsNaN(v) && !math.IsInf(v, 0) {
-			bits := math.Float64bits(v) | signBit // also makes -0 equal to 0
-			if v < 0 {
-				bits = ^bits
-			}
-			return string(binary.BigEndian.AppendUint64([]byte(numberTag), bits)), nil
+			return encodeNumber(v), nil
 		}
 	}
 	return "", fmt.Errorf("the value %.64s; want a string or a finite number", fmt.Sprint(value))
@@ -103,11 +120,23 @@ func encode(value any) (string, error) {
 
 const signBit = 1 << 63
 
-func decode(value string) any {
-	if value[:1] != numberTag || len(value) != 9 {
-		return value[1:]
+// encodeNumber returns bytes that sort like the finite numbers. It sets the sign bit of those that are not negative,
+// which also makes -0 equal to 0, and inverts all bits of the others.
+func encodeNumber(v float64) string {
+	bits := math.Float64bits(v) | signBit
+	if v < 0 {
+		bits = ^bits
 	}
-	bits := binary.BigEndian.Uint64([]byte(value[1:]))
+	return string(binary.BigEndian.AppendUint64([]byte(numberTag), bits))
+}
+
+// decode reverses encode, for a value that is not empty.
+func decode(value string) any {
+	isNumber := len(value) == numberSize && value[:tagSize] == numberTag
+	if !isNumber {
+		return value[tagSize:]
+	}
+	bits := binary.BigEndian.Uint64([]byte(value[tagSize:]))
 	if bits&signBit == 0 {
 		return math.Float64frombits(^bits)
 	}
