@@ -18,9 +18,11 @@ import (
 const (
 	// PollInterval is how often a call probes its reader, or looks for one.
 	PollInterval = 200 * time.Millisecond
-	// SurveyTTL is how long the members' schemas are cached, and RetryTTL how long once a call has found no reader.
-	// An app can be upgraded without its node.
-	SurveyTTL, RetryTTL = 10 * time.Second, answerTimeout
+	// SurveyTTL is how long the members' schemas are cached. They expire, because an app can be upgraded without its
+	// node.
+	SurveyTTL = 10 * time.Second
+	// RetryTTL replaces SurveyTTL once a call has found no reader.
+	RetryTTL = answerTimeout
 	// answerTimeout is how long a member may be silent.
 	answerTimeout = time.Second
 )
@@ -30,9 +32,12 @@ const (
 // Invariant: it lacks those that have not answered, or have failed a relayed call since.
 type survey struct {
 	started time.Time
-	members uint64          // the version of their snapshot
-	ready   <-chan struct{} // closed once all have answered, or after PollInterval
-	schemas sync.Map        // member → Schemas
+	// members is the version of the member list that the survey has asked.
+	members uint64
+	// ready is closed once all members have answered, or after PollInterval. Later answers still count.
+	ready <-chan struct{}
+	// schemas maps the name of a member to its Schemas.
+	schemas sync.Map
 }
 
 // Readers returns the other members that knew the needed schemas at most maxAge ago. Their order depends only on
@@ -45,10 +50,13 @@ func (s *Service) Readers(key string, needed Schemas, maxAge time.Duration) (rea
 			readers = append(readers, name.(string))
 		}
 	}
-	slices.SortFunc(readers, func(a, b string) int { return cmp.Compare(xxhash.Sum64String(a+key), xxhash.Sum64String(b+key)) })
+
+	rank := func(reader string) uint64 { return xxhash.Sum64String(reader + key) }
+	slices.SortFunc(readers, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	return readers
 }
 
+// cover reports whether s has each of the needed schemas, or a newer one.
 func (s Schemas) cover(needed Schemas) bool {
 	for kind, schema := range needed {
 		if s[kind] < schema {
@@ -58,6 +66,7 @@ func (s Schemas) cover(needed Schemas) bool {
 	return true
 }
 
+// currentSurvey returns the latest survey. It starts another if that is older than maxAge, or the members have changed.
 func (s *Service) currentSurvey(maxAge time.Duration) *survey {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,17 +74,20 @@ func (s *Service) currentSurvey(maxAge time.Duration) *survey {
 	if v := s.survey; v != nil && v.members == members.Version && time.Since(v.started) < maxAge {
 		return v
 	}
+
 	ready, cancel := context.WithTimeout(context.Background(), PollInterval)
 	v := &survey{started: time.Now(), members: members.Version, ready: ready.Done()}
 	var asked sync.WaitGroup
 	for _, m := range members.Members {
-		if hosts, _ := m.Services.Has(wire.ServiceID(entityrpc.Service)); hosts && m.Name != members.Self {
-			asked.Go(func() {
-				if known := s.schemasOf(m.Name); known != nil {
-					v.schemas.Store(m.Name, *known)
-				}
-			})
+		hostsEntities, _ := m.Services.Has(wire.ServiceID(entityrpc.Service))
+		if !hostsEntities || m.Name == members.Self {
+			continue
 		}
+		asked.Go(func() {
+			if known := s.schemasOf(m.Name); known != nil {
+				v.schemas.Store(m.Name, *known)
+			}
+		})
 	}
 	go func() {
 		asked.Wait()
@@ -87,10 +99,12 @@ func (s *Service) currentSurvey(maxAge time.Duration) *survey {
 
 // schemasOf returns nil if the member does not answer.
 func (s *Service) schemasOf(member string) *Schemas {
-	known, _ := schemasMethod.Call(context.Background(), dispatch.IsolatedCaller{Caller: s.node}, nil, rpc.Peer(member), rpc.Timeout(answerTimeout))
+	caller := dispatch.IsolatedCaller{Caller: s.node}
+	known, _ := schemasMethod.Call(context.Background(), caller, nil, rpc.Peer(member), rpc.Timeout(answerTimeout))
 	return known
 }
 
+// forget removes a reader from the latest survey.
 func (s *Service) forget(reader string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

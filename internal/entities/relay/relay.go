@@ -56,8 +56,10 @@ var (
 type Service struct {
 	node *node.Node
 
-	mu     sync.Mutex
-	survey *survey // the latest one, or nil
+	mu sync.Mutex
+	// survey is the latest one, or nil before the first.
+	survey *survey
+	// queues has the entities whose calls are being relayed.
 	queues map[store.EntityID]*queue
 }
 
@@ -69,8 +71,11 @@ func Serve(n *node.Node, schemas func() Schemas) *Service {
 	return s
 }
 
+// serve runs a relayed call. Only members may send one, because the request names its own caller.
 func (s *Service) serve(ctx context.Context, req *Request) (*Reply, error) {
-	if info, _ := rpc.InfoFrom(ctx); !info.Caller.Member || info.Caller.Name != info.Peer { // the request names its own caller
+	info, _ := rpc.InfoFrom(ctx)
+	fromMember := info.Caller.Member && info.Caller.Name == info.Peer
+	if !fromMember {
 		return nil, rpc.Errorf(rpc.PermissionDenied, "%s is for nodes", info.Method)
 	}
 	spec, err := dispatch.Untyped(req.Method)
@@ -78,44 +83,71 @@ func (s *Service) serve(ctx context.Context, req *Request) (*Reply, error) {
 		return nil, err
 	}
 	call := &rpc.Call{
-		Spec: spec, Req: &req.Body, Metadata: req.Metadata, For: &req.Caller, Timeout: time.Until(mailbox.Deadline(ctx)),
-		Dest: rpc.Dest{Kind: rpc.ToPeer, Peer: s.node.Name(), Key: req.Key},
+		Spec:     spec,
+		Req:      &req.Body,
+		Metadata: req.Metadata,
+		For:      &req.Caller,
+		Timeout:  time.Until(mailbox.Deadline(ctx)),
+		Dest:     rpc.Dest{Kind: rpc.ToPeer, Peer: s.node.Name(), Key: req.Key},
 	}
 	outbound.Relay(call, req.Peer)
 	answer := forward.Invoke(ctx, s.node, call)
-	return &Reply{answer, outbound.Consumed(call)}, nil
+	return &Reply{Answer: answer, Consumed: outbound.Consumed(call)}, nil
 }
 
 // Send relays a call to a reader. It probes the reader meanwhile, to tell a slow handler from a silent node.
 func (s *Service) Send(call context.Context, reader string, req *Request) (*Reply, error) {
 	ctx, cancel := context.WithCancel(call)
 	defer cancel()
-	defer time.AfterFunc(PollInterval, func() {
-		for s.schemasOf(reader) != nil && pause.For(ctx, PollInterval) {
-		}
+	prober := time.AfterFunc(PollInterval, func() {
+		s.probeUntilSilent(ctx, reader)
 		cancel()
-	}).Stop()
-	reply, err := relayMethod.Call(ctx, dispatch.IsolatedCaller{Caller: s.node}, req, rpc.Peer(reader), rpc.Timeout(time.Until(mailbox.Deadline(ctx))))
-	if err == nil {
-		switch a := &reply.Answer; {
-		case a.NotExecuted && (a.Code == rpc.NotOwner || a.Code == rpc.Unavailable):
-			return nil, ErrRefused
-		case a.Interrupted:
-			return nil, ErrLost
-		case a.NotExecuted:
-			return nil, a.Err()
-		}
-		return reply, nil
+	})
+	defer prober.Stop()
+
+	caller := dispatch.IsolatedCaller{Caller: s.node}
+	timeout := time.Until(mailbox.Deadline(ctx))
+	reply, err := relayMethod.Call(ctx, caller, req, rpc.Peer(reader), rpc.Timeout(timeout))
+	if err != nil {
+		return nil, s.classify(call, reader, err)
 	}
+
+	answer := &reply.Answer
+	cannotServe := answer.Code == rpc.NotOwner || answer.Code == rpc.Unavailable
+	switch {
+	case answer.NotExecuted && cannotServe:
+		return nil, ErrRefused
+	case answer.Interrupted:
+		return nil, ErrLost
+	case answer.NotExecuted:
+		return nil, answer.Err()
+	}
+	return reply, nil
+}
+
+// probeUntilSilent returns when a reader does not answer, or ctx is done.
+func (s *Service) probeUntilSilent(ctx context.Context, reader string) {
+	for s.schemasOf(reader) != nil {
+		if !pause.For(ctx, PollInterval) {
+			return
+		}
+	}
+}
+
+// classify returns the error of Send for a call to a reader that has failed. It forgets a reader that is to blame.
+func (s *Service) classify(call context.Context, reader string, err error) error {
 	if dispatch.TooLarge(err) && rpc.NotExecuted(err) {
-		return nil, err
-	} else if call.Err() == nil {
+		return err // No other reader would accept it either.
+	}
+	if call.Err() == nil {
 		s.forget(reader)
 	}
-	if rpc.NotExecuted(err) || rpc.CodeOf(err) == rpc.PermissionDenied { // it does not know this node yet
-		return nil, ErrRefused
+
+	// The reader denies the call if it does not know this node as a member yet.
+	if rpc.NotExecuted(err) || rpc.CodeOf(err) == rpc.PermissionDenied {
+		return ErrRefused
 	}
-	return nil, ErrLost
+	return ErrLost
 }
 
 // queue orders the relayed calls of one entity.
@@ -139,7 +171,8 @@ func (s *Service) Queue(id store.EntityID) (_ *mailbox.Mailbox, release func()) 
 	return &q.Mailbox, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if q.users--; q.users == 0 {
+		q.users--
+		if q.users == 0 {
 			delete(s.queues, id)
 		}
 	}
