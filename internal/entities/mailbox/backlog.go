@@ -14,6 +14,8 @@ const (
 	// overloadMemory is how long an entity keeps its estimates after it has shed a call, even if
 	// its mailbox empties meanwhile.
 	overloadMemory = 10 * time.Second
+	// defaultTimeout stands in for the deadline of a call that has none.
+	defaultTimeout = 24 * time.Hour
 )
 
 // backlog queues calls and estimates their work, so that an overloaded entity serves only calls
@@ -22,19 +24,27 @@ const (
 //
 // Invariant: the waiting counts of methods add up to the length of the queue.
 type backlog struct {
-	queue   []*waiter // in the order of arrival
+	// queue is in the order of arrival.
+	queue   []*waiter
 	methods []*methodCost
-	running *methodCost // method of the running call; nil if that is not timed
-	started time.Time   // start of the running call
-	shedAt  time.Time   // when a call was last shed or timed out
+	// running is the method of the call that holds the turn. It is nil if that call is not timed.
+	running *methodCost
+	// started is when that call got the turn.
+	started time.Time
+	// shedAt is when a call was last shed, or has timed out in the queue.
+	shedAt time.Time
 }
 
 // methodCost tracks how long one method's calls take on one entity.
 type methodCost struct {
-	name         string
-	waiting      int
-	samples      int
-	sum, longest time.Duration
+	name string
+	// waiting counts the method's calls in the queue.
+	waiting int
+
+	// These summarize the durations of the calls that were timed.
+	samples int
+	sum     time.Duration
+	longest time.Duration
 }
 
 // mean excludes the longest sample, so that a single stall causes no shedding. It is 0 until there
@@ -48,9 +58,28 @@ func (m *methodCost) mean() time.Duration {
 
 func (m *methodCost) observe(took time.Duration) {
 	if m.samples == maxSamples {
-		m.sum, m.longest, m.samples = m.mean()*decayedSamples, 0, decayedSamples+1
+		// This keeps the mean. The extra sample, of length 0, is the one that mean excludes.
+		m.sum = m.mean() * decayedSamples
+		m.longest = 0
+		m.samples = decayedSamples + 1
 	}
-	m.samples, m.sum, m.longest = m.samples+1, m.sum+took, max(m.longest, took)
+	m.samples++
+	m.sum += took
+	m.longest = max(m.longest, took)
+}
+
+// startTiming notes that a call of a method has got the turn.
+func (b *backlog) startTiming(method *methodCost, now time.Time) {
+	b.running = method
+	b.started = now
+}
+
+// stopTiming records the duration of the call that has given up the turn, if it was timed.
+func (b *backlog) stopTiming(now time.Time) {
+	if b.running != nil {
+		b.running.observe(now.Sub(b.started))
+		b.running = nil
+	}
 }
 
 func (b *backlog) costOf(method string) *methodCost {
@@ -72,17 +101,27 @@ func (b *backlog) work() (total time.Duration) {
 	return total
 }
 
-// shouldShed reports whether to reject first, the oldest call of a mailbox whose newest is last.
-// That is the case if it cannot complete in time, or if it has used half of its slack and the
-// mailbox holds more work than its calls have time for. Serving such calls would keep the queue so
-// long that every reply arrives just too late. A burst that fits within its deadlines is not
+// shouldShedFirst reports whether to reject the oldest queued call. That is the case if it cannot complete in time,
+// or if it has used half of its slack and the mailbox holds more work than its calls have time for. Serving such calls
+// would keep the queue so long that every reply arrives just too late. A burst that fits within its deadlines is not
 // affected.
-func (b *backlog) shouldShed(first, last *waiter, now time.Time) bool {
-	cost, left := first.cost.mean(), first.deadline.Sub(now)
-	if left <= cost {
+func (b *backlog) shouldShedFirst(now time.Time) bool {
+	first := b.queue[0]
+	timeLeft := first.deadline.Sub(now)
+	cost := first.cost.mean()
+	if timeLeft <= cost {
 		return true
 	}
-	return now.Sub(first.queued) > left-cost && b.work() > left/2+last.deadline.Sub(now)/2
+
+	waited := now.Sub(first.queued)
+	slackLeft := timeLeft - cost
+	if waited <= slackLeft {
+		return false
+	}
+
+	last := b.queue[len(b.queue)-1]
+	meanTimeLeft := timeLeft/2 + last.deadline.Sub(now)/2
+	return b.work() > meanTimeLeft
 }
 
 // Deadline returns the deadline of ctx, or a distant time if it has none.
@@ -90,19 +129,24 @@ func Deadline(ctx context.Context) time.Time {
 	if deadline, ok := ctx.Deadline(); ok {
 		return deadline
 	}
-	return time.Now().Add(24 * time.Hour)
+	return time.Now().Add(defaultTimeout)
 }
 
 // find returns the index that t has in the queue, or would have.
 func (b *backlog) find(t *Ticket) (i int, queued bool) {
-	return slices.BinarySearchFunc(b.queue, t.arrival, func(w *waiter, arrival uint64) int { return cmp.Compare(w.ticket.arrival, arrival) })
+	return slices.BinarySearchFunc(b.queue, t.arrival, func(w *waiter, arrival uint64) int {
+		return cmp.Compare(w.ticket.arrival, arrival)
+	})
 }
 
 // remove takes a waiter out of the queue, and wakes it with err.
 func (b *backlog) remove(i int, err error) {
 	w := b.queue[i]
-	copy(b.queue[1:], b.queue[:i]) // i is usually 0
-	b.queue[0], b.queue = nil, b.queue[1:]
+
+	// i is usually 0, so it is cheaper to move the waiters before it than those after it.
+	copy(b.queue[1:], b.queue[:i])
+	b.queue[0] = nil
+	b.queue = b.queue[1:]
 	w.cost.waiting--
 	w.err = err
 	close(w.ready)

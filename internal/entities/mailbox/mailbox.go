@@ -21,10 +21,13 @@ var (
 //
 // Invariant: at most one ticket holds the turn, and none is queued unless one does.
 type Mailbox struct {
-	mu       sync.Mutex
-	holder   *Ticket
+	mu sync.Mutex
+	// holder has the turn. It is nil if no ticket does.
+	holder *Ticket
+	// arrivals counts the calls of Enter.
 	arrivals uint64
-	backlog  *backlog // nil unless calls are queued, or one was shed recently
+	// backlog is nil unless calls are queued, or one was shed recently.
+	backlog *backlog
 }
 
 // Ticket is a call's place in the order of one Mailbox. It keeps that place from Enter to Leave, so a
@@ -33,41 +36,55 @@ type Ticket struct {
 	Call   context.Context
 	Method string
 
-	arrival           uint64
-	waiter            *waiter // of the latest time that it was queued; nil if it never was
-	left, interrupted bool
+	// arrival is the ticket's place in the order.
+	arrival uint64
+	// waiter belongs to the latest time that the ticket was queued. It is nil if it never was.
+	waiter *waiter
+	// left means that Leave was called, so the ticket is not queued again.
+	left bool
+	// interrupted means that the ticket has held the turn during an Interrupt.
+	interrupted bool
 }
 
 // waiter is a queued ticket.
 //
 // Invariant: ready is closed when it leaves the queue. It then holds the turn, unless err is set.
 type waiter struct {
-	ticket           *Ticket
-	ready            chan struct{}
-	err              error
-	cost             *methodCost
-	queued, deadline time.Time
+	ticket *Ticket
+	ready  chan struct{}
+	err    error
+	// cost is that of the ticket's method.
+	cost *methodCost
+	// queued is when the waiter has entered the queue.
+	queued   time.Time
+	deadline time.Time
 }
 
-// Enter takes the turn, or queues t. It fails with ErrShed, or with ErrFull if limit calls are queued. Leave must follow.
+// Enter takes the turn, or queues t. It fails with ErrShed, or with ErrFull if limit calls are queued. Leave must
+// follow.
 func (m *Mailbox) Enter(t *Ticket, limit int) (queued bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.arrivals++
 	t.arrival = m.arrivals
-	switch b := m.backlog; {
-	case m.holder == nil:
+
+	b := m.backlog
+	if m.holder == nil {
 		m.holder = t
 		if b != nil {
-			b.running, b.started = b.costOf(t.Method), time.Now()
+			b.startTiming(b.costOf(t.Method), time.Now())
 		}
 		return false, nil
-	case b == nil:
-	case len(b.queue) >= limit:
-		return false, ErrFull
-	case b.work() > time.Until(Deadline(t.Call)):
-		b.shedAt = time.Now()
-		return false, ErrShed
+	}
+
+	if b != nil {
+		if len(b.queue) >= limit {
+			return false, ErrFull
+		}
+		if b.work() > time.Until(Deadline(t.Call)) {
+			b.shedAt = time.Now()
+			return false, ErrShed
+		}
 	}
 	m.queueLocked(t)
 	return true, nil
@@ -120,13 +137,23 @@ func (m *Mailbox) Leave(t *Ticket) {
 	t.left = true
 	if m.holder == t {
 		m.passLocked()
-	} else if b := m.backlog; b != nil {
-		if i, queued := b.find(t); queued {
-			b.remove(i, context.Canceled)
-			if now := time.Now(); !now.Before(t.waiter.deadline) {
-				b.shedAt = now
-			}
-		}
+		return
+	}
+
+	b := m.backlog
+	if b == nil {
+		return
+	}
+	i, queued := b.find(t)
+	if !queued {
+		return
+	}
+	b.remove(i, context.Canceled)
+
+	// A call that times out in the queue is a sign of overload, like one that is shed.
+	now := time.Now()
+	if !now.Before(t.waiter.deadline) {
+		b.shedAt = now
 	}
 }
 
@@ -135,8 +162,8 @@ func (m *Mailbox) Leave(t *Ticket) {
 func (m *Mailbox) Interrupt() *Ticket {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for b := m.backlog; b != nil && len(b.queue) > 0; {
-		b.remove(0, ErrInterrupted)
+	for m.backlog != nil && len(m.backlog.queue) > 0 {
+		m.backlog.remove(0, ErrInterrupted)
 	}
 	if m.holder != nil {
 		m.holder.interrupted = true
@@ -172,12 +199,19 @@ func (m *Mailbox) Waiting() int {
 	return len(m.backlog.queue)
 }
 
+// queueLocked inserts t into the queue at the place of its arrival.
 func (m *Mailbox) queueLocked(t *Ticket) {
 	if m.backlog == nil {
 		m.backlog = new(backlog)
 	}
 	b := m.backlog
-	t.waiter = &waiter{ticket: t, ready: make(chan struct{}), cost: b.costOf(t.Method), queued: time.Now(), deadline: Deadline(t.Call)}
+	t.waiter = &waiter{
+		ticket:   t,
+		ready:    make(chan struct{}),
+		cost:     b.costOf(t.Method),
+		queued:   time.Now(),
+		deadline: Deadline(t.Call),
+	}
 	t.waiter.cost.waiting++
 	i, _ := b.find(t)
 	b.queue = slices.Insert(b.queue, i, t.waiter)
@@ -190,20 +224,21 @@ func (m *Mailbox) passLocked() {
 	if b == nil {
 		return
 	}
+
 	now := time.Now()
-	if b.running != nil {
-		b.running.observe(now.Sub(b.started))
-		b.running = nil
-	}
+	b.stopTiming(now)
 	for len(b.queue) > 0 {
-		if w := b.queue[0]; !b.shouldShed(w, b.queue[len(b.queue)-1], now) {
-			m.holder, b.running, b.started = w.ticket, w.cost, now
+		first := b.queue[0]
+		if !b.shouldShedFirst(now) {
+			m.holder = first.ticket
+			b.startTiming(first.cost, now)
 			b.remove(0, nil)
 			return
 		}
 		b.shedAt = now
 		b.remove(0, ErrShed)
 	}
+
 	if now.Sub(b.shedAt) > overloadMemory {
 		m.backlog = nil
 	}
