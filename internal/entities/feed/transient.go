@@ -16,13 +16,24 @@ import (
 type transient struct {
 	last    entityrpc.Position
 	entries []emitted
-	size    int
+	// size is that of entries, in bytes.
+	size int
 }
 
+// emitted is a transient event.
 type emitted struct {
-	data     []byte
-	added    time.Time
-	precedes uint64 // the index of the next entry of the feed
+	data  []byte
+	added time.Time
+	// precedes is the index of the feed's next entry, which orders the event among the published ones.
+	precedes uint64
+}
+
+// newEpoch returns a random epoch that is not 0. It has 48 bits, so that it is exact as a JSON number.
+func newEpoch() uint64 {
+	const epochBytes = 6
+	var random [8]byte
+	_, _ = rand.Read(random[:epochBytes]) // It never fails.
+	return binary.LittleEndian.Uint64(random[:]) + 1
 }
 
 // Emit appends a transient event to an entity's feed.
@@ -31,14 +42,14 @@ func (h *Hub) Emit(key string, data []byte) {
 	defer h.mu.Unlock()
 	f := h.feedLocked(key)
 	t := &f.transient
-	if t.last.Seq++; t.last.Epoch == 0 {
-		var random [8]byte
-		_, _ = rand.Read(random[:6]) // never fails
-		t.last.Epoch = binary.LittleEndian.Uint64(random[:]) + 1
+	if t.last.Epoch == 0 {
+		t.last.Epoch = newEpoch()
 	}
-	t.entries = append(t.entries, emitted{data, time.Now(), f.first + uint64(len(f.entries))})
-	t.size += overhead + len(data)
-	h.transientSize += overhead + len(data)
+
+	t.last.Seq++
+	t.entries = append(t.entries, emitted{data: data, added: time.Now(), precedes: f.end()})
+	t.size += sizeOfEvent(data)
+	h.transientSize += sizeOfEvent(data)
 	f.notify()
 	keep, limit := f.share(1)
 	h.trimTransientLocked(t, func() bool { return len(t.entries) > keep && h.transientSize > limit })
@@ -58,11 +69,15 @@ func (h *Hub) DropEmitted(moved func(key string) bool) {
 	}
 }
 
+// trimTransientLocked drops the oldest events while the buffer exceeds its limits or drop returns true.
 func (h *Hub) trimTransientLocked(t *transient, drop func() bool) {
-	for len(t.entries) > 0 && (len(t.entries) > maxEvents || t.size > maxFeedSize || drop()) {
-		t.size -= overhead + len(t.entries[0].data)
-		h.transientSize -= overhead + len(t.entries[0].data)
-		t.entries[0], t.entries = emitted{}, t.entries[1:]
+	for len(t.entries) > 0 && (overLimit(len(t.entries), t.size) || drop()) {
+		oldest := &t.entries[0]
+		t.size -= sizeOfEvent(oldest.data)
+		h.transientSize -= sizeOfEvent(oldest.data)
+
+		*oldest = emitted{} // The array would keep its data alive.
+		t.entries = t.entries[1:]
 	}
 	if len(t.entries) == 0 {
 		t.entries = nil
@@ -70,23 +85,32 @@ func (h *Hub) trimTransientLocked(t *transient, drop func() bool) {
 }
 
 // nextTransient returns the next transient event or gap, unless a published event comes first.
-func (s *Subscriber) nextTransient() (e entityrpc.Event, ok bool) {
-	t, at := &s.feed.transient, s.cursor.Emitted
+func (s *Subscriber) nextTransient() (event entityrpc.Event, ok bool) {
+	t := &s.feed.transient
+	at := s.cursor.Emitted
 	if at.Epoch == 0 {
-		at.Epoch = t.last.Epoch
+		at.Epoch = t.last.Epoch // The subscriber has started before the buffer's first event.
 	}
-	oldest := entityrpc.Position{Epoch: t.last.Epoch, Seq: t.last.Seq - uint64(len(t.entries))} // precedes entries
-	switch {
-	case at.Epoch != oldest.Epoch || at.Seq < oldest.Seq || at.Seq > t.last.Seq:
-		e.Type, e.Missed, at = entityrpc.TypeGap, missed(at, oldest), oldest
+
+	// base is the position that precedes the entries.
+	base := entityrpc.Position{Epoch: t.last.Epoch, Seq: t.last.Seq - uint64(len(t.entries))}
+	inBuffer := at.Epoch == base.Epoch && base.Seq <= at.Seq && at.Seq <= t.last.Seq
+	if !inBuffer {
 		s.hub.gaps.Add(1)
-	case at == t.last || t.entries[at.Seq-oldest.Seq].precedes > s.next:
-		return e, false
-	default:
-		e.Type, e.Data = entityrpc.TypeEvent, t.entries[at.Seq-oldest.Seq].data
-		at.Seq++
+		s.cursor.Emitted = base
+		gap := entityrpc.Event{Type: entityrpc.TypeGap, Cursor: s.cursor, Missed: missed(at, base), Transient: true}
+		return gap, true
 	}
+
+	if at == t.last {
+		return entityrpc.Event{}, false
+	}
+	next := &t.entries[at.Seq-base.Seq]
+	if next.precedes > s.next {
+		return entityrpc.Event{}, false
+	}
+
+	at.Seq++
 	s.cursor.Emitted = at
-	e.Cursor, e.Transient = s.cursor, true
-	return e, true
+	return entityrpc.Event{Type: entityrpc.TypeEvent, Cursor: s.cursor, Data: next.data, Transient: true}, true
 }

@@ -125,7 +125,7 @@
   test: TestSubscriptionSurvivesOwnerFaults
   reports: gap
   edits:
-    - file: internal/entities/feed/feed.go
+    - file: internal/entities/feed/subscriber.go
       old: before != s.last {
       new: missed(s.last, before) > 0 {
 
