@@ -17,49 +17,77 @@ import (
 )
 
 // A call may send a request while its unanswered ones are below both limits.
-const windowRequests, windowBytes = 64, 1 << 20
+const (
+	windowRequests = 64
+	windowBytes    = 1 << 20
+)
 
 // call is one run of a handler on a connection.
 //
 // Invariant: inbox holds at most a window of requests, and a result.
 type call struct {
-	conn    *conn
-	id      uint64
-	run     appproto.Run
-	step    bool
-	fail    context.CancelCauseFunc
-	wake    chan struct{}
+	conn *conn
+	id   uint64
+	run  appproto.Run
+	// step means that the call is an attempt of a workflow's step.
+	step bool
+	// fail ends the call with an error.
+	fail context.CancelCauseFunc
+	// wake tells the call's goroutine that inbox has lines.
+	wake chan struct{}
+	// queries are the goroutines that serve the app's queries.
 	queries sync.WaitGroup
 
-	// conn.mu guards these.
-	inbox           [][]byte
-	requests, bytes int  // unanswered
-	finished        bool // the app has sent its result
+	// conn.mu guards the fields below.
+
+	// inbox has the lines that the call's goroutine has not taken yet.
+	inbox [][]byte
+	// requests counts the app's unanswered requests, and bytes is their size.
+	requests int
+	bytes    int
+	// finished means that the app has sent its result.
+	finished bool
 }
 
 // cacheTag names the run that has left a cache in its process. It does not keep the connection alive.
 type cacheTag struct {
+	// conn is the Done channel of the connection's context, which identifies the connection.
 	conn <-chan struct{}
 	call uint64
 }
 
+// cacheOf returns the id of the call whose cache a request may use in this process, or 0.
+func (c *conn) cacheOf(req *appproto.Request) uint64 {
+	tag, _ := req.Cache.(cacheTag)
+	if tag.conn != c.ctx.Done() {
+		return 0
+	}
+	return tag.call
+}
+
+// invoke sends a request to the app, and serves the app's requests until it has the result.
 func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Response, error) {
 	ctx, fail := context.WithCancelCause(ctx)
-	call := &call{conn: c, run: req.Run, step: req.Step != "", fail: fail, wake: make(chan struct{}, 1)}
-	if !c.begin(call, req.Process != nil) {
+	call := &call{
+		conn: c,
+		run:  req.Run,
+		step: req.Step != "",
+		fail: fail,
+		wake: make(chan struct{}, 1),
+	}
+	participant := req.Process != nil
+	if !c.begin(call, participant) {
 		fail(nil)
 		return nil, appproto.ErrRetry
 	}
 	defer c.end(call)
+
 	req.Run.DiscardStaged()
-	previous, _ := req.Cache.(cacheTag)
-	if previous.conn != c.ctx.Done() {
-		previous.call = 0
-	}
-	line := callLine{call.id, req.Line(call.id, previous.call)}
+	line := callLine{call: call.id, text: req.Line(call.id, c.cacheOf(req))}
 	for ctx.Err() == nil && !c.out.trySend(line) {
 		pause.For(ctx, roomInterval)
 	}
+
 	for {
 		select {
 		case <-call.wake:
@@ -67,17 +95,19 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 			return nil, context.Cause(ctx)
 		}
 		for _, line := range call.take() {
-			if ctx.Err() != nil { // a line may be missing
-				return nil, context.Cause(ctx)
+			if ctx.Err() != nil {
+				return nil, context.Cause(ctx) // An invalid line may have been dropped before this one.
 			}
-			if resp, err := call.handle(ctx, line); resp != nil || err != nil {
+			resp, err := call.handle(ctx, line)
+			if resp != nil || err != nil {
 				return resp, err
 			}
 		}
 	}
 }
 
-// begin gives a call its id, unless the connection takes no more calls. A participant's belongs to one that it has taken.
+// begin gives a call its id, unless the connection takes no more calls. It always accepts the call of a participant,
+// because that belongs to a call that it has accepted earlier.
 func (c *conn) begin(call *call, participant bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,13 +136,17 @@ func (c *conn) end(call *call) {
 	c.closeIfDrainedLocked()
 }
 
+// receiveLocked adds a line to the inbox. It fails the call instead if invalid is set, or the line exceeds the window.
 func (c *call) receiveLocked(line []byte, final bool, invalid error) {
 	c.finished = final
 	if !final {
-		if c.requests >= windowRequests || c.bytes >= windowBytes {
-			invalid = c.conn.violation(tooManyRequests, "a request while %d with %d bytes are unanswered", c.requests, c.bytes)
+		windowFull := c.requests >= windowRequests || c.bytes >= windowBytes
+		if windowFull {
+			invalid = c.conn.violation(tooManyRequests,
+				"a request while %d with %d bytes are unanswered", c.requests, c.bytes)
 		}
-		c.requests, c.bytes = c.requests+1, c.bytes+sizeOf(line)
+		c.requests++
+		c.bytes += sizeOf(line)
 	}
 	if invalid != nil {
 		c.fail(appproto.Invalidf("a line", "%v", invalid))
@@ -125,10 +159,12 @@ func (c *call) receiveLocked(line []byte, final bool, invalid error) {
 // sizeOf returns a line's share of the window, which excludes its newline.
 func sizeOf(line []byte) int { return len(line) - 1 }
 
-func (c *call) take() (lines [][]byte) {
+// take empties the inbox.
+func (c *call) take() [][]byte {
 	c.conn.mu.Lock()
 	defer c.conn.mu.Unlock()
-	lines, c.inbox = c.inbox, nil
+	lines := c.inbox
+	c.inbox = nil
 	return lines
 }
 
@@ -138,17 +174,16 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 	reply := ""
 	switch {
 	case err != nil:
-		c.conn.pool.violations[invalidLine].Add(1) // the caller logs it, with the key
+		c.conn.pool.violations[invalidLine].Add(1) // The caller logs it, together with the key.
 	case line.Done != nil:
 		if line.Cache {
-			line.Done.Cache = cacheTag{c.conn.ctx.Done(), c.id}
+			line.Done.Cache = cacheTag{conn: c.conn.ctx.Done(), call: c.id}
 		}
 		return line.Done, nil
 	case line.Problem != nil:
 		err = line.Problem
 	case line.Query != nil:
-		query, seq := line.Query, line.Seq
-		c.queries.Go(func() { c.answer(ctx, seq, sizeOf(text), replyMember(c.run.Query(ctx, query))) })
+		c.startQuery(ctx, line.Query, line.Seq, sizeOf(text))
 		return nil, nil
 	case line.Call != nil:
 		reply = replyMember(c.run.Call(ctx, line.Call, c.invokeParticipant))
@@ -165,30 +200,43 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		version, err = c.run.Version(ctx)
 		reply = `,"reply":` + strconv.FormatUint(version, 10)
 	}
+
 	if err == nil {
 		c.answer(ctx, line.Seq, sizeOf(text), reply)
-	} else if ctx.Err() != nil {
-		err = context.Cause(ctx)
+		return nil, nil
+	}
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
 	}
 	return nil, err
 }
 
+// startQuery serves a query on a goroutine of its own, so that a handler can run several at once.
+func (c *call) startQuery(ctx context.Context, query *appproto.Message, seq uint64, size int) {
+	c.queries.Go(func() {
+		reply := replyMember(c.run.Query(ctx, query))
+		c.answer(ctx, seq, size, reply)
+	})
+}
+
 // answer frees a request's share of the window, and sends its answer. member is empty, or starts with a comma.
 func (c *call) answer(ctx context.Context, seq uint64, size int, member string) {
-	line := callLine{c.id, fmt.Appendf(nil, `{"id":%d,"seq":%d%s}`+"\n", c.id, seq, member)}
+	line := callLine{call: c.id, text: fmt.Appendf(nil, `{"id":%d,"seq":%d%s}`+"\n", c.id, seq, member)}
 	for ctx.Err() == nil && !c.tryAnswer(line, size) {
 		pause.For(ctx, roomInterval)
 	}
 }
 
-// tryAnswer does both at once: the app may use the share as soon as it has the answer, but no earlier.
+// tryAnswer queues an answer if there is room, and frees the share under the same lock: the app may use the share as
+// soon as it has the answer, but no earlier.
 func (c *call) tryAnswer(line callLine, size int) bool {
 	c.conn.mu.Lock()
 	defer c.conn.mu.Unlock()
 	if !c.finished && !c.conn.out.trySend(line) {
 		return false
 	}
-	c.requests, c.bytes = c.requests-1, c.bytes-size
+	c.requests--
+	c.bytes -= size
 	return true
 }
 
@@ -204,14 +252,17 @@ func (c *call) invokeParticipant(ctx context.Context, req *appproto.Request) (*a
 
 // replyMember returns the member of the answer to a call of another entity.
 func replyMember(reply []byte, err error) string {
-	if err == nil && len(reply) == 0 {
-		return ""
-	} else if err == nil {
-		if reply, err = jsonpack.ToJSON(reply); err == nil {
-			return `,"reply":` + string(reply)
-		}
+	if err != nil {
+		return errorMember(err)
 	}
-	return errorMember(err)
+	if len(reply) == 0 {
+		return ""
+	}
+	text, err := jsonpack.ToJSON(reply)
+	if err != nil {
+		return errorMember(err)
+	}
+	return `,"reply":` + string(text)
 }
 
 func presenceMember(set []entityrpc.PresenceEntry, err error) string {
@@ -222,21 +273,32 @@ func presenceMember(set []entityrpc.PresenceEntry, err error) string {
 	return `,"reply":` + string(text)
 }
 
-// rows returns the member of the answer, or the error that ends the call. The app need not await a write, so it
-// could miss that one has failed.
+// rows returns the member of the answer, or the error that ends the call.
 func (c *call) rows(req *appproto.RowsRequest) (string, error) {
-	switch reply, err := c.run.Rows(req); {
-	case err != nil && !req.Writes && rpc.CodeOf(err) != rpc.Unavailable:
+	reply, err := c.run.Rows(req)
+	if err != nil {
+		// The app need not await a write, so it could miss that one has failed. After Unavailable, the run cannot
+		// succeed.
+		endsCall := req.Writes || rpc.CodeOf(err) == rpc.Unavailable
+		if endsCall {
+			return "", err
+		}
 		return errorMember(err), nil
-	case err != nil || reply == nil:
-		return "", err
-	default:
-		return `,"reply":` + string(reply), nil
 	}
+
+	if reply == nil {
+		return "", nil
+	}
+	return `,"reply":` + string(reply), nil
 }
 
 func errorMember(err error) string {
 	e := rpc.AsError(err)
-	problem, _ := json.Marshal(map[string]any{"status": httpstatus.Of(e), "code": e.Code.String(), "detail": e.Message, "data": jsonpack.Printable(e.Detail)})
+	problem, _ := json.Marshal(map[string]any{
+		"status": httpstatus.Of(e),
+		"code":   e.Code.String(),
+		"detail": e.Message,
+		"data":   jsonpack.Printable(e.Detail),
+	})
 	return `,"error":` + string(problem)
 }

@@ -19,9 +19,14 @@ import (
 )
 
 const (
+	readBufferBytes = 64 << 10
+
+	// tickInterval is how often the watchdog runs.
 	tickInterval = 100 * time.Millisecond
-	closeTimeout = time.Second            // for writing the "close" line
-	slowDrain    = 500 * time.Millisecond // after which a draining process gets a successor
+	// closeTimeout limits the writing of the "close" line.
+	closeTimeout = time.Second
+	// slowDrain is the time after which a draining process gets a successor.
+	slowDrain = 500 * time.Millisecond
 	// canceledFor is how long the lines of a canceled call are expected, and dropped without an error.
 	canceledFor = time.Minute
 )
@@ -35,38 +40,54 @@ type conn struct {
 	socket net.Conn
 	in     *bufio.Reader
 	out    writer
-	ctx    context.Context // done once the connection closes
-	close  context.CancelCauseFunc
+	// ctx is done once the connection closes, and close gives it its cause.
+	ctx   context.Context
+	close context.CancelCauseFunc
 
-	// These are constant after the handshake.
+	// The fields of this group are constant after the handshake.
 	worker int
 	kinds  []appproto.Kind
-	slot   uint64 // determines its keys; the lowest free one, so that a restarted process gets its keys back
+	// slot determines the connection's keys. It is the lowest free one, so that a restarted process gets its keys back.
+	slot uint64
 
-	outdated atomic.Bool // see Conns.Outdate
-	retired  atomic.Bool // it gets no more calls
-	stalled  atomic.Bool
-	lastID   atomic.Uint64 // written under mu
+	// outdated means that the connection retires when another joins. See Conns.Outdate.
+	outdated atomic.Bool
+	// retired means that it gets no more calls.
+	retired atomic.Bool
+	// stalled means that it gets no calls until it answers a ping.
+	stalled atomic.Bool
+	// lastID is the id of the latest call. It is written under mu.
+	lastID atomic.Uint64
 
-	mu        sync.Mutex
-	calls     map[uint64]*call
-	canceled  map[uint64]time.Time // the calls that the app has yet to finish
-	draining  time.Time            // since when; zero if it is not
-	replacing bool                 // Config.Replace was called
+	mu    sync.Mutex
+	calls map[uint64]*call
+	// canceled has the calls that the node has canceled and the app has yet to finish, with the time of that.
+	canceled map[uint64]time.Time
+	// draining is when the app has asked to drain. It is zero if it has not.
+	draining time.Time
+	// replacing means that Config.Replace was called.
+	replacing bool
 	liveness  liveness
 }
 
 func newConn(p *Pool, socket net.Conn) *conn {
 	c := &conn{
-		pool: p, socket: socket, in: bufio.NewReaderSize(socket, 64<<10), out: writer{wake: make(chan struct{}, 1)},
-		calls: map[uint64]*call{}, canceled: map[uint64]time.Time{},
+		pool:     p,
+		socket:   socket,
+		in:       bufio.NewReaderSize(socket, readBufferBytes),
+		out:      writer{wake: make(chan struct{}, 1)},
+		calls:    map[uint64]*call{},
+		canceled: map[uint64]time.Time{},
 	}
 	c.ctx, c.close = context.WithCancelCause(context.Background())
 	return c
 }
 
+// available reports whether the connection takes a new call now.
 func (c *conn) available() bool { return !c.retired.Load() && !c.stalled.Load() }
-func (c *conn) current() bool   { return !c.retired.Load() && !c.outdated.Load() }
+
+// current reports whether the connection is meant to stay.
+func (c *conn) current() bool { return !c.retired.Load() && !c.outdated.Load() }
 
 // run serves the connection until it closes.
 func (c *conn) run() {
@@ -79,14 +100,23 @@ func (c *conn) run() {
 		c.pool.cfg.Changed()
 		err = c.serve()
 	}
+
 	c.pool.leave(c, err)
 	c.pool.cfg.Changed()
 	if e, ok := errors.AsType[*protocolError](err); ok {
-		_ = c.socket.SetDeadline(time.Now().Add(closeTimeout))
-		_, _ = c.socket.Write(lineOf("close", e))
-		if half, ok := c.socket.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-			_, _ = io.Copy(io.Discard, c.socket) // closing with unread data would reset the connection, and lose that line
-		}
+		c.sendClose(e)
+	}
+}
+
+// sendClose tells the app why the node closes the connection.
+func (c *conn) sendClose(e *protocolError) {
+	_ = c.socket.SetDeadline(time.Now().Add(closeTimeout))
+	_, _ = c.socket.Write(lineOf("close", e))
+
+	// Closing with unread data would reset the connection, and the app would lose that line.
+	half, ok := c.socket.(interface{ CloseWrite() error })
+	if ok && half.CloseWrite() == nil {
+		_, _ = io.Copy(io.Discard, c.socket)
 	}
 }
 
@@ -95,17 +125,22 @@ func (c *conn) serve() error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { c.close(c.read()) })
-	tasks.Go(func() { _ = c.out.run(c.ctx, c.socket) }) // the reader fails too, after the app's last results
+	// The writer's error can be ignored: the reader fails too, but only after it has read the app's last results.
+	tasks.Go(func() { _ = c.out.run(c.ctx, c.socket) })
+
 	for pause.For(c.ctx, tickInterval) {
 		c.tick()
 	}
+
+	// The deadlines make the reader and the writer return.
 	_ = c.socket.SetReadDeadline(time.Now())
 	_ = c.socket.SetWriteDeadline(time.Now().Add(closeTimeout))
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cause := appproto.ErrBroken
-	if c.retired.Swap(true) { // its exit was planned, so no call is to blame
-		cause = appproto.ErrRetry
+	if planned := c.retired.Swap(true); planned {
+		cause = appproto.ErrRetry // No call is to blame for the exit.
 	}
 	for _, call := range c.calls {
 		if !call.finished {
@@ -115,7 +150,8 @@ func (c *conn) serve() error {
 	return context.Cause(c.ctx)
 }
 
-var errHung = errors.New("the app has not answered for " + hungAfter.String() + "; it is frozen, or some code blocks its event loop")
+var errHung = errors.New("the app has not answered for " + hungAfter.String() +
+	"; it is frozen, or some code blocks its event loop")
 
 // tick is the watchdog.
 func (c *conn) tick() {
@@ -126,24 +162,43 @@ func (c *conn) tick() {
 	c.pingLocked(idlePing)
 	maps.DeleteFunc(c.canceled, func(_ uint64, at time.Time) bool { return time.Since(at) > canceledFor })
 	if verdict >= blocked {
-		for id, call := range c.calls {
-			if id > c.liveness.lastCall && !call.finished {
-				call.fail(appproto.ErrRetry)
-			} else if verdict == hung && call.step && !call.finished { // its own timeout may be hours away
-				call.fail(errHung)
-			}
-		}
+		c.failStuckCallsLocked(verdict)
 	}
+
 	if verdict == hung {
 		c.replaceLocked("it is unresponsive")
-	} else if !c.draining.IsZero() && time.Since(c.draining) > slowDrain && len(c.pool.OfWorker(c.worker)) == 1 {
-		c.replaceLocked("it is finishing long calls before it exits")
+		if len(c.calls) == 0 {
+			c.close(c.violation(unresponsive,
+				"the process has not answered a ping for %v; a handler blocks its event loop, or it has stopped reading",
+				c.liveness.unanswered))
+		}
+		return
 	}
-	if verdict == hung && len(c.calls) == 0 {
-		c.close(c.violation(unresponsive, "the process has not answered a ping for %v; a handler blocks its event loop, or it has stopped reading", c.liveness.unanswered))
+
+	drainsSlowly := !c.draining.IsZero() && time.Since(c.draining) > slowDrain
+	if drainsSlowly && len(c.pool.OfWorker(c.worker)) == 1 {
+		c.replaceLocked("it is finishing long calls before it exits")
 	}
 }
 
+// failStuckCallsLocked fails the calls that must not wait for a process that is blocked or hung.
+func (c *conn) failStuckCallsLocked(verdict health) {
+	for id, call := range c.calls {
+		if call.finished {
+			continue
+		}
+		// The process reads in order, so it has not started a call that follows the unanswered ping.
+		notStarted := id > c.liveness.lastCall
+		switch {
+		case notStarted:
+			call.fail(appproto.ErrRetry)
+		case verdict == hung && call.step:
+			call.fail(errHung) // The step's own timeout may be hours away.
+		}
+	}
+}
+
+// replaceLocked asks for a successor, unless one is expected already.
 func (c *conn) replaceLocked(reason string) {
 	if !c.replacing && !c.outdated.Load() {
 		c.replacing = true
@@ -165,7 +220,7 @@ func (c *conn) pingLocked(interval time.Duration) {
 
 func (c *conn) closeIfDrainedLocked() {
 	if !c.draining.IsZero() && len(c.calls) == 0 {
-		c.close(&protocolError{drained, "all calls have finished"})
+		c.close(&protocolError{Reason: drained, Detail: "all calls have finished"})
 	}
 }
 
@@ -186,7 +241,8 @@ var errTooLong = errors.New("the line is too long")
 // with errTooLong.
 func (c *conn) readLine(limit int) ([]byte, error) {
 	parts := make([][]byte, 0, 1)
-	for size := 0; ; {
+	size := 0
+	for {
 		part, err := c.in.ReadSlice('\n')
 		size += len(part)
 		tooLong := size > limit+len("\n")
@@ -195,6 +251,7 @@ func (c *conn) readLine(limit int) ([]byte, error) {
 		}
 		switch {
 		case err == bufio.ErrBufferFull:
+			continue
 		case err != nil:
 			return nil, err
 		case tooLong:
@@ -211,16 +268,23 @@ func (c *conn) readLine(limit int) ([]byte, error) {
 func (c *conn) read() error {
 	for {
 		line, err := c.readLine(appproto.MaxResponse)
+		var invalid error
 		if err == errTooLong {
-			err = c.violation(lineTooLong, "more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
+			invalid = c.violation(lineTooLong,
+				"more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
 		} else if err != nil {
 			return err
 		}
+
+		// An invalid line of a call fails only that call.
 		if id, final := appproto.PeekLine(line); id != 0 {
-			c.deliver(id, line, final, err)
-		} else if err != nil {
-			return err
-		} else if err := c.control(line); err != nil {
+			c.deliver(id, line, final, invalid)
+			continue
+		}
+		if invalid != nil {
+			return invalid
+		}
+		if err := c.control(line); err != nil {
 			return err
 		}
 	}
@@ -231,12 +295,15 @@ func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.liveness.heard = true
-	switch call := c.calls[id]; {
+
+	call := c.calls[id]
+	_, wasCanceled := c.canceled[id]
+	switch {
 	case call != nil && !call.finished:
 		call.receiveLocked(line, final, invalid)
 	case id > c.lastID.Load():
 		_ = c.violation(unknownCall, "dropped a line for call %d, which the node has not sent", id)
-	case c.canceled[id].IsZero():
+	case !wasCanceled:
 		_ = c.violation(finishedCall, "dropped a line for call %d, which already has its result", id)
 	case final:
 		delete(c.canceled, id)
@@ -246,8 +313,9 @@ func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
 // control handles a line that belongs to no call.
 func (c *conn) control(text []byte) error {
 	var line struct {
-		Pong, Drain bool
-		Late        *struct{ Method, Key, Detail string }
+		Pong  bool
+		Drain bool
+		Late  *struct{ Method, Key, Detail string }
 	}
 	if err := json.Unmarshal(text, &line); err != nil {
 		return c.violation(invalidLine, "%.64q: %v", text, err)
@@ -264,7 +332,8 @@ func (c *conn) control(text []byte) error {
 		c.pool.cfg.Changed()
 		c.closeIfDrainedLocked()
 	case line.Late != nil:
-		_ = c.violation(lateEffect, "%.128s for key %.128q: %.500s", line.Late.Method, line.Late.Key, line.Late.Detail)
+		late := line.Late
+		_ = c.violation(lateEffect, "%.128s for key %.128q: %.500s", late.Method, late.Key, late.Detail)
 	default:
 		return c.violation(invalidLine, `%.64q: want a call's "id", "pong", "drain" or "late"`, text)
 	}

@@ -20,19 +20,31 @@ const (
 )
 
 // The silence after a ping at which each verdict applies.
-const stalledAfter, blockedAfter, hungAfter = time.Second, 2 * time.Second, 10 * time.Second
+const (
+	stalledAfter = time.Second
+	blockedAfter = 2 * time.Second
+	hungAfter    = 10 * time.Second
+)
 
 // liveness judges a process by its pongs. It does no I/O, and reads no clock.
 //
 // Invariant: at most one ping is unanswered.
 type liveness struct {
-	waiting  bool      // for a pong
-	pinged   time.Time // the latest ping
-	lastCall uint64    // the highest id of a call that may precede that ping
-	heard    bool      // a line has arrived since the previous tick
-	// unanswered and silent are the times since that ping, and since it or any later line. They count ticks, so
-	// that a pause of the node itself does not count against the app.
-	unanswered, silent time.Duration
+	// waiting means that the latest ping has no pong yet.
+	waiting bool
+	// pinged is when that ping was sent.
+	pinged time.Time
+	// lastCall is the highest id of a call that may precede that ping.
+	lastCall uint64
+	// heard means that a line has arrived since the previous tick.
+	heard bool
+
+	// These two count ticks, so that a pause of the node itself does not count against the app.
+
+	// unanswered is the time since the ping.
+	unanswered time.Duration
+	// silent is the time since the ping, or since any later line.
+	silent time.Duration
 }
 
 // ping reports whether to send a ping now, which is if the previous one was answered and is older than interval.
@@ -47,8 +59,11 @@ func (l *liveness) ping(now time.Time, interval time.Duration, lastCall uint64) 
 // tick advances the time. A process that sends other lines is only busy, unless its pong takes so long that it
 // must have stopped reading.
 func (l *liveness) tick(elapsed time.Duration) health {
-	if l.unanswered, l.silent = l.unanswered+elapsed, l.silent+elapsed; l.heard {
-		l.heard, l.silent = false, 0
+	l.unanswered += elapsed
+	l.silent += elapsed
+	if l.heard {
+		l.heard = false
+		l.silent = 0
 	}
 	switch {
 	case !l.waiting:

@@ -31,6 +31,13 @@ const MaxProcesses = 256
 // maxConnections also counts those in their handshake, and those that finish their last calls.
 const maxConnections = 2 * MaxProcesses
 
+const (
+	// acceptPause follows an Accept that has failed.
+	acceptPause = 100 * time.Millisecond
+	// awaitInterval is how often AwaitCalls checks the calls.
+	awaitInterval = 10 * time.Millisecond
+)
+
 // Config configures a Pool. All fields are required.
 type Config struct {
 	Node   string // the node's name
@@ -49,20 +56,30 @@ type Config struct {
 //
 // Invariant: all connections that take calls have announced the same kinds.
 type Pool struct {
-	cfg        Config
-	log        zerolog.Logger // rate-limited
+	cfg Config
+	// log is rate-limited.
+	log zerolog.Logger
+	// violations has a counter for each reason. The map itself never changes.
 	violations map[reason]*atomic.Uint64
-	used       atomic.Bool
-	joining    chan struct{} // serializes join; not a mutex, because Declare waits for timers
+	// used means that a process has presented the secret.
+	used atomic.Bool
+	// joining serializes join. It is not a mutex, because Declare waits for timers.
+	joining chan struct{}
 
-	mu        sync.RWMutex
-	conns     []*conn
-	rejection error // of the latest hello, unless a process has been connected since
+	mu    sync.RWMutex
+	conns []*conn
+	// rejection is why the latest hello was rejected. It is nil if a process has joined since.
+	rejection error
 }
 
 // NewPool returns a pool without connections.
 func NewPool(cfg Config) *Pool {
-	p := &Pool{cfg: cfg, log: ratelog.Limit(cfg.Logger, 5), violations: map[reason]*atomic.Uint64{}, joining: make(chan struct{}, 1)}
+	p := &Pool{
+		cfg:        cfg,
+		log:        ratelog.Limit(cfg.Logger, 5),
+		violations: map[reason]*atomic.Uint64{},
+		joining:    make(chan struct{}, 1),
+	}
 	for _, r := range violations() {
 		p.violations[r] = new(atomic.Uint64)
 	}
@@ -74,16 +91,20 @@ func (p *Pool) Serve(ctx context.Context, l net.Listener) {
 	var conns sync.WaitGroup
 	defer conns.Wait()
 	context.AfterFunc(ctx, func() { _ = l.Close() })
-	for open := make(chan struct{}, maxConnections); ctx.Err() == nil; {
+
+	slots := make(chan struct{}, maxConnections)
+	for ctx.Err() == nil {
 		socket, err := l.Accept()
-		if err != nil { // out of file descriptors, or closed
-			pause.For(ctx, 100*time.Millisecond)
+		if err != nil {
+			pause.For(ctx, acceptPause) // The process is out of file descriptors, or l is closed.
 			continue
 		}
-		open <- struct{}{}
+
+		slots <- struct{}{}
 		conns.Go(func() {
-			defer func() { <-open }()
-			defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+			defer func() { <-slots }()
+			detach := context.AfterFunc(ctx, func() { _ = socket.Close() })
+			defer detach()
 			newConn(p, socket).run()
 		})
 	}
@@ -120,19 +141,26 @@ func (p *Pool) Invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 	return c.invoke(ctx, req)
 }
 
-// pick uses rendezvous hashing, so a process that comes or goes moves only its own keys.
-func (p *Pool) pick(key string) (best *conn) {
-	hash, highest := xxhash.Sum64String(key), uint64(0)
+// pick returns the connection for a key, or nil if none is available. It uses rendezvous hashing, so a process that
+// comes or goes moves only its own keys.
+func (p *Pool) pick(key string) *conn {
+	hash := xxhash.Sum64String(key)
 	p.mu.RLock()
 	defer p.mu.RUnlock()
+
+	var best *conn
+	var bestScore uint64
 	for _, c := range p.conns {
-		if score := rand.NewPCG(hash, c.slot).Uint64(); c.available() && score >= highest {
-			best, highest = c, score
+		score := rand.NewPCG(hash, c.slot).Uint64() // The generator only serves as a hash of both numbers.
+		if c.available() && score >= bestScore {
+			best = c
+			bestScore = score
 		}
 	}
 	return best
 }
 
+// filter returns the connections for which keep is true.
 func (p *Pool) filter(keep func(*conn) bool) Conns {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -164,7 +192,12 @@ func (cs Conns) Retire() {
 
 // Retired reports whether cs takes no more calls.
 func (cs Conns) Retired() bool {
-	return !slices.ContainsFunc(cs, func(c *conn) bool { return !c.retired.Load() })
+	for _, c := range cs {
+		if !c.retired.Load() {
+			return false
+		}
+	}
+	return true
 }
 
 // AwaitCalls waits for the calls that cs is running now, or until ctx is done.
@@ -172,14 +205,17 @@ func (cs Conns) AwaitCalls(ctx context.Context) {
 	for _, c := range cs {
 		last := c.lastID.Load()
 		for ctx.Err() == nil && c.runsCallUpTo(last) {
-			pause.For(ctx, 10*time.Millisecond)
+			pause.For(ctx, awaitInterval)
 		}
 	}
 }
 
 // Collect writes the pool's metrics.
 func (p *Pool) Collect(s *metrics.Sink) {
-	s.Family("meshnode_app_connection_errors_total", "Rejected connections and protocol violations of SDK apps, and effects that came after their handler had returned. Alert on any increase; the log has the details.", "reason")
+	s.Family("meshnode_app_connection_errors_total",
+		"Rejected connections and protocol violations of SDK apps, and effects that came after their handler had "+
+			"returned. Alert on any increase; the log has the details.",
+		"reason")
 	for _, r := range violations() {
 		s.Counter(p.violations[r].Load(), string(r))
 	}

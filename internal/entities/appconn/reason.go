@@ -40,8 +40,9 @@ func (e *protocolError) Error() string { return e.Detail }
 
 // violation logs and counts an error of the app, and returns it.
 func (c *conn) violation(r reason, format string, args ...any) error {
-	e := &protocolError{r, fmt.Sprintf(format, args...)}
+	e := &protocolError{Reason: r, Detail: fmt.Sprintf(format, args...)}
 	c.pool.violations[r].Add(1)
-	c.pool.log.Error().Str("reason", string(r)).Int("worker", c.worker).Str("error", e.Detail).Msg("error on an app connection")
+	c.pool.log.Error().Str("reason", string(r)).Int("worker", c.worker).Str("error", e.Detail).
+		Msg("error on an app connection")
 	return e
 }

@@ -13,8 +13,12 @@ import (
 )
 
 const (
-	largeLine = 64 << 10 // bytes above which other lines overtake a line
-	maxQueued = 64 << 20 // bytes at which calls wait before they add a line
+	// largeLine is the size in bytes above which other lines overtake a line.
+	largeLine = 64 << 10
+	// maxSpare is the capacity in bytes above which a buffer is not reused.
+	maxSpare = 1 << 20
+	// maxQueued is the size in bytes of either queue at which a call waits before it adds a line.
+	maxQueued = 64 << 20
 	// roomInterval is how often such a call checks for room.
 	roomInterval = 5 * time.Millisecond
 )
@@ -23,15 +27,19 @@ const (
 //
 // Invariant: no line is written before a small one that was queued earlier.
 type writer struct {
-	wake   chan struct{}
-	shared atomic.Bool // several calls are in flight
+	wake chan struct{}
+	// shared means that several calls are in flight, so that their lines may share a write.
+	shared atomic.Bool
 
-	mu         sync.Mutex
-	small      []byte
-	large      []callLine
+	mu sync.Mutex
+	// small is the concatenation of the small lines.
+	small []byte
+	large []callLine
+	// largeBytes is the size of the lines in large.
 	largeBytes int
 }
 
+// callLine is a line that belongs to a call.
 type callLine struct {
 	call uint64
 	text []byte
@@ -49,13 +57,17 @@ func (w *writer) push(line []byte) {
 func (w *writer) trySend(line callLine) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch large := len(line.text) > largeLine; {
-	case large && w.largeBytes < maxQueued:
-		w.large, w.largeBytes = append(w.large, line), w.largeBytes+len(line.text)
-	case !large && len(w.small) < maxQueued:
+	if len(line.text) > largeLine {
+		if w.largeBytes >= maxQueued {
+			return false
+		}
+		w.large = append(w.large, line)
+		w.largeBytes += len(line.text)
+	} else {
+		if len(w.small) >= maxQueued {
+			return false
+		}
 		w.small = append(w.small, line.text...)
-	default:
-		return false
 	}
 	pause.Wake(w.wake)
 	return true
@@ -83,7 +95,7 @@ func (w *writer) run(ctx context.Context, socket io.Writer) error {
 			return nil
 		}
 		if w.shared.Load() {
-			runtime.Gosched() // lets the other runnable calls join this write
+			runtime.Gosched() // This lets the other runnable calls join the write.
 		}
 		var large []byte
 		batch, large = w.take(batch)
@@ -100,16 +112,19 @@ func (w *writer) run(ctx context.Context, socket io.Writer) error {
 
 // take returns the next lines to write, and reuses the buffer spare.
 func (w *writer) take(spare []byte) (small, large []byte) {
-	if cap(spare) > 1<<20 {
+	if cap(spare) > maxSpare {
 		spare = nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	small, w.small = w.small, spare[:0]
+	small = w.small
+	w.small = spare[:0]
+
 	if len(w.large) > 0 {
 		large = w.large[0].text
-		w.large, w.largeBytes = slices.Delete(w.large, 0, 1), w.largeBytes-len(large)
-		pause.Wake(w.wake)
+		w.large = slices.Delete(w.large, 0, 1)
+		w.largeBytes -= len(large)
+		pause.Wake(w.wake) // More large lines may be queued.
 	}
 	return small, large
 }
