@@ -2,22 +2,33 @@ package appproto
 
 import "encoding/binary"
 
+// A document consists of the MessagePack code ext32, the length of the extension's data, the extension's type, the
+// schema version and the JSON text. The last two are the data. Sizes and offsets are in bytes.
 const (
-	ext32          = 0xc9 // the MessagePack code; a length of 4 bytes and a type follow
-	documentType   = 'J'
-	documentHeader = 10 // bytes before the JSON text
+	ext32        = 0xc9
+	documentType = 'J'
+
+	lengthSize     = 4
+	schemaSize     = 4
+	typeOffset     = 1 + lengthSize
+	documentHeader = typeOffset + 1 + schemaSize
 )
 
 // NewDocument returns the stored form of an app's state: a MessagePack extension value with the schema
-// version (4 bytes) and the JSON text. Go kinds cannot mistake it for their state.
+// version and the JSON text. Go kinds cannot mistake it for their state.
 func NewDocument(json []byte, schema uint32) []byte {
-	b := binary.BigEndian.AppendUint32(append(make([]byte, 0, documentHeader+len(json)), ext32), uint32(4+len(json)))
-	return append(binary.BigEndian.AppendUint32(append(b, documentType), schema), json...)
+	b := make([]byte, 0, documentHeader+len(json))
+	b = append(b, ext32)
+	b = binary.BigEndian.AppendUint32(b, uint32(schemaSize+len(json)))
+	b = append(b, documentType)
+	b = binary.BigEndian.AppendUint32(b, schema)
+	return append(b, json...)
 }
 
 // CutDocument returns the JSON text of a document. It returns any other state unchanged, with false.
 func CutDocument(state []byte) (json []byte, ok bool) {
-	if len(state) > documentHeader && state[0] == ext32 && state[5] == documentType {
+	isDocument := len(state) > documentHeader && state[0] == ext32 && state[typeOffset] == documentType
+	if isDocument {
 		return state[documentHeader:], true
 	}
 	return state, false

@@ -10,16 +10,22 @@ import (
 
 // Line is a line that an app sends during a call. Exactly one field of the first group is set.
 type Line struct {
-	Done        *Response
-	Problem     *Problem
-	Chunk, Emit []byte // MessagePack; Emit has passed entityrpc.Address
-	Query, Call *Message
-	Rows        *RowsRequest
-	Committed   bool
-	Presence    bool
+	Done    *Response
+	Problem *Problem
+	// Chunk is MessagePack.
+	Chunk []byte
+	// Emit is MessagePack, and has passed entityrpc.Address.
+	Emit      []byte
+	Query     *Message
+	Call      *Message
+	Rows      *RowsRequest
+	Committed bool
+	Presence  bool
 
-	Seq   uint64 // of a request on a connection
-	Cache bool   // with Done: the app has kept a cache
+	// Seq is the number of a request on a connection.
+	Seq uint64
+	// Cache, together with Done, means that the app has kept a cache.
+	Cache bool
 }
 
 // Problem is the error with which a handler has failed.
@@ -38,25 +44,35 @@ func ParseLine(text []byte) (line Line, err error) {
 	if len(o.members) != 1 {
 		p.failAt("a line", `want exactly one of the members "chunk", "done" and "error"`)
 	}
-	if line = parseResult(o); line.Done != nil {
+	line = parseResult(o)
+	if line.Done != nil {
 		line.Done.defaultReply()
 	}
 	o.finish()
 	return line, p.err
 }
 
-func parseResult(o *object) (line Line) {
+// parseResult parses the members that HTTP and connections share. It returns an empty line if there is none of them.
+func parseResult(o *object) Line {
 	if raw := o.take("chunk"); raw != nil {
-		line.Chunk = o.pack("chunk", raw)
-	} else if raw := o.take("done"); raw != nil {
-		line.Done = parseEffects(o.object("done", raw))
-	} else if raw := o.take("error"); raw != nil {
-		status, _ := strconv.Atoi(string(o.object("error", raw).take("status")))
-		if line.Problem = (&Problem{status, raw}); status < 400 || status > 599 {
-			o.failAt("error.status", "want an integer from 400 to 599")
-		}
+		return Line{Chunk: o.pack("chunk", raw)}
 	}
-	return line
+	if raw := o.take("done"); raw != nil {
+		return Line{Done: parseEffects(o.object("done", raw))}
+	}
+	if raw := o.take("error"); raw != nil {
+		return Line{Problem: parseProblem(o.object("error", raw), raw)}
+	}
+	return Line{}
+}
+
+// parseProblem checks only the status of an error. body is the text of o.
+func parseProblem(o *object, body json.RawMessage) *Problem {
+	status, _ := strconv.Atoi(string(o.take("status")))
+	if status < 400 || status > 599 {
+		o.fail("status", "want an integer from 400 to 599")
+	}
+	return &Problem{Status: status, Body: body}
 }
 
 // ParseCallLine parses a connection's line that has the id of a call. Its error is a *Fault.
@@ -64,17 +80,22 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	if line, ok := parseUsualResult(text); ok {
 		return line, nil
 	}
+
+	// After the members that only accompany another are taken, exactly one must remain.
 	var p parser
 	o := p.object("", text)
 	o.take("id")
-	seq, cache := o.take("seq"), o.flag("cache")
+	seq := o.take("seq")
+	cache := o.flag("cache")
 	var audience []byte
 	if o.has("emit") {
 		audience = o.take("audience")
 	}
+
 	switch {
 	case len(o.members) != 1:
-		p.failAt("a line", `want exactly one of the members "done", "error", "chunk", "emit", "query", "call", "rows", "presence" and "committed"`)
+		p.failAt("a line", `want exactly one of the members `+
+			`"done", "error", "chunk", "emit", "query", "call", "rows", "presence" and "committed"`)
 	case o.has("emit"):
 		line.Emit = p.address(o.value("emit"), "audience", audience)
 	case o.has("query"):
@@ -94,8 +115,12 @@ func ParseCallLine(text []byte) (line Line, err error) {
 	default:
 		line = parseResult(o)
 	}
-	if o.finish(); line.Done == nil && line.Problem == nil {
-		if line.Seq, err = strconv.ParseUint(string(seq), 10, 64); err != nil {
+	o.finish()
+
+	isRequest := line.Done == nil && line.Problem == nil
+	if isRequest {
+		line.Seq, err = strconv.ParseUint(string(seq), 10, 64)
+		if err != nil {
 			p.failAt("seq", "want the number of the request")
 		}
 	}
@@ -106,7 +131,8 @@ func ParseCallLine(text []byte) (line Line, err error) {
 // parseUsualResult parses a valid "done" line as the SDKs spell it. It scans the state once instead of twice.
 func parseUsualResult(text []byte) (line Line, ok bool) {
 	text, hasID := bytes.CutPrefix(text, []byte(`{"id":`))
-	text, line.Cache = bytes.CutPrefix(bytes.TrimLeft(text, "0123456789"), []byte(`,"cache":true`))
+	text = bytes.TrimLeft(text, "0123456789")
+	text, line.Cache = bytes.CutPrefix(text, []byte(`,"cache":true`))
 	text, isDone := bytes.CutPrefix(text, []byte(`,"done":`))
 	text, complete := bytes.CutSuffix(text, []byte("}\n"))
 	if !hasID || !isDone || !complete {
@@ -127,14 +153,24 @@ func PeekLine(text []byte) (id uint64, final bool) {
 	}
 	for {
 		name, err := d.ReadValue()
-		final = final || string(name) == `"done"` || string(name) == `"error"`
-		if err != nil || id != 0 && (final || string(name) == `"seq"`) {
+		if string(name) == `"done"` || string(name) == `"error"` {
+			final = true
+		}
+		if err != nil {
 			return id, final
 		}
+
+		// Only a request has a "seq", so either member settles whether the line is final.
+		settled := final || string(name) == `"seq"`
+		if id != 0 && settled {
+			return id, final
+		}
+
 		value, err := d.ReadValue()
 		if err != nil {
 			return id, final
-		} else if string(name) == `"id"` {
+		}
+		if string(name) == `"id"` {
 			id, _ = strconv.ParseUint(string(value), 10, 64)
 		}
 	}

@@ -20,7 +20,16 @@ import (
 )
 
 // The limits of each array and object of the protocol.
-const maxElements, maxMembers = 1000, 32
+const (
+	maxElements = 1000
+	maxMembers  = 32
+)
+
+// The initial capacities of an object, which suffice for the usual result of a handler.
+const (
+	usualMembers = 3
+	usualKnown   = 9
+)
 
 // parser reads JSON strictly, and keeps the first error with the path of its member. After an
 // error, its results are meaningless. encoding/json alone would ignore the case of names, and omit
@@ -69,16 +78,23 @@ type member struct {
 	value json.RawMessage
 }
 
+// object starts to read the JSON object raw, which is the member path of the document.
 func (p *parser) object(path string, raw []byte) *object {
-	o := &object{parser: p, path: path, members: make([]member, 0, 3), known: make([]string, 0, 9)}
+	o := &object{
+		parser:  p,
+		path:    path,
+		members: make([]member, 0, usualMembers),
+		known:   make([]string, 0, usualKnown),
+	}
 	if path == "" && !utf8.Valid(raw) {
 		p.failAt(path, "not UTF-8")
 	}
 	err := jsonscan.Members(raw, func(name string, value []byte) error {
 		if o.has(name) {
 			o.fail(fmt.Sprintf("%.64s", name), "occurs twice")
-		} else if len(o.members) < maxMembers { // any more are unknown, like some of these
-			o.members = append(o.members, member{name, value})
+		} else if len(o.members) < maxMembers {
+			// Any more can be dropped: no object has this many, so finish reports one of these as unknown.
+			o.members = append(o.members, member{name: name, value: value})
 		}
 		return nil
 	})
@@ -160,6 +176,7 @@ func (o *object) schema(name string) json.RawMessage {
 	return raw
 }
 
+// text returns a string, which is empty if the member is absent. A required one must not be empty.
 func (o *object) text(name string, required bool) (text string) {
 	if raw := o.optional(name); raw != nil {
 		o.decode(o.pathOf(name), raw, &text, "a string")
@@ -172,24 +189,30 @@ func (o *object) text(name string, required bool) (text string) {
 
 // choice returns a member that is one of two strings, or the first of them if it is absent.
 func (o *object) choice(name, first, second string) string {
-	raw, text := o.optional(name), ""
+	raw := o.optional(name)
 	if raw == nil {
 		return first
 	}
-	if _ = json.Unmarshal(raw, &text); text != first && text != second { // text stays empty for another type
+	text := stringOrEmpty(raw)
+	if text != first && text != second {
 		o.fail(name, "%.64s; want %q or %q", raw, first, second)
 	}
 	return text
 }
 
+// stringOrEmpty returns the value of a JSON string, or "" for a value of another type.
+func stringOrEmpty(raw []byte) (text string) {
+	_ = json.Unmarshal(raw, &text)
+	return text
+}
+
 // duration returns a member that is not negative, or 0 if it is absent.
 func (o *object) duration(name string) time.Duration {
-	raw, text := o.optional(name), ""
+	raw := o.optional(name)
 	if raw == nil {
 		return 0
 	}
-	_ = json.Unmarshal(raw, &text) // text stays empty for another type
-	d, err := duration.Parse(text)
+	d, err := duration.Parse(stringOrEmpty(raw))
 	if err != nil || d < 0 {
 		o.fail(name, `%.64s; want a duration such as "500ms", "90s" or "7d"`, raw)
 	}
@@ -198,7 +221,12 @@ func (o *object) duration(name string) time.Duration {
 
 // count returns an optional positive integer, or 0.
 func (o *object) count(name string) (n int) {
-	if raw := o.optional(name); raw != nil && (json.Unmarshal(raw, &n) != nil || n < 1) {
+	raw := o.optional(name)
+	if raw == nil {
+		return 0
+	}
+	err := json.Unmarshal(raw, &n)
+	if err != nil || n < 1 {
 		o.fail(name, "%.64s; want an integer from 1", raw)
 	}
 	return n
@@ -229,10 +257,14 @@ func (o *object) elements(name string) iter.Seq2[string, json.RawMessage] {
 			o.fail(name, "%.64s; want an array", raw)
 		}
 		for i := 0; o.err == nil && in.More(); i++ {
-			var element json.RawMessage
-			if _ = in.Decode(&element); i == maxElements {
+			if i == maxElements {
 				o.fail(name, "want at most %d elements", maxElements)
-			} else if !yield(fmt.Sprintf("%s[%d]", o.pathOf(name), i), element) {
+				return
+			}
+			var element json.RawMessage
+			_ = in.Decode(&element)
+			path := fmt.Sprintf("%s[%d]", o.pathOf(name), i)
+			if !yield(path, element) {
 				return
 			}
 		}

@@ -51,7 +51,7 @@ type Run interface {
 
 // Body returns the body of the HTTP request. It contains State unchanged, and null for an absent request.
 func (r *Request) Body(version uint64) []byte {
-	b := strconv.AppendUint(append(r.buffer(), `{"version":`...), version, 10)
+	b := appendNumber(r.buffer(), `{"version":`, version)
 	if r.Request == nil {
 		b = append(b, `,"request":null`...)
 	}
@@ -60,53 +60,90 @@ func (r *Request) Body(version uint64) []byte {
 
 // Line returns the call's line on a connection. cache is the id of the call whose cache is valid, or 0.
 func (r *Request) Line(id, cache uint64) []byte {
-	b := strconv.AppendUint(append(r.buffer(), `{"id":`...), id, 10)
+	b := appendNumber(r.buffer(), `{"id":`, id)
 	b = appendString(b, `,"call":{"method":`, r.Method)
 	if cache != 0 {
-		b = strconv.AppendUint(append(b, `,"cache":`...), cache, 10)
+		b = appendNumber(b, `,"cache":`, cache)
 	}
-	before := `,"metadata":{`
-	for name, value := range r.Metadata {
-		if !strings.HasPrefix(name, "mesh-") { // that prefix is internal to the nodes
-			b, before = appendString(appendString(b, before, name), ":", value), ","
-		}
-	}
-	if before == "," {
-		b = append(b, '}')
-	}
+	b = r.appendMetadata(b)
 	b = r.appendMembers(b)
-	if bytes.IndexByte(r.State, '\n') >= 0 { // white space from an HTTP app
+
+	// A state that an HTTP app has written may have newlines as white space, which would end the line.
+	if bytes.IndexByte(r.State, '\n') >= 0 {
 		b = bytes.ReplaceAll(b, []byte("\n"), nil)
 	}
 	return append(b, "}\n"...)
 }
 
+// buffer returns an empty buffer that usually has room for the request.
 func (r *Request) buffer() []byte {
-	return make([]byte, 0, 240+len(r.Key)+len(r.State)+len(r.Request))
+	const otherMembersBytes = 240
+	return make([]byte, 0, otherMembersBytes+len(r.Key)+len(r.State)+len(r.Request))
+}
+
+// appendMetadata appends the member "metadata", unless it would be empty.
+func (r *Request) appendMetadata(b []byte) []byte {
+	opened := false
+	for name, value := range r.Metadata {
+		if strings.HasPrefix(name, "mesh-") {
+			continue // That prefix is internal to the nodes.
+		}
+		before := ","
+		if !opened {
+			before = `,"metadata":{`
+			opened = true
+		}
+		b = appendString(b, before, name)
+		b = appendString(b, ":", value)
+	}
+	if opened {
+		b = append(b, '}')
+	}
+	return b
 }
 
 // appendMembers completes a call object with the members that HTTP and connections share.
 func (r *Request) appendMembers(b []byte) []byte {
 	b = appendString(b, `,"key":`, r.Key)
 	b = appendString(b, `,"call_id":`, r.CallID)
-	b = appendString(b, `,"caller":{"name":`, r.Caller.Name)
-	b = appendString(b, `,"role":`, r.Caller.Role.String())
-	b = strconv.AppendBool(append(b, `,"verified":`...), r.Caller.Verified)
-	// Claims may come with white space, and must not break the line.
-	if claims := r.Caller.Claims; claims != "" && json.Valid([]byte(claims)) {
-		b = append(append(b, `,"claims":`...), strings.ToValidUTF8(strings.ReplaceAll(strings.ReplaceAll(claims, "\n", ""), "\r", ""), "\uFFFD")...)
-	}
-	if r.Caller.Connection != "" {
-		b = appendString(b, `,"connection":`, r.Caller.Connection)
-	}
-	b = strconv.AppendUint(append(b, `},"schema":`...), uint64(r.Schema), 10)
+	b = appendCaller(b, &r.Caller)
+	b = appendNumber(b, `,"schema":`, uint64(r.Schema))
 	if r.Request != nil {
-		b = append(append(b, `,"request":`...), r.Request...)
+		b = append(b, `,"request":`...)
+		b = append(b, r.Request...)
 	}
-	return append(append(append(b, `,"state":`...), r.State...), '}')
+	b = append(b, `,"state":`...)
+	b = append(b, r.State...)
+	return append(b, '}')
 }
 
+// appendCaller appends the member "caller".
+func appendCaller(b []byte, caller *rpc.Identity) []byte {
+	b = appendString(b, `,"caller":{"name":`, caller.Name)
+	b = appendString(b, `,"role":`, caller.Role.String())
+	b = append(b, `,"verified":`...)
+	b = strconv.AppendBool(b, caller.Verified)
+
+	if caller.Claims != "" && json.Valid([]byte(caller.Claims)) {
+		// Claims may come with white space, and must not break the line.
+		claims := strings.ReplaceAll(caller.Claims, "\n", "")
+		claims = strings.ReplaceAll(claims, "\r", "")
+		b = append(b, `,"claims":`...)
+		b = append(b, strings.ToValidUTF8(claims, "\uFFFD")...)
+	}
+	if caller.Connection != "" {
+		b = appendString(b, `,"connection":`, caller.Connection)
+	}
+	return append(b, '}')
+}
+
+// appendNumber appends before, and then n in decimal.
+func appendNumber(b []byte, before string, n uint64) []byte {
+	return strconv.AppendUint(append(b, before...), n, 10)
+}
+
+// appendString appends before, and then text as a JSON string. It replaces invalid UTF-8.
 func appendString(b []byte, before, text string) []byte {
-	b, _ = jsontext.AppendQuote(append(b, before...), text) // it replaces invalid UTF-8
+	b, _ = jsontext.AppendQuote(append(b, before...), text)
 	return b
 }

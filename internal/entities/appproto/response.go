@@ -35,22 +35,25 @@ type Response struct {
 
 // Timer is an element of the member "timers".
 type Timer struct {
-	Name, Method string
-	Request      []byte
+	Name    string
+	Method  string
+	Request []byte
 	// When is the member that holds the schedule: "after" or "every" for Duration, "at" for At, and
 	// "cron" for Cron and Zone.
-	When       string
-	Duration   time.Duration
-	At         time.Time
-	Cron, Zone string
+	When     string
+	Duration time.Duration
+	At       time.Time
+	Cron     string
+	Zone     string
 }
 
 // Message is an element of the member "send", a query, or a call to a participant.
 type Message struct {
-	Method, Key string
-	Request     []byte
-	After       time.Duration
-	ReplyTo     string
+	Method  string
+	Key     string
+	Request []byte
+	After   time.Duration
+	ReplyTo string
 }
 
 // ParseResponse parses the body of a 2xx response. Its error is a *Fault.
@@ -94,7 +97,8 @@ func parseEffects(o *object) *Response {
 	}
 	for m := range o.objects("send") {
 		message := parseMessage(m)
-		message.After, message.ReplyTo = m.duration("after"), m.text("reply_to", false)
+		message.After = m.duration("after")
+		message.ReplyTo = m.text("reply_to", false)
 		r.Send = append(r.Send, message)
 	}
 	for path, raw := range o.elements("publish") {
@@ -110,7 +114,8 @@ func parseEffects(o *object) *Response {
 
 // parseAudiences addresses events. It requires an element for each, so that no event becomes public by omission.
 func parseAudiences(o *object, events [][]byte) {
-	count, absent := 0, isNull(o.peek("audiences"))
+	absent := isNull(o.peek("audiences"))
+	count := 0
 	for path, raw := range o.elements("audiences") {
 		if count < len(events) {
 			events[count] = o.address(events[count], path, raw)
@@ -128,16 +133,21 @@ func (p *parser) address(event []byte, path string, audience []byte) []byte {
 		return event
 	}
 	o := p.object(path, audience)
-	conditions := append(parseConditions(o, "to", entityrpc.ToUser, entityrpc.ToConnection), parseConditions(o, "except", entityrpc.ExceptUser, entityrpc.ExceptConnection)...)
+	to := parseConditions(o, "to", entityrpc.ToUser, entityrpc.ToConnection)
+	except := parseConditions(o, "except", entityrpc.ExceptUser, entityrpc.ExceptConnection)
 	o.finish()
-	event, err := entityrpc.Address(event, conditions...)
+
+	event, err := entityrpc.Address(event, append(to, except...)...)
 	if err != nil {
 		p.failAt(path, "an empty user or connection; to reach everyone, omit the audience")
 	}
 	return event
 }
 
-func parseConditions(audience *object, name string, user, connection entityrpc.Selector) (conditions []entityrpc.Condition) {
+// parseConditions parses the member "to" or "except" of an audience, for which user and connection are the selectors.
+func parseConditions(
+	audience *object, name string, user, connection entityrpc.Selector,
+) (conditions []entityrpc.Condition) {
 	raw := audience.take(name)
 	if raw == nil {
 		return nil
@@ -146,6 +156,7 @@ func parseConditions(audience *object, name string, user, connection entityrpc.S
 	if o.has("user") {
 		conditions = append(conditions, entityrpc.Condition{Selector: user, Name: o.text("user", false)})
 	}
+	// An object that names neither gets a condition with an empty name, which Address rejects.
 	if o.has("connection") || conditions == nil {
 		conditions = append(conditions, entityrpc.Condition{Selector: connection, Name: o.text("connection", false)})
 	}
@@ -156,14 +167,19 @@ func parseConditions(audience *object, name string, user, connection entityrpc.S
 // parseIndexValue adds an element of the member "indexes" to entries.
 func parseIndexValue(o *object, entries []store.IndexEntry) []store.IndexEntry {
 	var value any
-	if raw := o.peek("value"); isNull(raw) {
+	raw := o.peek("value")
+	switch {
+	case isNull(raw):
 		o.take("value")
-	} else if raw[0] == '"' {
+	case raw[0] == '"':
 		value = o.exactText("value")
-	} else {
+	default:
 		o.decode(o.pathOf("value"), o.take("value"), &value, "a string or a finite number")
 	}
-	entries, err := index.Add(entries, o.text("name", true), cmp.Or(o.version("version"), 1), value)
+
+	name := o.text("name", true)
+	version := cmp.Or(o.version("version"), 1)
+	entries, err := index.Add(entries, name, version, value)
 	if err != nil {
 		o.fail("value", "%v", err)
 	}
@@ -180,7 +196,8 @@ func parseTimer(o *object) Timer {
 		if t.When != "" {
 			o.fail(member, "the timer has %q already; want one schedule", t.When)
 		}
-		switch t.When = member; member {
+		t.When = member
+		switch member {
 		case "after", "every":
 			t.Duration = o.duration(member)
 		case "at":
@@ -189,10 +206,15 @@ func parseTimer(o *object) Timer {
 			t.Cron = o.text(member, true)
 		}
 	}
-	if t.Zone = o.text("zone", false); t.Zone != "" && t.When != "cron" {
+
+	t.Zone = o.text("zone", false)
+	if t.Zone != "" && t.When != "cron" {
 		o.fail("zone", "only a cron timer has a time zone")
 	}
-	if o.finish(); t.When == "" { // finish first: an unknown member is the more useful error
+
+	// finish comes first, because an unknown member is a more useful error than a missing schedule.
+	o.finish()
+	if t.When == "" {
 		o.failAt(o.path, `want one of the members "after", "every", "at" and "cron"`)
 	}
 	return t

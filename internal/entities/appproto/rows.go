@@ -36,10 +36,18 @@ func parseMapRequest(o *object, name string) *RowsRequest {
 		key := o.exactText("key")
 		return reading(name, func(t *rows.Txn) ([]rows.Row, error) { return t.Get(name, key) })
 	case "range":
-		r := rows.Range{Prefix: o.exactText("prefix"), From: o.exactText("from"), To: o.exactText("to"), After: o.exactText("after"), Limit: o.count("limit"), Reverse: o.flag("reverse")}
+		r := rows.Range{
+			Prefix:  o.exactText("prefix"),
+			From:    o.exactText("from"),
+			To:      o.exactText("to"),
+			After:   o.exactText("after"),
+			Limit:   o.count("limit"),
+			Reverse: o.flag("reverse"),
+		}
 		return reading(name, func(t *rows.Txn) ([]rows.Row, error) { return t.Range(name, r) })
 	case "set":
-		key, value := o.exactText("key"), o.rowValue()
+		key := o.exactText("key")
+		value := o.rowValue()
 		return writing(func(t *rows.Txn) error { return t.Set(name, key, value) })
 	case "delete":
 		key := o.exactText("key")
@@ -58,13 +66,17 @@ func parseListRequest(o *object, name string) *RowsRequest {
 		index := o.integer("key", -1)
 		return reading(name, func(t *rows.Txn) ([]rows.Row, error) { return t.At(name, index) })
 	case "range":
-		from, to, limit, reverse := o.integer("from", 0), o.integer("to", rows.End), o.count("limit"), o.flag("reverse")
+		from := o.integer("from", 0)
+		to := o.integer("to", rows.End)
+		limit := o.count("limit")
+		reverse := o.flag("reverse")
 		return reading(name, func(t *rows.Txn) ([]rows.Row, error) { return t.Slice(name, from, to, limit, reverse) })
 	case "length":
 		return &RowsRequest{Do: func(t *rows.Txn) ([]byte, error) { return numberReply(t.Length(name)) }}
 	case "push":
 		value := o.rowValue()
-		return &RowsRequest{Writes: true, Do: func(t *rows.Txn) ([]byte, error) { return numberReply(t.Push(name, value)) }}
+		push := func(t *rows.Txn) ([]byte, error) { return numberReply(t.Push(name, value)) }
+		return &RowsRequest{Writes: true, Do: push}
 	case "trim":
 		keep := o.integer("keep", -1)
 		return writing(func(t *rows.Txn) error { return t.Trim(name, keep) })
@@ -78,42 +90,79 @@ func parseListRequest(o *object, name string) *RowsRequest {
 
 func numberReply(n int64, err error) ([]byte, error) { return strconv.AppendInt(nil, n, 10), err }
 
+// writing returns the request for a write without a reply.
 func writing(write func(*rows.Txn) error) *RowsRequest {
 	return &RowsRequest{Writes: true, Do: func(t *rows.Txn) ([]byte, error) { return nil, write(t) }}
 }
 
+// reading returns the request for a read of the collection name. Its reply is an array of rows.
 func reading(name string, read func(*rows.Txn) ([]rows.Row, error)) *RowsRequest {
 	return &RowsRequest{Do: func(t *rows.Txn) ([]byte, error) {
 		found, err := read(t)
+		if err != nil {
+			return nil, err
+		}
+
 		reply := []byte("[")
-		for _, row := range found {
-			key := strconv.AppendInt(nil, row.Index, 10)
-			if row.Key != "" {
-				key = appendString(nil, "", row.Key)
+		for i, row := range found {
+			if i > 0 {
+				reply = append(reply, ',')
 			}
-			if reply, err = appendRow(reply, key, row.Value); err != nil {
-				return nil, rpc.Errorf(rpc.Internal, "the row %.128s of %q cannot be converted to JSON: %v", key, name, err)
+			key := keyText(row)
+			reply, err = appendRow(reply, key, row.Value)
+			if err != nil {
+				return nil, rpc.Errorf(rpc.Internal,
+					"the row %.128s of %q cannot be converted to JSON: %v", key, name, err)
 			}
 		}
-		return append(bytes.TrimSuffix(reply, []byte(",")), ']'), err
+		return append(reply, ']'), nil
 	}}
 }
 
-// appendRow appends a row and a comma. It also converts a value that a Go kind of the same name has written.
-func appendRow(b, key, value []byte) (_ []byte, err error) {
-	const bin8, bin32 = 0xc4, 0xc6 // the MessagePack codes
-	text, isDocument := CutDocument(value)
-	switch {
-	case isDocument && (!json.Valid(text) || bytes.IndexByte(text, '\n') >= 0): // it would break the connection
-		err = errors.New("it is damaged")
-	case value[0] >= bin8 && value[0] <= bin32:
-		var raw []byte
-		err = rpc.Decode(value, &raw)
-		return append(base64.StdEncoding.AppendEncode(fmt.Appendf(b, `{"key":%s,"bytes":"`, key), raw), `"},`...), err
-	case !isDocument:
-		text, err = jsonpack.ToJSON(value)
+// keyText returns the JSON text of a row's key in a map, or of its index in a list.
+func keyText(row rows.Row) []byte {
+	if row.Key != "" {
+		return appendString(nil, "", row.Key)
 	}
-	return fmt.Appendf(b, `{"key":%s,"value":%s},`, key, text), err
+	return strconv.AppendInt(nil, row.Index, 10)
+}
+
+// The MessagePack codes of bytes range from bin8 to bin32.
+const (
+	bin8  = 0xc4
+	bin32 = 0xc6
+)
+
+// appendRow appends the JSON object of a row. It also converts a value that a Go kind of the same name has written.
+func appendRow(b, key, value []byte) ([]byte, error) {
+	if bin8 <= value[0] && value[0] <= bin32 {
+		var raw []byte
+		if err := rpc.Decode(value, &raw); err != nil {
+			return nil, err
+		}
+		b = fmt.Appendf(b, `{"key":%s,"bytes":"`, key)
+		b = base64.StdEncoding.AppendEncode(b, raw)
+		return append(b, `"}`...), nil
+	}
+
+	text, err := valueText(value)
+	if err != nil {
+		return nil, err
+	}
+	return fmt.Appendf(b, `{"key":%s,"value":%s}`, key, text), nil
+}
+
+// valueText returns the JSON text of a row's value.
+func valueText(value []byte) ([]byte, error) {
+	text, isDocument := CutDocument(value)
+	if !isDocument {
+		return jsonpack.ToJSON(value)
+	}
+	breaksLine := !json.Valid(text) || bytes.IndexByte(text, '\n') >= 0
+	if breaksLine {
+		return nil, errors.New("it is damaged")
+	}
+	return text, nil
 }
 
 // rowValue returns the stored form of the member "value" or "bytes".
@@ -127,7 +176,8 @@ func (o *object) rowValue() []byte {
 	return value
 }
 
-// exactText returns an optional string. Unlike text, it rejects a lone surrogate, with which two keys would become one.
+// exactText returns an optional string. Unlike text, it rejects a lone surrogate, with which two keys would become
+// one.
 func (o *object) exactText(name string) string {
 	raw := o.optional(name)
 	text, err := jsontext.AppendUnquote(nil, raw)
