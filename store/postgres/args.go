@@ -40,17 +40,35 @@ func (a *args) out(n int) *args { return a.arrays(make([]array, n)...) }
 // elements must have the same type.
 type array []byte
 
+// The binary formats consist of big-endian words. Sizes and offsets are in bytes.
+const (
+	wordSize = 4
+	// nullSize is the size that stands for NULL.
+	nullSize = -1
+
+	// lengthOffset is where the header of an array has the number of elements.
+	lengthOffset = 3 * wordSize
+	// initialArraySize has room for the header and a small element.
+	initialArraySize = 48
+)
+
 // next counts an element, and appends its size.
 func (a *array) next(oid uint32, size int) {
 	if *a == nil {
-		*a = appendWords(make([]byte, 0, 48), 1, 0, oid, 0, 1) // dimensions, flags, type, length, lower bound
+		const (
+			dimensions = 1
+			flags      = 0
+			length     = 0
+			lowerBound = 1
+		)
+		*a = appendWords(make([]byte, 0, initialArraySize), dimensions, flags, oid, length, lowerBound)
 	}
-	increase((*a)[12:], 1)
+	increase((*a)[lengthOffset:], 1)
 	*a = appendWords(*a, uint32(size))
 }
 
-// len returns the number of elements, of which there must be one.
-func (a *array) len() int { return int(binary.BigEndian.Uint32((*a)[12:])) }
+// len returns the number of elements, of which there must be at least one.
+func (a *array) len() int { return int(binary.BigEndian.Uint32((*a)[lengthOffset:])) }
 
 func (a *array) string(v string) {
 	a.next(pgtype.ByteaOID, len(v))
@@ -62,21 +80,23 @@ const userTypeOID = 16384
 
 // record appends an element of a composite type, as yet without fields.
 func (a *array) record() record {
-	a.next(userTypeOID, 4)
-	*a = appendWords(*a, 0)
-	return record{a, len(*a) - 8}
+	a.next(userTypeOID, wordSize)
+	*a = appendWords(*a, 0) // This word counts the fields.
+	return record{a: a, offset: len(*a) - 2*wordSize}
 }
 
-// record is the last element of an array. Its size and its number of fields are at offset.
+// record is the last element of an array. Its methods append a field each, and return it.
 type record struct {
-	a      *array
+	a *array
+	// offset is where the array has the record's size, which its number of fields follows.
 	offset int
 }
 
-// next counts a field, and appends its type and size, which is -1 for NULL.
+// next counts a field, and appends its type and size, which may be nullSize.
 func (r record) next(oid uint32, size int) {
-	increase((*r.a)[r.offset:], 8+max(size, 0))
-	increase((*r.a)[r.offset+4:], 1)
+	const fieldHeader = 2 * wordSize
+	increase((*r.a)[r.offset:], fieldHeader+max(size, 0))
+	increase((*r.a)[r.offset+wordSize:], 1)
 	*r.a = appendWords(*r.a, oid, uint32(size))
 }
 
@@ -93,7 +113,7 @@ func (r record) int32(v int) record {
 }
 
 func (r record) strings(v array) record {
-	r.next(pgtype.ByteaArrayOID, cmp.Or(len(v), -1))
+	r.next(pgtype.ByteaArrayOID, cmp.Or(len(v), nullSize))
 	*r.a = append(*r.a, v...)
 	return r
 }
@@ -101,7 +121,7 @@ func (r record) strings(v array) record {
 // time appends Unix microseconds, or NULL for the zero time.
 func (r record) time(v time.Time) record {
 	if v.IsZero() {
-		r.next(pgtype.Int8OID, -1)
+		r.next(pgtype.Int8OID, nullSize)
 		return r
 	}
 	return r.int(v.UnixMicro())
@@ -122,6 +142,12 @@ func (r record) string(v string) record {
 func (r record) bytes(v []byte) record {
 	r.next(pgtype.ByteaOID, len(v))
 	*r.a = append(*r.a, v...)
+	return r
+}
+
+// nullBytes appends a NULL of the type bytea.
+func (r record) nullBytes() record {
+	r.next(pgtype.ByteaOID, nullSize)
 	return r
 }
 

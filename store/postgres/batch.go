@@ -3,21 +3,23 @@ package postgres
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"slices"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/meshnode/meshnode/store"
 )
 
-// Nodes that share a database must agree on lockSlots and on hash.
-const (
-	lockSlots = 1 << 18 // the most rows of the table locks; a collision only causes a wait
+// lockSlots is the most rows of the table locks. A collision only causes a wait. Nodes that share a database must
+// agree on it, and on hash.
+const lockSlots = 1 << 18
 
-	// The result log takes this many results of a change, with this many bytes, and this many bytes of a batch. To
-	// look up one result, the server reads those of its whole batch.
-	logResults, logChangeBytes, logBatchBytes = 3, 1 << 10, 64 << 10
+// The limits of the result log. They are low, because the server reads the results of a whole batch to look up one.
+const (
+	// logResults is the most results of one change.
+	logResults = 3
+	// logChangeBytes limits the size of those results.
+	logChangeBytes = 1 << 10
+	// logBatchBytes limits the size of the results of a batch.
+	logBatchBytes = 64 << 10
 )
 
 func hash(s string) uint32 { return crc32.ChecksumIEEE([]byte(s)) }
@@ -28,17 +30,32 @@ func callHash(call string) []byte { return binary.BigEndian.AppendUint32(nil, ha
 // batch holds the arguments of commit_batch. The fields of each record are those of its type in
 // migrations/3.sql.
 type batch struct {
-	txns    int // also the number of the one that is being added
-	wait    bool
+	// txns counts the transactions. It is also the number of the one that is being added.
+	txns int
+	// wait means that a transaction wants to wait for its locks.
+	wait bool
+	// payload has the states, the values of rows and the bodies of messages.
 	payload []byte
 	log     logBudget
 
-	names, changes, results, rows, discards, refs, updates, sends array
+	names    array // of name_lock
+	changes  array // of change
+	results  array // of result
+	rows     array // of row_write
+	discards array // of row_range
+	refs     array // of message_ref
+	updates  array // of message_update
+	sends    array // of new_message
 }
 
 func (b *batch) args(locate bool) *args {
-	return newArgs().int(int64(b.txns)).bool(b.wait).add(b.payload).
-		arrays(b.names, b.changes, b.results, b.rows, b.discards, b.refs, b.updates, b.sends).bool(locate).out(5)
+	return newArgs().
+		int(int64(b.txns)).
+		bool(b.wait).
+		add(b.payload).
+		arrays(b.names, b.changes, b.results, b.rows, b.discards, b.refs, b.updates, b.sends).
+		bool(locate).
+		out(5)
 }
 
 // record appends a record of the current transaction to a.
@@ -51,47 +68,117 @@ func (b *batch) attach(r record, value []byte) record {
 	return r.int32(start).int32(len(value))
 }
 
-// lock requests a lock on a name. If message is set, only an ordered message or a timer with that id needs it.
-func (b *batch) lock(name, message string) {
-	b.record(&b.names).int32(int(hash(name) % lockSlots)).string(message)
+// lock requests a lock on a name.
+func (b *batch) lock(name string) { b.lockIfOrderedOrTimer(name, "") }
+
+// lockIfOrderedOrTimer is lock, but unless message is empty, only an ordered message or a timer with that id needs it.
+func (b *batch) lockIfOrderedOrTimer(name, message string) {
+	slot := int(hash(name) % lockSlots)
+	b.record(&b.names).int32(slot).string(message)
+}
+
+// nameOf returns the name whose lock protects the creation of an entity, and the set of its messages.
+func nameOf(id store.EntityID) string { return id.Kind + id.Key }
+
+// messageRef is a message that a transaction uses.
+type messageRef struct {
+	store.MessageID
+	// status and seq are what an Update expects. They are 0 otherwise.
+	status store.Status
+	seq    uint64
+	// remove means that the message is a timer to remove.
+	remove bool
 }
 
 // ref requests the lock and the lookup of a message, and returns the number of the request.
-func (b *batch) ref(m store.MessageID, status store.Status, seq uint64, remove bool) int {
-	b.lock(m.ID, "")
-	b.record(&b.refs).int32(int(status)).int(int64(seq)).bool(remove).string(m.ID).string(m.Target.Kind).string(m.Target.Key)
+func (b *batch) ref(m messageRef) int {
+	b.lock(m.ID)
+	b.record(&b.refs).
+		int32(int(m.status)).
+		int(int64(m.seq)).
+		bool(m.remove).
+		string(m.ID).
+		string(m.Target.Kind).
+		string(m.Target.Key)
 	return b.refs.len()
+}
+
+// usesMessages reports whether t updates, removes or sends any.
+func usesMessages(t *store.Txn) bool {
+	return len(t.Updates) > 0 || len(t.Remove) > 0 || len(t.Send) > 0
+}
+
+// usesRows reports whether c writes or discards any.
+func usesRows(c *store.Change) bool { return len(c.Rows) > 0 || len(c.Discard) > 0 }
+
+// onlyChecks reports whether c writes nothing, not even a result.
+func onlyChecks(c *store.Change) bool { return c.Op == store.Check && len(c.Results) == 0 }
+
+// isReadOnly reports whether t only checks versions, and so needs no locks.
+func isReadOnly(t *store.Txn) bool {
+	for i := range t.Changes {
+		if !onlyChecks(&t.Changes[i]) {
+			return false
+		}
+	}
+	return !usesMessages(t)
 }
 
 func (b *batch) add(t *store.Txn) {
 	b.txns++
-	writes := len(t.Updates)+len(t.Remove)+len(t.Send) > 0 ||
-		slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op != store.Check || len(c.Results) > 0 })
-	b.wait = b.wait || writes && !t.NoWait
+	needsLocks := !isReadOnly(t)
+	if needsLocks && !t.NoWait {
+		b.wait = true
+	}
+
 	version := minVersion(t)
 	for i := range t.Changes {
-		b.addChange(&t.Changes[i], version, writes)
+		b.addChange(&t.Changes[i], version, needsLocks)
 	}
 	for i := range t.Updates {
-		u := &t.Updates[i]
-		b.lock(u.Target.Kind+u.Target.Key, u.ID)
-		ref := b.ref(store.MessageID{Target: u.Target, ID: u.ID}, u.From, u.Seq, false)
-		b.record(&b.updates).int32(ref).int32(int(u.From)).int32(int(u.To)).int(u.Delay.Microseconds()).
-			int(int64(u.Crashes)).int(int64(u.Code)).bool(u.Claimed).string(u.ID).string(u.Error).bytes(u.Reply)
+		b.addUpdate(&t.Updates[i])
 	}
 	for _, timer := range t.Remove {
-		b.lock(timer.Target.Kind+timer.Target.Key, "")
-		b.ref(timer, 0, 0, true)
+		b.lock(nameOf(timer.Target))
+		b.ref(messageRef{MessageID: timer, remove: true})
 	}
 	for i := range t.Send {
-		m := &t.Send[i]
-		if m.Ordered || m.Timer != "" {
-			b.lock(m.Target.Kind+m.Target.Key, "")
-		}
-		ref := b.ref(store.MessageID{Target: m.Target, ID: m.ID}, 0, 0, false)
-		b.attach(b.record(&b.sends).int32(ref), m.Body).time(m.Due).int(m.Delay.Microseconds()).bool(m.Ordered).string(m.ID).
-			string(m.Target.Kind).string(m.Target.Key).string(m.Method).string(m.Timer).bytes(m.Header)
+		b.addSend(&t.Send[i])
 	}
+}
+
+func (b *batch) addUpdate(u *store.Update) {
+	b.lockIfOrderedOrTimer(nameOf(u.Target), u.ID)
+	ref := b.ref(messageRef{MessageID: store.MessageID{Target: u.Target, ID: u.ID}, status: u.From, seq: u.Seq})
+	b.record(&b.updates).
+		int32(ref).
+		int32(int(u.From)).
+		int32(int(u.To)).
+		int(u.Delay.Microseconds()).
+		int(int64(u.Crashes)).
+		int(int64(u.Code)).
+		bool(u.Claimed).
+		string(u.ID).
+		string(u.Error).
+		bytes(u.Reply)
+}
+
+func (b *batch) addSend(m *store.Message) {
+	if m.Ordered || m.Timer != "" {
+		b.lock(nameOf(m.Target))
+	}
+	ref := b.ref(messageRef{MessageID: store.MessageID{Target: m.Target, ID: m.ID}})
+	r := b.record(&b.sends).int32(ref)
+	b.attach(r, m.Body).
+		time(m.Due).
+		int(m.Delay.Microseconds()).
+		bool(m.Ordered).
+		string(m.ID).
+		string(m.Target.Kind).
+		string(m.Target.Key).
+		string(m.Method).
+		string(m.Timer).
+		bytes(m.Header)
 }
 
 // minVersion returns the lowest version that t may give to the entities that it writes, or 0 if there are none.
@@ -107,26 +194,42 @@ func minVersion(t *store.Txn) (version store.Version) {
 // addChange encodes c. If lock is set, it requests a lock on the entity's row, and also on its name if it has
 // no row or is being deleted.
 func (b *batch) addChange(c *store.Change, version store.Version, lock bool) {
-	kind, key := c.Entity.Kind, c.Entity.Key
 	if lock && (c.Version == 0 || c.Op == store.Delete) {
-		b.lock(kind+key, "")
+		b.lock(nameOf(c.Entity))
 	}
-	r := b.attach(b.record(&b.changes).int32(int(c.Op)), c.State).int(int64(c.Version)).int(int64(version)).int(int64(c.Schema)).
-		bool(lock).bool(len(c.Rows)+len(c.Discard) > 0).string(kind).string(key)
-	if c.Op == store.Put || c.Op == store.Patch && len(c.Meta) > 0 {
+
+	r := b.record(&b.changes).int32(int(c.Op))
+	b.attach(r, c.State).
+		int(int64(c.Version)).
+		int(int64(version)).
+		int(int64(c.Schema)).
+		bool(lock).
+		bool(usesRows(c)).
+		string(c.Entity.Kind).
+		string(c.Entity.Key)
+	replacesMeta := c.Op == store.Put || (c.Op == store.Patch && len(c.Meta) > 0)
+	if replacesMeta {
 		r.bytes(c.Meta)
 	} else {
-		r.next(pgtype.ByteaOID, -1)
+		r.nullBytes()
 	}
 	r.entries(c.Indexes).receipts(b.log.admit(c))
 
 	change := b.changes.len()
 	for i := range c.Results {
-		r := &c.Results[i]
-		b.record(&b.results).int32(change).int(r.Expires.UnixMicro()).bytes(callHash(r.Call)).string(kind).string(key).string(r.Call).bytes(r.Value)
+		result := &c.Results[i]
+		b.record(&b.results).
+			int32(change).
+			int(result.Expires.UnixMicro()).
+			bytes(callHash(result.Call)).
+			string(c.Entity.Kind).
+			string(c.Entity.Key).
+			string(result.Call).
+			bytes(result.Value)
 	}
 	for _, row := range c.Rows {
-		b.attach(b.record(&b.rows).int32(change), row.Value).string(row.Key)
+		write := b.record(&b.rows).int32(change)
+		b.attach(write, row.Value).string(row.Key)
 	}
 	for _, keys := range c.Discard {
 		b.record(&b.discards).int32(change).string(keys.From).string(keys.To)
@@ -156,7 +259,7 @@ func (r record) receipts(results []store.Result) {
 		r.bytes(callHash(results[i].Call))
 	}
 	for range logResults - len(results) {
-		r.next(pgtype.ByteaOID, -1)
+		r.nullBytes()
 	}
 }
 
@@ -169,7 +272,13 @@ func (b *logBudget) admit(c *store.Change) []store.Result {
 	for _, r := range c.Results {
 		size += len(c.Entity.Kind) + len(c.Entity.Key) + len(r.Call) + len(r.Value)
 	}
-	if !c.Op.Writes() || size == 0 || len(c.Results) > logResults || size > logChangeBytes || b.used+size > logBatchBytes {
+
+	// A receipt needs an entity that is written anyway.
+	if !c.Op.Writes() || size == 0 {
+		return nil
+	}
+	fits := len(c.Results) <= logResults && size <= logChangeBytes && b.used+size <= logBatchBytes
+	if !fits {
 		return nil
 	}
 	b.used += size

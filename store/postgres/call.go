@@ -30,22 +30,39 @@ const (
 	codeDiskFull      = "53100"
 )
 
+// The classes of SQLSTATE codes, which are their first two characters, and one code, that mean that the server is
+// unavailable.
+const (
+	classConnection   = "08"
+	classRollback     = "40"
+	classResources    = "53"
+	classIntervention = "57" // a cancellation or a shutdown
+	classSystem       = "58" // such as an I/O error
+	codeLockTimeout   = "55P03"
+)
+
 // maxAttempts limits the attempts of a statement that conflicts with concurrent ones.
 const maxAttempts = 10
 
 // call runs a routine that needs store time, and confirms that time if necessary. A restored dump has an
 // unconfirmed time, so the first call to it notices that it is another store.
-func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) (err error) {
-	for attempt := 0; attempt == 0 || attempt < maxAttempts && hasCode(err, codeUnconfirmed); attempt++ {
+func (s *Store) call(ctx context.Context, verb, routine string, a *args, read func(pgx.Rows) error) error {
+	var err error
+	for attempt := range maxAttempts {
 		if attempt > 0 || s.clock.isStale() {
 			if _, err := s.syncClock(ctx, time.Time{}); err != nil {
 				return err
 			}
 		}
 		if s.clock.latest.Load().ID != s.clock.firstID.Load() {
-			return fmt.Errorf("%w: another store has replaced it; restart the node to use that one", store.ErrUnavailable)
+			return fmt.Errorf("%w: another store has replaced it; restart the node to use that one",
+				store.ErrUnavailable)
 		}
+
 		err = s.run(ctx, verb, routine, a, read)
+		if !hasCode(err, codeUnconfirmed) {
+			break
+		}
 	}
 	return err
 }
@@ -59,9 +76,11 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 		sql = strconv.AppendInt(append(sql, ",$"...), int64(i), 10)
 	}
 	sql = append(sql, ')')
+
 	run := func(ctx context.Context, conn *pgx.Conn) error {
 		binary := []int16{pgx.BinaryFormatCode}
-		rows := pgx.RowsFromResultReader(conn.TypeMap(), conn.PgConn().ExecParams(ctx, string(sql), a.values, nil, binary, binary))
+		result := conn.PgConn().ExecParams(ctx, string(sql), a.values, nil, binary, binary)
+		rows := pgx.RowsFromResultReader(conn.TypeMap(), result)
 		defer rows.Close()
 		if read != nil {
 			if err := read(rows); err != nil {
@@ -71,9 +90,12 @@ func (s *Store) run(ctx context.Context, verb, routine string, a *args, read fun
 		rows.Close()
 		return rows.Err()
 	}
+
 	err := s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
-	if hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine) {
-		if err = s.upgrade(ctx); err == nil {
+	needsMigration := hasCode(err, codeOtherVersion, codeNoSchema, codeNoRoutine)
+	if needsMigration {
+		err = s.upgrade(ctx)
+		if err == nil {
 			err = s.retry(ctx, run, codeSerialization, codeDeadlock, codeUnique)
 		}
 	}
@@ -94,9 +116,12 @@ func scanRow(dest ...any) func(pgx.Rows) error {
 func (s *Store) retry(ctx context.Context, f func(context.Context, *pgx.Conn) error, codes ...string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.closed, cancel)()
+	detach := context.AfterFunc(s.closed, cancel)
+	defer detach()
+
 	for range maxAttempts {
-		if err = s.attempt(ctx, f); !hasCode(err, codes...) {
+		err = s.attempt(ctx, f)
+		if !hasCode(err, codes...) {
 			break
 		}
 	}
@@ -115,8 +140,10 @@ func (s *Store) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) 
 		delete(pg.CustomData(), unreplicated)
 		err = errors.New("the wait for the synchronous standby was canceled")
 	}
-	if pg.IsClosed() && ctx.Err() == nil || hasCode(err, codeReadOnly) {
-		s.pool.Reset() // the other connections lead to the same server, which may be the wrong one now
+
+	broken := pg.IsClosed() && ctx.Err() == nil
+	if broken || hasCode(err, codeReadOnly) {
+		s.pool.Reset() // The other connections lead to the same server, which may be the wrong one now.
 	}
 	if pg.IsClosed() {
 		// Free the slot now. pgx waits up to 15 s for an unresponsive server to confirm the close.
@@ -159,14 +186,17 @@ func classify(err error) error {
 		return fmt.Errorf("%w: %w", ErrNewerSchema, err)
 	case hasCode(err, codeNoStore):
 		pgErr, _ := errors.AsType[*pgconn.PgError](err)
-		return fmt.Errorf("%w: %w %s; in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema",
+		return fmt.Errorf("%w: %w %s; "+
+			"in a new cluster, run 'meshnode store init', and otherwise check the database and --store-schema",
 			store.ErrUnavailable, store.ErrNotInitialized, pgErr.Message)
 	case hasCode(err, codeReadOnly):
 		return fmt.Errorf("%w: %w", store.ErrReadOnly, err)
 	case hasCode(err, codeDiskFull):
 		return fmt.Errorf("%w: %w", store.ErrFull, err)
-	// The classes: connection, rollback, resources, lock timeout, cancel or shutdown, I/O.
-	case !fromServer, connecting, hasCode(err, codeUnconfirmed, "08", "40", "53", "55P03", "57", "58"):
+	case !fromServer,
+		connecting,
+		hasCode(err, codeUnconfirmed, codeLockTimeout),
+		hasCode(err, classConnection, classRollback, classResources, classIntervention, classSystem):
 		return fmt.Errorf("%w: %w", store.ErrUnavailable, err)
 	}
 	return fmt.Errorf("postgres: %w", err)

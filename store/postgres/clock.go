@@ -12,13 +12,20 @@ import (
 	"github.com/meshnode/meshnode/store/internal/clock"
 )
 
+// syncTimeout limits a periodic confirmation. A server that exceeds it counts as silent.
 const syncTimeout = 5 * time.Second
+
+// idMarker is set in the id of every store, so that no id is 0.
+const idMarker = 1 << 63
 
 // clockSync keeps store time independent of jumps of the server's clock.
 type clockSync struct {
-	lock    chan struct{} // held during a sync; not a mutex, because a sync waits for the server
-	latest  atomic.Pointer[clock.Reading]
-	firstID atomic.Uint64 // of the store in the first reading
+	// lock is held during a sync. It is not a mutex, because a sync waits for the server.
+	lock chan struct{}
+	// latest is nil before the first reading.
+	latest atomic.Pointer[clock.Reading]
+	// firstID is the id of the store in the first reading, or 0 before that. Calls fail for any other store.
+	firstID atomic.Uint64
 }
 
 // isStale reports whether the node has not seen the clock lately. It must then do so before a call: another
@@ -38,46 +45,85 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 	case <-ctx.Done():
 		return nil, classify(ctx.Err())
 	}
-	if r := s.clock.latest.Load(); r != nil && r.Sent.After(began) && advanceTo.IsZero() {
-		return r, nil
+
+	// Another sync may have begun and ended while this one waited for the lock.
+	advances := !advanceTo.IsZero()
+	latest := s.clock.latest.Load()
+	if !advances && latest != nil && latest.Sent.After(began) {
+		return latest, nil
 	}
+
 	for range maxAttempts {
-		r := clock.Reading{Sent: time.Now()}
-		var id int64
-		if err := s.run(ctx, selectAll, "read_clock", newArgs(), scanRow(&id, &r.Server, &r.Correction, &r.Confirmed, &r.Resumed)); err != nil {
+		r, err := s.readClock(ctx)
+		if err != nil {
 			return nil, err
 		}
-		r.ID, r.Received = uint64(id)|1<<63, time.Now()                   // an id is never 0
-		if first := s.clock.firstID.Load(); first != 0 && first != r.ID { // confirming its time would admit the calls in flight
-			s.clock.latest.Store(&r)
-			return &r, nil
+
+		// Confirming the time of a store that has replaced the first would admit the calls in flight.
+		firstID := s.clock.firstID.Load()
+		replaced := firstID != 0 && firstID != r.ID
+		if replaced {
+			s.clock.latest.Store(r)
+			return r, nil
 		}
-		next := clock.Reconcile(s.clock.latest.Load(), r)
-		if !advanceTo.IsZero() {
+
+		next := clock.Reconcile(s.clock.latest.Load(), *r)
+		if advances {
 			next.Advance(advanceTo)
 		}
-		if done, err := s.writeClock(ctx, &r, next, advanceTo.IsZero()); err != nil {
+		done, err := s.writeClock(ctx, r, next, !advances)
+		if err != nil {
 			return nil, err
-		} else if done {
+		}
+		if done {
 			s.clock.firstID.CompareAndSwap(0, r.ID)
-			s.clock.latest.Store(&r)
-			return &r, nil
+			s.clock.latest.Store(r)
+			return r, nil
 		}
 	}
 	return nil, fmt.Errorf("%w: the nodes keep conflicting over its clock", store.ErrUnavailable)
 }
 
+func (s *Store) readClock(ctx context.Context) (*clock.Reading, error) {
+	r := &clock.Reading{Sent: time.Now()}
+	var id int64
+	read := scanRow(&id, &r.Server, &r.Correction, &r.Confirmed, &r.Resumed)
+	if err := s.run(ctx, selectAll, "read_clock", newArgs(), read); err != nil {
+		return nil, err
+	}
+	r.Received = time.Now()
+	r.ID = uint64(id) | idMarker
+	return r, nil
+}
+
 // writeClock replaces the row of r by next, in the database and in r. It returns false if another node
 // was faster. If optional is set, a session that may not write succeeds, so that it can still read.
-func (s *Store) writeClock(ctx context.Context, r *clock.Reading, next clock.Row, optional bool) (done bool, err error) {
+func (s *Store) writeClock(ctx context.Context, r *clock.Reading, next clock.Row, optional bool) (bool, error) {
 	if next == r.Row {
 		return true, nil
 	}
-	a := newArgs().int(r.Confirmed).int(r.Correction).int(next.Confirmed).int(next.Correction).bool(next.Resumed).out(1)
-	err = s.run(ctx, "CALL", "write_clock", a, scanRow(&done))
-	if optional && (errors.Is(err, store.ErrReadOnly) || hasCode(err, codeNoPrivilege)) {
-		next.Resumed, done, err = r.Resumed, true, nil
-	} else if jump := time.Duration(r.Correction-next.Correction) * time.Microsecond; done && optional && !next.Resumed && jump != 0 {
+
+	a := newArgs().
+		int(r.Confirmed).
+		int(r.Correction).
+		int(next.Confirmed).
+		int(next.Correction).
+		bool(next.Resumed).
+		out(1)
+	var done bool
+	err := s.run(ctx, "CALL", "write_clock", a, scanRow(&done))
+
+	mayNotWrite := errors.Is(err, store.ErrReadOnly) || hasCode(err, codeNoPrivilege)
+	if optional && mayNotWrite {
+		next.Resumed = r.Resumed
+		r.Row = next
+		return true, nil
+	}
+
+	// The correction also changes, without a jump, when the clock is advanced or resumed.
+	jump := time.Duration(r.Correction-next.Correction) * time.Microsecond
+	jumped := jump != 0 && optional && !next.Resumed
+	if done && jumped {
 		s.log.Warn().Dur("jump_ms", jump).Msg("the clock of PostgreSQL has jumped; store time does not follow it")
 	}
 	r.Row = next
@@ -88,7 +134,9 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, next clock.Row
 func (s *Store) confirmLoop() {
 	for pause.For(s.closed, clock.ConfirmInterval) {
 		ctx, cancel := context.WithTimeout(s.closed, syncTimeout)
-		if _, err := s.syncClock(ctx, time.Time{}); err != nil && ctx.Err() != nil {
+		_, err := s.syncClock(ctx, time.Time{})
+		timedOut := err != nil && ctx.Err() != nil
+		if timedOut {
 			s.leaveServer()
 		}
 		cancel()
@@ -101,8 +149,14 @@ func (s *Store) Info(ctx context.Context) (store.Info, error) {
 	if err != nil {
 		return store.Info{}, err
 	}
-	info := store.Info{ID: r.ID, Now: time.UnixMicro(r.Now()).UTC(), Resumed: r.Resumed, Wall: time.UnixMicro(r.Server).UTC()}
-	if info.Lost, err = s.findLoss(ctx); err != nil {
+	info := store.Info{
+		ID:      r.ID,
+		Now:     time.UnixMicro(r.Now()).UTC(),
+		Resumed: r.Resumed,
+		Wall:    time.UnixMicro(r.Server).UTC(),
+	}
+	info.Lost, err = s.findLoss(ctx)
+	if err != nil {
 		return info, err
 	}
 	err = s.run(ctx, "SELECT", "why_degraded", newArgs(), scanRow(&info.Degraded))

@@ -14,21 +14,42 @@ import (
 // The queries of Export take the schema and the time of the snapshot. All return a kind, a key, the key of a row or
 // the id of a call, and the columns of loaded.
 const (
+	// noEntity has the last columns of loaded, which only an entity uses.
 	noEntity = `, NULL::bytea, NULL::bytea[], NULL::bytea[]`
 
-	exportEntities = `SELECT kind, key, ''::bytea, version, schema, state, meta, index_names, index_values FROM %[1]s.entities`
-	exportRows     = `SELECT e.kind, e.key, r.key, 0, 0, r.value` + noEntity + ` FROM %[1]s.entities e, LATERAL (
-		SELECT key, value FROM %[1]s.rows r WHERE incarnation = e.incarnation AND NOT EXISTS (
-			SELECT FROM %[1]s.garbage WHERE incarnation = e.incarnation AND r.key >= low AND r.key < high)
-		ORDER BY key OFFSET 0) r WHERE e.incarnation IS NOT NULL`
-	// The deletion of an entity copies its logged results to the table.
-	exportResults = `SELECT kind, key, call, expires, 0, value` + noEntity + ` FROM (
-		SELECT expires, kind, key, call, value FROM %[1]s.results UNION ALL
-		SELECT r.* FROM %[1]s.result_log l, unnest(l.results) r
-		WHERE r.expires > coalesce((SELECT expires FROM %[1]s.results WHERE call = r.call AND kind = r.kind AND key = r.key), 0)
-		) r WHERE expires - %[2]d > 0`
-	exportMessages = `SELECT kind, key, ''::bytea, coalesce(expires, 0), 0, record_send(m)` + noEntity + ` FROM %[1]s.messages m
-		WHERE coalesce(expires > %[2]d, true) ORDER BY status, seq`
+	exportEntities = `
+		SELECT kind, key, ''::bytea, version, schema, state, meta, index_names, index_values
+		FROM %[1]s.entities`
+
+	// exportRows omits the rows that were discarded, and are not pruned yet.
+	exportRows = `
+		SELECT e.kind, e.key, r.key, 0, 0, r.value` + noEntity + `
+		FROM %[1]s.entities e,
+			LATERAL (
+				SELECT key, value FROM %[1]s.rows r
+				WHERE incarnation = e.incarnation AND NOT EXISTS (
+					SELECT FROM %[1]s.garbage WHERE incarnation = e.incarnation AND r.key >= low AND r.key < high)
+				ORDER BY key OFFSET 0
+			) r
+		WHERE e.incarnation IS NOT NULL`
+
+	// exportResults omits a logged result that the table has too, because the deletion of its entity has copied it.
+	exportResults = `
+		SELECT kind, key, call, expires, 0, value` + noEntity + `
+		FROM (
+			SELECT expires, kind, key, call, value FROM %[1]s.results
+			UNION ALL
+			SELECT r.* FROM %[1]s.result_log l, unnest(l.results) r
+			WHERE r.expires > coalesce(
+				(SELECT expires FROM %[1]s.results WHERE call = r.call AND kind = r.kind AND key = r.key), 0)
+		) r
+		WHERE expires - %[2]d > 0`
+
+	exportMessages = `
+		SELECT kind, key, ''::bytea, coalesce(expires, 0), 0, record_send(m)` + noEntity + `
+		FROM %[1]s.messages m
+		WHERE coalesce(expires > %[2]d, true)
+		ORDER BY status, seq`
 )
 
 // Export implements store.Store. It occupies one connection with one read-only transaction, which
@@ -42,8 +63,9 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 	var yieldErr error
 	err := s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return s.export(ctx, conn, func(item store.Item) error {
-			if yieldErr = yield(item); yieldErr != nil {
-				cancel() // otherwise pgx would read all remaining rows
+			yieldErr = yield(item)
+			if yieldErr != nil {
+				cancel() // Otherwise pgx would read all remaining rows.
 			}
 			return yieldErr
 		})
@@ -53,9 +75,11 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 
 // export leaves the transaction open if it fails. The pool then closes the connection.
 func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Item) error) error {
+	// Parallel workers would interleave the rows of different entities.
 	const begin = `BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
-		SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0;
-		SET LOCAL max_parallel_workers_per_gather = 0` // workers would interleave the rows of entities
+		SET LOCAL statement_timeout = 0;
+		SET LOCAL idle_in_transaction_session_timeout = 0;
+		SET LOCAL max_parallel_workers_per_gather = 0`
 	if err := conn.PgConn().Exec(ctx, begin).Close(); err != nil {
 		return err
 	}
@@ -70,8 +94,10 @@ func (s *Store) export(ctx context.Context, conn *pgx.Conn, yield func(store.Ite
 		}
 		return rows.Err()
 	}
+
 	var now int64
-	err := query(fmt.Sprintf("SELECT %s.begin_call(%d)", s.schema, schemaVersion), func(rows pgx.Rows) error { return rows.Scan(&now) })
+	beginCall := fmt.Sprintf("SELECT %s.begin_call(%d)", s.schema, schemaVersion)
+	err := query(beginCall, func(rows pgx.Rows) error { return rows.Scan(&now) })
 	if err != nil {
 		return err
 	}
@@ -106,7 +132,8 @@ func scanItem(query string, rows pgx.Rows) (item store.Item, err error) {
 		item.Result = l.result(string(id))
 	default:
 		item.Message = new(store.Message)
-		if *item.Message, err = decodeMessage(rows.TypeMap(), l.data); item.Message.Status == store.Done {
+		*item.Message, err = decodeMessage(rows.TypeMap(), l.data)
+		if item.Message.Status == store.Done {
 			item.Expires = time.UnixMicro(l.number).UTC()
 		}
 	}

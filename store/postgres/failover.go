@@ -20,12 +20,17 @@ import (
 //
 // Invariant: timeline never decreases.
 type failover struct {
-	mu       sync.Mutex
-	server   string            // the host and port, as in the URL, of the latest connection
-	silent   bool              // that server has timed out since
-	timeline uint32            // the highest seen; 0 if the servers do not tell
-	acked    map[uint32]uint64 // by timeline: a WAL position just before the latest acknowledged commit record
-	lost     string            // see store.Info.Lost
+	mu sync.Mutex
+	// server is the host and port, as in the URL, of the latest connection.
+	server string
+	// silent means that this server has timed out since.
+	silent bool
+	// timeline is the highest that a server has reported. It is 0 if the servers do not tell.
+	timeline uint32
+	// acked has, for each timeline, a WAL position just before the latest acknowledged commit record.
+	acked map[uint32]uint64
+	// lost is store.Info.Lost.
+	lost string
 }
 
 func address(host string, port uint16) string { return net.JoinHostPort(host, strconv.Itoa(int(port))) }
@@ -33,19 +38,37 @@ func address(host string, port uint16) string { return net.JoinHostPort(host, st
 // beforeConnect makes a connection try the current server first, or last if that is silent. In the URL's order, each
 // would wait for a frozen server, or choose a former primary that waits forever for its standby.
 func (s *Store) beforeConnect(_ context.Context, cc *pgx.ConnConfig) error {
-	f := &s.failover
+	s.failover.orderServers(cc)
+	s.failover.trackServer(cc)
+	return nil
+}
+
+// orderServers rotates the servers of cc, so that the current one is first, or last if it is silent.
+func (f *failover) orderServers(cc *pgx.ConnConfig) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := append([]*pgconn.FallbackConfig{{Host: cc.Host, Port: cc.Port, TLSConfig: cc.TLSConfig}}, cc.Fallbacks...)
+	preferred := &pgconn.FallbackConfig{Host: cc.Host, Port: cc.Port, TLSConfig: cc.TLSConfig}
+	all := append([]*pgconn.FallbackConfig{preferred}, cc.Fallbacks...)
+
 	isCurrent := func(c *pgconn.FallbackConfig) bool { return address(c.Host, c.Port) == f.server }
 	first := max(slices.IndexFunc(all, isCurrent), 0)
-	for f.silent && first < len(all) && isCurrent(all[first]) { // sslmode=prefer lists each server twice
+	// This is a loop, because sslmode=prefer lists each server twice.
+	for f.silent && first < len(all) && isCurrent(all[first]) {
 		first++
 	}
-	all = slices.Concat(all[first:], all[:first])
-	cc.Host, cc.Port, cc.TLSConfig, cc.Fallbacks = all[0].Host, all[0].Port, all[0].TLSConfig, all[1:]
 
-	hostOf, lookup := map[string]string{}, cc.LookupFunc
+	all = slices.Concat(all[first:], all[:first])
+	cc.Host = all[0].Host
+	cc.Port = all[0].Port
+	cc.TLSConfig = all[0].TLSConfig
+	cc.Fallbacks = all[1:]
+}
+
+// trackServer makes the server that cc connects to the current one. A connection knows only its IP address, so this
+// records which host of the URL each address belongs to.
+func (f *failover) trackServer(cc *pgx.ConnConfig) {
+	hostOf := map[string]string{}
+	lookup := cc.LookupFunc
 	cc.LookupFunc = func(ctx context.Context, host string) ([]string, error) {
 		ips, err := lookup(ctx, host)
 		for _, ip := range ips {
@@ -54,13 +77,14 @@ func (s *Store) beforeConnect(_ context.Context, cc *pgx.ConnConfig) error {
 		return ips, err
 	}
 	cc.AfterConnect = func(_ context.Context, conn *pgconn.PgConn) error {
-		ip, port, _ := net.SplitHostPort(conn.Conn().RemoteAddr().String()) // Unix sockets keep their order
+		// The address of a Unix socket matches no server, so those keep their order.
+		ip, port, _ := net.SplitHostPort(conn.Conn().RemoteAddr().String())
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.server, f.silent = net.JoinHostPort(hostOf[ip], port), false
+		f.server = net.JoinHostPort(hostOf[ip], port)
+		f.silent = false
 		return nil
 	}
-	return nil
 }
 
 // leaveServer drops the connections to a server that does not answer.
@@ -71,16 +95,26 @@ func (s *Store) leaveServer() {
 	s.pool.Reset()
 }
 
-// selectTimeline returns the timeline, and the position at which it began. After a restart, the position is a later one.
+// selectTimeline returns the timeline, and the position at which it began. After a restart, the position is a later
+// one.
 const selectTimeline = `SELECT decode(left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), 'hex')
 	|| pg_lsn_send(coalesce(pg_last_wal_replay_lsn(), pg_current_wal_insert_lsn()))`
 
 // parsePosition decodes a result of selectTimeline or wal_position. The timeline of NULL is 0.
 func parsePosition(b []byte) (timeline uint32, position uint64) {
-	if len(b) != 4+8 {
+	const (
+		timelineSize = 4
+		positionSize = 8
+	)
+	if len(b) != timelineSize+positionSize {
 		return 0, 0
 	}
-	return binary.BigEndian.Uint32(b), binary.BigEndian.Uint64(b[4:])
+	return binary.BigEndian.Uint32(b), binary.BigEndian.Uint64(b[timelineSize:])
+}
+
+// formatPosition prints a WAL position as PostgreSQL does.
+func formatPosition(position uint64) string {
+	return fmt.Sprintf("%X/%X", position>>32, uint32(position))
 }
 
 // requirePrimary fails if conn leads to a standby or a former primary, which makes pgx try the next host.
@@ -88,18 +122,30 @@ func (s *Store) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
 	if conn.ParameterStatus("in_hot_standby") == "on" {
 		return fmt.Errorf("%w: the server is a standby", store.ErrReadOnly)
 	}
+
+	// A hosted service may withhold the functions of selectTimeline, with an error of one of these classes.
+	const (
+		classUnsupported = "0A"
+		classAccess      = "42"
+		classWrongState  = "55"
+	)
 	r := conn.ExecParams(ctx, selectTimeline, nil, nil, nil, []int16{pgx.BinaryFormatCode}).Read()
-	if hasCode(r.Err, "0A", "42", "55") { // a hosted service may withhold these functions
+	if hasCode(r.Err, classUnsupported, classAccess, classWrongState) {
 		return nil
-	} else if r.Err != nil || len(r.Rows) != 1 {
+	}
+	if r.Err != nil || len(r.Rows) != 1 {
 		return r.Err
 	}
+
 	timeline, began := parsePosition(r.Rows[0][0])
 	known := s.failover.observe(timeline, began)
 	if timeline < known {
-		return fmt.Errorf("the server has timeline %d, but a standby was promoted to timeline %d; stop it, or restart the node to use it", timeline, known)
-	} else if timeline > known && known != 0 {
-		s.pool.Reset() // the other connections lead to the former primary
+		return fmt.Errorf("the server has timeline %d, but a standby was promoted to timeline %d; "+
+			"stop it, or restart the node to use it", timeline, known)
+	}
+	promoted := known != 0 && timeline > known
+	if promoted {
+		s.pool.Reset() // The other connections lead to the former primary.
 	}
 	return nil
 }
@@ -112,12 +158,15 @@ func (f *failover) observe(timeline uint32, began uint64) (known uint32) {
 		if old >= timeline {
 			continue
 		}
-		if delete(f.acked, old); position >= began {
-			f.lost = fmt.Sprintf("PostgreSQL acknowledged a commit at %X/%X on timeline %d, but timeline %d began at %X/%X",
-				position>>32, uint32(position), old, timeline, began>>32, uint32(began))
+		delete(f.acked, old)
+		if position >= began {
+			f.lost = fmt.Sprintf("PostgreSQL acknowledged a commit at %s on timeline %d, but timeline %d began at %s",
+				formatPosition(position), old, timeline, formatPosition(began))
 		}
 	}
-	known, f.timeline = f.timeline, max(f.timeline, timeline)
+
+	known = f.timeline
+	f.timeline = max(known, timeline)
 	return known
 }
 
@@ -140,7 +189,9 @@ func (f *failover) hasPositions() bool {
 // findLoss returns store.Info.Lost. It asks the server, because a connection to a pooler outlives a failover.
 func (s *Store) findLoss(ctx context.Context) (lost string, err error) {
 	if s.failover.hasPositions() {
-		err = s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error { return s.requirePrimary(ctx, conn.PgConn()) })
+		err = s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			return s.requirePrimary(ctx, conn.PgConn())
+		})
 	}
 	s.failover.mu.Lock()
 	defer s.failover.mu.Unlock()

@@ -14,10 +14,15 @@ import (
 //
 // Invariant: keys and values have the same length.
 type loaded struct {
-	number       int64 // a version or an expiry
-	schema       uint32
-	data, meta   []byte   // data is a state, a value or a message
-	keys, values [][]byte // of index entries or rows
+	// number is a version or an expiry.
+	number int64
+	schema uint32
+	// data is a state, the value of a result or of a row, or a message.
+	data []byte
+	meta []byte
+	// keys and values are those of index entries or of rows.
+	keys   [][]byte
+	values [][]byte
 }
 
 // scan reads the leading columns into dest, and the others into l.
@@ -26,7 +31,13 @@ func (l *loaded) scan(rows pgx.Rows, dest ...any) error {
 }
 
 func (l *loaded) record(id store.EntityID) store.Record {
-	r := store.Record{Entity: id, Version: store.Version(l.number), Schema: l.schema, State: orNil(l.data), Meta: orNil(l.meta)}
+	r := store.Record{
+		Entity:  id,
+		Version: store.Version(l.number),
+		Schema:  l.schema,
+		State:   orNil(l.data),
+		Meta:    orNil(l.meta),
+	}
 	for i, name := range l.keys {
 		r.Indexes = append(r.Indexes, store.IndexEntry{Index: string(name), Value: string(l.values[i])})
 	}
@@ -55,38 +66,65 @@ func (l *loaded) value(rows pgx.Rows, r *store.Read) (v store.Value, err error) 
 	return v, err
 }
 
+// scanValues sets values to the result of the routine load, and returns store time.
+func scanValues(rows pgx.Rows, reads []store.Read, values []store.Value) (now time.Time, err error) {
+	clear(values) // An earlier attempt may have set some.
+	var l loaded
+	var position int
+	for rows.Next() {
+		if err := l.scan(rows, &position); err != nil {
+			return now, err
+		}
+		if position == 0 {
+			now = time.UnixMicro(l.number).UTC()
+			continue
+		}
+		if position > len(reads) {
+			return now, fmt.Errorf("a value for read %d of %d", position, len(reads))
+		}
+
+		i := position - 1
+		values[i], err = l.value(rows, &reads[i])
+		if err != nil {
+			return now, err
+		}
+	}
+	return now, nil
+}
+
 // Load implements store.Store.
 func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, error) {
 	var list array
 	for i := range reads {
 		r := &reads[i]
-		list.record().int32(int(r.Type)).int(int64(r.Known)).int(int64(max(r.Rows.Limit, 0))).bool(r.Rows.Reverse).
-			string(r.Entity.Kind).string(r.Entity.Key).string(r.ID).bytes(callHash(r.ID)).string(r.Rows.From).string(r.Rows.To)
+		list.record().
+			int32(int(r.Type)).
+			int(int64(r.Known)).
+			int(int64(max(r.Rows.Limit, 0))).
+			bool(r.Rows.Reverse).
+			string(r.Entity.Kind).
+			string(r.Entity.Key).
+			string(r.ID).
+			bytes(callHash(r.ID)).
+			string(r.Rows.From).
+			string(r.Rows.To)
 	}
+
 	var now time.Time
 	values := make([]store.Value, len(reads))
-	err := s.call(ctx, selectAll, "load", newArgs().int(store.PageBytes).arrays(list), func(rows pgx.Rows) (err error) {
-		clear(values)
-		var l loaded
-		for n := 0; err == nil && rows.Next(); {
-			switch err = l.scan(rows, &n); {
-			case err != nil:
-			case n == 0:
-				now = time.UnixMicro(l.number).UTC()
-			case n > len(reads):
-				err = fmt.Errorf("a value for read %d of %d", n, len(reads))
-			default:
-				values[n-1], err = l.value(rows, &reads[n-1])
-			}
-		}
+	a := newArgs().int(store.PageBytes).arrays(list)
+	err := s.call(ctx, selectAll, "load", a, func(rows pgx.Rows) (err error) {
+		now, err = scanValues(rows, reads, values)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range values {
-		values[i].Now, values[i].SameInstant = now, i > 0
-		if reads[i].Type <= store.ReadRows {
+		values[i].Now = now
+		values[i].SameInstant = i > 0 // All reads share one snapshot.
+		if reads[i].Type == store.ReadEntity || reads[i].Type == store.ReadRows {
 			values[i].Record.Entity = reads[i].Entity
 		}
 	}

@@ -80,22 +80,38 @@ func (s *Store) upgrade(ctx context.Context) error {
 	}
 }
 
-// migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each other's table
-// lock. Before that table exists, all but one fail to create it, and try again.
+// migrate brings the schema to schemaVersion, and creates it if create is set. Nodes that do so at once wait for each
+// other's lock on the table migrations. Before that table exists, all but one fail to create it, and try again.
 func (s *Store) migrate(ctx context.Context, create bool) error {
+	const (
+		codeDuplicateSchema = "42P06"
+		codeDuplicateTable  = "42P07"
+		codeDuplicateType   = "42710"
+	)
+	script := fmt.Sprintf(migrationScript, schemaVersion, s.migrationSteps(), s.schema, create)
+	run := func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, script).Close() }
+	return s.retry(ctx, run, codeUnique, codeDeadlock, codeDuplicateSchema, codeDuplicateTable, codeDuplicateType)
+}
+
+// migrationSteps returns the PL/pgSQL that runs each migration after the version in the variable installed.
+func (s *Store) migrationSteps() string {
 	var steps strings.Builder
 	execute := func(name string) {
-		sql, _ := sqlFiles.ReadFile(name) // embedded
-		fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", strings.ReplaceAll(string(sql), "meshnode.", s.schema+"."))
+		sql, _ := sqlFiles.ReadFile(name) // The files are embedded, so this cannot fail.
+		qualified := strings.ReplaceAll(string(sql), "meshnode.", s.schema+".")
+		fmt.Fprintf(&steps, "EXECUTE $file$%s$file$;\n", qualified)
 	}
+
 	for i, m := range migrations {
-		fmt.Fprintf(&steps, "IF installed <= %d THEN\n", i)
-		execute(fmt.Sprintf("migrations/%d.sql", i+1))
-		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\n", s.schema, i+1)
-		if i > 0 { // the column exists
-			fmt.Fprintf(&steps, "UPDATE %s.migrations SET oldest_client = %d WHERE version = %d;\n", s.schema, m.oldestClient, i+1)
+		version := i + 1
+		fmt.Fprintf(&steps, "IF installed < %d THEN\n", version)
+		execute(fmt.Sprintf("migrations/%d.sql", version))
+		fmt.Fprintf(&steps, "INSERT INTO %s.migrations VALUES (%d);\n", s.schema, version)
+		if version > 1 { // Migration 2 adds the column.
+			fmt.Fprintf(&steps, "UPDATE %s.migrations SET oldest_client = %d WHERE version = %d;\n",
+				s.schema, m.oldestClient, version)
 		}
-		if i+1 == schemaVersion {
+		if version == schemaVersion {
 			routines, _ := sqlFiles.ReadDir("routines")
 			for _, file := range routines {
 				execute("routines/" + file.Name())
@@ -103,9 +119,5 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		}
 		steps.WriteString("END IF;\n")
 	}
-	script := fmt.Sprintf(migrationScript, schemaVersion, steps.String(), s.schema, create)
-	const duplicateSchema, duplicateTable, duplicateType = "42P06", "42P07", "42710"
-	return s.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.PgConn().Exec(ctx, script).Close()
-	}, codeUnique, codeDeadlock, duplicateSchema, duplicateTable, duplicateType)
+	return steps.String()
 }

@@ -51,13 +51,17 @@ type Store struct {
 	schema string // quoted
 	log    zerolog.Logger
 
-	stop      context.CancelFunc
-	closed    context.Context // done once Close is called
-	workers   sync.WaitGroup
-	clock     clockSync
-	failover  failover
-	upgrading chan struct{} // held during upgrade
-	skipPuts  atomic.Int64  // if positive, the number of rounds that skip commit_puts
+	// closed is done once Close has called stop.
+	closed  context.Context
+	stop    context.CancelFunc
+	workers sync.WaitGroup
+
+	clock    clockSync
+	failover failover
+	// upgrading is held during a migration that a call has started.
+	upgrading chan struct{}
+	// skipPuts, if positive, is the number of rounds that skip commit_puts.
+	skipPuts atomic.Int64
 }
 
 var _ store.Store = (*Store)(nil)
@@ -65,7 +69,8 @@ var _ store.Store = (*Store)(nil)
 const (
 	connectTimeout = 5 * time.Second
 	// By default, the pool has room for a node's concurrent commits beside its reads, and shrinks soon after a burst.
-	maxConns, maxIdle = 16, time.Minute
+	maxConns = 16
+	maxIdle  = time.Minute
 )
 
 var schemaName = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
@@ -84,32 +89,50 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 func newStore(ctx context.Context, cfg Config) (*Store, error) {
 	schema := cmp.Or(cfg.Schema, "meshnode")
 	if !schemaName.MatchString(schema) || strings.HasPrefix(schema, "pg_") {
-		return nil, fmt.Errorf("postgres: invalid schema %q; want 1 to 63 of a-z, 0-9, - and _, without the prefix pg_", schema)
+		return nil, fmt.Errorf(
+			"postgres: invalid schema %q; want 1 to 63 of a-z, 0-9, - and _, without the prefix pg_", schema)
 	}
-	pc, err := parseURL(cfg.URL)
+	poolConfig, err := parseURL(cfg.URL)
 	if err != nil {
 		return nil, err
 	}
-	if !strings.Contains(cfg.URL, "pool_max_conns=") {
-		pc.MaxConns = maxConns
+	applyDefaults(poolConfig, cfg)
+
+	s := &Store{
+		schema:    `"` + schema + `"`,
+		log:       cfg.Logger,
+		clock:     clockSync{lock: make(chan struct{}, 1)},
+		failover:  failover{acked: map[uint32]uint64{}},
+		upgrading: make(chan struct{}, 1),
 	}
-	if !strings.Contains(cfg.URL, "pool_max_conn_idle_time=") {
-		pc.MaxConnIdleTime = maxIdle
-	}
-	pc.PingTimeout = cmp.Or(pc.PingTimeout, connectTimeout)
-	cc := pc.ConnConfig
-	cc.Password = cmp.Or(cfg.Password, cc.Password)
-	cc.ConnectTimeout = cmp.Or(cc.ConnectTimeout, connectTimeout)
-	cc.RuntimeParams["application_name"] = cmp.Or(cc.RuntimeParams["application_name"], "meshnode")
-	cc.OnNotice = onNotice
-	s := &Store{schema: `"` + schema + `"`, log: cfg.Logger, upgrading: make(chan struct{}, 1), clock: clockSync{lock: make(chan struct{}, 1)}}
-	s.failover.acked, pc.BeforeConnect, cc.ValidateConnect = map[uint32]uint64{}, s.beforeConnect, s.requirePrimary
+	poolConfig.BeforeConnect = s.beforeConnect
+	poolConfig.ConnConfig.ValidateConnect = s.requirePrimary
+	poolConfig.ConnConfig.OnNotice = onNotice
+
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
-	if s.pool, err = pgxpool.NewWithConfig(s.closed, pc); err != nil {
+	s.pool, err = pgxpool.NewWithConfig(s.closed, poolConfig)
+	if err != nil {
 		s.stop()
 		return nil, fmt.Errorf("postgres: %w", err)
 	}
 	return s, nil
+}
+
+// applyDefaults sets the password of cfg, and the parameters that its URL omits.
+func applyDefaults(pool *pgxpool.Config, cfg Config) {
+	// pgx has already filled in its own defaults for these two, so only the URL tells whether they were set.
+	if !strings.Contains(cfg.URL, "pool_max_conns=") {
+		pool.MaxConns = maxConns
+	}
+	if !strings.Contains(cfg.URL, "pool_max_conn_idle_time=") {
+		pool.MaxConnIdleTime = maxIdle
+	}
+	pool.PingTimeout = cmp.Or(pool.PingTimeout, connectTimeout)
+
+	conn := pool.ConnConfig
+	conn.Password = cmp.Or(cfg.Password, conn.Password)
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
+	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "meshnode")
 }
 
 // parseURL never quotes the URL or the parser's error: a password cannot be found reliably in a
@@ -128,7 +151,8 @@ func parseURL(url string) (*pgxpool.Config, error) {
 		return nil, fmt.Errorf("postgres: %w", pathErr)
 	}
 	if err != nil {
-		return nil, errors.New("postgres: invalid URL or PG* environment variable; the details may contain a password and are omitted")
+		return nil, errors.New(
+			"postgres: invalid URL or PG* environment variable; the details may contain a password and are omitted")
 	}
 	return pc, nil
 }
@@ -158,14 +182,17 @@ const (
 func (s *Store) pruneLoop() {
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
-	for failing := false; ; {
+	failing := false
+	for {
 		select {
 		case <-s.closed.Done():
 			return
 		case <-tick.C:
 		}
+
 		err := s.prune()
-		if err != nil && !errors.Is(err, store.ErrNotInitialized) && !failing && s.closed.Err() == nil {
+		expected := errors.Is(err, store.ErrNotInitialized) || s.closed.Err() != nil
+		if err != nil && !expected && !failing {
 			s.log.Warn().Err(err).Msg("cannot prune expired records in PostgreSQL")
 		}
 		failing = err != nil
@@ -173,11 +200,14 @@ func (s *Store) pruneLoop() {
 }
 
 // prune deletes expired records and discarded rows in steps, until none are left or another node takes over.
-func (s *Store) prune() (err error) {
-	for more := true; more && err == nil; {
+func (s *Store) prune() error {
+	for {
+		var more bool
 		ctx, cancel := context.WithTimeout(s.closed, pruneTimeout)
-		err = s.call(ctx, "CALL", "prune", newArgs().int(pruneRows).out(1), scanRow(&more))
+		err := s.call(ctx, "CALL", "prune", newArgs().int(pruneRows).out(1), scanRow(&more))
 		cancel()
+		if err != nil || !more {
+			return err
+		}
 	}
-	return err
 }

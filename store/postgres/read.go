@@ -42,7 +42,12 @@ func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (stor
 // Scan implements store.Store.
 func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
 	last := q.Prefix + strings.Repeat("\xff", store.MaxKey)
-	a := newArgs().string(q.Kind).string(max(q.Prefix, q.From)).string(last).string(q.Without).int(int64(max(q.Limit, 0)))
+	a := newArgs().
+		string(q.Kind).
+		string(max(q.Prefix, q.From)).
+		string(last).
+		string(q.Without).
+		int(int64(max(q.Limit, 0)))
 	return collect(ctx, s, "scan", a, func(rows pgx.Rows) (store.Record, error) {
 		r := store.Record{Entity: store.EntityID{Kind: q.Kind}}
 		err := rows.Scan((*text)(&r.Entity.Key), &r.Version, &r.Schema)
@@ -50,22 +55,36 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	})
 }
 
+// findBounds returns the entry at which the routine find starts, and the value at which it stops.
+func findBounds(q *store.FindQuery) (start store.Match, stop string) {
+	if q.Reverse {
+		if q.After != nil && q.After.Value < q.To {
+			return *q.After, q.From
+		}
+		return store.Match{Value: q.To}, q.From
+	}
+
+	if q.After != nil && q.After.Value >= q.From {
+		// In this direction the start is inclusive, so it is the lowest entry that can follow After.
+		return store.Match{Value: q.After.Value, Key: q.After.Key + "\x00"}, q.To
+	}
+	return store.Match{Value: q.From}, q.To
+}
+
 // Find implements store.Store.
 func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, error) {
-	start, stop := store.Match{Value: q.From}, q.To
-	if q.Reverse {
-		start, stop = store.Match{Value: q.To}, q.From
-	}
-	switch {
-	case q.After == nil:
-	case q.Reverse && q.After.Value < q.To:
-		start = *q.After
-	case !q.Reverse && q.After.Value >= q.From:
-		start = store.Match{Value: q.After.Value, Key: q.After.Key + "\x00"}
-	}
+	start, stop := findBounds(&q)
+	a := newArgs().
+		string(q.Kind).
+		string(q.Index).
+		bool(q.Reverse).
+		string(start.Value).
+		string(start.Key).
+		string(stop).
+		int(int64(max(q.Limit, 0)))
+
 	var found store.Matches
 	var keys, values [][]byte
-	a := newArgs().string(q.Kind).string(q.Index).bool(q.Reverse).string(start.Value).string(start.Key).string(stop).int(int64(max(q.Limit, 0)))
 	if err := s.call(ctx, selectAll, "find", a, scanRow(&found.Incomplete, &keys, &values)); err != nil {
 		return store.Matches{}, err
 	}
@@ -104,7 +123,9 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 }
 
 // collect calls a function, and decodes each row that it returns.
-func collect[T any](ctx context.Context, s *Store, function string, a *args, decode func(pgx.Rows) (T, error)) (list []T, err error) {
+func collect[T any](
+	ctx context.Context, s *Store, function string, a *args, decode func(pgx.Rows) (T, error),
+) (list []T, err error) {
 	err = s.call(ctx, selectAll, function, a, func(rows pgx.Rows) (err error) {
 		list, err = pgx.AppendRows([]T(nil), rows, func(pgx.CollectableRow) (T, error) { return decode(rows) })
 		return err
@@ -120,15 +141,38 @@ func decodeMessage(types *pgtype.Map, data []byte) (store.Message, error) {
 	var m store.Message
 	var code int64
 	err := types.Scan(pgtype.RecordOID, pgtype.BinaryFormatCode, data, pgtype.CompositeFields{
-		&m.Seq, (*micros)(&m.Created), (*micros)(&m.Due), (*micros)(&m.NextAttempt), &m.Attempts, &m.Crashes,
-		&code, (*uint8)(&m.Status), &m.Ordered, &m.Blocked, &m.Claimed, (*text)(&m.ID), (*text)(&m.Target.Kind),
-		(*text)(&m.Target.Key), (*text)(&m.Method), (*text)(&m.Timer), (*text)(&m.Error),
-		&m.Header, &m.Body, &m.Reply, nil, nil, nil,
+		&m.Seq,
+		(*micros)(&m.Created),
+		(*micros)(&m.Due),
+		(*micros)(&m.NextAttempt),
+		&m.Attempts,
+		&m.Crashes,
+		&code,
+		(*uint8)(&m.Status),
+		&m.Ordered,
+		&m.Blocked,
+		&m.Claimed,
+		(*text)(&m.ID),
+		(*text)(&m.Target.Kind),
+		(*text)(&m.Target.Key),
+		(*text)(&m.Method),
+		(*text)(&m.Timer),
+		(*text)(&m.Error),
+		&m.Header,
+		&m.Body,
+		&m.Reply,
+		nil, // expires
+		nil, // ready
+		nil, // class
 	})
 	if err != nil {
 		return store.Message{}, fmt.Errorf("decode a message: %w", err)
 	}
-	m.Code, m.Header, m.Body, m.Reply = uint64(code), orNil(m.Header), orNil(m.Body), orNil(m.Reply)
+
+	m.Code = uint64(code)
+	m.Header = orNil(m.Header)
+	m.Body = orNil(m.Body)
+	m.Reply = orNil(m.Reply)
 	return m, nil
 }
 
@@ -143,7 +187,8 @@ func orNil(b []byte) []byte {
 type micros time.Time
 
 func (t *micros) ScanInt64(v pgtype.Int8) error {
-	if *t = (micros{}); v.Valid {
+	*t = micros{}
+	if v.Valid {
 		*t = micros(time.UnixMicro(v.Int64).UTC())
 	}
 	return nil
