@@ -1,7 +1,6 @@
 package mongodb
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 
@@ -14,10 +13,14 @@ import (
 // between writes, so this is what makes transactions serializable, also across shards.
 type batch struct {
 	workset
-	now     int64
-	last    int64              // the greatest result of next
-	timers  map[string][]docID // by entity; includes all timers of those that the batch deletes
-	stalled map[string]bool    // the entities whose first pending Ordered message is still blocked
+	// now is store time, in Unix microseconds.
+	now int64
+	// last is the greatest result of next.
+	last int64
+	// timers has the ids of timers by entity. It includes all timers of the entities that the batch deletes.
+	timers map[string][]docID
+	// stalled has the entities whose first pending Ordered message is still blocked.
+	stalled map[string]bool
 }
 
 // lock returns the entity's head, and makes sure that it changes: the server skips a write that changes nothing.
@@ -45,52 +48,81 @@ func (b *batch) expireHeads() {
 		if d.Type != typeHead {
 			continue
 		}
-		if d.Expires = 0; d.Version == 0 && d.Queued == 0 {
+		d.Expires = 0
+		onlyLock := d.Version == 0 && d.Queued == 0
+		if onlyLock {
 			d.Expires = d.Last + 1
 		}
 	}
 }
 
+// conflicts reports whether a precondition of t does not hold.
 func (b *batch) conflicts(t *store.Txn) bool {
-	for _, c := range t.Changes {
-		var version store.Version
-		if head := b.docs[headID(c.Entity)]; head != nil {
-			version = store.Version(head.Version)
-		}
-		if version != c.Version || version == 0 && (c.Op == store.Patch || c.Op == store.Reindex) {
+	for i := range t.Changes {
+		if b.changeConflicts(&t.Changes[i]) {
 			return true
 		}
-		for _, r := range c.Results {
-			if r.Expires.UnixMicro() <= b.now || b.docs[idOf(c.Entity, typeResult, r.Call)].live(b.now) {
-				return true
-			}
+	}
+	for i := range t.Updates {
+		u := &t.Updates[i]
+		d := b.docs[idOf(u.Target, typeMessage, u.ID)]
+		asExpected := d != nil && uint64(d.Message.Seq) == u.Seq && d.Message.Class.status() == u.From
+		if !asExpected {
+			return true
 		}
 	}
-	return slices.ContainsFunc(t.Updates, func(u store.Update) bool {
-		d := b.docs[idOf(u.Target, typeMessage, u.ID)]
-		return d == nil || uint64(d.Message.Seq) != u.Seq || d.Message.Class.status() != u.From
-	})
+	return false
 }
 
+func (b *batch) changeConflicts(c *store.Change) bool {
+	var version store.Version
+	if head := b.docs[headID(c.Entity)]; head != nil {
+		version = store.Version(head.Version)
+	}
+	if version != c.Version {
+		return true
+	}
+	needsEntity := c.Op == store.Patch || c.Op == store.Reindex
+	if needsEntity && version == 0 {
+		return true
+	}
+
+	for _, r := range c.Results {
+		expired := r.Expires.UnixMicro() <= b.now
+		recorded := b.docs[idOf(c.Entity, typeResult, r.Call)].live(b.now)
+		if expired || recorded {
+			return true
+		}
+	}
+	return false
+}
+
+// apply applies a transaction unless it conflicts.
 func (b *batch) apply(t *store.Txn) store.Outcome {
 	out := store.Outcome{Now: timeOf(b.now)}
 	if b.conflicts(t) {
 		out.Err = store.ErrConflict
 		return out
 	}
+
 	for i := range t.Updates {
 		b.update(&t.Updates[i])
 	}
+
+	// All entities get the same version, which is new to each of them once all are locked.
 	heads := make([]*document, len(t.Changes))
 	for i := range t.Changes {
 		heads[i] = b.lock(t.Changes[i].Entity)
 	}
 	version := b.last
 	for i, head := range heads {
-		if b.change(head, &t.Changes[i], version); i == 0 || t.Changes[i].Op.Writes() {
+		c := &t.Changes[i]
+		b.change(head, c, version)
+		if i == 0 || c.Op.Writes() {
 			out.Version = store.Version(head.Version)
 		}
 	}
+
 	for _, m := range t.Remove {
 		b.lock(m.Target)
 		b.removeTimer(idOf(m.Target, typeMessage, m.ID))
@@ -103,12 +135,14 @@ func (b *batch) apply(t *store.Txn) store.Outcome {
 	return out
 }
 
+// change applies c to the entity with this head. A write gives it the version.
 func (b *batch) change(head *document, c *store.Change, version int64) {
 	for _, r := range c.Results {
 		d := b.put(idOf(c.Entity, typeResult, r.Call))
 		d.Expires = r.Expires.UnixMicro()
 		b.set(d, &d.Data, r.Value)
 	}
+
 	switch c.Op {
 	case store.Put:
 		head.Schema = c.Schema
@@ -122,26 +156,41 @@ func (b *batch) change(head *document, c *store.Change, version int64) {
 	case store.Reindex:
 		b.reindex(head, c)
 	case store.Delete:
-		b.reindex(head, c)
-		b.discard(head, head.rowID("").Key, head.rowID("").Key+sep)
-		for _, id := range b.timers[head.ID.Entity] {
-			b.removeTimer(id)
-		}
-		absent := b.put(head.ID)
-		absent.Last, absent.Queued, head.Version = head.Last, head.Queued, 0
+		b.reindex(head, c) // A deletion has no entries, so this removes all.
+		b.deleteEntity(head)
 	}
+
 	if c.Op.Writes() {
-		head.Version, head.Last = version, version
+		head.Version = version
+		head.Last = version
 		b.writeRows(head, c)
 	}
 }
 
+// deleteEntity deletes an entity's state, rows and timers. Its head remains, as the lock on its other records.
+func (b *batch) deleteEntity(head *document) {
+	rowPrefix := head.rowID("").Key
+	b.discard(head, rowPrefix, rowPrefix+sep)
+	for _, id := range b.timers[head.ID.Entity] {
+		b.removeTimer(id)
+	}
+
+	absent := b.put(head.ID)
+	absent.Last = head.Last
+	absent.Queued = head.Queued
+	head.Version = 0 // apply reads the outcome's version from the old head.
+}
+
 func (b *batch) writeRows(head *document, c *store.Change) {
+	if len(c.Rows) > 0 && head.Incarnation == 0 {
+		head.Incarnation = head.Version
+	}
 	for _, row := range c.Rows {
-		if head.Incarnation = cmp.Or(head.Incarnation, head.Version); len(row.Value) == 0 {
-			b.remove(head.rowID(row.Key))
+		id := head.rowID(row.Key)
+		if len(row.Value) == 0 {
+			b.remove(id)
 		} else {
-			d := b.put(head.rowID(row.Key))
+			d := b.put(id)
 			b.set(d, &d.Data, row.Value)
 		}
 	}
@@ -152,33 +201,42 @@ func (b *batch) writeRows(head *document, c *store.Change) {
 
 // discard leaves a range of rows to the pruner, so that the cost of a commit does not depend on their number.
 func (b *batch) discard(head *document, from, to string) {
-	if head.Incarnation != 0 && from < to {
-		d := b.put(docID{head.ID.Entity, typeGarbage + strconv.FormatInt(b.next(head), 16)})
-		d.Expires, d.Garbage = b.now, &store.Range{From: from, To: to}
+	hasRows := head.Incarnation != 0
+	if !hasRows || from >= to {
+		return
 	}
+	uniqueName := strconv.FormatInt(b.next(head), 16)
+	d := b.put(docID{Entity: head.ID.Entity, Key: typeGarbage + uniqueName})
+	d.Expires = b.now
+	d.Garbage = &store.Range{From: from, To: to}
 }
 
-// reindex writes only the entries that change.
+// reindex gives an entity the index entries of c. It writes only the entries that change.
 func (b *batch) reindex(head *document, c *store.Change) {
 	old := head.Indexes
-	head.Indexes, head.Coverage = nil, entityKey(c.Entity.Kind, "")
+	head.Indexes = nil
+	head.Coverage = entityKey(c.Entity.Kind, "")
 	for _, e := range c.Indexes {
 		head.Indexes = append(head.Indexes, store.IndexEntry{Index: encode(e.Index), Value: encode(e.Value)})
 		head.Coverage += encode(e.Index) + sep
 	}
+
 	for _, e := range old {
 		if !slices.Contains(head.Indexes, e) {
-			b.remove(docID{head.ID.Entity, typeEntry + e.Index})
+			b.remove(head.entryID(e))
 		}
 	}
 	for i, e := range c.Indexes {
-		if e.Value != "" && !slices.Contains(old, head.Indexes[i]) {
-			d := b.put(idOf(c.Entity, typeEntry, e.Index))
-			d.Entry, d.Data.Bytes = entryKey(c.Entity.Kind, e.Index, store.Match{Value: e.Value, Key: c.Entity.Key}), []byte(e.Value)
+		if e.Value == "" || slices.Contains(old, head.Indexes[i]) {
+			continue
 		}
+		d := b.put(idOf(c.Entity, typeEntry, e.Index))
+		d.Entry = entryKey(c.Entity.Kind, e.Index, store.Match{Value: e.Value, Key: c.Entity.Key})
+		d.Data.Bytes = []byte(e.Value)
 	}
 }
 
+// removeTimer removes a message if it exists and is a timer.
 func (b *batch) removeTimer(id docID) {
 	if d := b.docs[id]; d != nil && d.Message.Timer != "" {
 		b.remove(id)
@@ -187,16 +245,21 @@ func (b *batch) removeTimer(id docID) {
 
 // send returns false if it skips m.
 func (b *batch) send(m *store.Message) bool {
-	head, id, role := b.lock(m.Target), idOf(m.Target, typeMessage, m.ID), rolePlain
-	if m.Timer != "" {
+	head := b.lock(m.Target)
+	id := idOf(m.Target, typeMessage, m.ID)
+	role := rolePlain
+	switch {
+	case m.Timer != "":
+		role = roleTimer
 		b.removeTimer(id)
-		role, b.timers[id.Entity] = roleTimer, append(b.timers[id.Entity], id)
-	} else if m.Ordered {
+		b.timers[id.Entity] = append(b.timers[id.Entity], id)
+	case m.Ordered:
 		role = roleOrdered
 	}
 	if b.docs[id].live(b.now) {
 		return false
 	}
+
 	due := m.Due.UnixMicro()
 	if m.Due.IsZero() {
 		due = b.now + m.Delay.Microseconds()
@@ -212,35 +275,62 @@ func (b *batch) send(m *store.Message) bool {
 // enqueue makes m the last pending message of its target.
 func (b *batch) enqueue(head *document, m *message, role class, due int64) {
 	if role == roleOrdered {
-		if head.Queued++; head.Queued > 1 {
+		head.Queued++
+		if head.Queued > 1 {
 			role = roleBlocked
 		}
 	}
-	m.Class, m.Seq, m.Due, m.Next, m.Attempts = classOf(store.Pending, role), b.next(head), due, due, 0
+	m.Class = classOf(store.Pending, role)
+	m.Seq = b.next(head)
+	m.Due = due
+	m.Next = due
+	m.Attempts = 0
 }
 
+// dequeue accounts for an ordered message with this role that is no longer pending.
+func (b *batch) dequeue(head *document, role class) {
+	head.Queued--
+	wasFirst := role == roleOrdered
+	switch {
+	case head.Queued == 0:
+		delete(b.stalled, head.ID.Entity)
+	case wasFirst:
+		b.stalled[head.ID.Entity] = true
+	}
+}
+
+// update applies an update as store.Update describes it.
 func (b *batch) update(u *store.Update) {
-	head, d := b.lock(u.Target), b.docs[idOf(u.Target, typeMessage, u.ID)]
-	m, role, at := d.Message, d.Message.Class.role(), b.now+u.Delay.Microseconds()
+	head := b.lock(u.Target)
+	d := b.docs[idOf(u.Target, typeMessage, u.ID)]
 	b.dirty[d.ID] = true
-	m.Claimed, m.Crashes, m.Code = u.Claimed, u.Crashes, int64(u.Code)
+
+	m := d.Message
+	m.Claimed = u.Claimed
+	m.Crashes = u.Crashes
+	m.Code = int64(u.Code)
 	b.set(d, &m.Error, []byte(u.Error))
 	b.set(d, &m.Reply, u.Reply)
+
+	role := m.Class.role()
+	afterDelay := b.now + u.Delay.Microseconds()
 	if u.To == store.Pending {
-		if m.Next = at; u.From == store.Dead {
-			b.enqueue(head, m, role, at)
+		m.Next = afterDelay
+		if u.From == store.Dead {
+			b.enqueue(head, m, role, afterDelay)
 		}
 		return
 	}
-	if u.From == store.Pending && role >= roleOrdered {
-		if head.Queued--; head.Queued == 0 {
-			delete(b.stalled, d.ID.Entity)
-		} else if role == roleOrdered {
-			b.stalled[d.ID.Entity] = true
-		}
+
+	if u.From == store.Pending && m.Class.ordered() {
+		b.dequeue(head, role)
 	}
-	if m.Class = classOf(u.To, min(role, roleOrdered)); u.To == store.Done {
-		d.Expires = at
+	if role == roleBlocked {
+		role = roleOrdered // Only a pending message is blocked.
+	}
+	m.Class = classOf(u.To, role)
+	if u.To == store.Done {
+		d.Expires = afterDelay
 	}
 	if !d.live(b.now) {
 		b.remove(d.ID)

@@ -55,16 +55,24 @@ func random(n int64) int64 {
 	return int64(binary.BigEndian.Uint64(b[:]) % uint64(n))
 }
 
-// backOff waits before a retry. It returns false if ctx is done.
+// The longest pause before a retry starts at firstBackOff, and doubles up to maxDoublings times.
+const (
+	firstBackOff = 8 * time.Millisecond
+	maxDoublings = 5
+)
+
+// backOff waits for a random time before a retry. It returns false if ctx is done.
 func backOff(ctx context.Context, attempt int) bool {
-	return pause.For(ctx, time.Duration(random(int64(8*time.Millisecond)<<min(attempt, 5))))
+	longest := firstBackOff << min(attempt, maxDoublings)
+	return pause.For(ctx, time.Duration(random(int64(longest))))
 }
 
 // run calls f with a context that Close cancels, and wraps its error in the named error for the cause.
 func (s *Store) run(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.closed, cancel)()
+	detach := context.AfterFunc(s.closed, cancel)
+	defer detach()
 	err := s.closed.Err()
 	if err == nil {
 		err = f(ctx)
@@ -93,9 +101,10 @@ func (s *Store) call(ctx context.Context, f func(context.Context) error) error {
 	return s.run(ctx, func(ctx context.Context) error {
 		_, err := s.now()
 		if errors.Is(err, errStaleClock) {
-			if _, err = s.syncClock(ctx, time.Time{}); err == nil {
-				_, err = s.now()
+			if _, err := s.syncClock(ctx, time.Time{}); err != nil {
+				return err
 			}
+			_, err = s.now()
 		}
 		if err != nil {
 			return err
@@ -123,29 +132,42 @@ func (s *Store) attempt(ctx context.Context, f func(context.Context) error) (ret
 	if err != nil {
 		return false, err
 	}
-	defer func() { // aborts even if ctx is done, because an open transaction keeps its locks
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		end := func() { session.EndSession(cleanup); cancel() }
-		if ctx.Err() != nil {
-			go end()
-		} else {
-			end()
-		}
-	}()
+	defer endSession(ctx, session)
 	if err := session.StartTransaction(); err != nil {
 		return false, err
 	}
-	if err = f(mongo.NewSessionContext(ctx, session)); hasCode(err, codeWriteConflict, codeDuplicateKey) {
+
+	err = f(mongo.NewSessionContext(ctx, session))
+	if hasCode(err, codeWriteConflict, codeDuplicateKey) {
 		s.contended.Store(true)
 		return false, errLocked
-	} else if err != nil {
-		if hasCode(err, codeLockTimeout) { // a chunk migration may be waiting for an abandoned transaction
-			s.contended.Store(true)
-		}
+	}
+	if hasCode(err, codeLockTimeout) {
+		s.contended.Store(true) // A chunk migration may be waiting for an abandoned transaction.
+	}
+	if err != nil {
 		return isTransient(err) && !mongo.IsTimeout(err), err
 	}
+
+	// After any other error of the commit, the transaction may have been applied.
 	err = session.CommitTransaction(ctx)
-	return isTransient(err) && hasCode(err, codeNoSuchTransaction), err
+	notApplied := isTransient(err) && hasCode(err, codeNoSuchTransaction)
+	return notApplied, err
+}
+
+// endSession aborts the session's transaction if that is still open, because it would keep its locks. If ctx is done,
+// it does so in the background.
+func endSession(ctx context.Context, session *mongo.Session) {
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	end := func() {
+		session.EndSession(cleanup)
+		cancel()
+	}
+	if ctx.Err() != nil {
+		go end()
+	} else {
+		end()
+	}
 }
 
 // snapshot lets f read all shards as of one instant during the call. A router's own choice of that instant could
@@ -154,21 +176,25 @@ func (s *Store) attempt(ctx context.Context, f func(context.Context) error) (ret
 func (s *Store) snapshot(ctx context.Context, ids []docID, f func(context.Context) error) error {
 	var barrier *mongo.Session
 	err := s.transact(ctx, func(ctx context.Context) (err error) {
-		if barrier = mongo.SessionFromContext(ctx); len(ids) > 0 {
+		barrier = mongo.SessionFromContext(ctx)
+		if len(ids) > 0 {
 			_, err = s.fetch(ctx, ids)
 		} else {
-			_, err = s.list(ctx, query{index: byExpiry, filter: bson.M{"x": -1}}) // reaches every shard, and matches nothing
+			// This query reaches every shard, and matches nothing.
+			_, err = s.list(ctx, query{index: byExpiry, filter: bson.M{"x": -1}})
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	t, i, ok := barrier.ClusterTime().Lookup("$clusterTime", "clusterTime").TimestampOK()
+
+	seconds, increment, ok := barrier.ClusterTime().Lookup("$clusterTime", "clusterTime").TimestampOK()
 	if !ok {
 		return errors.New("the server has not reported its cluster time")
 	}
-	session, err := s.client.StartSession(options.Session().SetSnapshot(true).SetSnapshotTime(bson.Timestamp{T: t, I: i}))
+	instant := bson.Timestamp{T: seconds, I: increment}
+	session, err := s.client.StartSession(options.Session().SetSnapshot(true).SetSnapshotTime(instant))
 	if err != nil {
 		return err
 	}
@@ -177,7 +203,9 @@ func (s *Store) snapshot(ctx context.Context, ids []docID, f func(context.Contex
 }
 
 // view returns what f reads as of one instant. Unless acrossShards is set, f is limited to one entity.
-func view[T any](ctx context.Context, s *Store, acrossShards bool, f func(ctx context.Context, now int64) (T, error)) (result T, err error) {
+func view[T any](
+	ctx context.Context, s *Store, acrossShards bool, f func(ctx context.Context, now int64) (T, error),
+) (result T, err error) {
 	read := func(ctx context.Context) error {
 		now, err := s.now()
 		if err == nil {

@@ -1,7 +1,6 @@
 package mongodb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -16,23 +15,30 @@ import (
 const maxReadingAge = 20 * time.Second
 
 var (
-	errReplaced   = errors.New("it was dropped, replaced or resharded; to use the result, stop all nodes, delete their files store-id, and start them")
+	errReplaced = errors.New("it was dropped, replaced or resharded; " +
+		"to use the result, stop all nodes, delete their files store-id, and start them")
 	errStaleClock = errors.New("its clock has not been readable lately")
 )
 
 // now returns store time in Unix microseconds, without I/O. It never decreases.
 func (s *Store) now() (int64, error) {
 	r := s.reading.Load()
-	// The monotonic clock may stop while the machine is suspended, so the wall clock counts too.
-	if r == nil || max(time.Since(r.Sent), time.Since(r.Sent.Round(0))) > maxReadingAge {
+	if r == nil {
+		return 0, errStaleClock
+	}
+	// The monotonic clock may stop while the machine is suspended, so the age on the wall clock counts too.
+	age := max(time.Since(r.Sent), time.Since(r.Sent.Round(0)))
+	if age > maxReadingAge {
 		return 0, errStaleClock
 	}
 	if r.ID != s.identity.Load().id {
 		return 0, errReplaced
 	}
+
 	for {
 		last := s.lastNow.Load()
-		if now := max(last, r.Now()+time.Since(r.Received).Microseconds()); s.lastNow.CompareAndSwap(last, now) {
+		now := max(last, r.Now()+time.Since(r.Received).Microseconds())
+		if s.lastNow.CompareAndSwap(last, now) {
 			return now, nil
 		}
 	}
@@ -49,8 +55,11 @@ func (s *Store) serverTime(ctx context.Context) (int64, error) {
 	var stats []struct {
 		Time time.Time `bson:"localTime"`
 	}
-	if err := cursor.All(ctx, &stats); err != nil || len(stats) == 0 {
-		return 0, cmp.Or(err, errReplaced)
+	if err := cursor.All(ctx, &stats); err != nil {
+		return 0, err
+	}
+	if len(stats) == 0 {
+		return 0, errReplaced
 	}
 	return stats[0].Time.UnixMicro(), nil
 }
@@ -59,22 +68,29 @@ func (s *Store) serverTime(ctx context.Context) (int64, error) {
 func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 	var sharded bool
 	if s.identity.Load() == nil {
-		if sharded, err = s.checkServers(ctx); err != nil {
+		sharded, err = s.checkServers(ctx)
+		if err != nil {
 			return r, err
 		}
 	}
+
 	r.Sent = time.Now()
 	found, meta, err := s.identify(ctx)
 	if errors.Is(err, store.ErrNotInitialized) || errors.Is(err, ErrUnsupported) {
-		s.reading.Store(nil) // stops the calls
+		s.reading.Store(nil) // This makes all calls fail.
 	}
 	if err != nil {
 		return r, err
 	}
 	found.sharded = sharded
 	s.identity.CompareAndSwap(nil, &found)
+
+	r.ID = found.id
+	r.Correction = meta.Correction
+	r.Confirmed = meta.Confirmed
+	r.Resumed = meta.Resumed
 	r.Server, err = s.serverTime(ctx)
-	r.ID, r.Correction, r.Confirmed, r.Resumed, r.Received = found.id, meta.Correction, meta.Confirmed, meta.Resumed, time.Now()
+	r.Received = time.Now()
 	return r, err
 }
 
@@ -88,22 +104,30 @@ func (s *Store) syncClock(ctx context.Context, advanceTo time.Time) (*clock.Read
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if r := s.reading.Load(); r != nil && r.Sent.After(began) && advanceTo.IsZero() {
-		return r, nil
+
+	// Another sync may have begun and ended while this one waited for the lock.
+	latest := s.reading.Load()
+	if advanceTo.IsZero() && latest != nil && latest.Sent.After(began) {
+		return latest, nil
 	}
+
 	for range maxAttempts {
 		r, err := s.readClock(ctx)
-		done := true
-		if err == nil && r.ID == s.identity.Load().id {
-			done, err = s.writeClock(ctx, &r, advanceTo)
-		}
 		if err != nil {
 			return nil, err
 		}
-		if done {
-			s.reading.Store(&r)
-			return &r, nil
+		sameStore := r.ID == s.identity.Load().id
+		if sameStore {
+			done, err := s.writeClock(ctx, &r, advanceTo)
+			if err != nil {
+				return nil, err
+			}
+			if !done {
+				continue
+			}
 		}
+		s.reading.Store(&r)
+		return &r, nil
 	}
 	return nil, errors.New("the nodes keep conflicting over its clock")
 }
@@ -118,9 +142,17 @@ func (s *Store) writeClock(ctx context.Context, r *clock.Reading, advanceTo time
 	if next == r.Row {
 		return true, nil
 	}
-	result, err := s.meta.UpdateOne(ctx, bson.M{"_id": metaID, "correction": r.Correction, "confirmed": r.Confirmed},
-		bson.M{"$set": bson.M{"correction": next.Correction, "confirmed": next.Confirmed, "resumed": next.Resumed}})
-	if advanceTo.IsZero() && hasCode(err, codeUnauthorized, codeWritesBlocked) { // it can still read, as for a backup
+
+	unchanged := bson.M{"_id": metaID, "correction": r.Correction, "confirmed": r.Confirmed}
+	update := bson.M{"$set": bson.M{
+		"correction": next.Correction,
+		"confirmed":  next.Confirmed,
+		"resumed":    next.Resumed,
+	}}
+	result, err := s.meta.UpdateOne(ctx, unchanged, update)
+
+	// A node that may not write can still read, as for a backup.
+	if advanceTo.IsZero() && hasCode(err, codeUnauthorized, codeWritesBlocked) {
 		r.Correction = next.Correction
 		s.readOnly.Store(true)
 		return true, nil
@@ -155,10 +187,11 @@ func (s *Store) Info(ctx context.Context) (info store.Info, err error) {
 
 // Advance implements store.Store. Other nodes follow with their next reading of the clock.
 func (s *Store) Advance(ctx context.Context, t time.Time) error {
-	return s.run(ctx, func(ctx context.Context) (err error) {
-		if _, err = s.syncClock(ctx, t); err == nil {
-			_, err = s.now()
+	return s.run(ctx, func(ctx context.Context) error {
+		if _, err := s.syncClock(ctx, t); err != nil {
+			return err
 		}
+		_, err := s.now() // This fails if the reading is of another store.
 		return err
 	})
 }

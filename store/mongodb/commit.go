@@ -27,15 +27,18 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	outcomes := make([]store.Outcome, len(txns))
 	err := s.call(ctx, func(ctx context.Context) error {
 		now, err := s.now()
-		var pending []request
-		for i := range txns {
-			if outcomes[i] = (store.Outcome{Err: txns[i].Validate(), Now: timeOf(now)}); outcomes[i].Err == nil {
-				pending = append(pending, request{&txns[i], &outcomes[i]})
-			}
-		}
 		if err != nil {
 			return err
 		}
+
+		var pending []request
+		for i := range txns {
+			outcomes[i] = store.Outcome{Err: txns[i].Validate(), Now: timeOf(now)}
+			if outcomes[i].Err == nil {
+				pending = append(pending, request{Txn: &txns[i], outcome: &outcomes[i]})
+			}
+		}
+
 		groups := s.chunks.Load().group(pending)
 		errs := make(chan error, len(groups))
 		for _, group := range groups {
@@ -52,36 +55,44 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	return outcomes, nil
 }
 
-func (s *Store) commitAll(ctx context.Context, pending []request) (err error) {
-	for attempt := 0; err == nil && len(pending) > 0; attempt++ {
+// commitAll commits the requests, and tries those again that have met a lock, unless they have NoWait.
+func (s *Store) commitAll(ctx context.Context, pending []request) error {
+	for attempt := 0; len(pending) > 0; attempt++ {
 		if attempt > 0 && !backOff(ctx, attempt) {
 			return errors.Join(errLocked, ctx.Err())
 		}
+
 		// Most locks are gone after one pause, which costs less than finding them.
-		pending, err = s.commitUnlocked(ctx, pending, attempt > 0)
+		split := attempt > 0
+		var err error
+		pending, err = s.commitUnlocked(ctx, pending, split)
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // commitUnlocked returns the requests to try again. Unless split is set, one lock returns its whole batch.
 func (s *Store) commitUnlocked(ctx context.Context, requests []request, split bool) (again []request, err error) {
-	for len(requests) > 0 {
-		n := 0
-		for size := 0; n < len(requests) && size < maxBytes; n++ {
-			size += requests[n].Size()
+	try := func(part []request) error {
+		err := s.transact(ctx, func(ctx context.Context) error { return s.commitBatch(ctx, part) })
+		if !split && errors.Is(err, errLocked) {
+			again = append(again, part...)
+			return nil
 		}
-		locked, err := isolate(requests[:n], func(part []request) error {
-			err := s.transact(ctx, func(ctx context.Context) error { return s.commitBatch(ctx, part) })
-			if !split && errors.Is(err, errLocked) {
-				again, err = append(again, part...), nil
-			}
-			return err
-		})
+		return err
+	}
+
+	for len(requests) > 0 {
+		n := countFitting(requests)
+		locked, err := isolate(requests[:n], try)
 		if err != nil {
 			return nil, err
 		}
 		for _, r := range locked {
-			if *r.outcome = (store.Outcome{Err: store.ErrBusy, Now: r.outcome.Now}); !r.NoWait {
+			*r.outcome = store.Outcome{Err: store.ErrBusy, Now: r.outcome.Now}
+			if !r.NoWait {
 				again = append(again, r)
 			}
 		}
@@ -90,7 +101,20 @@ func (s *Store) commitUnlocked(ctx context.Context, requests []request, split bo
 	return again, nil
 }
 
-func (s *Store) commitBatch(ctx context.Context, requests []request) (err error) {
+// countFitting returns how many of the first requests one transaction takes. The last of them may exceed maxBytes.
+func countFitting(requests []request) int {
+	size := 0
+	for i, r := range requests {
+		if size >= maxBytes {
+			return i
+		}
+		size += r.Size()
+	}
+	return len(requests)
+}
+
+// commitBatch is the body of one MongoDB transaction: it reads, applies the requests, and writes the difference.
+func (s *Store) commitBatch(ctx context.Context, requests []request) error {
 	b := batch{workset: newWorkset(), timers: map[string][]docID{}, stalled: map[string]bool{}}
 	if err := b.read(ctx, s, namedIDs(requests)); err != nil {
 		return err
@@ -98,26 +122,39 @@ func (s *Store) commitBatch(ctx context.Context, requests []request) (err error)
 	if err := b.readRowsAndTimers(ctx, s, requests); err != nil {
 		return err
 	}
-	// After the reads, so that whatever was pruned before them has expired by now.
-	if b.now, err = s.now(); err != nil {
+
+	// The time is taken after the reads, so that whatever was pruned before them has expired by now.
+	now, err := s.now()
+	if err != nil {
 		return err
 	}
+	b.now = now
+
 	for _, r := range requests {
 		*r.outcome = b.apply(r.Txn)
 	}
 	b.expireHeads()
+
 	if err := b.flush(ctx, s); err != nil {
 		return err
 	}
 	for entity := range b.stalled {
-		err := s.records.FindOneAndUpdate(ctx, bson.M{"_id.e": entity, "m.class": classOf(store.Pending, roleBlocked)},
-			bson.M{"$set": bson.M{"m.class": classOf(store.Pending, roleOrdered)}},
-			options.FindOneAndUpdate().SetHint(byTarget).SetSort(ascending("m.seq")).SetProjection(ascending("t"))).Err()
-		if err != nil {
+		if err := s.unblockFirst(ctx, entity); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// unblockFirst unblocks the entity's blocked message with the lowest Seq.
+func (s *Store) unblockFirst(ctx context.Context, entity string) error {
+	filter := bson.M{"_id.e": entity, "m.class": classOf(store.Pending, roleBlocked)}
+	update := bson.M{"$set": bson.M{"m.class": classOf(store.Pending, roleOrdered)}}
+	opts := options.FindOneAndUpdate().
+		SetHint(byTarget).
+		SetSort(ascending("m.seq")).
+		SetProjection(ascending("t")) // The document is not needed, so only its type comes back.
+	return s.records.FindOneAndUpdate(ctx, filter, update, opts).Err()
 }
 
 // namedIDs returns the heads, results and messages that the requests name.
@@ -154,15 +191,21 @@ func (b *batch) readRowsAndTimers(ctx context.Context, s *Store, requests []requ
 			id := headID(c.Entity)
 			if c.Op == store.Delete {
 				deleted = append(deleted, id.Entity)
-			} else if head := b.docs[id]; head != nil && head.Incarnation != 0 {
-				for _, row := range c.Rows {
-					rows = append(rows, head.rowID(row.Key))
-				}
+				continue
+			}
+			head := b.docs[id]
+			if head == nil || head.Incarnation == 0 {
+				continue // The entity has no rows yet.
+			}
+			for _, row := range c.Rows {
+				rows = append(rows, head.rowID(row.Key))
 			}
 		}
 	}
+
 	for entities := range slices.Chunk(deleted, maxIDs) {
-		timers, err := s.list(ctx, query{index: byTarget, filter: bson.M{"_id.e": bson.M{"$in": entities}, "m.class": classes(0, true)}})
+		filter := bson.M{"_id.e": bson.M{"$in": entities}, "m.class": classes(0, true)}
+		timers, err := s.list(ctx, query{index: byTarget, filter: filter})
 		if err != nil {
 			return err
 		}

@@ -50,7 +50,7 @@ type docID struct {
 func entityKey(kind, key string) string { return encode(kind) + sep + encode(key) }
 
 func idOf(e store.EntityID, docType, name string) docID {
-	return docID{entityKey(e.Kind, e.Key), docType + encode(name)}
+	return docID{Entity: entityKey(e.Kind, e.Key), Key: docType + encode(name)}
 }
 
 func headID(e store.EntityID) docID { return idOf(e, typeHead, "") }
@@ -60,6 +60,7 @@ func (id docID) entity() store.EntityID {
 	return store.EntityID{Kind: decode(kind), Key: decode(key)}
 }
 
+// name returns the decoded Key without its type.
 func (id docID) name() string { return decode(id.Key[min(1, len(id.Key)):]) }
 
 // document is an element of the collection "records". Times are Unix microseconds, and strings are encoded.
@@ -91,7 +92,12 @@ func (d *document) live(now int64) bool { return d != nil && (d.Expires == 0 || 
 
 // rowID returns the id of a row of the head d.
 func (d *document) rowID(key string) docID {
-	return docID{d.ID.Entity, fmt.Sprintf("%s%x:%s", typeRow, d.Incarnation, encode(key))}
+	return docID{Entity: d.ID.Entity, Key: fmt.Sprintf("%s%x:%s", typeRow, d.Incarnation, encode(key))}
+}
+
+// entryID returns the id of the document for an element of Indexes, in the head d.
+func (d *document) entryID(e store.IndexEntry) docID {
+	return docID{Entity: d.ID.Entity, Key: typeEntry + e.Index}
 }
 
 func (d *document) row() store.Row {
@@ -100,7 +106,13 @@ func (d *document) row() store.Row {
 }
 
 func (d *document) record() store.Record {
-	r := store.Record{Entity: d.ID.entity(), Version: store.Version(d.Version), Schema: d.Schema, State: d.Data.Bytes, Meta: d.Meta.Bytes}
+	r := store.Record{
+		Entity:  d.ID.entity(),
+		Version: store.Version(d.Version),
+		Schema:  d.Schema,
+		State:   d.Data.Bytes,
+		Meta:    d.Meta.Bytes,
+	}
 	for _, e := range d.Indexes {
 		r.Indexes = append(r.Indexes, store.IndexEntry{Index: decode(e.Index), Value: decode(e.Value)})
 	}
@@ -113,19 +125,27 @@ func (d *document) result() *store.Result {
 
 // entryKey sorts the entries of an index by value, and then by key.
 func entryKey(kind, index string, m store.Match) string {
-	return entityKey(kind, index) + sep + encode(strings.ReplaceAll(m.Value, "\x00", "\x00\x01")+"\x00\x00"+m.Key)
+	// The terminator sorts before every character of the escaped value, so a value precedes those that it begins.
+	const terminator = "\x00\x00"
+	value := strings.ReplaceAll(m.Value, "\x00", "\x00\x01")
+	return entityKey(kind, index) + sep + encode(value+terminator+m.Key)
 }
 
-// message holds the fields that only a message has.
+// message holds the fields that only a message has. See store.Message.
 type message struct {
-	Class                   class
-	Seq, Created, Due, Next int64
-	Method                  string
-	Timer                   string `bson:",omitempty"`
-	Attempts, Crashes       int    `bson:",omitempty"`
-	Code                    int64  `bson:",omitempty"`
-	Claimed                 bool   `bson:",omitempty"`
-	Error, Reply            blob   `bson:",omitempty"`
+	Class    class
+	Seq      int64
+	Created  int64
+	Due      int64
+	Next     int64 // the time of the next attempt
+	Method   string
+	Timer    string `bson:",omitempty"`
+	Attempts int    `bson:",omitempty"`
+	Crashes  int    `bson:",omitempty"`
+	Code     int64  `bson:",omitempty"`
+	Claimed  bool   `bson:",omitempty"`
+	Error    blob   `bson:",omitempty"`
+	Reply    blob   `bson:",omitempty"`
 }
 
 // class combines a message's status and role, so that one index serves each selection of them in the order of Seq.
@@ -144,6 +164,9 @@ func classOf(status store.Status, role class) class { return class(status)*roleC
 func (c class) status() store.Status                { return store.Status(c / roleCount) }
 func (c class) role() class                         { return c % roleCount }
 
+// ordered reports whether the message is Ordered, whether or not it is blocked.
+func (c class) ordered() bool { return c.role() >= roleOrdered }
+
 // unblocked matches the classes of pending messages that are not blocked.
 func unblocked() bson.M { return bson.M{"$lt": classOf(store.Pending, roleBlocked)} }
 
@@ -151,7 +174,9 @@ func unblocked() bson.M { return bson.M{"$lt": classOf(store.Pending, roleBlocke
 func classes(status store.Status, onlyTimers bool) bson.M {
 	list := []class{}
 	for c := classOf(store.Pending, rolePlain); c.status() <= store.Dead; c++ {
-		if (status == 0 || c.status() == status) && (!onlyTimers || c.role() == roleTimer) {
+		statusMatches := status == 0 || c.status() == status
+		roleMatches := !onlyTimers || c.role() == roleTimer
+		if statusMatches && roleMatches {
 			list = append(list, c)
 		}
 	}
@@ -161,14 +186,35 @@ func classes(status store.Status, onlyTimers bool) bson.M {
 func (d *document) message() store.Message {
 	m := d.Message
 	return store.Message{
-		ID: d.ID.name(), Target: d.ID.entity(), Method: decode(m.Method), Body: d.Data.Bytes, Header: d.Meta.Bytes, Timer: decode(m.Timer),
-		Ordered: m.Class.role() >= roleOrdered, Blocked: m.Class.role() == roleBlocked, Status: m.Class.status(),
-		Due: timeOf(m.Due), Seq: uint64(m.Seq), Created: timeOf(m.Created), NextAttempt: timeOf(m.Next), Attempts: m.Attempts,
-		Progress: store.Progress{Claimed: m.Claimed, Crashes: m.Crashes, Code: uint64(m.Code), Error: string(m.Error.Bytes), Reply: m.Reply.Bytes},
+		ID:          d.ID.name(),
+		Target:      d.ID.entity(),
+		Method:      decode(m.Method),
+		Body:        d.Data.Bytes,
+		Header:      d.Meta.Bytes,
+		Timer:       decode(m.Timer),
+		Ordered:     m.Class.ordered(),
+		Blocked:     m.Class.role() == roleBlocked,
+		Status:      m.Class.status(),
+		Due:         timeOf(m.Due),
+		Seq:         uint64(m.Seq),
+		Created:     timeOf(m.Created),
+		NextAttempt: timeOf(m.Next),
+		Attempts:    m.Attempts,
+		Progress: store.Progress{
+			Claimed: m.Claimed,
+			Crashes: m.Crashes,
+			Code:    uint64(m.Code),
+			Error:   string(m.Error.Bytes),
+			Reply:   m.Reply.Bytes,
+		},
 	}
 }
 
-const maxInline, partSize = 8 << 10, 1 << 20
+// The sizes of blobs, in bytes.
+const (
+	maxInline = 8 << 10
+	partSize  = 1 << 20
+)
 
 // blob is a value of any size. One above maxInline is stored in parts, so that rewriting its document stays cheap.
 //
@@ -194,8 +240,13 @@ func (d *document) blobs() []*blob {
 // parts returns the ids of the parts of one of d's blobs, or of all if only is nil.
 func (d *document) parts(only *blob) (ids []docID) {
 	for i, b := range d.blobs() {
-		for n := 0; (only == nil || b == only) && n*partSize < min(b.Size, store.MaxTxnSize); n++ {
-			ids = append(ids, docID{d.ID.Entity, fmt.Sprintf("%s%d:%d:%s", typePart, i, n, d.ID.Key)})
+		if only != nil && b != only {
+			continue
+		}
+		size := min(b.Size, store.MaxTxnSize) // A damaged Size must not exhaust the memory.
+		for n := 0; n*partSize < size; n++ {
+			key := fmt.Sprintf("%s%d:%d:%s", typePart, i, n, d.ID.Key)
+			ids = append(ids, docID{Entity: d.ID.Entity, Key: key})
 		}
 	}
 	return ids

@@ -23,32 +23,42 @@ func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, er
 	}
 	return view(ctx, s, true, func(ctx context.Context, _ int64) (page []store.Record, err error) {
 		keys := between(entityKey(q.Kind, max(q.Prefix, q.From)), entityKey(q.Kind, q.Prefix)+sep)
-		heads := query{index: byKey, filter: bson.M{"_id.e": keys, "c": exists()}, sort: "_id.e", limit: q.Limit, brief: true}
+		filter := bson.M{"_id.e": keys, "c": exists()}
+		heads := query{index: byKey, filter: filter, sort: "_id.e", limit: q.Limit, brief: true}
 		if q.Without != "" {
 			coverages, err := s.coveragesWithout(ctx, q.Kind, q.Without)
 			if err != nil || len(coverages) == 0 {
 				return nil, err
 			}
-			heads.index, heads.filter["c"] = byCoverage, bson.M{"$in": coverages}
+			heads.index = byCoverage
+			heads.filter["c"] = bson.M{"$in": coverages}
 		}
 		docs, err := s.list(ctx, heads)
 		for _, d := range docs {
-			page = append(page, store.Record{Entity: d.ID.entity(), Version: store.Version(d.Version), Schema: d.Schema})
+			page = append(page, store.Record{
+				Entity:  d.ID.entity(),
+				Version: store.Version(d.Version),
+				Schema:  d.Schema,
+			})
 		}
 		return page, err
 	})
 }
 
-// coveragesWithout returns the values of document.Coverage in a kind that lack the index. It takes a query for each distinct
-// value, of which there is one for each version of the app whose entities are not reindexed yet.
+// coveragesWithout returns the values of document.Coverage in a kind that lack the index. It takes a query for each
+// distinct value, of which there is one for each version of the app whose entities are not reindexed yet.
 func (s *Store) coveragesWithout(ctx context.Context, kind, index string) (coverages []string, err error) {
 	prefix := entityKey(kind, "")
-	for from := prefix; ; {
-		d, err := s.first(ctx, query{index: byCoverage, filter: bson.M{"c": between(from, prefix+sep)}, sort: "c", brief: true})
+	from := prefix
+	for {
+		filter := bson.M{"c": between(from, prefix+sep)}
+		d, err := s.first(ctx, query{index: byCoverage, filter: filter, sort: "c", brief: true})
 		if err != nil || d == nil {
 			return coverages, err
 		}
-		if from = d.Coverage + "\x00"; !strings.Contains(d.Coverage, sep+encode(index)+sep) {
+
+		from = d.Coverage + "\x00"
+		if !strings.Contains(d.Coverage, sep+encode(index)+sep) {
 			coverages = append(coverages, d.Coverage)
 		}
 	}
@@ -59,18 +69,31 @@ func (s *Store) Find(ctx context.Context, q store.FindQuery) (store.Matches, err
 	if q.Limit <= 0 {
 		return store.Matches{}, limitError(q.Limit)
 	}
-	from, to := entryKey(q.Kind, q.Index, store.Match{Value: q.From}), entryKey(q.Kind, q.Index, store.Match{Value: q.To})
-	if q.After != nil && q.Reverse {
-		to = min(to, entryKey(q.Kind, q.Index, *q.After))
-	} else if q.After != nil {
-		from = max(from, entryKey(q.Kind, q.Index, *q.After)+"\x00")
+	from := entryKey(q.Kind, q.Index, store.Match{Value: q.From})
+	to := entryKey(q.Kind, q.Index, store.Match{Value: q.To})
+	if q.After != nil {
+		after := entryKey(q.Kind, q.Index, *q.After)
+		if q.Reverse {
+			to = min(to, after)
+		} else {
+			from = max(from, after+"\x00")
+		}
 	}
+
 	return view(ctx, s, true, func(ctx context.Context, _ int64) (found store.Matches, err error) {
 		coverages, err := s.coveragesWithout(ctx, q.Kind, q.Index)
-		if found.Incomplete = len(coverages) > 0; err != nil || from >= to {
+		found.Incomplete = len(coverages) > 0
+		if err != nil || from >= to {
 			return found, err
 		}
-		docs, err := s.list(ctx, query{index: byEntry, filter: bson.M{"f": between(from, to)}, sort: "f", reverse: q.Reverse, limit: q.Limit})
+
+		docs, err := s.list(ctx, query{
+			index:   byEntry,
+			filter:  bson.M{"f": between(from, to)},
+			sort:    "f",
+			reverse: q.Reverse,
+			limit:   q.Limit,
+		})
 		for _, d := range docs {
 			found.Page = append(found.Page, store.Match{Value: string(d.Data.Bytes), Key: d.ID.entity().Key})
 		}
@@ -99,6 +122,9 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 
 func (s *Store) export(ctx context.Context, yield func(store.Item) error) error {
 	now, err := s.now()
+	if err != nil {
+		return err
+	}
 	queries := []query{
 		{index: byKey, filter: bson.M{"c": exists()}},
 		{index: byID, filter: bson.M{"t": bson.M{"$in": bson.A{typeGarbage, typeRow}}}, sort: "_id"},
@@ -107,11 +133,14 @@ func (s *Store) export(ctx context.Context, yield func(store.Item) error) error 
 	for status := store.Pending; status <= store.Dead; status++ {
 		queries = append(queries, messageQuery(store.MessageQuery{Status: status}, now))
 	}
+
+	// An entity's ranges of garbage come just before its rows, and hide those that they contain.
 	var entity string
-	var garbage []store.Range // of entity
+	var garbage []store.Range
 	visit := func(d *document) error {
 		if d.ID.Entity != entity {
-			entity, garbage = d.ID.Entity, nil
+			entity = d.ID.Entity
+			garbage = nil
 		}
 		if d.Type == typeGarbage {
 			garbage = append(garbage, *d.Garbage)
@@ -125,10 +154,12 @@ func (s *Store) export(ctx context.Context, yield func(store.Item) error) error 
 		}
 		return yield(d.item())
 	}
-	for i := 0; i < len(queries) && err == nil; i++ {
-		err = s.each(ctx, queries[i], visit)
+	for _, q := range queries {
+		if err := s.each(ctx, q, visit); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 func (d *document) item() store.Item {
@@ -141,7 +172,8 @@ func (d *document) item() store.Item {
 	case typeResult:
 		item.Result = d.result()
 	case typeMessage:
-		if item.Message = new(d.message()); d.Expires != 0 {
+		item.Message = new(d.message())
+		if d.Expires != 0 {
 			item.Expires = timeOf(d.Expires)
 		}
 	}

@@ -17,7 +17,10 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) (values []store.Va
 	ids := make([]docID, len(reads))
 	severalStates := len(reads) > 1
 	for i, r := range reads {
-		switch severalStates = severalStates && r.Type == store.ReadEntity; r.Type {
+		if r.Type != store.ReadEntity {
+			severalStates = false
+		}
+		switch r.Type {
 		case store.ReadResult:
 			ids[i] = idOf(r.Entity, typeResult, r.ID)
 		case store.ReadMessage:
@@ -26,6 +29,7 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) (values []store.Va
 			ids[i] = headID(r.Entity)
 		}
 	}
+
 	load := func(ctx context.Context) (err error) {
 		values, err = s.load(ctx, reads, ids)
 		return err
@@ -51,40 +55,57 @@ func (s *Store) load(ctx context.Context, reads []store.Read, ids []docID) ([]st
 		return nil, err
 	}
 	now, err := s.now()
+	if err != nil {
+		return nil, err
+	}
+
 	values := make([]store.Value, len(reads))
-	for i := 0; i < len(reads) && err == nil; i++ {
+	for i := range reads {
+		r := &reads[i]
 		d := docs[ids[i]]
-		if reads[i].Type == store.ReadMessage && reads[i].Entity == (store.EntityID{}) {
-			d, err = s.first(ctx, query{index: byMessage, filter: bson.M{"_id.k": ids[i].Key, "m.class": exists(), "x": unexpired(now)}})
+		anyTarget := r.Type == store.ReadMessage && r.Entity == (store.EntityID{})
+		if anyTarget {
+			filter := bson.M{"_id.k": ids[i].Key, "m.class": exists(), "x": unexpired(now)}
+			d, err = s.first(ctx, query{index: byMessage, filter: filter})
+			if err != nil {
+				return nil, err
+			}
 		}
-		if err == nil {
-			values[i], err = s.value(ctx, &reads[i], d, now)
+
+		values[i], err = s.value(ctx, r, d, now)
+		if err != nil {
+			return nil, err
 		}
 	}
-	return values, err
+	return values, nil
 }
 
 func unexpired(now int64) bson.M { return bson.M{"$not": bson.M{"$lte": now}} }
 
 // value answers r from its document, which may be nil. It copies the bytes, because several reads may share d.
 func (s *Store) value(ctx context.Context, r *store.Read, d *document, now int64) (v store.Value, err error) {
-	if v.Now = timeOf(now); r.Type <= store.ReadRows {
+	v.Now = timeOf(now)
+	if r.Type == store.ReadEntity || r.Type == store.ReadRows {
 		v.Record.Entity = r.Entity
 	}
 	if !d.live(now) {
 		return v, nil
 	}
-	if v.Record.Version = store.Version(d.Version); r.Type == store.ReadRows {
+
+	v.Record.Version = store.Version(d.Version)
+	if r.Type == store.ReadRows {
 		v.Rows, err = s.rows(ctx, d, r.Rows)
 		return v, err
 	}
 	if r.Type == store.ReadEntity && v.Record.Version == r.Known {
 		return v, nil
 	}
+
 	for _, b := range d.blobs() {
 		b.Bytes = slices.Clone(b.Bytes)
 	}
-	switch err = s.loadParts(ctx, d); d.Type {
+	err = s.loadParts(ctx, d)
+	switch d.Type {
 	case typeResult:
 		v.Result = d.result()
 	case typeMessage:
@@ -95,28 +116,40 @@ func (s *Store) value(ctx context.Context, r *store.Read, d *document, now int64
 	return v, err
 }
 
+// rows returns a page of the rows of the entity with this head.
 func (s *Store) rows(ctx context.Context, head *document, q store.RowQuery) (rows []store.Row, err error) {
+	if head.Incarnation == 0 {
+		return nil, nil
+	}
+
 	var page []*document
-	keys, size := store.Range{From: head.rowID(q.From).Key, To: head.rowID(q.To).Key}, 0
-	for more := head.Incarnation != 0; more && keys.From < keys.To && len(page) < q.Limit && size < store.PageBytes; {
-		next := rangeQuery(head.ID.Entity, keys, min(q.Limit-len(page), rowsPerQuery))
+	size := 0
+	unread := store.Range{From: head.rowID(q.From).Key, To: head.rowID(q.To).Key}
+	for unread.From < unread.To && len(page) < q.Limit && size < store.PageBytes {
+		next := rangeQuery(head.ID.Entity, unread, min(q.Limit-len(page), rowsPerQuery))
 		next.reverse = q.Reverse
 		docs, err := s.list(ctx, next)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, d := range docs {
-			if size < store.PageBytes {
-				page, size = append(page, d), size+len(d.row().Key)+d.Data.len()
+			if size >= store.PageBytes {
+				break
 			}
+			page = append(page, d)
+			size += len(d.row().Key) + d.Data.len()
 			if q.Reverse {
-				keys.To = d.ID.Key
+				unread.To = d.ID.Key
 			} else {
-				keys.From = d.ID.Key + "\x00"
+				unread.From = d.ID.Key + "\x00"
 			}
 		}
-		more = len(docs) == next.limit
+		if len(docs) < next.limit {
+			break
+		}
 	}
+
 	err = s.loadParts(ctx, page...)
 	for _, d := range page {
 		rows = append(rows, d.row())

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
+// earliest selects the pending messages that are not blocked, in the order of their next attempts.
 func earliest(limit int) query {
 	// Without a bound on the index's key, the server logs a warning for each query.
 	filter := bson.M{"m.class": unblocked(), "m.next": bson.M{"$gte": int64(math.MinInt64)}}
@@ -32,12 +33,14 @@ func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (clai
 		if err != nil {
 			return err
 		}
+
 		var due []docID
 		for _, d := range candidates {
 			if len(due) < limit && d.Message.Next <= now {
 				due = append(due, d.ID)
 			}
 		}
+
 		claimed := map[docID]bool{}
 		_, err = isolate(due, func(ids []docID) error {
 			var docs []*document
@@ -45,13 +48,21 @@ func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (clai
 				docs, err = s.claim(ctx, ids, now, lease)
 				return err
 			})
-			for i := 0; i < len(docs) && err == nil; i++ {
-				claimed[docs[i].ID], claims.Messages = true, append(claims.Messages, docs[i].message())
+			if err != nil {
+				return err
 			}
-			return err
+			for _, d := range docs {
+				claimed[d.ID] = true
+				claims.Messages = append(claims.Messages, d.message())
+			}
+			return nil
 		})
-		if i := slices.IndexFunc(candidates, func(d *document) bool { return !claimed[d.ID] }); i >= 0 {
-			claims.Next = timeOf(candidates[i].Message.Next)
+
+		for _, d := range candidates {
+			if !claimed[d.ID] {
+				claims.Next = timeOf(d.Message.Next)
+				break
+			}
 		}
 		claims.Now = timeOf(now)
 		return err
@@ -68,17 +79,31 @@ func (s *Store) claim(ctx context.Context, ids []docID, now int64, lease time.Du
 	if err != nil {
 		return nil, err
 	}
+
 	var leased []docID
 	size := 0
 	for _, id := range ids {
-		if d := found[id]; d != nil && size < maxBytes && d.Message.Next <= now && d.Message.Class < classOf(store.Pending, roleBlocked) {
-			d.Message.Attempts++
-			docs, leased, size = append(docs, d), append(leased, id), size+d.Data.len()+d.Meta.len()
+		if size >= maxBytes {
+			break
 		}
+		d := found[id]
+		deliverable := d != nil && d.Message.Next <= now && d.Message.Class < classOf(store.Pending, roleBlocked)
+		if !deliverable {
+			continue
+		}
+		d.Message.Attempts++
+		docs = append(docs, d)
+		leased = append(leased, id)
+		size += d.Data.len() + d.Meta.len()
 	}
-	update := bson.M{"$set": bson.M{"m.claimed": true, "m.next": now + lease.Microseconds()}, "$inc": bson.M{"m.attempts": 1}}
+
+	update := bson.M{
+		"$set": bson.M{"m.claimed": true, "m.next": now + lease.Microseconds()},
+		"$inc": bson.M{"m.attempts": 1},
+	}
 	for chunk := range slices.Chunk(leased, maxIDs) {
-		if _, err := s.records.UpdateMany(ctx, idFilter(chunk), update, options.UpdateMany().SetHint(byID)); err != nil {
+		_, err := s.records.UpdateMany(ctx, idFilter(chunk), update, options.UpdateMany().SetHint(byID))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -87,9 +112,14 @@ func (s *Store) claim(ctx context.Context, ids []docID, now int64, lease time.Du
 
 func messageQuery(q store.MessageQuery, now int64) query {
 	index := bySeq
-	filter := bson.M{"m.class": classes(q.Status, q.Timers), "m.seq": bson.M{"$gt": int64(min(q.After, math.MaxInt64))}, "x": unexpired(now)}
+	filter := bson.M{
+		"m.class": classes(q.Status, q.Timers),
+		"m.seq":   bson.M{"$gt": int64(min(q.After, math.MaxInt64))},
+		"x":       unexpired(now),
+	}
 	if q.Target != nil {
-		index, filter["_id.e"] = byTarget, headID(*q.Target).Entity
+		index = byTarget
+		filter["_id.e"] = headID(*q.Target).Entity
 	}
 	return query{index: index, filter: filter, sort: "m.seq", limit: q.Limit}
 }
@@ -99,23 +129,36 @@ func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Mes
 	if q.Limit <= 0 {
 		return nil, limitError(q.Limit)
 	}
-	return view(ctx, s, q.Target == nil, func(ctx context.Context, now int64) (page []store.Message, err error) {
+	allTargets := q.Target == nil
+	return view(ctx, s, allTargets, func(ctx context.Context, now int64) (page []store.Message, err error) {
 		selection := messageQuery(q, now)
 		selection.brief = true
 		docs, err := s.list(ctx, selection)
-		if err == nil && len(docs) == q.Limit && q.Target == nil { // other targets may share the last Seq
-			var ties []*document
+		if err != nil {
+			return nil, err
+		}
+
+		// Other targets may share the last Seq of a full page. The next page would skip those, so this one gets all.
+		if allTargets && len(docs) == q.Limit {
 			last := docs[len(docs)-1].Message.Seq
-			selection.filter["m.seq"], selection.limit = last, 0
-			ties, err = s.list(ctx, selection)
-			docs = append(slices.DeleteFunc(docs, func(d *document) bool { return d.Message.Seq == last }), ties...)
+			selection.filter["m.seq"] = last
+			selection.limit = 0
+			ties, err := s.list(ctx, selection)
+			if err != nil {
+				return nil, err
+			}
+			docs = slices.DeleteFunc(docs, func(d *document) bool { return d.Message.Seq == last })
+			docs = append(docs, ties...)
 		}
-		for i := 0; i < len(docs) && err == nil; i++ {
-			docs[i].Message.Reply = blob{}
-			err = s.loadParts(ctx, docs[i])
-			page = append(page, docs[i].message())
+
+		for _, d := range docs {
+			d.Message.Reply = blob{} // A listing has neither bodies nor replies.
+			if err := s.loadParts(ctx, d); err != nil {
+				return nil, err
+			}
+			page = append(page, d.message())
 		}
-		return page, err
+		return page, nil
 	})
 }
 
@@ -123,21 +166,27 @@ func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Mes
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	return view(ctx, s, true, func(ctx context.Context, now int64) (store.Backlog, error) {
 		oldest, err := s.first(ctx, earliest(1))
+
+		// count does nothing after the first error, which it leaves in err.
 		count := func(index string, filter bson.M) int {
-			var n int64
-			if err == nil {
-				n, err = s.records.CountDocuments(ctx, filter, options.Count().SetHint(index).SetLimit(store.MaxBacklog))
+			if err != nil {
+				return 0
 			}
+			var n int64
+			n, err = s.records.CountDocuments(ctx, filter, options.Count().SetHint(index).SetLimit(store.MaxBacklog))
 			return int(n)
 		}
-		b := store.Backlog{Now: timeOf(now), Dead: count(bySeq, bson.M{"m.class": classes(store.Dead, false)})}
-		if oldest == nil { // then none is blocked either
-			return b, err
+
+		b := store.Backlog{Now: timeOf(now)}
+		b.Dead = count(bySeq, bson.M{"m.class": classes(store.Dead, false)})
+		if oldest == nil {
+			return b, err // Only an unblocked message can block others, so none is pending at all.
 		}
 		b.Blocked = count(bySeq, bson.M{"m.class": classOf(store.Pending, roleBlocked)})
 		b.Scheduled = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$gt": now}})
 		if oldest.Message.Next <= now {
-			b.Oldest, b.Due = timeOf(oldest.Message.Next), count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$lte": now}})
+			b.Oldest = timeOf(oldest.Message.Next)
+			b.Due = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$lte": now}})
 		}
 		return b, err
 	})

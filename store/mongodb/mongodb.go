@@ -1,7 +1,8 @@
 // Package mongodb implements store.Store on a replica set or a sharded cluster of MongoDB 8.0 or later.
 //
 // All records are in one collection, which is sharded by a hash of their entity. A commit is one MongoDB transaction
-// per shard, and one for what spans shards. Each reads what its batch needs, evaluates the batch in the node, and writes the difference.
+// per shard, and one for what spans shards. Each reads what its batch needs, evaluates the batch in the node, and
+// writes the difference.
 package mongodb
 
 import (
@@ -53,24 +54,37 @@ type Config struct {
 // Invariant: it holds no data. Every query names the UUID that the collection had at the first contact, and
 // every write follows a query in its transaction, so it neither uses nor creates another collection.
 type Store struct {
-	client        *mongo.Client
-	db, admin     *mongo.Database
-	records, meta *mongo.Collection
-	log           zerolog.Logger
+	client  *mongo.Client
+	db      *mongo.Database
+	admin   *mongo.Database
+	records *mongo.Collection
+	// meta is the collection "store".
+	meta *mongo.Collection
+	log  zerolog.Logger
 
+	// closed is done once Close has called stop.
+	closed  context.Context
 	stop    context.CancelFunc
-	closed  context.Context // done once Close is called
 	workers sync.WaitGroup
 
-	syncing   chan struct{} // held during syncClock; not a mutex, because that waits for the server
-	identity  atomic.Pointer[identity]
-	chunks    atomic.Pointer[chunkMap]
-	reading   atomic.Pointer[clock.Reading]
-	lastNow   atomic.Int64 // the greatest result of now
-	contended atomic.Bool  // a document was locked since the last abortAbandoned
-	readOnly  atomic.Bool  // the last write of the clock was denied
+	// identity is nil before the first contact, and never changes afterwards.
+	identity atomic.Pointer[identity]
+	// chunks is nil unless the store is sharded, and its chunks have been read.
+	chunks atomic.Pointer[chunkMap]
 
-	outage atomic.Pointer[string] // why no server is usable; nil while one is
+	// syncing is held during syncClock. It is not a mutex, because that waits for the server.
+	syncing chan struct{}
+	// reading is the latest reading of the clock, or nil.
+	reading atomic.Pointer[clock.Reading]
+	// lastNow is the greatest result of now.
+	lastNow atomic.Int64
+	// readOnly means that the last write of the clock was denied.
+	readOnly atomic.Bool
+
+	// contended means that a transaction has met a lock since the last abortAbandoned.
+	contended atomic.Bool
+	// outage says why no server is usable. It is nil while one is.
+	outage atomic.Pointer[string]
 }
 
 var _ store.Store = (*Store)(nil)
@@ -102,25 +116,35 @@ func newStore(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	name = cmp.Or(cfg.Database, name, "meshnode")
-	if !databaseName.MatchString(name) || name == "admin" || name == "config" || name == "local" {
-		return nil, errors.New("mongodb: invalid database name; want 1 to 63 of A-Z, a-z, 0-9, - and _, and not admin, config or local")
+	reserved := name == "admin" || name == "config" || name == "local"
+	if reserved || !databaseName.MatchString(name) {
+		return nil, errors.New(
+			"mongodb: invalid database name; want 1 to 63 of A-Z, a-z, 0-9, - and _, and not admin, config or local")
 	}
 	if cfg.Password != "" {
 		if opts.Auth == nil {
 			return nil, errors.New("mongodb: a password needs a user; use a URL such as mongodb://user@host")
 		}
-		opts.Auth.Password, opts.Auth.PasswordSet = cfg.Password, true
+		opts.Auth.Password = cfg.Password
+		opts.Auth.PasswordSet = true
 	}
-	opts.SetAppName(appPrefix + name).SetReadConcern(readconcern.Majority()).
-		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: new(true)})
+
 	s := &Store{log: cfg.Logger, syncing: make(chan struct{}, 1)}
-	client, err := mongo.Connect(opts.SetServerMonitor(&event.ServerMonitor{TopologyDescriptionChanged: s.recordOutage}))
+	opts.SetAppName(appPrefix + name).
+		SetReadConcern(readconcern.Majority()).
+		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: new(true)}).
+		SetServerMonitor(&event.ServerMonitor{TopologyDescriptionChanged: s.recordOutage})
+	client, err := mongo.Connect(opts)
 	if err != nil {
-		return nil, errors.New("mongodb: invalid options or credentials; the details may contain a password and are omitted")
+		return nil, errors.New(
+			"mongodb: invalid options or credentials; the details may contain a password and are omitted")
 	}
-	s.client, s.db = client, client.Database(name)
+
+	s.client = client
+	s.db = client.Database(name)
 	s.admin = client.Database("admin", options.Database().SetReadConcern(readconcern.Local()))
-	s.records, s.meta = s.db.Collection("records"), s.db.Collection("store")
+	s.records = s.db.Collection("records")
+	s.meta = s.db.Collection("store")
 	s.closed, s.stop = context.WithCancel(context.WithoutCancel(ctx))
 	return s, nil
 }
@@ -135,10 +159,15 @@ func parseURL(uri string) (opts *options.ClientOptions, database string, err err
 	if at := strings.LastIndex(rest, "@"); at >= 0 && strings.ContainsAny(rest[:at], "@/?#") {
 		return nil, "", errors.New("mongodb: the URL has an ambiguous @; percent-encode @, /, ? and # in its values")
 	}
-	opts = options.Client().SetConnectTimeout(connectTimeout).SetServerSelectionTimeout(connectTimeout).SetMaxConnIdleTime(time.Minute)
+
+	opts = options.Client().
+		SetConnectTimeout(connectTimeout).
+		SetServerSelectionTimeout(connectTimeout).
+		SetMaxConnIdleTime(time.Minute)
 	err = opts.ApplyURI(uri).Validate()
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
-		return nil, "", errors.New("mongodb: cannot read a file that the URL names; check tlsCAFile and tlsCertificateKeyFile")
+		return nil, "", errors.New(
+			"mongodb: cannot read a file that the URL names; check tlsCAFile and tlsCertificateKeyFile")
 	}
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok {
 		return nil, "", fmt.Errorf("mongodb: cannot resolve the host of the URL: %s", dnsErr.Err)
@@ -147,16 +176,21 @@ func parseURL(uri string) (opts *options.ClientOptions, database string, err err
 		return nil, "", errors.New("mongodb: invalid URL; the details may contain a password and are omitted")
 	}
 	if option := weakOption(opts); option != "" {
-		return nil, "", fmt.Errorf("mongodb: the URL's option %s could lose commits or return stale data; remove it", option)
+		return nil, "", fmt.Errorf(
+			"mongodb: the URL's option %s could lose commits or return stale data; remove it", option)
 	}
+
 	rest, _, _ = strings.Cut(rest, "?")
 	_, database, _ = strings.Cut(rest, "/")
 	database, _ = url.PathUnescape(database) // validated above
 	return opts, database, nil
 }
 
+// weakOption returns the name of an option that weakens the guarantees of the store, or "".
 func weakOption(opts *options.ClientOptions) string {
-	switch w, r := opts.WriteConcern, opts.ReadConcern; {
+	w := opts.WriteConcern
+	r := opts.ReadConcern
+	switch {
 	case w != nil && w.W != nil && w.W != "majority":
 		return "w"
 	case w != nil && w.Journal != nil && !*w.Journal:

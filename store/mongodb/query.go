@@ -29,7 +29,14 @@ func between(from, to any) bson.M { return bson.M{"$gte": from, "$lt": to} }
 
 // rangeQuery selects the documents of one entity by docID.Key.
 func rangeQuery(entity string, keys store.Range, limit int) query {
-	return query{index: byID, filter: bson.M{"_id.e": entity, "_id": between(docID{entity, keys.From}, docID{entity, keys.To})}, sort: "_id", limit: limit}
+	from := docID{Entity: entity, Key: keys.From}
+	to := docID{Entity: entity, Key: keys.To}
+	return query{
+		index:  byID,
+		filter: bson.M{"_id.e": entity, "_id": between(from, to)},
+		sort:   "_id",
+		limit:  limit,
+	}
 }
 
 // idFilter repeats the entities, because a router does not find the shard key in a list of ids.
@@ -71,7 +78,8 @@ func (s *Store) each(ctx context.Context, q query, visit func(*document) error) 
 		if err := cmp.Or(ctx.Err(), cursor.Decode(d)); err != nil {
 			return err
 		}
-		if d.Type == typeMessage && d.Message == nil || d.Type == typeGarbage && d.Garbage == nil {
+		incomplete := (d.Type == typeMessage && d.Message == nil) || (d.Type == typeGarbage && d.Garbage == nil)
+		if incomplete {
 			return damaged(d.ID)
 		}
 		if err := visit(d); err != nil {
@@ -97,7 +105,10 @@ func (s *Store) list(ctx context.Context, q query) (docs []*document, err error)
 func (s *Store) first(ctx context.Context, q query) (*document, error) {
 	q.limit = 1
 	docs, err := s.list(ctx, q)
-	return cmp.Or(docs...), err
+	if len(docs) == 0 {
+		return nil, err
+	}
+	return docs[0], err
 }
 
 // fetch returns those of the documents that exist.

@@ -17,6 +17,11 @@ const (
 	format         = 1  // of the documents and indexes
 	minWireVersion = 25 // MongoDB 8.0
 	metaID         = "store"
+
+	// idMarker is set in the id of every store, so that no id is 0.
+	idMarker = 1 << 63
+	// idBytes is how much of the collection's UUID enters that id.
+	idBytes = 8
 )
 
 // The indexes of the collection "records". Every query names one. Replacing a state changes none of them.
@@ -34,15 +39,19 @@ const (
 
 // metadata is the only document of the collection "store". The last three fields are those of clock.Row.
 type metadata struct {
-	ID, Format            int64
-	Correction, Confirmed int64
-	Resumed               bool
+	ID         int64
+	Format     int64
+	Correction int64
+	Confirmed  int64
+	Resumed    bool
 }
 
 // identity describes the store that a node has found. It is immutable.
 type identity struct {
-	id      uint64      // depends on uuid, so that a restored dump is another store; resharding looks the same
-	uuid    bson.Binary // of the collection "records"
+	// id depends on uuid, so that a restored dump is another store. A resharded store looks the same as that.
+	id uint64
+	// uuid is that of the collection "records".
+	uuid    bson.Binary
 	sharded bool
 }
 
@@ -56,8 +65,10 @@ func ascending(fields ...string) (keys bson.D) {
 }
 
 func indexes() []mongo.IndexModel {
+	// Each index has only the documents whose field meets the condition.
 	partial := func(name, field string, condition bson.M, keys ...string) mongo.IndexModel {
-		return mongo.IndexModel{Keys: ascending(keys...), Options: options.Index().SetName(name).SetPartialFilterExpression(bson.M{field: condition})}
+		opts := options.Index().SetName(name).SetPartialFilterExpression(bson.M{field: condition})
+		return mongo.IndexModel{Keys: ascending(keys...), Options: opts}
 	}
 	return []mongo.IndexModel{
 		partial(byKey, "c", exists(), "_id.e"),
@@ -80,22 +91,29 @@ func (s *Store) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, _, err := s.identify(ctx); err != nil && !errors.Is(err, store.ErrNotInitialized) {
+	_, _, err = s.identify(ctx)
+	if err != nil && !errors.Is(err, store.ErrNotInitialized) {
 		return err
 	}
-	models, key := indexes(), bson.M{"_id.e": "hashed"}
+
+	shardKey := bson.M{"_id.e": "hashed"}
+	models := indexes()
 	if sharded {
-		models = append(models, mongo.IndexModel{Keys: key})
+		models = append(models, mongo.IndexModel{Keys: shardKey})
 	}
 	if _, err := s.records.Indexes().CreateMany(ctx, models); err != nil {
 		return err
 	}
 	if sharded {
-		command := bson.D{{Key: "shardCollection", Value: s.db.Name() + "." + s.records.Name()}, {Key: "key", Value: key}}
+		command := bson.D{
+			{Key: "shardCollection", Value: s.db.Name() + "." + s.records.Name()},
+			{Key: "key", Value: shardKey},
+		}
 		if err := s.admin.RunCommand(ctx, command).Err(); err != nil {
 			return err
 		}
 	}
+
 	if err := s.db.CreateCollection(ctx, s.meta.Name()); err != nil {
 		return err
 	}
@@ -117,26 +135,40 @@ func (s *Store) checkServers(ctx context.Context) (sharded bool, err error) {
 		Set      string `bson:"setName"`
 		Wire     int    `bson:"maxWireVersion"`
 	}
-	switch err := s.admin.RunCommand(ctx, bson.M{"hello": 1}).Decode(&hello); {
+	err = s.admin.RunCommand(ctx, bson.M{"hello": 1}).Decode(&hello)
+	isRouter := hello.Msg == "isdbgrid"
+	switch {
 	case err != nil:
 		return false, err
 	case hello.Wire < minWireVersion:
 		return false, fmt.Errorf("%w: the server is too old; use MongoDB 8.0 or later", ErrUnsupported)
-	case hello.Msg == "isdbgrid": // a router
+	case isRouter:
 		return true, nil
 	case hello.Set == "":
-		return false, fmt.Errorf("%w: a standalone server has no transactions; make it a replica set with --replSet and rs.initiate()", ErrUnsupported)
+		return false, fmt.Errorf(
+			"%w: a standalone server has no transactions; make it a replica set with --replSet and rs.initiate()",
+			ErrUnsupported)
 	case len(hello.Arbiters) > 0:
-		return false, fmt.Errorf("%w: an arbiter cannot acknowledge majority writes; replace it by a member with data", ErrUnsupported)
+		return false, fmt.Errorf(
+			"%w: an arbiter cannot acknowledge majority writes; replace it by a member with data", ErrUnsupported)
 	}
+	return false, s.checkJournal(ctx)
+}
+
+// checkJournal rejects a replica set that acknowledges majority writes before they are on disk.
+func (s *Store) checkJournal(ctx context.Context) error {
 	reply, err := s.admin.RunCommand(ctx, bson.M{"replSetGetConfig": 1}).Raw()
-	if _, denied := errors.AsType[mongo.CommandError](err); denied && !mongo.IsNetworkError(err) {
-		return false, nil // it needs a privilege that nodes may lack
+	_, refused := errors.AsType[mongo.CommandError](err)
+	if refused && !mongo.IsNetworkError(err) {
+		return nil // The command needs a privilege that nodes may lack.
 	}
-	if journaled, ok := reply.Lookup("config", "writeConcernMajorityJournalDefault").BooleanOK(); ok && !journaled {
-		return false, fmt.Errorf("%w: a crash could lose commits; set writeConcernMajorityJournalDefault to true", ErrUnsupported)
+
+	journaled, ok := reply.Lookup("config", "writeConcernMajorityJournalDefault").BooleanOK()
+	if ok && !journaled {
+		return fmt.Errorf("%w: a crash could lose commits; set writeConcernMajorityJournalDefault to true",
+			ErrUnsupported)
 	}
-	return false, err
+	return err
 }
 
 // identify reads which store the database holds now. It does not set identity.sharded.
@@ -145,15 +177,22 @@ func (s *Store) identify(ctx context.Context) (found identity, meta metadata, er
 	if err != nil {
 		return found, meta, err
 	}
-	switch err = s.meta.FindOne(ctx, bson.M{"_id": metaID}).Decode(&meta); {
-	case errors.Is(err, mongo.ErrNoDocuments), len(specs) == 0, specs[0].UUID == nil, len(specs[0].UUID.Data) < 8:
-		return found, meta, fmt.Errorf("%w in the database %q; in a new cluster, run 'meshnode store init', and otherwise check the database's name",
+	hasRecords := len(specs) > 0 && specs[0].UUID != nil && len(specs[0].UUID.Data) >= idBytes
+
+	err = s.meta.FindOne(ctx, bson.M{"_id": metaID}).Decode(&meta)
+	switch {
+	case !hasRecords || errors.Is(err, mongo.ErrNoDocuments):
+		return found, meta, fmt.Errorf("%w in the database %q; "+
+			"in a new cluster, run 'meshnode store init', and otherwise check the database's name",
 			store.ErrNotInitialized, s.db.Name())
 	case err != nil:
 		return found, meta, err
 	case meta.Format != format:
-		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode", ErrUnsupported, meta.Format, format)
+		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode",
+			ErrUnsupported, meta.Format, format)
 	}
+
 	uuid := *specs[0].UUID
-	return identity{id: (uint64(meta.ID) ^ binary.BigEndian.Uint64(uuid.Data)) | 1<<63, uuid: uuid}, meta, nil
+	id := uint64(meta.ID) ^ binary.BigEndian.Uint64(uuid.Data)
+	return identity{id: id | idMarker, uuid: uuid}, meta, nil
 }

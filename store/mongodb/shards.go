@@ -29,12 +29,20 @@ type chunkMap struct {
 
 // hashKey is the server's $toHashedIndexKey of a string.
 func hashKey(key string) int64 {
-	const seed, stringType = 0, 15
+	const (
+		seed       = 0
+		stringType = 15
+	)
 	b := make([]byte, 0, 128)
-	for _, n := range []uint32{seed, stringType, uint32(len(key) + 1)} {
-		b = binary.LittleEndian.AppendUint32(b, n)
-	}
-	sum := md5.Sum(append(append(b, key...), 0))
+	b = binary.LittleEndian.AppendUint32(b, seed)
+	b = binary.LittleEndian.AppendUint32(b, stringType)
+
+	// A BSON string is its length, its bytes and a NUL, which the length includes.
+	b = binary.LittleEndian.AppendUint32(b, uint32(len(key)+1))
+	b = append(b, key...)
+	b = append(b, 0)
+
+	sum := md5.Sum(b)
 	return int64(binary.LittleEndian.Uint64(sum[:]))
 }
 
@@ -49,22 +57,24 @@ func (m *chunkMap) group(requests []request) map[string][]request {
 	if m == nil {
 		return map[string][]request{"": requests}
 	}
-	ids, spanning, groups := make([][]docID, len(requests)), map[string]bool{}, map[string][]request{}
+
+	// spanning has the entities of the cross-shard requests.
+	spanning := map[string]bool{}
+	ids := make([][]docID, len(requests))
 	for i := range requests {
-		own := namedIDs(requests[i : i+1])
-		ids[i] = own
-		onOtherShard := func(id docID) bool {
-			return id.Entity != own[0].Entity && m.shardOf(id.Entity) != m.shardOf(own[0].Entity)
-		}
-		if slices.ContainsFunc(own, onOtherShard) {
-			for _, id := range own {
+		ids[i] = namedIDs(requests[i : i+1])
+		if m.spansShards(ids[i]) {
+			for _, id := range ids[i] {
 				spanning[id.Entity] = true
 			}
 		}
 	}
+
+	isSpanning := func(id docID) bool { return spanning[id.Entity] }
+	groups := map[string][]request{}
 	for i, r := range requests {
 		shard := ""
-		if len(ids[i]) > 0 && !slices.ContainsFunc(ids[i], func(id docID) bool { return spanning[id.Entity] }) {
+		if len(ids[i]) > 0 && !slices.ContainsFunc(ids[i], isSpanning) {
 			shard = m.shardOf(ids[i][0].Entity)
 		}
 		groups[shard] = append(groups[shard], r)
@@ -72,11 +82,27 @@ func (m *chunkMap) group(requests []request) map[string][]request {
 	return groups
 }
 
+// spansShards reports whether the documents are on more than one shard.
+func (m *chunkMap) spansShards(ids []docID) bool {
+	for _, id := range ids {
+		first := ids[0].Entity
+		if id.Entity != first && m.shardOf(id.Entity) != m.shardOf(first) {
+			return true
+		}
+	}
+	return false
+}
+
+// refreshChunks reads the chunkMap of a sharded store, unless the current one is still valid.
 func (s *Store) refreshChunks(ctx context.Context) error {
-	id, old := s.identity.Load(), s.chunks.Load()
-	if id == nil || !id.sharded || (old != nil && time.Now().Before(old.expires)) {
+	id := s.identity.Load()
+	if id == nil || !id.sharded {
 		return nil
 	}
+	if old := s.chunks.Load(); old != nil && time.Now().Before(old.expires) {
+		return nil
+	}
+
 	var chunks []struct {
 		Min   bson.Raw
 		Shard string
@@ -88,15 +114,19 @@ func (s *Store) refreshChunks(ctx context.Context) error {
 	}
 	if hasCode(err, codeUnauthorized) {
 		return fmt.Errorf("grant find on config.chunks, or each batch loads all shards: %w", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	m := &chunkMap{shards: []string{""}, expires: time.Now().Add(chunkMapTTL + time.Duration(len(chunks))*time.Millisecond)}
+
+	ttl := chunkMapTTL + time.Duration(len(chunks))*time.Millisecond
+	m := &chunkMap{shards: []string{""}, expires: time.Now().Add(ttl)}
 	for _, c := range chunks {
 		if bound, ok := c.Min.Lookup("_id.e").Int64OK(); ok {
-			m.bounds, m.shards = append(m.bounds, bound), append(m.shards, c.Shard)
-		} else { // MinKey
-			m.shards[0] = c.Shard
+			m.bounds = append(m.bounds, bound)
+			m.shards = append(m.shards, c.Shard)
+		} else {
+			m.shards[0] = c.Shard // The first chunk starts at MinKey, which is not a number.
 		}
 	}
 	s.chunks.Store(m)

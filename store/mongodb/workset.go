@@ -15,22 +15,27 @@ import (
 // Invariant: a document that is put or removed is in stored exactly if the database has it. So it must have been
 // read, or be implied by one that was.
 type workset struct {
-	docs          map[docID]*document // as the transaction leaves them
-	stored, dirty map[docID]bool
+	// docs has the documents as the transaction leaves them.
+	docs map[docID]*document
+	// stored has the ids of those that the database has.
+	stored map[docID]bool
+	// dirty has the ids of those that flush must write or delete.
+	dirty map[docID]bool
 }
 
 func newWorkset() workset {
 	return workset{docs: map[docID]*document{}, stored: map[docID]bool{}, dirty: map[docID]bool{}}
 }
 
-// add records a document that was read.
+// add records a document that was read, and the existence of the parts and index entries that it implies.
 func (w *workset) add(d *document) {
-	w.docs[d.ID], w.stored[d.ID] = d, true
+	w.docs[d.ID] = d
+	w.stored[d.ID] = true
 	for _, id := range d.parts(nil) {
 		w.stored[id] = true
 	}
 	for _, e := range d.Indexes {
-		w.stored[docID{d.ID.Entity, typeEntry + e.Index}] = e.Value != ""
+		w.stored[d.entryID(e)] = e.Value != ""
 	}
 }
 
@@ -64,11 +69,16 @@ func (w *workset) set(d *document, b *blob, value []byte) {
 	for _, id := range d.parts(b) {
 		w.remove(id)
 	}
-	if *b = (blob{Bytes: value}); len(value) > maxInline {
-		*b = blob{Size: len(value)}
+	if len(value) <= maxInline {
+		*b = blob{Bytes: value}
+		return
 	}
+
+	*b = blob{Size: len(value)}
 	for n, id := range d.parts(b) {
-		w.put(id).Data.Bytes = value[n*partSize : min((n+1)*partSize, len(value))]
+		start := n * partSize
+		end := min(start+partSize, len(value))
+		w.put(id).Data.Bytes = value[start:end]
 	}
 }
 
@@ -78,9 +88,11 @@ func (w *workset) flush(ctx context.Context, s *Store) error {
 	var removed []docID
 	compare := func(a, b docID) int { return cmp.Or(cmp.Compare(a.Entity, b.Entity), cmp.Compare(a.Key, b.Key)) }
 	for _, id := range slices.SortedFunc(maps.Keys(w.dirty), compare) {
-		switch d := w.docs[id]; {
+		d := w.docs[id]
+		switch {
 		case d != nil && w.stored[id]:
-			replacements = append(replacements, &mongo.ReplaceOneModel{Filter: map[string]docID{"_id": id}, Replacement: d})
+			filter := map[string]docID{"_id": id}
+			replacements = append(replacements, &mongo.ReplaceOneModel{Filter: filter, Replacement: d})
 		case d != nil:
 			inserts = append(inserts, &mongo.InsertOneModel{Document: d})
 		case w.stored[id]:
@@ -90,6 +102,7 @@ func (w *workset) flush(ctx context.Context, s *Store) error {
 	for ids := range slices.Chunk(removed, maxIDs) {
 		deletes = append(deletes, &mongo.DeleteManyModel{Filter: idFilter(ids), Hint: byID})
 	}
+
 	// A single unordered BulkWrite would continue after a conflict, and report only that the transaction is gone.
 	for _, models := range [][]mongo.WriteModel{replacements, inserts, deletes} {
 		if len(models) == 0 {
