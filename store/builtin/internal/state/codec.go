@@ -48,22 +48,34 @@ func decodeInto[T any](c *coder, data []byte, v *T, layout func(*coder, *T)) err
 func number[T ~int | ~int64 | ~uint8 | ~uint32 | ~uint64](c *coder, v *T) {
 	if !c.decoding {
 		c.buf = binary.AppendUvarint(c.buf, uint64(*v))
-	} else if x, n := binary.Uvarint(c.buf); n > 0 {
-		*v, c.buf = T(x), c.buf[n:]
-	} else {
-		c.failed, c.buf = true, nil
+		return
 	}
+	x, n := binary.Uvarint(c.buf)
+	if n <= 0 {
+		c.fail()
+		return
+	}
+	*v = T(x)
+	c.buf = c.buf[n:]
+}
+
+// fail marks the input as malformed, and drops the rest of it, so that all later fields fail too.
+func (c *coder) fail() {
+	c.failed = true
+	c.buf = nil
 }
 
 func text[T string | []byte](c *coder, v *T) {
 	n := uint64(len(*v))
-	switch number(c, &n); {
+	number(c, &n)
+	switch {
 	case !c.decoding:
 		c.buf = append(c.buf, *v...)
 	case n > uint64(len(c.buf)):
-		c.failed, c.buf = true, nil
+		c.fail()
 	case n > 0:
-		*v, c.buf = T(c.buf[:n:n]), c.buf[n:]
+		*v = T(c.buf[:n:n])
+		c.buf = c.buf[n:]
 	}
 }
 

@@ -28,6 +28,7 @@ func (s *session) commitAll(req *Request, write bool) (outcomes []store.Outcome,
 	return outcomes, true
 }
 
+// commit checks t, and applies it unless it conflicts. If write is false, it only checks.
 func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
 	if s.conflicts(t) {
 		return store.Outcome{Err: store.ErrConflict}
@@ -38,6 +39,7 @@ func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
 	if !write {
 		return out
 	}
+
 	if slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op.Writes() }) {
 		s.Version = max(s.Version+1, store.Version(s.Now))
 		out.Version = s.Version
@@ -66,28 +68,35 @@ func (s *session) commit(t *store.Txn, write bool) (out store.Outcome) {
 
 // conflicts checks the preconditions of t. If they hold, it has set s.entities and s.results.
 func (s *session) conflicts(t *store.Txn) bool {
-	s.entities, s.results = s.entities[:0], s.results[:0]
+	s.entities = s.entities[:0]
+	s.results = s.results[:0]
 	for i := range t.Changes {
 		c := &t.Changes[i]
 		s.entities = append(s.entities, entity{})
 		s.getEntity(c.Entity, &s.entities[i])
-		if s.entities[i].Version != c.Version || c.Version == 0 && (c.Op == store.Patch || c.Op == store.Reindex) {
+		needsEntity := c.Op == store.Patch || c.Op == store.Reindex
+		if s.entities[i].Version != c.Version || (needsEntity && c.Version == 0) {
 			return true
 		}
+
 		for _, r := range c.Results {
 			key := resultKey(c.Entity, r.Call)
-			if _, recorded := s.view.Get(key); recorded || !r.Expires.After(s.now) {
+			_, recorded := s.view.Get(key)
+			expired := !r.Expires.After(s.now)
+			if recorded || expired {
 				return true
 			}
 			if r.Value == nil {
-				r.Value = []byte{}
+				r.Value = []byte{} // nil would delete the item.
 			}
 			s.results = append(s.results, kv.Item{Key: key, Value: r.Value, Expires: r.Expires.UnixMicro()})
 		}
 	}
 	for i := range t.Updates {
 		u := &t.Updates[i]
-		if m := s.message(u.ID); !s.hasTarget(m, u.Target) || m.Seq != u.Seq || m.Status != u.From {
+		m := s.message(u.ID)
+		asExpected := s.hasTarget(m, u.Target) && m.Seq == u.Seq && m.Status == u.From
+		if !asExpected {
 			return true
 		}
 	}

@@ -28,7 +28,14 @@ func (c *coder) storedEntity(v *entity) {
 	number(c, &v.Version)
 	number(c, &v.Schema)
 	text(c, &v.State)
-	if c.decoding && len(c.buf) == 0 || !c.decoding && len(v.Meta)+len(v.Indexes)+v.blob.Size == 0 && v.incarnation == 0 {
+
+	var absent bool
+	if c.decoding {
+		absent = len(c.buf) == 0
+	} else {
+		absent = len(v.Meta) == 0 && v.blob.Size == 0 && v.incarnation == 0 && len(v.Indexes) == 0
+	}
+	if absent {
 		return
 	}
 	text(c, &v.Meta)
@@ -50,7 +57,8 @@ func (s *session) getEntity(id store.EntityID, e *entity) {
 		}
 		key = it.Key
 	}
-	e.Entity, e.key = id, key
+	e.Entity = id
+	e.key = key
 }
 
 // record returns the entity with its whole state.
@@ -68,11 +76,19 @@ func (s *session) change(c *store.Change, e *entity) {
 	switch c.Op {
 	case store.Put:
 		s.deleteBlob(e.blob)
-		e.Record = store.Record{Entity: c.Entity, Version: s.Version, Schema: c.Schema, State: c.State, Meta: c.Meta, Indexes: c.Indexes}
+		e.Record = store.Record{
+			Entity:  c.Entity,
+			Version: s.Version,
+			Schema:  c.Schema,
+			State:   c.State,
+			Meta:    c.Meta,
+			Indexes: c.Indexes,
+		}
 		e.blob = s.uploaded[c]
 		delete(s.uploaded, c)
 	case store.Patch:
-		if e.Version = s.Version; len(c.Meta) > 0 {
+		e.Version = s.Version
+		if len(c.Meta) > 0 {
 			e.Meta = c.Meta
 		}
 	case store.Reindex:
@@ -83,7 +99,9 @@ func (s *session) change(c *store.Change, e *entity) {
 	default:
 		return
 	}
-	if c.Op != store.Put && len(e.State) > maxInline { // it points into the view, which its new blob outlives
+
+	// A large state of format 1 points into the view, and putEntity moves it to a blob, which outlives that.
+	if c.Op != store.Put && len(e.State) > maxInline {
 		e.State = bytes.Clone(e.State)
 	}
 	s.writeRows(e, c)
@@ -91,10 +109,13 @@ func (s *session) change(c *store.Change, e *entity) {
 	s.putEntity(e)
 }
 
+// putEntity writes e, and moves it to the other table if it has gained its first index entry, or lost its last.
 func (s *session) putEntity(e *entity) {
 	if len(e.State) > maxInline && !s.format1 {
-		e.blob, e.State = s.appendBlob(Blob{ID: s.newID()}, e.State), nil
+		e.blob = s.appendBlob(Blob{ID: s.newID()}, e.State)
+		e.State = nil
 	}
+
 	table := tableEntities
 	if len(e.Indexes) > 0 {
 		table = tableIndexed
@@ -105,7 +126,9 @@ func (s *session) putEntity(e *entity) {
 		}
 		e.key = table + e.key[1:]
 	}
-	s.coder = coder{buf: make([]byte, 0, 32+len(e.State)+len(e.Meta))}
+
+	const otherFieldsBytes = 32
+	s.coder = coder{buf: make([]byte, 0, otherFieldsBytes+len(e.State)+len(e.Meta))}
 	s.coder.storedEntity(e)
 	s.DB.Put(kv.Item{Key: e.key, Value: s.coder.buf})
 }
@@ -137,7 +160,8 @@ func (s *session) scan(q store.ScanQuery) (page []store.Record) {
 			}
 			e := mustDecode(it, (*coder).storedEntity)
 			page = append(page, store.Record{Entity: id, Version: e.Version, Schema: e.Schema})
-			if left--; left <= 0 {
+			left--
+			if left <= 0 {
 				break
 			}
 		}

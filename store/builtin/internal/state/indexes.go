@@ -9,7 +9,11 @@ import (
 )
 
 // In tableIndex, a value is escaped and terminated, so that the keys sort by value and then by entity.
-const nul, escapedNul, endOfValue = "\x00", "\x00\x01", "\x00\x00"
+const (
+	nul        = "\x00"
+	escapedNul = "\x00\x01"
+	endOfValue = "\x00\x00"
+)
 
 func matchKey(kind, index, value, key string) string {
 	return newKey(tableIndex, kind, index, strings.ReplaceAll(value, nul, escapedNul)+endOfValue+key)
@@ -56,7 +60,8 @@ func (s *session) prefixesWithout(kind, index string) (prefixes []string) {
 	for it := s.first(sets, ""); it.Key != ""; {
 		names := splitKey(it.Key, 3)[1]
 		prefix := newKey(tableIndexSets, kind, names, "")
-		if !slices.Contains(mustDecode(kv.Item{Value: []byte(names)}, (*coder).indexNames), store.IndexEntry{Index: index}) {
+		entries := mustDecode(kv.Item{Value: []byte(names)}, (*coder).indexNames)
+		if !slices.Contains(entries, store.IndexEntry{Index: index}) {
 			prefixes = append(prefixes, prefix)
 		}
 		it = s.first(sets, kv.PrefixEnd(prefix))
@@ -73,14 +78,17 @@ func (s *session) first(prefix, from string) (it kv.Item) {
 }
 
 func (s *session) find(q *store.FindQuery) (found store.Matches) {
-	from, to := matchKey(q.Kind, q.Index, q.From, ""), matchKey(q.Kind, q.Index, q.To, "")
+	from := matchKey(q.Kind, q.Index, q.From, "")
+	to := matchKey(q.Kind, q.Index, q.To, "")
 	if q.After != nil {
-		if after := matchKey(q.Kind, q.Index, q.After.Value, q.After.Key); q.Reverse {
+		after := matchKey(q.Kind, q.Index, q.After.Value, q.After.Key)
+		if q.Reverse {
 			to = min(to, after)
 		} else {
 			from = max(from, after+nul)
 		}
 	}
+
 	prefix := newKey(tableIndex, q.Kind, q.Index, "")
 	for it := range s.view.Range(from, to, q.Reverse) {
 		value, key, _ := strings.Cut(it.Key[len(prefix):], endOfValue)

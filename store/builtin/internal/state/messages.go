@@ -50,20 +50,30 @@ func nextAttemptOf(key string) time.Time {
 	return timeOf(int64(binary.BigEndian.Uint64([]byte(key[1:]))))
 }
 
-// indexKeys returns the keys of m in tableStatus, tableTargets and tableReady. A key is empty if m
-// is not in that table.
-func indexKeys(m *store.Message) (keys [3]string) {
+// The positions in the result of indexKeys.
+const (
+	statusKey = iota // in tableStatus
+	targetKey        // in tableTargets
+	readyKey         // in tableReady
+	indexKeyCount
+)
+
+// indexKeys returns the keys of m in the tables that index messages. A key is empty if m is not in that table, and all
+// are if m is nil.
+func indexKeys(m *store.Message) (keys [indexKeyCount]string) {
 	if m == nil {
 		return keys
 	}
 	seq := sortable(m.Seq)
-	keys[0], keys[1] = statusPrefix(m.Status)+seq, targetPrefix(m.Target, classOf(m))+seq
+	keys[statusKey] = statusPrefix(m.Status) + seq
+	keys[targetKey] = targetPrefix(m.Target, classOf(m)) + seq
 	if m.Status == store.Pending && !m.Blocked {
-		keys[2] = tableReady + sortable(uint64(max(m.NextAttempt.UnixMicro(), 0))) + seq
+		keys[readyKey] = tableReady + sortable(uint64(max(m.NextAttempt.UnixMicro(), 0))) + seq
 	}
 	return keys
 }
 
+// message returns the message with an id, or nil.
 func (s *session) message(id string) *store.Message {
 	it, ok := s.view.Get(tableMessages + id)
 	if !ok {
@@ -86,34 +96,50 @@ func (s *session) indexed(prefix string, after uint64) iter.Seq[*store.Message] 
 // replace stores next in place of old, and maintains the indexes and the order of their target.
 // Either may be nil. It sets next.Blocked.
 func (s *session) replace(old, next *store.Message, expires int64) {
-	wasOrdered, isOrdered := classOf(old) == classOrdered, classOf(next) == classOrdered
-	if isOrdered && !wasOrdered { // it has the greatest Seq, so all others precede it
+	wasOrdered := classOf(old) == classOrdered
+	isOrdered := classOf(next) == classOrdered
+	switch {
+	case isOrdered && !wasOrdered:
+		// It has the greatest Seq, so all other ordered messages of its target precede it.
 		next.Blocked = s.addOrdered(next.Target, +1) > 1
-	} else if !isOrdered && next != nil {
+	case !isOrdered && next != nil:
 		next.Blocked = false
 	}
-	oldKeys, keys := indexKeys(old), indexKeys(next)
-	for i, key := range keys {
-		if oldKeys[i] != "" && oldKeys[i] != key {
-			s.DB.Delete(oldKeys[i])
-		}
-		if key != "" && (oldKeys[i] != key || expires != 0) {
-			s.DB.Put(kv.Item{Key: key, Value: []byte(next.ID), Expires: expires})
-		}
-	}
-	if ready := keys[2]; ready != "" {
-		s.readyFrom = min(s.readyFrom, ready)
-	}
+
+	s.replaceIndexKeys(old, next, expires)
 	if next == nil {
 		s.DB.Delete(tableMessages + old.ID)
 	} else {
-		buf := make([]byte, 0, 192+len(next.Body)+len(next.Header)+len(next.Reply))
+		const otherFieldsBytes = 192
+		buf := make([]byte, 0, otherFieldsBytes+len(next.Body)+len(next.Header)+len(next.Reply))
 		s.DB.Put(kv.Item{Key: tableMessages + next.ID, Value: encode(buf, next, (*coder).message), Expires: expires})
 	}
+
 	if wasOrdered && !isOrdered {
-		if left := s.addOrdered(old.Target, -1); left > 0 && !old.Blocked {
+		remaining := s.addOrdered(old.Target, -1)
+		wasFirst := !old.Blocked
+		if wasFirst && remaining > 0 {
 			s.unblockAfter(old)
 		}
+	}
+}
+
+// replaceIndexKeys writes the index keys in which next differs from old. If next expires, its keys must too, so it
+// then writes all of them.
+func (s *session) replaceIndexKeys(old, next *store.Message, expires int64) {
+	oldKeys := indexKeys(old)
+	keys := indexKeys(next)
+	for i, key := range keys {
+		changed := key != oldKeys[i]
+		if oldKeys[i] != "" && changed {
+			s.DB.Delete(oldKeys[i])
+		}
+		if key != "" && (changed || expires != 0) {
+			s.DB.Put(kv.Item{Key: key, Value: []byte(next.ID), Expires: expires})
+		}
+	}
+	if keys[readyKey] != "" {
+		s.readyFrom = min(s.readyFrom, keys[readyKey])
 	}
 }
 
@@ -123,7 +149,8 @@ func (s *session) addOrdered(target store.EntityID, delta int) (n int) {
 	if it, ok := s.view.Get(key); ok {
 		n = mustDecode(it, number[int])
 	}
-	if n += delta; n == 0 {
+	n += delta
+	if n == 0 {
 		s.DB.Delete(key)
 	} else {
 		s.DB.Put(kv.Item{Key: key, Value: encode(nil, &n, number[int])})
@@ -148,23 +175,34 @@ func (s *session) after(d time.Duration) time.Time { return s.now.Add(d).Truncat
 // send stores a new message, and reports false if it skips it instead.
 func (s *session) send(m store.Message) bool {
 	old := s.message(m.ID)
-	if old != nil && (old.Timer == "" || m.Timer == "" || !s.hasTarget(old, m.Target)) {
-		return false
+	if old != nil {
+		replacesTimer := old.Timer != "" && m.Timer != "" && s.hasTarget(old, m.Target)
+		if !replacesTimer {
+			return false
+		}
 	}
 	if m.Due.IsZero() {
 		m.Due = s.after(m.Delay)
 	}
 	s.Seq++
-	m.Delay, m.Seq, m.Created, m.Status, m.NextAttempt = 0, s.Seq, s.now, store.Pending, m.Due
+	m.Seq = s.Seq
+	m.Delay = 0
+	m.Created = s.now
+	m.Status = store.Pending
+	m.NextAttempt = m.Due
 	s.replace(old, &m, 0)
 	return true
 }
 
 // update applies u, whose precondition holds.
 func (s *session) update(u *store.Update) {
-	old, at := s.message(u.ID), s.after(u.Delay)
-	m, expires := *old, int64(0)
-	m.Status, m.Progress = u.To, u.Progress
+	old := s.message(u.ID)
+	m := *old
+	m.Status = u.To
+	m.Progress = u.Progress
+
+	at := s.after(u.Delay)
+	var expires int64
 	switch {
 	case u.To == store.Done && !at.After(s.now):
 		s.replace(old, nil, 0)
@@ -173,7 +211,10 @@ func (s *session) update(u *store.Update) {
 		expires = at.UnixMicro()
 	case u.To == store.Pending && u.From == store.Dead:
 		s.Seq++
-		m.Seq, m.Due, m.NextAttempt, m.Attempts = s.Seq, at, at, 0
+		m.Seq = s.Seq
+		m.Due = at
+		m.NextAttempt = at
+		m.Attempts = 0
 	case u.To == store.Pending:
 		m.NextAttempt = at
 	}
@@ -193,11 +234,15 @@ func (s *session) deliverable(limit int) (messages []*store.Message, next time.T
 		if len(messages) == 0 {
 			s.readyFrom = it.Key
 		}
-		if at := nextAttemptOf(it.Key); len(messages) >= limit || size >= replyBytes || at.After(s.now) {
+		at := nextAttemptOf(it.Key)
+		full := len(messages) >= limit || size >= replyBytes
+		if full || at.After(s.now) {
 			return messages, at
 		}
+
 		m := s.message(string(it.Value))
-		messages, size = append(messages, m), size+len(m.Body)+len(m.Header)+len(m.Reply)
+		messages = append(messages, m)
+		size += len(m.Body) + len(m.Header) + len(m.Reply)
 	}
 	return messages, time.Time{}
 }
@@ -207,40 +252,61 @@ func (s *session) claim(limit int, lease time.Duration) (claimed []store.Message
 	for _, old := range messages {
 		m := *old
 		m.Attempts++
-		claimed = append(claimed, m) // with the earlier Claimed and NextAttempt
-		m.Claimed, m.NextAttempt = true, s.after(lease)
+		claimed = append(claimed, m) // The caller gets the earlier Claimed and NextAttempt.
+
+		m.Claimed = true
+		m.NextAttempt = s.after(lease)
 		s.replace(old, &m, 0)
 	}
 	return claimed, next
 }
 
-// list returns a page of messages. It merges up to q.Limit matches from each relevant index.
-func (s *session) list(q store.MessageQuery) (page []store.Message) {
-	prefixes := []string{statusPrefix(store.Pending), statusPrefix(store.Done), statusPrefix(store.Dead)}
-	switch {
-	case q.Target != nil && q.Timers:
-		prefixes = []string{targetPrefix(*q.Target, classTimer)}
-	case q.Target != nil:
-		prefixes = nil
-		for class, status := range map[string]store.Status{
-			classTimer: q.Status, classOrdered: store.Pending, classPending: store.Pending, classDone: store.Done, classDead: store.Dead,
-		} {
-			if q.Status == 0 || q.Status == status {
-				prefixes = append(prefixes, targetPrefix(*q.Target, class))
+// prefixesOf returns the prefixes of the index keys among which q finds its messages.
+func prefixesOf(q *store.MessageQuery) (prefixes []string) {
+	selects := func(status store.Status) bool { return q.Status == 0 || q.Status == status }
+	if q.Target == nil {
+		for status := store.Pending; status <= store.Dead; status++ {
+			if selects(status) {
+				prefixes = append(prefixes, statusPrefix(status))
 			}
 		}
-	case q.Status != 0:
-		prefixes = []string{statusPrefix(q.Status)}
+		return prefixes
 	}
-	for _, prefix := range prefixes {
+
+	classes := []string{classTimer} // A timer may have any status.
+	if !q.Timers {
+		if selects(store.Pending) {
+			classes = append(classes, classOrdered, classPending)
+		}
+		if selects(store.Done) {
+			classes = append(classes, classDone)
+		}
+		if selects(store.Dead) {
+			classes = append(classes, classDead)
+		}
+	}
+	for _, class := range classes {
+		prefixes = append(prefixes, targetPrefix(*q.Target, class))
+	}
+	return prefixes
+}
+
+// list returns a page of messages. It merges up to q.Limit matches from each relevant index.
+func (s *session) list(q store.MessageQuery) (page []store.Message) {
+	for _, prefix := range prefixesOf(&q) {
 		left := q.Limit
 		for m := range s.indexed(prefix, q.After) {
-			if q.Status != 0 && m.Status != q.Status || q.Timers && m.Timer == "" {
+			statusMatches := q.Status == 0 || m.Status == q.Status
+			timerMatches := !q.Timers || m.Timer != ""
+			if !statusMatches || !timerMatches {
 				continue
 			}
-			m.Body, m.Reply = nil, nil
+
+			m.Body = nil
+			m.Reply = nil
 			page = append(page, *m)
-			if left--; left <= 0 {
+			left--
+			if left <= 0 {
 				break
 			}
 		}
@@ -249,30 +315,40 @@ func (s *session) list(q store.MessageQuery) (page []store.Message) {
 	return page[:min(len(page), max(q.Limit, 0))]
 }
 
-// backlog sets the counts of r.
+// backlog sets the counts of r. Each stops at store.MaxBacklog.
 func (s *session) backlog(r *Reply) {
 	for it := range s.view.Scan(tableReady, s.readyFrom) {
 		at := nextAttemptOf(it.Key)
 		if r.Due == store.MaxBacklog || at.After(s.now) {
 			break
 		}
-		if r.Due++; r.Due == 1 {
+		if r.Due == 0 {
 			r.Earliest = at
 		}
+		r.Due++
 	}
-	for range s.view.Scan(tableReady, tableReady+sortable(uint64(s.now.UnixMicro()+1))) {
-		if r.Scheduled++; r.Scheduled == store.MaxBacklog {
+
+	afterNow := tableReady + sortable(uint64(s.now.UnixMicro()+1))
+	r.Scheduled = s.countBacklog(tableReady, afterNow)
+	r.Dead = s.countBacklog(statusPrefix(store.Dead), "")
+
+	// All but the first ordered message of a target are blocked.
+	for it := range s.view.Scan(tableOrdered, "") {
+		r.Blocked += mustDecode(it, number[int]) - 1
+		if r.Blocked >= store.MaxBacklog {
+			r.Blocked = store.MaxBacklog
 			break
 		}
 	}
-	for it := range s.view.Scan(tableOrdered, "") { // all but the first of a target are blocked
-		if r.Blocked = min(r.Blocked+mustDecode(it, number[int])-1, store.MaxBacklog); r.Blocked == store.MaxBacklog {
+}
+
+// countBacklog counts the items of a scan, up to store.MaxBacklog.
+func (s *session) countBacklog(prefix, from string) (n int) {
+	for range s.view.Scan(prefix, from) {
+		n++
+		if n == store.MaxBacklog {
 			break
 		}
 	}
-	for range s.view.Scan(statusPrefix(store.Dead), "") {
-		if r.Dead++; r.Dead == store.MaxBacklog {
-			break
-		}
-	}
+	return n
 }

@@ -91,8 +91,12 @@ const smallTxn = 16 << 10
 // Grows reports whether a transaction needs lasting space. The few entities of the namespace mesh, such as
 // the clock, do not count.
 func Grows(t *store.Txn) bool {
-	return len(t.Send) > 0 || t.Size() > smallTxn || slices.ContainsFunc(t.Changes, func(c store.Change) bool {
-		adds := c.Op == store.Put || len(c.Indexes) > 0 || slices.ContainsFunc(c.Rows, func(r store.Row) bool { return len(r.Value) > 0 })
+	if len(t.Send) > 0 || t.Size() > smallTxn {
+		return true
+	}
+	hasValue := func(r store.Row) bool { return len(r.Value) > 0 }
+	return slices.ContainsFunc(t.Changes, func(c store.Change) bool {
+		adds := c.Op == store.Put || len(c.Indexes) > 0 || slices.ContainsFunc(c.Rows, hasValue)
 		return adds && !strings.HasPrefix(c.Entity.Kind, "mesh.")
 	})
 }
@@ -115,7 +119,8 @@ func (r *Request) Encode() []byte {
 }
 
 func (c *coder) request(r *Request) {
-	switch number(c, &r.Op); r.Op {
+	number(c, &r.Op)
+	switch r.Op {
 	case Commit, Check, commitFormat1:
 		c.format1 = r.Op == commitFormat1
 		list(c, &r.Txns, (*coder).txn)
@@ -123,7 +128,10 @@ func (c *coder) request(r *Request) {
 			list(c, &r.States, (*coder).stateRef)
 		}
 		for _, ref := range r.States {
-			c.failed = c.failed || ref.Index >= uint32(len(r.Txns)) || ref.Change >= uint32(len(r.Txns[ref.Index].Changes))
+			inRange := ref.Index < uint32(len(r.Txns)) && ref.Change < uint32(len(r.Txns[ref.Index].Changes))
+			if !inRange {
+				c.failed = true
+			}
 		}
 	case WritePiece, ReadPiece, CommitUpload:
 		c.blob(&r.Blob)

@@ -7,9 +7,12 @@ import (
 
 // These limits decide the effect of log entries, so they are part of the format.
 const (
-	discardRows  = 8       // that a Commit deletes of each range; a capped list thus leaves no garbage
-	reclaimRows  = 512     // that a Reclaim deletes
-	rowUnitBytes = 8 << 10 // a row counts once more for each of these, because reading verifies its checksum
+	// discardRows is how many rows a Commit deletes of each range. A capped list thus leaves no garbage.
+	discardRows = 8
+	// reclaimRows is how many rows a Reclaim deletes.
+	reclaimRows = 512
+	// A row counts once more for each rowUnitBytes of its value, because reading it verifies its checksum.
+	rowUnitBytes = 8 << 10
 )
 
 const rowPrefixSize = len(tableRows) + 8
@@ -27,10 +30,12 @@ func (s *session) readRows(incarnation uint64, q store.RowQuery) (page []store.R
 	if incarnation == 0 || q.Limit <= 0 {
 		return nil
 	}
-	keys, size := rowRange(incarnation, q.Range), 0
+	keys := rowRange(incarnation, q.Range)
+	size := 0
 	for it := range s.view.Range(keys.From, keys.To, q.Reverse) {
 		row := store.Row{Key: it.Key[rowPrefixSize:], Value: it.Value}
-		page, size = append(page, row), size+len(row.Key)+len(row.Value)
+		page = append(page, row)
+		size += len(row.Key) + len(row.Value)
 		if len(page) >= q.Limit || size >= store.PageBytes {
 			break
 		}
@@ -65,7 +70,8 @@ func (s *session) deleteRange(keys store.Range, limit int) int {
 			rest = tableGarbage + it.Key
 			break
 		}
-		deleted, limit = append(deleted, it.Key), limit-1-len(it.Value)/rowUnitBytes
+		deleted = append(deleted, it.Key)
+		limit -= 1 + len(it.Value)/rowUnitBytes
 	}
 	for _, key := range deleted {
 		s.DB.Delete(key)
@@ -88,9 +94,12 @@ func (s *session) reclaim() {
 	if b := s.abandonedUpload(); s.takeUpload(b) {
 		s.deleteBlob(b)
 	}
+
+	// Each range costs one more than its rows, so that empty ones count too.
 	var it kv.Item
-	for limit := reclaimRows; limit > 0; limit-- { // an empty range counts too
-		if it = s.first(tableGarbage, it.Key); it.Key == "" {
+	for limit := reclaimRows; limit > 0; limit-- {
+		it = s.first(tableGarbage, it.Key)
+		if it.Key == "" {
 			return
 		}
 		s.DB.Delete(it.Key)

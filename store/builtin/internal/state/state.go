@@ -109,7 +109,8 @@ func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error
 // CheckFormat fails with ErrUnreadable if the state needs a newer format than the supported one.
 func (c *Counters) CheckFormat(supported int) error {
 	if c.Format > supported {
-		return fmt.Errorf("%w: it has format %d, but this node supports %d; upgrade meshnode", ErrUnreadable, c.Format, supported)
+		return fmt.Errorf("%w: it has format %d, but this node supports %d; upgrade meshnode",
+			ErrUnreadable, c.Format, supported)
 	}
 	return nil
 }
@@ -162,7 +163,9 @@ func (m *Machine) run(request []byte, now int64, write bool) (encoded []byte, er
 func recycle(txns []store.Txn) []store.Txn {
 	for i := range txns {
 		changes := txns[i].Changes
-		if txns[i] = (store.Txn{}); len(changes) == 1 && len(changes[0].Results) <= 1 {
+		txns[i] = store.Txn{}
+		usual := len(changes) == 1 && len(changes[0].Results) <= 1
+		if usual {
 			clear(changes[0].Results)
 			changes[0] = store.Change{Results: changes[0].Results[:0]}
 			txns[i].Changes = changes[:0]
@@ -172,7 +175,8 @@ func recycle(txns []store.Txn) []store.Txn {
 }
 
 func (s *session) execute(req *Request, write bool) Reply {
-	reply, ok := Reply{Now: s.now}, true
+	reply := Reply{Now: s.now}
+	ok := true
 	switch req.Op {
 	case Commit, Check, commitFormat1:
 		s.format1 = req.Op == commitFormat1
@@ -225,7 +229,8 @@ func newKey(table string, parts ...string) string {
 
 // splitKey returns the n parts of a key.
 func splitKey(key string, n int) []string {
-	parts, c := make([]string, n), coder{buf: []byte(key[1:]), decoding: true}
+	parts := make([]string, n)
+	c := coder{buf: []byte(key[1:]), decoding: true}
 	for i := range n - 1 {
 		text(&c, &parts[i])
 	}
@@ -255,7 +260,8 @@ func (s *session) loadAll(reads []store.Read, whole bool) (values []store.Value,
 		} else if state.Size > 0 {
 			v.Record.State = s.mustReadBlob(state)
 		}
-		values, size = append(values, v), size+len(v.Record.State)+len(v.Record.Meta)
+		values = append(values, v)
+		size += len(v.Record.State) + len(v.Record.Meta)
 		for _, row := range v.Rows {
 			size += len(row.Key) + len(row.Value)
 		}
@@ -286,7 +292,8 @@ func (s *session) load(r store.Read) (v store.Value, state Blob) {
 		if r.Type == store.ReadRows {
 			v.Rows = s.readRows(e.incarnation, r.Rows)
 		} else if e.Version != r.Known {
-			v.Record, state = e.Record, e.blob
+			v.Record = e.Record
+			state = e.blob
 		}
 	}
 	return v, state

@@ -74,21 +74,27 @@ func (f *rowFilter) accept(view *kv.View, it kv.Item) bool {
 	for len(f.discarded) > 0 && f.discarded[0].To <= it.Key {
 		f.discarded = f.discarded[1:]
 	}
-	return it.Key[:rowPrefixSize] == f.prefix && (len(f.discarded) == 0 || it.Key < f.discarded[0].From)
+	entityExists := it.Key[:rowPrefixSize] == f.prefix
+	discarded := len(f.discarded) > 0 && it.Key >= f.discarded[0].From
+	return entityExists && !discarded
 }
 
+// exported returns the record of an item of one of the tables of Export, except tableRows.
 func exported(view *kv.View, it kv.Item) (out store.Item) {
+	reader := &session{view: view}
 	switch it.Key[:1] {
 	case tableEntities, tableIndexed:
-		parts, e := splitKey(it.Key, 2), mustDecode(it, (*coder).storedEntity)
+		parts := splitKey(it.Key, 2)
+		e := mustDecode(it, (*coder).storedEntity)
 		e.Entity = store.EntityID{Kind: parts[0], Key: parts[1]}
-		out.Entity, out.Record = e.Entity, new((&session{view: view}).record(&e))
+		out.Entity = e.Entity
+		out.Record = new(reader.record(&e))
 	case tableResults:
 		parts := splitKey(it.Key, 3)
 		out.Entity = store.EntityID{Kind: parts[1], Key: parts[2]}
 		out.Result = &store.Result{Call: parts[0], Value: it.Value, Expires: timeOf(it.Expires)}
 	default:
-		out.Message = (&session{view: view}).message(string(it.Value))
+		out.Message = reader.message(string(it.Value))
 		out.Entity = out.Message.Target
 		if it.Expires != 0 {
 			out.Expires = timeOf(it.Expires)
@@ -103,34 +109,48 @@ func DecodeExport(chunk []byte, yield func(store.Item) error) error {
 }
 
 // sendChunks encodes the items of the tables. It does not hold the snapshot's lock during send.
-func sendChunks(snapshot *kv.Snapshot, tables []string, send func([]byte) error, add func(*coder, *kv.View, kv.Item)) error {
+func sendChunks(
+	snapshot *kv.Snapshot, tables []string, send func([]byte) error, add func(*coder, *kv.View, kv.Item),
+) error {
 	var c coder
-	for from := ""; len(tables) > 0; {
+	from := "" // This is where the scan of tables[0] continues.
+	for len(tables) > 0 {
+		full := false
 		err := snapshot.Read(func(view *kv.View) {
-			read := 0 // bytes, including the items that add omits
+			readBytes := 0 // This includes the items that add omits, which bounds the time under the lock.
 			for it := range view.Scan(tables[0], from) {
 				add(&c, view, it)
-				if read += len(it.Key) + len(it.Value); max(read, len(c.buf)) >= chunkBytes {
+				readBytes += len(it.Key) + len(it.Value)
+				full = readBytes >= chunkBytes || len(c.buf) >= chunkBytes
+				if full {
 					from = it.Key + "\x00"
 					return
 				}
 			}
-			tables, from = tables[1:], ""
+			tables = tables[1:]
+			from = ""
 		})
-		if err == nil && len(c.buf) > 0 && (from != "" || len(tables) == 0) { // the chunk is full, or the last
-			err, c.buf = send(c.buf), c.buf[:0]
-		}
 		if err != nil {
 			return err
+		}
+
+		last := len(tables) == 0
+		if len(c.buf) > 0 && (full || last) {
+			if err := send(c.buf); err != nil {
+				return err
+			}
+			c.buf = c.buf[:0]
 		}
 	}
 	return nil
 }
 
 func decodeChunk[T any](chunk []byte, layout func(*coder, *T), yield func(T) error) error {
-	for c := (coder{buf: chunk, decoding: true}); len(c.buf) > 0; {
+	c := coder{buf: chunk, decoding: true}
+	for len(c.buf) > 0 {
 		var v T
-		if layout(&c, &v); c.failed {
+		layout(&c, &v)
+		if c.failed {
 			return ErrMalformed
 		}
 		if err := yield(v); err != nil {

@@ -21,8 +21,9 @@ var ErrBlobLost = fmt.Errorf("%w: the transfer of a large value has timed out", 
 
 // StateRef stands for the State of Request.Txns[Index].Changes[Change], or of Reply.Values[Index].Record.
 type StateRef struct {
-	Index, Change uint32
-	Blob          Blob
+	Index  uint32
+	Change uint32
+	Blob   Blob
 }
 
 func (c *coder) stateRef(v *StateRef) {
@@ -88,10 +89,11 @@ func (s *session) writePiece(b Blob, piece []byte) (next Blob, ok bool) {
 // takeUpload ends an upload, if it exists. The caller then owns its blob.
 func (s *session) takeUpload(b Blob) bool {
 	it, ok := s.view.Get(uploadKey(b))
-	if ok = ok && mustDecode(it, (*coder).upload).Blob == b; ok {
-		s.DB.Delete(it.Key)
+	if !ok || mustDecode(it, (*coder).upload).Blob != b {
+		return false
 	}
-	return ok
+	s.DB.Delete(it.Key)
+	return true
 }
 
 // abandonedUpload returns the blob of an upload that has timed out, or the zero Blob.
