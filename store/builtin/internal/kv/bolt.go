@@ -107,7 +107,8 @@ func (f *boltFile) begin() (fileView, error) {
 	tx, err := f.db.Begin(false)
 	if err == nil {
 		f.bytes.Store(tx.Size())
-		if view.bucket = tx.Bucket([]byte(bucket)); view.bucket == nil {
+		view.bucket = tx.Bucket([]byte(bucket))
+		if view.bucket == nil {
 			panic("the bucket is missing")
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -19,9 +20,28 @@ import (
 //	freelist: count times u64 id; if count is longFreelist, a u64 count comes first
 //	meta:     32 bytes, u64 id of the freelist
 const (
-	pageHeader                           = 16
-	branchPage, leafPage, freelistPage   = 0x01, 0x02, 0x10
-	longFreelist, metaFreelist, metaSize = 0xffff, 32, 40
+	idSize = 8
+
+	// These are the offsets of the fields of a page, and the size of its header.
+	flagsOffset    = 8
+	countOffset    = 10
+	overflowOffset = 12
+	pageHeader     = 16
+
+	// These are the flags of a page.
+	branchPage   = 0x01
+	leafPage     = 0x02
+	freelistPage = 0x10
+
+	branchElementSize = 16
+	childOffset       = 8
+
+	longFreelist = 0xffff
+
+	// The file starts with metaPages, which transactions write in turn.
+	metaPages          = 2
+	metaFreelistOffset = 32
+	metaSize           = metaFreelistOffset + idSize
 )
 
 // checkPages verifies that no page of a bbolt file is referenced twice. With a cycle or an overlap,
@@ -38,7 +58,7 @@ func checkPages(path string) error {
 		return err
 	}
 	truncated := fmt.Errorf("%w: the file is truncated to %d bytes", disk.ErrCorrupt, info.Size())
-	if info.Size() < 2*int64(os.Getpagesize()) {
+	if info.Size() < metaPages*int64(os.Getpagesize()) {
 		return truncated
 	}
 	db, err := openBolt(path, true) // reads only the two meta pages
@@ -52,12 +72,13 @@ func checkPages(path string) error {
 		}
 		size := uint64(db.Info().PageSize)
 		c := pageChecker{file: f, size: size, used: make([]bool, uint64(tx.Size())/size)}
-		c.use(0, 2) // the meta pages
+		c.use(0, metaPages)
 		c.walk(uint64(tx.Cursor().Bucket().Root()))
 		if root := tx.Bucket([]byte(bucket)).Root(); root != 0 { // otherwise it is an inline bucket
 			c.walk(uint64(root))
 		}
-		c.useFreelist(binary.NativeEndian.Uint64(c.read(uint64(tx.ID()%2), metaSize)[metaFreelist:]))
+		meta := c.read(uint64(tx.ID()%metaPages), metaSize)
+		c.useFreelist(binary.NativeEndian.Uint64(meta[metaFreelistOffset:]))
 		return nil
 	})
 }
@@ -91,36 +112,47 @@ func (c *pageChecker) readAt(offset, n uint64) []byte {
 
 // page marks a page and its overflow pages, and returns its header.
 func (c *pageChecker) page(id uint64) (flags uint16, count uint64) {
-	h := c.readAt(id*c.size, pageHeader)
-	c.use(id, 1+uint64(binary.NativeEndian.Uint32(h[12:])))
-	if binary.NativeEndian.Uint64(h) != id {
+	header := c.readAt(id*c.size, pageHeader)
+	overflowPages := uint64(binary.NativeEndian.Uint32(header[overflowOffset:]))
+	c.use(id, 1+overflowPages)
+	if binary.NativeEndian.Uint64(header) != id {
 		panic(fmt.Sprintf("page %d has another id", id))
 	}
-	return binary.NativeEndian.Uint16(h[8:]), uint64(binary.NativeEndian.Uint16(h[10:]))
+
+	flags = binary.NativeEndian.Uint16(header[flagsOffset:])
+	count = uint64(binary.NativeEndian.Uint16(header[countOffset:]))
+	return flags, count
 }
 
+// walk marks the pages of a tree.
 func (c *pageChecker) walk(id uint64) {
 	flags, count := c.page(id)
 	if flags == leafPage {
 		return
-	} else if flags != branchPage || count == 0 {
+	}
+	if flags != branchPage || count == 0 {
 		panic(fmt.Sprintf("page %d is not part of a tree", id))
 	}
-	for elements := c.read(id, 16*count); len(elements) > 0; elements = elements[16:] {
-		c.walk(binary.NativeEndian.Uint64(elements[8:]))
+	for element := range slices.Chunk(c.read(id, branchElementSize*count), branchElementSize) {
+		c.walk(binary.NativeEndian.Uint64(element[childOffset:]))
 	}
 }
 
+// useFreelist marks the freelist, and the pages that it lists.
 func (c *pageChecker) useFreelist(id uint64) {
 	flags, count := c.page(id)
-	skip := uint64(0)
+	var start uint64
 	if count == longFreelist {
-		count, skip = binary.NativeEndian.Uint64(c.read(id, 8)), 8
+		const countSize = 8
+		count = binary.NativeEndian.Uint64(c.read(id, countSize))
+		start = countSize
 	}
 	if flags != freelistPage || count > uint64(len(c.used)) {
 		panic("the freelist is invalid")
 	}
-	for ids := c.read(id, skip+8*count)[skip:]; len(ids) > 0; ids = ids[8:] {
-		c.use(binary.NativeEndian.Uint64(ids), 1)
+
+	ids := c.read(id, start+idSize*count)[start:]
+	for free := range slices.Chunk(ids, idSize) {
+		c.use(binary.NativeEndian.Uint64(free), 1)
 	}
 }

@@ -11,8 +11,14 @@ import (
 // items that have expired at now. It may run on another goroutine while the database is in use.
 // When it has succeeded, call EndCheckpoint. If it fails, close the database.
 func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
-	frozen, compaction, tight := db.active, db.compaction, db.tight
-	db.active, db.frozen, db.bytes = newMemtable(len(frozen.items)), frozen, 0
+	frozen := db.active
+	db.frozen = frozen
+	db.active = newMemtable(len(frozen.items))
+	db.bytes = 0
+
+	// write must not read these fields, which may change while it runs.
+	compaction := db.compaction
+	tight := db.tight
 	return func() error {
 		return Guard(func() error {
 			keys := slices.AppendSeq(make([]string, 0, len(frozen.items)), maps.Keys(frozen.items))
@@ -21,8 +27,11 @@ func (db *DB) BeginCheckpoint(meta []byte, now int64) (write func() error) {
 			if err != nil {
 				return err
 			}
-			if err := db.save(frozen, keys, meta, now, tight); err != nil || compaction == nil {
+			if err := db.save(frozen, keys, meta, now, tight); err != nil {
 				return err
+			}
+			if compaction == nil {
+				return nil
 			}
 			return compaction.step(db.file, frozen, meta, now)
 		})
@@ -59,8 +68,12 @@ func (db *DB) save(frozen *memtable, keys []string, meta []byte, now int64, tigh
 		return err
 	}
 	db.meta = meta
-	key, value := []byte(metaKey), append(binary.LittleEndian.AppendUint64(nil, db.digest), meta...)
-	return db.file.write(append(changes, change{key, new(arena).seal(key, value, 0)}))
+
+	key := []byte(metaKey)
+	value := binary.LittleEndian.AppendUint64(nil, db.digest)
+	value = append(value, meta...)
+	changes = append(changes, change{key: key, value: new(arena).seal(key, value, 0)})
+	return db.file.write(changes)
 }
 
 // prepare returns the changes to the file, and updates the digest.
@@ -70,11 +83,14 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 		return nil, err
 	}
 	defer view.close()
-	file, changes := finder{cursor: view.cursor()}, make([]change, 0, 2*len(keys))
+
+	file := finder{cursor: view.cursor()}
+	changes := make([]change, 0, 2*len(keys))
 	var memory arena
-	var expiring [256]int // by table
+	var expiring [256]int // This counts the expiring items by table, which is the first byte of a key.
 	for _, key := range keys {
-		it, next := frozen.items[key], change{key: append(memory.alloc(len(key)), key...)}
+		it := frozen.items[key]
+		next := change{key: append(memory.alloc(len(key)), key...)}
 		old := file.find(next.key)
 		exists := old != nil
 		if exists {
@@ -95,6 +111,7 @@ func (db *DB) prepare(frozen *memtable, keys []string, now int64, tight bool) ([
 			expiring[it.Key[0]]++
 		}
 	}
+
 	for table, n := range expiring {
 		if n > 0 {
 			changes = db.sweep(changes, file.cursor, byte(table), sweepRatio*n, frozen, now)
@@ -113,14 +130,21 @@ func (db *DB) sweep(changes []change, c cursor, table byte, limit int, frozen *m
 		from = []byte{table}
 	}
 	for k, stored := seek(c, from); k != nil && k[0] == table; k, stored = c.Next() {
-		if limit--; limit < 0 {
+		if limit <= 0 {
 			db.sweepFrom[table] = bytes.Clone(k)
 			break
 		}
-		if expires, _ := binary.Varint(stored[checksumsSize:]); expires > now {
-			continue // an item that stays needs no verification
+		limit--
+
+		// An item that stays needs no verification, so this first reads the expiry without one.
+		if unverified, _ := binary.Varint(stored[checksumsSize:]); unverified > now {
+			continue
 		}
-		if _, expires := unseal(k, stored); expires != 0 && frozen.items[string(k)].Key == "" {
+		_, expires := unseal(k, stored)
+		if expires == 0 {
+			continue
+		}
+		if _, rewritten := frozen.items[string(k)]; !rewritten {
 			db.digest -= checksums(stored)
 			changes = append(changes, change{key: append(memory.alloc(len(k)), k...)})
 		}

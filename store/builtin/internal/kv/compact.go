@@ -26,7 +26,13 @@ func (db *DB) BeginCompaction(fsys disk.FS, path string, stepBytes int) error {
 	_ = fsys.Remove(path) // it exists only after a crash
 	target, _, err := Open(fsys, path)
 	if err == nil {
-		db.compaction = &compaction{fsys: fsys, path: path, target: target, stepBytes: stepBytes, next: []byte(metaKey + "\x00")}
+		db.compaction = &compaction{
+			fsys:      fsys,
+			path:      path,
+			target:    target,
+			stepBytes: stepBytes,
+			next:      []byte(metaKey + "\x00"),
+		}
 	}
 	return err
 }
@@ -80,7 +86,8 @@ func (db *DB) FinishCompaction(path string) (done bool, err error) {
 	if err := c.target.Move(c.fsys, c.path, path); err != nil {
 		return false, err
 	}
-	db.file, db.digest = c.target.file, c.target.digest
+	db.file = c.target.file
+	db.digest = c.target.digest
 	return true, nil
 }
 

@@ -12,17 +12,22 @@ const stepBytes = 1 << 20
 // the keys.
 func (db *DB) writeImmutable(frozen *memtable, keys []string, now int64) (rest []string, err error) {
 	var step []string
-	rest, size := keys[:0], 0
+	size := 0
+	rest = keys[:0]
 	for _, key := range keys {
 		if key[:1] != ImmutableTable || frozen.items[key].Value == nil {
 			rest = append(rest, key)
 			continue
 		}
-		if step, size = append(step, key), size+len(frozen.items[key].Value); size >= stepBytes {
+
+		step = append(step, key)
+		size += len(frozen.items[key].Value)
+		if size >= stepBytes {
 			if err := db.save(frozen, step, db.meta, now, false); err != nil {
 				return nil, err
 			}
-			step, size = step[:0], 0
+			step = step[:0]
+			size = 0
 		}
 	}
 	return append(rest, step...), nil

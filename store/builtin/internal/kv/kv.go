@@ -65,9 +65,10 @@ const metaKey = "\x00"
 // Invariant: an item's current value is in the first of active, frozen and file that has its key.
 // frozen is empty except during a checkpoint, which owns meta, digest, sweepFrom and *compaction.
 type DB struct {
-	file           file
-	active, frozen *memtable
-	bytes          int // written to active
+	file   file
+	active *memtable
+	frozen *memtable
+	bytes  int // written to active
 
 	meta      []byte          // of the latest checkpoint
 	digest    uint64          // the sum of the checksums of the file's items
@@ -84,7 +85,8 @@ type DB struct {
 func Open(fsys disk.FS, path string) (db *DB, meta []byte, err error) {
 	db = &DB{active: newMemtable(0), frozen: newMemtable(0), sweepFrom: make(map[byte][]byte)}
 	err = Guard(func() (err error) {
-		if db.file, err = openFile(fsys, path, false); err == nil {
+		db.file, err = openFile(fsys, path, false)
+		if err == nil {
 			db.meta, err = db.verify()
 		}
 		return err
@@ -108,8 +110,11 @@ func (db *DB) verify() (meta []byte, err error) {
 	var previous []byte
 	c := view.cursor()
 	for k, v := c.Seek(nil); k != nil; k, v = c.Next() {
-		if value, _ := unseal(k, v); string(k) == metaKey {
-			want, meta = binary.LittleEndian.Uint64(value), append([]byte(nil), value[8:]...) // nil if empty
+		value, _ := unseal(k, v)
+		if string(k) == metaKey {
+			const digestSize = 8
+			want = binary.LittleEndian.Uint64(value)
+			meta = append([]byte(nil), value[digestSize:]...) // This is nil if it is empty.
 		} else {
 			db.digest += checksums(v)
 		}

@@ -24,7 +24,8 @@ func newMemtable(size int) *memtable {
 
 func (m *memtable) put(it Item) {
 	if table := it.Key[0]; !m.used[table] {
-		if m.used[table] = true; it.Expires == 0 {
+		m.used[table] = true
+		if it.Expires == 0 {
 			m.sorted[table] = btree.NewOrderedG[string](32)
 		}
 	}

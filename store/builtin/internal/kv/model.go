@@ -68,14 +68,17 @@ type modelCursor struct {
 }
 
 func (c *modelCursor) moveTo(index int) (k, v []byte) {
-	if c.index = index; index < 0 || index >= len(c.items) {
+	c.index = index
+	if index < 0 || index >= len(c.items) {
 		return nil, nil
 	}
 	return c.items[index].key, c.items[index].value
 }
 
 func (c *modelCursor) Seek(key []byte) (k, v []byte) {
-	index, _ := slices.BinarySearchFunc(c.items, key, func(it change, key []byte) int { return bytes.Compare(it.key, key) })
+	index, _ := slices.BinarySearchFunc(c.items, key, func(it change, key []byte) int {
+		return bytes.Compare(it.key, key)
+	})
 	return c.moveTo(index)
 }
 

@@ -26,7 +26,12 @@ func (db *DB) View(now int64) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &View{memtables: [2]*memtable{db.active, db.frozen}, file: f, lookup: finder{cursor: f.cursor()}, now: now}, nil
+	return &View{
+		memtables: [2]*memtable{db.active, db.frozen},
+		file:      f,
+		lookup:    finder{cursor: f.cursor()},
+		now:       now,
+	}, nil
 }
 
 func (v *View) Close() { v.file.close() }
@@ -65,22 +70,28 @@ func PrefixEnd(prefix string) string {
 // be written meanwhile.
 func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 	return func(yield func(Item) bool) {
-		keys := span{from, to, reverse}
+		keys := span{from: from, to: to, reverse: reverse}
 		file := fileScan{span: keys, cursor: v.file.cursor()}
-		// The next key of each layer, newest first. It is empty when the layer is exhausted.
+
+		// heads has the next key of each layer, newest first. It is empty when the layer is exhausted.
+		const fileLayer = 2
 		heads := [...]string{v.memtables[0].next(keys, ""), v.memtables[1].next(keys, ""), file.first()}
 		for {
-			key, layer := "", 0
-			for i, h := range heads {
-				if h != "" && (key == "" || h != key && (h > key) == reverse) {
-					key, layer = h, i
+			// Take the first key in the order of the scan. If several layers have it, the newest one counts.
+			var key string
+			var layer int
+			for i, head := range heads {
+				if head != "" && (key == "" || keys.precedes(head, key)) {
+					key = head
+					layer = i
 				}
 			}
+
 			it := Item{Key: key}
 			switch {
 			case key == "":
 				return
-			case layer < len(v.memtables):
+			case layer < fileLayer:
 				it = v.memtables[layer].items[key]
 			default:
 				it.Value, it.Expires = unseal(file.key, file.stored)
@@ -90,13 +101,14 @@ func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 			} else if it.live(v.now) && !yield(it) {
 				return
 			}
+
 			for i, m := range v.memtables {
 				if heads[i] == key {
 					heads[i] = m.next(keys, key)
 				}
 			}
-			if heads[2] == key {
-				heads[2] = file.next()
+			if heads[fileLayer] == key {
+				heads[fileLayer] = file.next()
 			}
 		}
 	}
@@ -104,8 +116,17 @@ func (v *View) Range(from, to string, reverse bool) iter.Seq[Item] {
 
 // span holds the arguments of View.Range.
 type span struct {
-	from, to string
-	reverse  bool
+	from    string
+	to      string
+	reverse bool
+}
+
+// precedes reports whether a scan of the span reaches a before b.
+func (s span) precedes(a, b string) bool {
+	if s.reverse {
+		return a > b
+	}
+	return a < b
 }
 
 // filter returns key if it is in the span, and otherwise "".
@@ -119,8 +140,10 @@ func (s span) filter(key string) string {
 // fileScan returns the file's keys in a span, and then "". It reads no values, which may be large.
 type fileScan struct {
 	span
-	cursor      cursor
-	key, stored []byte // of the current item
+	cursor cursor
+	// key and stored are those of the current item.
+	key    []byte
+	stored []byte
 }
 
 func (f *fileScan) first() string {
@@ -141,7 +164,9 @@ func (f *fileScan) next() string {
 }
 
 func (f *fileScan) set(key, stored []byte) string {
-	if f.key, f.stored = key, stored; key != nil && !isKeyIntact(key, stored) {
+	f.key = key
+	f.stored = stored
+	if key != nil && !isKeyIntact(key, stored) {
 		panic("a key has a wrong checksum")
 	}
 	return f.filter(string(key))
@@ -196,7 +221,10 @@ func (s *Snapshot) Close() {
 }
 
 // A value in the file is: u32 CRC-32C of the key, u32 CRC-32C of the rest, varint expiry, value.
-const checksumsSize = 8
+const (
+	checksumSize  = 4
+	checksumsSize = 2 * checksumSize
+)
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
@@ -210,7 +238,8 @@ type arena []byte
 func (a *arena) alloc(n int) []byte {
 	if n > largeValue {
 		return make([]byte, 0, n)
-	} else if n > len(*a) {
+	}
+	if n > len(*a) {
 		*a = make([]byte, 4*largeValue)
 	}
 	b := (*a)[:0:n]
@@ -218,16 +247,21 @@ func (a *arena) alloc(n int) []byte {
 	return b
 }
 
+// seal returns the form that an item's value has in the file.
 func (a *arena) seal(key, value []byte, expires int64) []byte {
 	b := a.alloc(checksumsSize + binary.MaxVarintLen64 + len(value))[:checksumsSize]
-	b = append(binary.AppendVarint(b, expires), value...)
+	b = binary.AppendVarint(b, expires)
+	b = append(b, value...)
 	binary.LittleEndian.PutUint32(b, checksum(key))
-	binary.LittleEndian.PutUint32(b[4:], checksum(b[checksumsSize:]))
+	binary.LittleEndian.PutUint32(b[checksumSize:], checksum(b[checksumsSize:]))
 	return b
 }
 
+// unseal reverses seal. It panics if the item is damaged, so it must run under Guard.
 func unseal(key, stored []byte) (value []byte, expires int64) {
-	if !isKeyIntact(key, stored) || binary.LittleEndian.Uint32(stored[4:]) != checksum(stored[checksumsSize:]) {
+	intact := isKeyIntact(key, stored) &&
+		binary.LittleEndian.Uint32(stored[checksumSize:]) == checksum(stored[checksumsSize:])
+	if !intact {
 		panic("an item has a wrong checksum")
 	}
 	expires, n := binary.Varint(stored[checksumsSize:])
@@ -249,45 +283,66 @@ func decode(key, stored []byte) (it Item) {
 // finder looks up keys in a view of the file. It remembers the gap around the latest missing key, because the
 // keys of new results and appended rows fall into the same one.
 type finder struct {
-	cursor        cursor
-	missed        bool
-	before, after []byte // the keys that bound the gap; nil at an end of the file
+	cursor cursor
+	// missed means that a lookup has missed, so that there is a gap.
+	missed bool
+	// before and after are the keys that bound the gap. Each is nil at its end of the file.
+	before []byte
+	after  []byte
+}
+
+// inGap reports whether the key is in the latest gap, and so is known to be missing.
+func (f *finder) inGap(key []byte) bool {
+	if !f.missed || bytes.Compare(key, f.before) <= 0 {
+		return false
+	}
+	return f.after == nil || bytes.Compare(key, f.after) < 0
 }
 
 // find returns the stored value of a key, or nil.
 func (f *finder) find(key []byte) []byte {
-	if f.missed && bytes.Compare(f.before, key) < 0 && (f.after == nil || bytes.Compare(key, f.after) < 0) {
+	if f.inGap(key) {
 		return nil
 	}
-	k, stored := f.cursor.Seek(key)
-	if bytes.Equal(k, key) {
+	found, stored := f.cursor.Seek(key)
+	if bytes.Equal(found, key) {
 		return stored
 	}
-	f.missed, f.before, f.after = true, verifyGap(f.cursor, key, k, stored), k
+
+	f.before = verifyGap(f.cursor, key, found, stored)
+	f.after = found
+	f.missed = true
 	return nil
 }
 
 // seek moves c to the first key that is at least key.
-func seek(c cursor, key []byte) (k, stored []byte) {
-	if k, stored = c.Seek(key); !bytes.Equal(k, key) {
-		verifyGap(c, key, k, stored)
+func seek(c cursor, key []byte) (found, stored []byte) {
+	found, stored = c.Seek(key)
+	if !bytes.Equal(found, key) {
+		verifyGap(c, key, found, stored)
 	}
-	return k, stored
+	return found, stored
 }
 
 // verifyGap verifies both neighbors of a missing key, because a damaged key or branch page can mislead the
-// search past an existing item. c is at the higher one, k. It returns the lower one.
-func verifyGap(c cursor, key, k, stored []byte) (before []byte) {
+// search past an existing item. c is at the higher one, after. It returns the lower one. Either may be nil.
+func verifyGap(c cursor, key, after, storedAfter []byte) (before []byte) {
 	var storedBefore []byte
-	if k == nil {
+	if after == nil {
 		before, storedBefore = c.Last()
-	} else if before, storedBefore = c.Prev(); before != nil {
-		c.Next()
 	} else {
-		c.Seek(key)
+		// Look back, and then return the cursor to where it was.
+		before, storedBefore = c.Prev()
+		if before != nil {
+			c.Next()
+		} else {
+			c.Seek(key)
+		}
 	}
-	if k != nil && (!isKeyIntact(k, stored) || bytes.Compare(k, key) < 0) ||
-		before != nil && (!isKeyIntact(before, storedBefore) || bytes.Compare(before, key) >= 0) {
+
+	afterFits := after == nil || (isKeyIntact(after, storedAfter) && bytes.Compare(after, key) >= 0)
+	beforeFits := before == nil || (isKeyIntact(before, storedBefore) && bytes.Compare(before, key) < 0)
+	if !afterFits || !beforeFits {
 		panic("a search has reached the wrong item")
 	}
 	return before

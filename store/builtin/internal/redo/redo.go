@@ -9,7 +9,8 @@
 // The synced length is written after each sync, so it never covers a write that a power failure can
 // tear. An invalid record before that offset is therefore corruption, and a later one is a torn
 // write that was never acknowledged. After a power failure, the synced length may omit the last
-// record. Corruption of that one record is then indistinguishable from a torn write, unless Read has seen it before.
+// record. Corruption of that one record is then indistinguishable from a torn write, unless Read has seen it
+// before.
 package redo
 
 import (
@@ -29,12 +30,20 @@ import (
 var ErrNewerFormat = errors.New("written by a newer version")
 
 const (
-	magic      = "mnraft\x00"
-	format     = 2 // has the layout of 1, but locks out version 0.1, which skips entries that it cannot read
-	headerSize = 28
-	frameSize  = 8 // the length and the checksum of a record
+	magic = "mnraft\x00"
+	// Format 2 has the layout of 1, but locks out version 0.1, which skips entries that it cannot read.
+	format = 2
 
-	idOffset, syncedOffset, crcOffset = 8, 16, 24 // in the header
+	// These are the offsets of the header's fields, and its size.
+	formatOffset = len(magic)
+	idOffset     = 8
+	syncedOffset = 16
+	crcOffset    = 24
+	headerSize   = 28
+
+	// The frame of a record is its length and its checksum.
+	lengthSize = 4
+	frameSize  = lengthSize + 4
 )
 
 // Log is a log that is open for appending. It is not safe for concurrent use.
@@ -50,7 +59,8 @@ type Log struct {
 
 // Create atomically replaces the log at path by one that holds the given records.
 func Create(fsys disk.FS, path string, records ...[]byte) (*Log, error) {
-	l, temp := new(Log), path+".tmp"
+	l := new(Log)
+	temp := path + ".tmp"
 	err := l.fill(fsys, temp, records)
 	if err == nil {
 		err = l.rename(fsys, temp, path)
@@ -69,7 +79,8 @@ func (l *Log) fill(fsys disk.FS, path string, records [][]byte) (err error) {
 		return err
 	}
 	defer func() { err = cmp.Or(err, f.Close()) }()
-	if l.id, err = f.ID(); err != nil {
+	l.id, err = f.ID()
+	if err != nil {
 		return err
 	}
 	content := make([]byte, headerSize)
@@ -92,8 +103,12 @@ func (l *Log) ID() uint64 { return l.id }
 // Move renames the log's file, which atomically replaces any file at the new path. After an error, the log is closed.
 func (l *Log) Move(fsys disk.FS, from, to string) error {
 	_ = l.Close() // it is synced, and Windows cannot rename an open file
-	if id, err := fsys.ID(from); err != nil || id != l.id {
-		return cmp.Or(err, fmt.Errorf("%s was replaced", from))
+	id, err := fsys.ID(from)
+	if err != nil {
+		return err
+	}
+	if id != l.id {
+		return fmt.Errorf("%s was replaced", from)
 	}
 	return l.rename(fsys, from, to)
 }
@@ -143,7 +158,8 @@ func checksum(parts ...[]byte) (sum uint32) {
 
 // encodeHeader returns the header, which overwrites the start of buf.
 func (l *Log) encodeHeader(buf []byte) []byte {
-	b := append(append(buf[:0], magic...), format)
+	b := append(buf[:0], magic...)
+	b = append(b, format)
 	b = binary.LittleEndian.AppendUint64(b, l.id)
 	b = binary.LittleEndian.AppendUint64(b, uint64(l.size))
 	return binary.LittleEndian.AppendUint32(b, checksum(b))
@@ -151,10 +167,34 @@ func (l *Log) encodeHeader(buf []byte) []byte {
 
 func appendRecord(b, data []byte) []byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(data)))
-	b = binary.LittleEndian.AppendUint32(b, checksum(b[len(b)-4:], data))
+	length := b[len(b)-lengthSize:]
+	b = binary.LittleEndian.AppendUint32(b, checksum(length, data))
 	return append(b, data...)
 }
 
+// cutRecord returns the data of the record at the start of b, and what follows. ok is false if it is not valid.
+func cutRecord(b []byte) (data, rest []byte, ok bool) {
+	if len(b) < frameSize {
+		return nil, nil, false
+	}
+	end := frameSize + uint64(binary.LittleEndian.Uint32(b))
+	if end > uint64(len(b)) {
+		return nil, nil, false
+	}
+	data = b[frameSize:end:end]
+	ok = binary.LittleEndian.Uint32(b[lengthSize:]) == checksum(b[:lengthSize], data)
+	return data, b[end:], ok
+}
+
+// hasValidHeader reports whether content starts with a header of any format.
+func hasValidHeader(content []byte) bool {
+	if len(content) < headerSize || string(content[:len(magic)]) != magic {
+		return false
+	}
+	return binary.LittleEndian.Uint32(content[crcOffset:]) == checksum(content[:crcOffset])
+}
+
+// Contents is what Read has found in a log.
 type Contents struct {
 	Records [][]byte
 	Torn    int  // bytes of an unacknowledged write after the records
@@ -168,26 +208,31 @@ func Read(fsys disk.FS, path string) (c Contents, err error) {
 	if err != nil {
 		return c, err
 	}
-	le := binary.LittleEndian
-	if len(content) < headerSize || string(content[:len(magic)]) != magic || le.Uint32(content[crcOffset:]) != checksum(content[:crcOffset]) {
+	if !hasValidHeader(content) {
 		return c, fmt.Errorf("%s: %w: invalid header", path, disk.ErrCorrupt)
 	}
-	if content[len(magic)] > format {
-		return c, fmt.Errorf("%s: %w: format %d, this version reads %d", path, ErrNewerFormat, content[len(magic)], format)
+	if found := content[formatOffset]; found > format {
+		return c, fmt.Errorf("%s: %w: format %d, this version reads %d", path, ErrNewerFormat, found, format)
 	}
-	rest := content[headerSize:]
-	for len(rest) >= frameSize {
-		end := frameSize + uint64(le.Uint32(rest))
-		if end > uint64(len(rest)) || le.Uint32(rest[4:]) != checksum(rest[:4], rest[frameSize:end]) {
+
+	unread := content[headerSize:]
+	for {
+		data, rest, ok := cutRecord(unread)
+		if !ok {
 			break
 		}
-		c.Records, rest = append(c.Records, rest[frameSize:end:end]), rest[end:]
+		c.Records = append(c.Records, data)
+		unread = rest
 	}
-	if valid, synced := uint64(len(content)-len(rest)), le.Uint64(content[syncedOffset:]); valid < synced {
+
+	valid := uint64(len(content) - len(unread))
+	synced := binary.LittleEndian.Uint64(content[syncedOffset:])
+	if valid < synced {
 		syncHeader(fsys, path, content[:headerSize])
 		return c, fmt.Errorf("%s: %w: only %d of %d synced bytes are valid", path, disk.ErrCorrupt, valid, synced)
 	}
-	c.Torn, c.Copied = len(rest), le.Uint64(content[idOffset:]) != id
+	c.Torn = len(unread)
+	c.Copied = binary.LittleEndian.Uint64(content[idOffset:]) != id
 	return c, nil
 }
 
