@@ -191,8 +191,8 @@
       old: r.log = log
       new: r.log, r.unsynced = log, nil
     - file: store/builtin/internal/replica/rotation.go
-      old: r.log, r.rotation = n.log, nil
-      new: r.log, r.rotation, r.unsynced = n.log, nil, nil
+      old: r.log = n.log
+      new: r.log, r.unsynced = n.log, nil
 
 - name: read-without-quorum
   why: A leader seems to have the latest state.

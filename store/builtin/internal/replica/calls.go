@@ -24,13 +24,17 @@ var (
 	// ErrTooFewVoters means that Config.Replicas voters have not existed yet.
 	ErrTooFewVoters = errors.New("the store has too few voters")
 	// ErrFull means that a transaction of the request would grow a store whose disks are nearly full.
-	ErrFull        = fmt.Errorf("%w: the disks of its voters are nearly full; delete entities, or grow the volumes", store.ErrFull)
+	ErrFull = fmt.Errorf("%w: the disks of its voters are nearly full; delete entities, or grow the volumes",
+		store.ErrFull)
 	errInterrupted = errors.New("the replica stopped following the log before the outcome was known")
 )
 
 // A proposal's entry holds: u64 number of the call, u64 time, the request. A call is identified by
 // its number and the entry's term, because only one process proposes in a term.
-const proposalHeader = 16
+const (
+	proposalTimeOffset = 8
+	proposalHeader     = 16
+)
 
 type proposal struct {
 	number  uint64
@@ -41,13 +45,20 @@ type proposal struct {
 // parseProposal returns false for a change of the configuration, and for a new leader's empty entry. An
 // entry of an unknown layout has no request, so applying it fails.
 func parseProposal(e *raftpb.Entry) (p proposal, ok bool) {
-	switch normal := e.GetType() == raftpb.EntryNormal; {
-	case e.GetType() == raftpb.EntryConfChangeV2 || normal && len(e.Data) == 0:
-		return p, false
+	normal := e.GetType() == raftpb.EntryNormal
+	switch {
+	case e.GetType() == raftpb.EntryConfChangeV2:
+		return proposal{}, false
+	case normal && len(e.Data) == 0:
+		return proposal{}, false
 	case !normal || len(e.Data) < proposalHeader:
-		return p, true
+		return proposal{}, true
 	}
-	return proposal{binary.LittleEndian.Uint64(e.Data), int64(binary.LittleEndian.Uint64(e.Data[8:])), e.Data[proposalHeader:]}, true
+	return proposal{
+		number:  binary.LittleEndian.Uint64(e.Data),
+		time:    int64(binary.LittleEndian.Uint64(e.Data[proposalTimeOffset:])),
+		request: e.Data[proposalHeader:],
+	}, true
 }
 
 // call is a request that waits for its reply.
@@ -71,7 +82,8 @@ type call struct {
 func (c *call) request() []byte { return c.data[min(proposalHeader, len(c.data)):] }
 
 func (c *call) finish(reply []byte, err error) {
-	c.reply, c.err = reply, err
+	c.reply = reply
+	c.err = err
 	close(c.done)
 }
 
@@ -79,8 +91,14 @@ func (c *call) finish(reply []byte, err error) {
 //
 // Invariant: each is in one list. proposed and reads are ordered by number.
 type calls struct {
-	queued, proposed, reads []*call
-	number                  uint64 // the latest that was assigned
+	// queued are those that dispatch has not handled yet.
+	queued []*call
+	// proposed are the writes whose entries are not applied yet.
+	proposed []*call
+	// reads wait for their read index, and then until that is applied.
+	reads []*call
+	// number is the latest that was assigned.
+	number uint64
 }
 
 func finishAll(list *[]*call, err error) {
@@ -105,24 +123,30 @@ func (c *calls) dropCanceled() {
 // Execute executes an encoded state.Request linearizably, and returns the encoded reply. It does not
 // retain request.
 func (r *Replica) Execute(ctx context.Context, request []byte) ([]byte, error) {
-	var grows bool
-	if op := state.OpOf(request); !op.IsRead() || op == state.Check {
+	c := &call{ctx: ctx}
+	op := state.OpOf(request)
+	if !op.IsRead() || op == state.Check {
 		var err error
-		if grows, err = state.Validate(request); err != nil {
-			return nil, err
-		}
-	}
-	bulk := 0
-	if op := state.OpOf(request); op == state.Commit && len(request) > maxEntry {
-		blob, err := state.Upload(request, func(piece *state.Request) (state.Reply, error) { return r.call(ctx, piece) })
+		c.grows, err = state.Validate(request)
 		if err != nil {
 			return nil, err
 		}
-		bulk, request = len(request), (&state.Request{Op: state.CommitUpload, Blob: blob}).Encode()
-	} else if len(request) > state.PieceBytes || op == state.Reclaim {
-		bulk = len(request)
 	}
-	return r.await(&call{ctx: ctx, grows: grows, bulk: bulk, data: append(make([]byte, proposalHeader), request...)})
+
+	if len(request) > state.PieceBytes || op == state.Reclaim {
+		c.bulk = len(request)
+	}
+	if op == state.Commit && len(request) > maxEntry {
+		send := func(piece *state.Request) (state.Reply, error) { return r.call(ctx, piece) }
+		blob, err := state.Upload(request, send)
+		if err != nil {
+			return nil, err
+		}
+		request = (&state.Request{Op: state.CommitUpload, Blob: blob}).Encode()
+	}
+
+	c.data = append(make([]byte, proposalHeader), request...)
+	return r.await(c)
 }
 
 // maxEntry is the size in bytes above which a Commit enters the log in pieces, with other entries between them.
@@ -141,7 +165,8 @@ func (r *Replica) call(ctx context.Context, req *state.Request) (state.Reply, er
 func (r *Replica) Snapshot(ctx context.Context) (*kv.Snapshot, error) {
 	var snapshot *kv.Snapshot
 	_, err := r.await(&call{ctx: ctx, snapshot: func() (err error) {
-		if snapshot, err = r.machine.DB.Snapshot(r.now()); err == nil {
+		snapshot, err = r.machine.DB.Snapshot(r.now())
+		if err == nil {
 			context.AfterFunc(ctx, snapshot.Close)
 		}
 		return err
@@ -184,10 +209,15 @@ func (r *Replica) dispatch() error {
 		finishAll(&r.calls.queued, ErrNotLeader)
 		return nil
 	}
-	if r.applied.Term != status.GetTerm() || status.LeadTransferee != raft.None || r.isMemtableFull() {
+	caughtUp := r.applied.Term == status.GetTerm()
+	transferring := status.LeadTransferee != raft.None
+	if !caughtUp || transferring || r.isMemtableFull() {
 		return nil
 	}
-	now, full, oldProposed, oldReads := r.now(), r.isFull(), len(r.calls.proposed), len(r.calls.reads)
+
+	now := r.now()
+	full := r.isFull()
+	oldReads := len(r.calls.reads)
 	var entries []*raftpb.Entry
 	for range len(r.calls.queued) {
 		c := r.calls.queued[0]
@@ -207,22 +237,39 @@ func (r *Replica) dispatch() error {
 		case r.mustYield(c):
 			r.calls.queued = append(r.calls.queued, c)
 		default:
-			r.calls.number++
-			c.term, c.number = status.GetTerm(), r.calls.number
-			binary.LittleEndian.PutUint64(c.data, c.number)
-			binary.LittleEndian.PutUint64(c.data[8:], uint64(now))
-			r.calls.proposed, entries = append(r.calls.proposed, c), append(entries, &raftpb.Entry{Data: c.data})
+			entries = append(entries, r.calls.stamp(c, status.GetTerm(), now))
 		}
 	}
-	if len(entries) > 0 {
-		if err := r.node.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: &r.id.ID, Entries: entries}); err != nil {
-			// Raft has dropped the batch, because too much is uncommitted. The clients retry.
-			finishAll(new(r.calls.proposed[oldProposed:]), ErrNotLeader)
-			r.calls.proposed = r.calls.proposed[:oldProposed]
-		}
-	}
+
+	r.propose(entries)
 	r.requestReadIndex(r.calls.reads[oldReads:])
 	return nil
+}
+
+// stamp adds a write to proposed, gives it its number and its time, and returns its entry.
+func (c *calls) stamp(write *call, term uint64, now int64) *raftpb.Entry {
+	c.number++
+	write.term = term
+	write.number = c.number
+	binary.LittleEndian.PutUint64(write.data, write.number)
+	binary.LittleEndian.PutUint64(write.data[proposalTimeOffset:], uint64(now))
+	c.proposed = append(c.proposed, write)
+	return &raftpb.Entry{Data: write.data}
+}
+
+// propose passes the entries of the last calls in proposed to Raft.
+func (r *Replica) propose(entries []*raftpb.Entry) {
+	if len(entries) == 0 {
+		return
+	}
+	earlier := len(r.calls.proposed) - len(entries)
+	err := r.node.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: &r.id.ID, Entries: entries})
+	if err != nil {
+		// Raft has dropped the batch, because too much is uncommitted. The clients retry.
+		dropped := r.calls.proposed[earlier:]
+		finishAll(&dropped, ErrNotLeader)
+		r.calls.proposed = r.calls.proposed[:earlier]
+	}
 }
 
 func (r *Replica) now() int64 {
@@ -230,8 +277,12 @@ func (r *Replica) now() int64 {
 	return t
 }
 
+// isWritable reports whether the store has had all its voters at least once.
 func (r *Replica) isWritable() bool {
-	return r.applied.Writable || r.applied.Config.Voters() >= r.cfg.Replicas && !r.applied.Config.Joint()
+	if r.applied.Writable {
+		return true
+	}
+	return r.applied.Config.Voters() >= r.cfg.Replicas && !r.applied.Config.Joint()
 }
 
 func (r *Replica) requestReadIndex(reads []*call) {
@@ -240,7 +291,8 @@ func (r *Replica) requestReadIndex(reads []*call) {
 	}
 	r.calls.number++
 	for _, c := range reads {
-		c.number, c.index = r.calls.number, 0
+		c.number = r.calls.number
+		c.index = 0
 	}
 	id := binary.LittleEndian.AppendUint64(nil, r.calls.number)
 	r.node.ReadIndex(id)
@@ -255,8 +307,14 @@ func (r *Replica) answerReads(states []raft.ReadState) error {
 			}
 		}
 	}
-	for len(r.calls.reads) > 0 && r.calls.reads[0].index != 0 && r.calls.reads[0].index <= r.applied.Applied {
-		if err := r.read(r.calls.reads[0]); err != nil {
+
+	for len(r.calls.reads) > 0 {
+		first := r.calls.reads[0]
+		ready := first.index != 0 && first.index <= r.applied.Applied
+		if !ready {
+			break
+		}
+		if err := r.read(first); err != nil {
 			return err
 		}
 		r.calls.reads = r.calls.reads[1:]
@@ -274,9 +332,13 @@ func (r *Replica) read(c *call) error {
 		c.finish((&state.Reply{Now: time.UnixMicro(now), Resumed: !exact}).Encode(), nil)
 		return nil
 	}
-	if writes, err := r.machine.Writes(c.request(), now); err != nil {
+
+	writes, err := r.machine.Writes(c.request(), now)
+	if err != nil {
 		return err
-	} else if writes { // a message has become deliverable meanwhile
+	}
+	if writes {
+		// A message has become deliverable meanwhile, so the call must be proposed after all.
 		r.calls.queued = append(r.calls.queued, c)
 		return nil
 	}
@@ -291,7 +353,9 @@ func (r *Replica) apply(e *raftpb.Entry) error {
 		r.calls.proposed[0].finish(nil, ErrNotLeader)
 		r.calls.proposed = r.calls.proposed[1:]
 	}
-	r.applied.Applied, r.applied.Term = e.GetIndex(), e.GetTerm()
+
+	r.applied.Applied = e.GetIndex()
+	r.applied.Term = e.GetTerm()
 	if e.GetType() == raftpb.EntryConfChangeV2 {
 		return r.applyConfChange(e)
 	}
@@ -305,7 +369,10 @@ func (r *Replica) apply(e *raftpb.Entry) error {
 	if err != nil {
 		return fmt.Errorf("log entry %d: %w", e.GetIndex(), err)
 	}
-	if list := r.calls.proposed; len(list) > 0 && list[0].term == e.GetTerm() && list[0].number == p.number {
+
+	list := r.calls.proposed
+	proposedHere := len(list) > 0 && list[0].term == e.GetTerm() && list[0].number == p.number
+	if proposedHere {
 		list[0].finish(reply, nil)
 		r.calls.proposed = list[1:]
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -15,32 +16,59 @@ import (
 type limits struct {
 	// A checkpoint starts when the memtable reaches keys or bytes. keys bounds the memory of bbolt's
 	// transaction, which may copy a page for each.
-	keys, bytes int
-	log         int64 // a checkpoint truncates a log of this size; twice the size starts a checkpoint
-	// The bytes of saved entries that stay in memory, so that replicas catch up without a snapshot:
-	// always, for a replica that is silent, and for one that responds.
-	retain, retainForSilent, retainForActive int
+	keys  int
+	bytes int
+	// log is the size in bytes at which a checkpoint truncates the log. Twice the size starts a checkpoint.
+	log int64
+
+	// These are the bytes of saved entries that stay in memory, so that replicas catch up without a snapshot.
+	retain          int // always
+	retainForSilent int // for a replica that is silent
+	retainForActive int // for one that responds
 }
 
-// checkpointInterval is the longest time for which a write is only in the log. lowSpaceInterval replaces it
-// while space is low, because deletions free nothing before a checkpoint.
-const checkpointInterval, lowSpaceInterval = time.Minute, time.Second
+const (
+	// checkpointInterval is the longest time for which a write is only in the log.
+	checkpointInterval = time.Minute
+	// lowSpaceInterval replaces it while space is low, because deletions free nothing before a checkpoint.
+	lowSpaceInterval = time.Second
+)
 
 // limitsFor returns small limits for a simulated disk, so that short tests reach them.
 func limitsFor(cfg *Config) limits {
 	if cfg.FS != disk.System() && !cfg.RealLimits {
-		return limits{keys: 64, bytes: 32 << 10, log: 16 << 10, retain: 4 << 10, retainForSilent: 16 << 10, retainForActive: 1 << 20}
+		return limits{
+			keys:            64,
+			bytes:           32 << 10,
+			log:             16 << 10,
+			retain:          4 << 10,
+			retainForSilent: 16 << 10,
+			retainForActive: 1 << 20,
+		}
 	}
-	return limits{keys: 48 << 10, bytes: 16 << 20, log: 32 << 20, retain: 4 << 20, retainForSilent: 64 << 20, retainForActive: 192 << 20}
+	return limits{
+		keys:            48 << 10,
+		bytes:           16 << 20,
+		log:             32 << 20,
+		retain:          4 << 20,
+		retainForSilent: 64 << 20,
+		retainForActive: 192 << 20,
+	}
 }
 
 // within lowers the limits so that the log and a checkpoint fit into the given bytes of a volume.
 func (l limits) within(bytes int64) limits {
-	const page, smallest = 4 << 10, 16 << 10
-	bytes = max(bytes, smallest)
-	l.log, l.bytes = min(l.log, bytes/4), int(min(int64(l.bytes), bytes/8))
-	if bytes < 128<<20 {
-		l.keys = min(l.keys, max(int(bytes/4/page), 64))
+	const (
+		pageBytes = 4 << 10
+		minBytes  = 16 << 10
+		minKeys   = 64
+	)
+	bytes = max(bytes, minBytes)
+	l.log = min(l.log, bytes/4)
+	l.bytes = int(min(int64(l.bytes), bytes/8))
+	if bytes < baseReserveBytes {
+		pages := int(bytes / 4 / pageBytes) // A checkpoint may copy one for each key.
+		l.keys = min(l.keys, max(pages, minKeys))
 	}
 	return l
 }
@@ -59,52 +87,77 @@ func (r *Replica) checkpointMeta() []byte {
 // isMemtableFull reports whether the replica must accept no entries until its checkpoint is done.
 func (r *Replica) isMemtableFull() bool {
 	keys, size := r.machine.DB.Dirty()
-	return r.checkpointDone != nil && (keys >= r.limits.keys || size >= r.limits.bytes)
+	full := keys >= r.limits.keys || size >= r.limits.bytes
+	return full && r.checkpointDone != nil
 }
 
 // mustYield reports whether a call must wait for the checkpoint, to leave the rest of the memtable to small writes.
 func (r *Replica) mustYield(c *call) bool {
+	if c.bulk == 0 || r.checkpointDone == nil {
+		return false
+	}
 	keys, size := r.machine.DB.Dirty()
-	return c.bulk > 0 && r.checkpointDone != nil && (keys >= r.limits.keys/2 || size+c.bulk >= r.limits.bytes*3/4)
+	return keys >= r.limits.keys/2 || size+c.bulk >= r.limits.bytes*3/4
 }
 
 // throttleCatchUp makes a follower wait for its checkpoint once the memtable is far beyond its limit.
 // One that catches up has many entries in its log already, and would otherwise apply them all, which
 // makes the next checkpoint's memory unbounded.
 func (r *Replica) throttleCatchUp() error {
-	if keys, _ := r.machine.DB.Dirty(); r.checkpointDone == nil || r.isLeading() || keys < r.limits.keys*3/2 {
+	if r.checkpointDone == nil || r.isLeading() {
+		return nil
+	}
+	if keys, _ := r.machine.DB.Dirty(); keys < r.limits.keys*3/2 {
 		return nil
 	}
 	return r.finishCheckpoint(<-r.checkpointDone)
 }
 
-// maybeCheckpoint starts a checkpoint if one is due. All applied entries must be in the log.
-func (r *Replica) maybeCheckpoint() {
-	if r.checkpointDone != nil {
-		return
+// isCheckpointDue reports whether to start a checkpoint, given that none is running.
+func (r *Replica) isCheckpointDue() bool {
+	if _, copying, _ := r.machine.DB.Compaction(); copying {
+		return true // Each checkpoint copies a part.
 	}
-	_, copying, _ := r.machine.DB.Compaction()
-	if r.applied.Applied == r.saved && !copying {
-		return
+	if r.applied.Applied == r.saved {
+		return false
 	}
+
+	keys, size := r.machine.DB.Dirty()
+	memtableFull := keys >= r.limits.keys || size >= r.limits.bytes
+	logFull := r.log.Size() >= 2*r.limits.log
+	// At this point, skipping tombstones has cost as much as a checkpoint.
+	manyTombstones := r.machine.DB.Skipped() >= 4*r.limits.keys
+	// A replica that fails to open reports the configuration in its checkpoint, so a new one is saved at once.
+	newConfig := r.applied.Config.Index > r.saved
+	if memtableFull || logFull || manyTombstones || newConfig {
+		return true
+	}
+
 	interval := checkpointInterval
 	if r.space.low {
 		interval = lowSpaceInterval
 	}
-	keys, size := r.machine.DB.Dirty()
-	large := keys >= r.limits.keys || size >= r.limits.bytes || r.log.Size() >= 2*r.limits.log
-	large = large || r.machine.DB.Skipped() >= 4*r.limits.keys // by then, the tombstones have cost as much as a checkpoint
-	// Save a new configuration at once: a replica that fails to open reports the one in its checkpoint.
-	if !large && !copying && r.applied.Config.Index <= r.saved && time.Since(r.lastCheckpoint) < interval {
+	return time.Since(r.lastCheckpoint) >= interval
+}
+
+// maybeCheckpoint starts a checkpoint if one is due. All applied entries must be in the log.
+func (r *Replica) maybeCheckpoint() {
+	if r.checkpointDone != nil || !r.isCheckpointDue() {
 		return
 	}
+
 	r.makeRoom(r.reserve() / 2)
-	write, index := r.machine.DB.BeginCheckpoint(r.checkpointMeta(), r.machine.Now), r.applied.Applied
+	write := r.machine.DB.BeginCheckpoint(r.checkpointMeta(), r.machine.Now)
 	if r.log.Size() >= r.limits.log {
 		r.rotation = r.newRotation()
 	}
-	done, rotation := make(chan checkpointResult, 1), r.rotation
-	r.checkpointDone, r.lastCheckpoint = done, time.Now()
+	done := make(chan checkpointResult, 1)
+	r.checkpointDone = done
+	r.lastCheckpoint = time.Now()
+
+	// The worker must not read these fields.
+	index := r.applied.Applied
+	rotation := r.rotation
 	r.workers.Go(func() {
 		began := time.Now()
 		err := r.detectStall(write)
@@ -112,7 +165,7 @@ func (r *Replica) maybeCheckpoint() {
 		if err == nil && rotation != nil {
 			rotation.err = r.detectStall(func() error { return rotation.catchUp(r.cfg) })
 		}
-		done <- checkpointResult{index, err}
+		done <- checkpointResult{index: index, err: err}
 	})
 }
 
@@ -124,7 +177,10 @@ const stallTimeout = 30 * time.Second
 func (r *Replica) detectStall(write func() error) error {
 	done := make(chan error)
 	defer close(done)
-	defer time.AfterFunc(stallTimeout, func() { _ = r.submit(r.ctx, func() error { return <-done }) }).Stop()
+	watchdog := time.AfterFunc(stallTimeout, func() {
+		_ = r.submit(r.ctx, func() error { return <-done })
+	})
+	defer watchdog.Stop()
 	return write()
 }
 
@@ -140,8 +196,11 @@ func (r *Replica) finishCheckpoint(result checkpointResult) error {
 	if r.rotation != nil {
 		return r.finishRotation()
 	}
-	if size := r.log.Size(); size >= 2*r.limits.log || size >= r.limits.log && r.space.low {
-		return r.truncateLog() // it cannot wait for the next checkpoint
+
+	size := r.log.Size()
+	cannotAwaitRotation := size >= 2*r.limits.log || (size >= r.limits.log && r.space.low)
+	if cannotAwaitRotation {
+		return r.truncateLog()
 	}
 	return nil
 }
@@ -164,23 +223,34 @@ func (r *Replica) truncateLog() error {
 
 // dropSaved drops saved entries from memory, except those that other replicas are likely to need.
 func (r *Replica) dropSaved() {
-	const entryOverhead = 128 // bytes
-	first, _ := r.storage.FirstIndex()
-	silent, active := r.saved, r.saved // the lowest acknowledged index: of all replicas, and of those that respond
+	const (
+		entryOverheadBytes = 128
+		// A replica counts as silent after so many election timeouts without a response.
+		silentTimeouts = 10
+	)
+
+	// These are the lowest indexes that were acknowledged: by any replica, and by one that responds.
+	lowest := r.saved
+	lowestActive := r.saved
 	r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if p := r.peers[id]; p != nil && r.isLeading() {
-			silent = min(silent, pr.Match)
-			if time.Since(p.lastResponse) < 10*r.cfg.ElectionTimeout {
-				active = min(active, pr.Match)
-			}
+		p := r.peers[id]
+		if p == nil || !r.isLeading() {
+			return
+		}
+		lowest = min(lowest, pr.Match)
+		if time.Since(p.lastResponse) < silentTimeouts*r.cfg.ElectionTimeout {
+			lowestActive = min(lowestActive, pr.Match)
 		}
 	})
-	entries, size := r.entries(first, r.saved), 0
-	for i := len(entries) - 1; i >= 0; i-- {
-		index := entries[i].GetIndex()
-		size += entryOverhead + len(entries[i].Data)
-		needed := index > silent && size <= r.limits.retainForSilent || index > active && size <= r.limits.retainForActive
-		if size > r.limits.retain && !needed {
+
+	first, _ := r.storage.FirstIndex()
+	size := 0
+	for _, entry := range slices.Backward(r.entries(first, r.saved)) {
+		index := entry.GetIndex()
+		size += entryOverheadBytes + len(entry.Data)
+		forSilent := index > lowest && size <= r.limits.retainForSilent
+		forActive := index > lowestActive && size <= r.limits.retainForActive
+		if size > r.limits.retain && !forSilent && !forActive {
 			_ = r.storage.Compact(index) // it is in range
 			return
 		}

@@ -22,8 +22,10 @@ type Clock struct {
 func (c *Clock) Observe(t int64, exact bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exact = c.exact || exact; c.at.IsZero() || t > c.nowLocked() {
-		c.latest, c.at = t, time.Now()
+	c.exact = c.exact || exact
+	if c.at.IsZero() || t > c.nowLocked() {
+		c.latest = t
+		c.at = time.Now()
 	}
 }
 

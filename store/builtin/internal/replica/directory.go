@@ -188,7 +188,8 @@ func (c *contents) parse(records [][]byte) error {
 // them, the state is a snapshot whose installation was interrupted, and it replaces the whole log.
 func (c *contents) dropApplied() {
 	n := c.applied.Applied - c.head.Base
-	if n > uint64(len(c.entries)) || n > 0 && c.entries[n-1].GetTerm() != c.applied.Term {
+	containsLast := n == 0 || (n <= uint64(len(c.entries)) && c.entries[n-1].GetTerm() == c.applied.Term)
+	if !containsLast {
 		c.entries = nil
 	} else {
 		c.entries = c.entries[n:]
@@ -220,7 +221,8 @@ func Join(cfg *Config, id Identity) error {
 	}
 	keepOld := old.Store != 0 && old != id.Group
 	if keepOld {
-		cfg.Log.Warn().Str("dir", cfg.Dir).Msg("keeping the files from before the store's recovery as *.old; delete them when they are not needed")
+		cfg.Log.Warn().Str("dir", cfg.Dir).
+			Msg("keeping the files from before the store's recovery as *.old; delete them when they are not needed")
 	}
 	for _, name := range []string{stateFile, logFile} { // state first: a state file without a log counts as corruption
 		if keepOld {
@@ -277,25 +279,39 @@ func (c *contents) finishBootstrap(cfg *Config) error {
 			}
 		}
 	}
-	index, term := c.applied.Applied+uint64(len(c.entries))+1, c.hard.GetTerm()+1
+
+	index := c.applied.Applied + uint64(len(c.entries)) + 1
+	term := c.hard.GetTerm() + 1
 	self := roster.Member{ID: c.head.ID, Node: cfg.Node, Zone: cfg.Zone, Voter: true}
 	c.applied = checkpoint{
-		Store: c.head.Store, Applied: index, Term: term, Counters: machine.Counters,
-		Config: roster.Config{Index: index, Members: []roster.Member{self}},
+		Store:    c.head.Store,
+		Applied:  index,
+		Term:     term,
+		Counters: machine.Counters,
+		Config:   roster.Config{Index: index, Members: []roster.Member{self}},
 	}
-	c.head.Base, c.head.Bootstrapping = index, false
-	c.hard, c.entries = &raftpb.HardState{Term: &term, Commit: &index}, nil
+	c.head.Base = index
+	c.head.Bootstrapping = false
+	c.hard = &raftpb.HardState{Term: &term, Commit: &index}
+	c.entries = nil
 	return c.db.Checkpoint(mustMarshal(c.applied), c.applied.Now)
 }
 
 // status describes the contents without starting a replica.
 func (c *contents) status() *Status {
 	s := &Status{
-		Identity: c.head.Identity, Term: c.hard.GetTerm(), Config: c.applied.Config, Bytes: c.db.Size(),
-		Applied: c.applied.Applied, Last: c.applied.Applied, LastTerm: c.applied.Term, LastWrite: c.applied.Now,
+		Identity:  c.head.Identity,
+		Term:      c.hard.GetTerm(),
+		Config:    c.applied.Config,
+		Bytes:     c.db.Size(),
+		Applied:   c.applied.Applied,
+		Last:      c.applied.Applied,
+		LastTerm:  c.applied.Term,
+		LastWrite: c.applied.Now,
 	}
 	for _, e := range c.entries {
-		s.Last, s.LastTerm = e.GetIndex(), e.GetTerm()
+		s.Last = e.GetIndex()
+		s.LastTerm = e.GetTerm()
 		if p, ok := parseProposal(e); ok {
 			s.LastWrite = max(s.LastWrite, p.time)
 		}

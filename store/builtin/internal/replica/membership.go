@@ -23,11 +23,12 @@ type Status struct {
 	Writable bool   // it would accept writes as the leader
 	Config   roster.Config
 
-	Applied        uint64
-	Last, LastTerm uint64 // of its last log entry
-	LastWrite      int64  // the time of its last write, in Unix microseconds
-	Bytes          int64  // of its files
-	Format         int    // see state.Counters; at least state.BaseFormat
+	Applied   uint64
+	Last      uint64 // the index of its last log entry
+	LastTerm  uint64 // the term of that entry
+	LastWrite int64  // the time of its last write, in Unix microseconds
+	Bytes     int64  // of its files
+	Format    int    // see state.Counters; at least state.BaseFormat
 
 	Free     int64 // bytes on its volume; 0 if that is unknown
 	LowSpace bool  // less than its reserve is free
@@ -63,9 +64,21 @@ func (r *Replica) IsStalled() bool { return time.Since(r.Status().at) > 5*r.cfg.
 func (r *Replica) publish() *Status {
 	basic := r.node.BasicStatus()
 	s := &Status{
-		at: time.Now(), Identity: r.id, Term: basic.GetTerm(), Leader: basic.Lead, Writable: r.isWritable(), Config: r.applied.Config,
-		Applied: r.applied.Applied, Last: r.lastIndex(), LastWrite: max(r.machine.Now, r.lastWrite), Bytes: r.machine.DB.Size() + r.log.Size(),
-		Format: max(r.machine.Format, state.BaseFormat), Free: r.space.free, LowSpace: r.space.low, Deleted: r.space.deleted, NoRoom: r.space.noRoom,
+		Identity:  r.id,
+		Term:      basic.GetTerm(),
+		Leader:    basic.Lead,
+		Writable:  r.isWritable(),
+		Config:    r.applied.Config,
+		Applied:   r.applied.Applied,
+		Last:      r.lastIndex(),
+		LastWrite: max(r.machine.Now, r.lastWrite),
+		Bytes:     r.machine.DB.Size() + r.log.Size(),
+		Format:    max(r.machine.Format, state.BaseFormat),
+		Free:      r.space.free,
+		LowSpace:  r.space.low,
+		Deleted:   r.space.deleted,
+		NoRoom:    r.space.noRoom,
+		at:        time.Now(),
 	}
 	s.LastTerm, _ = r.storage.Term(s.Last) // never fails for the last index
 	if s.Leads() {
@@ -73,7 +86,8 @@ func (r *Replica) publish() *Status {
 		s.Progress = map[uint64]Progress{s.ID: {CaughtUp: true}}
 		r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 			if p := r.peers[id]; p != nil {
-				lag, silent := s.Last-min(pr.Match, s.Last), time.Since(p.lastResponse)
+				lag := s.Last - min(pr.Match, s.Last)
+				silent := time.Since(p.lastResponse)
 				caughtUp := pr.State == tracker.StateReplicate && lag <= maxLag && silent < r.cfg.ElectionTimeout
 				s.Progress[id] = Progress{Lag: lag, Silent: silent, CaughtUp: caughtUp}
 			}
@@ -103,9 +117,13 @@ func (r *Replica) Reconfigure(ctx context.Context, s *Status, change roster.Chan
 		add(raftpb.ConfChangeAddLearnerNode, change.Add.ID)
 		cc.Context = mustMarshal(change.Add)
 	}
-	_ = r.submit(ctx, func() error { // the caller plans again if nothing happens
+
+	// The caller plans again if nothing happens.
+	_ = r.submit(ctx, func() error {
+		unchanged := r.applied.Term == s.Term && r.applied.Config.Index == s.Config.Index
 		switch {
-		case !r.isLeading() || r.applied.Term != s.Term || r.applied.Config.Index != s.Config.Index: // the plan is stale
+		case !r.isLeading() || !unchanged:
+			return nil // The plan is stale.
 		case change.TransferTo != 0:
 			r.node.TransferLeader(change.TransferTo)
 		default:
@@ -116,20 +134,25 @@ func (r *Replica) Reconfigure(ctx context.Context, s *Status, change roster.Chan
 }
 
 func (r *Replica) applyConfChange(e *raftpb.Entry) error {
-	cc, members := new(raftpb.ConfChangeV2), slices.Clone(r.applied.Config.Members)
+	cc := new(raftpb.ConfChangeV2)
 	if err := proto.Unmarshal(e.Data, cc); err != nil {
 		return err
 	}
+	members := slices.Clone(r.applied.Config.Members)
 	if len(cc.Context) > 0 {
-		members = append(members, roster.Member{})
-		if err := json.Unmarshal(cc.Context, &members[len(members)-1]); err != nil {
+		var added roster.Member
+		if err := json.Unmarshal(cc.Context, &added); err != nil {
 			return err
 		}
+		members = append(members, added)
 	}
-	conf, config := r.node.ApplyConfChange(cc), roster.Config{Index: e.GetIndex()}
+
+	conf := r.node.ApplyConfChange(cc)
+	config := roster.Config{Index: e.GetIndex()}
 	var voters, learners []string
 	for _, m := range members {
-		m.Voter, m.Outgoing = slices.Contains(conf.Voters, m.ID), slices.Contains(conf.VotersOutgoing, m.ID)
+		m.Voter = slices.Contains(conf.Voters, m.ID)
+		m.Outgoing = slices.Contains(conf.VotersOutgoing, m.ID)
 		switch {
 		case m.Voter:
 			voters = append(voters, m.Node)
@@ -140,9 +163,11 @@ func (r *Replica) applyConfChange(e *raftpb.Entry) error {
 		}
 		config.Members = append(config.Members, m)
 	}
+
 	// Request the read indexes again: Raft completes one only on a response, and the new voters may
 	// send none.
-	r.calls.queued, r.calls.reads = append(r.calls.queued, r.calls.reads...), nil
+	r.calls.queued = append(r.calls.queued, r.calls.reads...)
+	r.calls.reads = nil
 	r.applied.Config = config
 	if r.isLeading() && !config.Joint() {
 		r.cfg.Log.Info().Strs("voters", voters).Strs("learners", learners).Msg("the store's replicas have changed")
@@ -164,5 +189,9 @@ func (r *Replica) snapshotMetadata() *raftpb.Snapshot {
 			conf.Learners = append(conf.Learners, m.ID)
 		}
 	}
-	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(r.applied.Applied), Term: new(r.applied.Term), ConfState: conf}}
+	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
+		Index:     new(r.applied.Applied),
+		Term:      new(r.applied.Term),
+		ConfState: conf,
+	}}
 }

@@ -36,33 +36,55 @@ type Packet struct {
 	lacksSpace bool
 }
 
-const packetHeader = 25
+// The offsets of a packet's fields after the store, and the size of its header.
+const (
+	epochOffset      = 8
+	stampOffset      = 16
+	lacksSpaceOffset = 24
+	packetHeader     = 25
+)
 
 func (r *Replica) encodePacket(messages ...*raftpb.Message) []byte {
-	b := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, r.id.Store), r.id.Epoch)
-	b = append(binary.LittleEndian.AppendUint64(b, r.cfg.Clock.Stamp()), 0)
+	b := binary.LittleEndian.AppendUint64(nil, r.id.Store)
+	b = binary.LittleEndian.AppendUint64(b, r.id.Epoch)
+	b = binary.LittleEndian.AppendUint64(b, r.cfg.Clock.Stamp())
+	var lacksSpace byte
 	if s := r.Status(); s.LowSpace || s.Deleted {
-		b[packetHeader-1] = 1
+		lacksSpace = 1
 	}
-	b, _ = proto.MarshalOptions{}.MarshalAppend(b, &raftpb.Message{Responses: messages}) // it has no required fields
+	b = append(b, lacksSpace)
+	b, _ = proto.MarshalOptions{}.MarshalAppend(b, &raftpb.Message{Responses: messages}) // It has no required fields.
 	return b
 }
 
 // ParsePacket decodes a packet from a node. It does not retain data.
 func ParsePacket(from string, data []byte) (Packet, error) {
-	var all raftpb.Message
-	if len(data) < packetHeader || (proto.UnmarshalOptions{RecursionLimit: 8}).Unmarshal(data[packetHeader:], &all) != nil || len(all.Responses) == 0 {
+	if len(data) < packetHeader {
 		return Packet{}, state.ErrMalformed
 	}
-	group := Group{binary.LittleEndian.Uint64(data), binary.LittleEndian.Uint64(data[8:])}
-	p := Packet{From: from, To: Identity{group, all.Responses[0].GetTo()}, messages: all.Responses}
-	p.stamp, p.lacksSpace = binary.LittleEndian.Uint64(data[16:]), data[packetHeader-1] == 1
-	for _, m := range p.messages {
-		if m.GetTo() != p.To.ID || m.GetTerm() == 0 || m.GetFrom() == raft.None || m.GetFrom() == p.To.ID || raft.IsLocalMsgTarget(m.GetFrom()) {
+	var all raftpb.Message
+	err := proto.UnmarshalOptions{RecursionLimit: 8}.Unmarshal(data[packetHeader:], &all)
+	if err != nil || len(all.Responses) == 0 {
+		return Packet{}, state.ErrMalformed
+	}
+
+	to := all.Responses[0].GetTo()
+	for _, m := range all.Responses {
+		sender := m.GetFrom()
+		fromOtherReplica := sender != raft.None && sender != to && !raft.IsLocalMsgTarget(sender)
+		if !fromOtherReplica || m.GetTo() != to || m.GetTerm() == 0 {
 			return Packet{}, state.ErrMalformed
 		}
 	}
-	return p, nil
+
+	group := Group{Store: binary.LittleEndian.Uint64(data), Epoch: binary.LittleEndian.Uint64(data[epochOffset:])}
+	return Packet{
+		From:       from,
+		To:         Identity{Group: group, ID: to},
+		messages:   all.Responses,
+		stamp:      binary.LittleEndian.Uint64(data[stampOffset:]),
+		lacksSpace: data[lacksSpaceOffset] == 1,
+	}, nil
 }
 
 // Receive queues a packet for this replica. It drops the packet instead of blocking.
@@ -84,7 +106,8 @@ func (r *Replica) step(in Packet) error {
 		case raftpb.MsgHeartbeat: // its Commit is at most what this replica has acknowledged
 			r.leaderContact = time.Now()
 			if m.GetTerm() >= r.hard.GetTerm() && m.GetCommit() > r.lastIndex() {
-				return fmt.Errorf("%w: the log ends at %d, but this replica has acknowledged %d", disk.ErrCorrupt, r.lastIndex(), m.GetCommit())
+				return fmt.Errorf("%w: the log ends at %d, but this replica has acknowledged %d",
+					disk.ErrCorrupt, r.lastIndex(), m.GetCommit())
 			}
 		case raftpb.MsgApp:
 			r.leaderContact = time.Now()
@@ -119,16 +142,21 @@ func (r *Replica) stepDeferred() {
 type peer struct {
 	node string
 	// Appends have their own queue, so that a large one does not delay the heartbeats.
-	appends, others chan *raftpb.Message
-	lastAppend      atomic.Pointer[raftpb.Message] // the latest with entries, until it has been sent
+	appends    chan *raftpb.Message
+	others     chan *raftpb.Message
+	lastAppend atomic.Pointer[raftpb.Message] // the latest with entries, until it has been sent
 
 	lacksSpace   bool // as of its latest packet
 	stop         context.CancelFunc
 	lastResponse time.Time // or when the peer was added, or this replica became the leader
 }
 
-// maxPeers is the number of peers at which those that are not members are dropped.
-const maxPeers = 32
+const (
+	// maxPeers is the number of peers at which those that are not members are dropped.
+	maxPeers = 32
+	// maxQueuedMessages is the capacity of each queue of a peer.
+	maxQueuedMessages = 512
+)
 
 // peer returns the peer with the given id. If it is new, it is on the given node.
 func (r *Replica) peer(id uint64, node string) *peer {
@@ -142,7 +170,13 @@ func (r *Replica) peer(id uint64, node string) *peer {
 		}
 	}
 	ctx, stop := context.WithCancel(r.ctx)
-	p := &peer{node: node, appends: make(chan *raftpb.Message, 512), others: make(chan *raftpb.Message, 512), stop: stop, lastResponse: time.Now()}
+	p := &peer{
+		node:         node,
+		appends:      make(chan *raftpb.Message, maxQueuedMessages),
+		others:       make(chan *raftpb.Message, maxQueuedMessages),
+		stop:         stop,
+		lastResponse: time.Now(),
+	}
 	r.peers[id] = p
 	r.workers.Go(func() { r.sendQueued(ctx, id, p, p.appends) })
 	r.workers.Go(func() { r.sendQueued(ctx, id, p, p.others) })
@@ -160,7 +194,9 @@ func (p *peer) enqueue(m *raftpb.Message) {
 	}
 	if len(m.Entries) > 0 {
 		// While it probes, Raft repeats an append at each heartbeat, however long that takes to send.
-		if last := p.lastAppend.Load(); last != nil && last.GetTerm() == m.GetTerm() && last.GetIndex() == m.GetIndex() {
+		last := p.lastAppend.Load()
+		repeated := last != nil && last.GetTerm() == m.GetTerm() && last.GetIndex() == m.GetIndex()
+		if repeated {
 			return
 		}
 		p.lastAppend.Store(m)
@@ -168,13 +204,27 @@ func (p *peer) enqueue(m *raftpb.Message) {
 	queue <- m
 }
 
-// The phases of send. Only a leader's appends and heartbeats need not wait for the sync of the log.
-const beforeSync, afterSync = true, false
+// phase is when a message may be sent, relative to the sync of the log.
+type phase uint8
 
-func (r *Replica) send(messages []*raftpb.Message, early bool) {
+const (
+	beforeSync phase = iota
+	afterSync
+)
+
+// phaseOf returns beforeSync only for a leader's appends and heartbeats, which promise nothing about its own log.
+func phaseOf(kind raftpb.MessageType) phase {
+	if kind == raftpb.MsgApp || kind == raftpb.MsgHeartbeat {
+		return beforeSync
+	}
+	return afterSync
+}
+
+// send sends those of the messages that belong to a phase.
+func (r *Replica) send(messages []*raftpb.Message, now phase) {
 	for _, m := range messages {
 		kind := m.GetType()
-		if early != (kind == raftpb.MsgApp || kind == raftpb.MsgHeartbeat) {
+		if phaseOf(kind) != now {
 			continue
 		}
 		member, ok := r.applied.Config.Member(m.GetTo())
@@ -194,7 +244,10 @@ func (r *Replica) send(messages []*raftpb.Message, early bool) {
 // requests. With their responses, they would be half of all messages. Followers answer no reads, so they can
 // wait for the next append or heartbeat.
 func (r *Replica) withoutCommitNotices(rd *raft.Ready) []*raftpb.Message {
-	isOther := func(e *raftpb.Entry) bool { _, ok := parseProposal(e); return !ok }
+	isOther := func(e *raftpb.Entry) bool {
+		_, isProposal := parseProposal(e)
+		return !isProposal
+	}
 	if !r.isLeading() || len(rd.CommittedEntries) == 0 || slices.ContainsFunc(rd.CommittedEntries, isOther) {
 		return rd.Messages
 	}
@@ -222,11 +275,15 @@ func (r *Replica) sendQueued(ctx context.Context, id uint64, p *peer, queue <-ch
 		case m := <-queue:
 			messages = append(messages, m)
 		}
-		for size := 0; len(queue) > 0; messages = append(messages, <-queue) {
-			if size += proto.Size(messages[len(messages)-1]); size >= packetBytes {
+		size := 0
+		for len(queue) > 0 {
+			size += proto.Size(messages[len(messages)-1])
+			if size >= packetBytes {
 				break
 			}
+			messages = append(messages, <-queue)
 		}
+
 		err := r.cfg.Network.Send(ctx, p.node, r.encodePacket(messages...))
 		for err != nil && len(queue) > 0 { // drop the queued messages, which are stale by now
 			messages = append(messages, <-queue)

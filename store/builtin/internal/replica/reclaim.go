@@ -13,17 +13,25 @@ func (r *Replica) maybeReclaim() error {
 	if !r.isLeading() || r.reclaiming.Load() {
 		return nil
 	}
-	ctx, request := r.leaderCtx, &state.Request{Op: state.Reclaim}
-	if due, err := r.machine.Writes(request.Encode(), r.now()); !due {
+	request := &state.Request{Op: state.Reclaim}
+	due, err := r.machine.Writes(request.Encode(), r.now())
+	if !due {
 		return err
 	}
+
+	ctx := r.leaderCtx
 	r.reclaiming.Store(true)
 	r.workers.Go(func() {
 		defer r.reclaiming.Store(false)
-		for more := true; more; {
+		for {
 			began := time.Now()
 			reply, err := r.call(ctx, request)
-			more = err == nil && reply.More && pause.For(ctx, time.Since(began))
+			if err != nil || !reply.More {
+				return
+			}
+			if !pause.For(ctx, time.Since(began)) {
+				return
+			}
 		}
 	})
 	return nil

@@ -10,8 +10,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,7 +29,8 @@ import (
 type Config struct {
 	FS         disk.FS
 	Dir        string // exists, and is locked
-	Node, Zone string
+	Node       string
+	Zone       string
 	Network    Network
 	Clock      *Clock
 	Format     int  // the newest that the replica supports; see state.Format
@@ -47,13 +46,24 @@ type Config struct {
 
 // Stats are the metrics of all replicas that have run in a directory.
 type Stats struct {
-	Syncs, Checkpoints               metrics.Histogram
-	SnapshotsSent, SnapshotsReceived metrics.Counter
-	Elections                        metrics.Counter // won
+	Syncs             metrics.Histogram
+	Checkpoints       metrics.Histogram
+	SnapshotsSent     metrics.Counter
+	SnapshotsReceived metrics.Counter
+	Elections         metrics.Counter // won
 }
 
-// Ticks of the Raft clock.
-const electionTicks, heartbeatTicks = 8, 2
+// The election timeout and the interval of heartbeats, in ticks of the Raft clock.
+const (
+	electionTicks  = 8
+	heartbeatTicks = 2
+)
+
+// The capacities of the channels to the goroutine of Run.
+const (
+	maxQueuedPackets  = 1024
+	maxQueuedRequests = 256
+)
 
 // Replica is one member of a Raft group. Its exported methods are safe for concurrent use.
 //
@@ -95,82 +105,6 @@ type Replica struct {
 	rotation       *rotation             // nil unless that checkpoint replaces the log
 	abortReceive   context.CancelFunc    // aborts the snapshot that is being received; nil if there is none
 	received       *kv.DB                // the snapshot that Raft is about to accept or ignore
-}
-
-// Open recovers the replica in a directory. The caller must then call Run. After an error, status
-// describes the data that a forced recovery could use, and is nil if there is none.
-func Open(ctx context.Context, cfg *Config) (r *Replica, status *Status, err error) {
-	began := time.Now()
-	for _, name := range []string{snapshotFile, compactFile, nextLogFile} { // they exist only after an interruption
-		_ = cfg.FS.Remove(cfg.path(name))
-	}
-	_ = cfg.FS.Reserve(cfg.path(ballastFile), 0) // the disk may be full
-	if cfg.FS.Exists(cfg.path(retiredFile)) {
-		return nil, nil, ErrSuperseded
-	}
-	c, err := load(cfg)
-	if c == nil {
-		return nil, nil, err
-	}
-	status = c.status()
-	if err == nil {
-		err = kv.Guard(func() (err error) {
-			r, err = start(cfg, c)
-			return err
-		})
-	}
-	if err != nil {
-		_ = c.db.Close()
-		return nil, status, err
-	}
-	r.ctx, r.cancel = context.WithCancel(ctx)
-	r.lastWrite = status.LastWrite
-	r.measureSpace()
-	cfg.Log.Info().Str("replica", fmt.Sprintf("%016x", r.id.ID)).Uint64("recovery_point", r.saved).Int("entries_to_replay", len(c.entries)).
-		Int("torn_bytes", c.torn).Int64("state_bytes", c.db.Size()).Dur("took_ms", time.Since(began)).Msg("opened the store's replica")
-	return r, r.publish(), nil
-}
-
-func start(cfg *Config, c *contents) (r *Replica, err error) {
-	if c.head.Bootstrapping {
-		err = c.finishBootstrap(cfg)
-	} else if c.applied.Applied > 0 { // after a failed sync, the state may be only in the page cache
-		err = c.db.Checkpoint(mustMarshal(c.applied), c.applied.Now)
-	}
-	if err != nil {
-		return nil, err
-	}
-	r = &Replica{
-		cfg: cfg, id: c.head.Identity, limits: limitsFor(cfg),
-		inbox: make(chan Packet, 1024), requests: make(chan *call, 256), tasks: make(chan func() error),
-		hard: c.hard, machine: state.Machine{DB: c.db, Counters: c.applied.Counters}, applied: c.applied,
-		peers: make(map[uint64]*peer), saved: c.applied.Applied, lastCheckpoint: time.Now(),
-	}
-	r.applied.Store, r.storage = r.id.Store, storage{raft.NewMemoryStorage(), r}
-	cfg.Clock.Observe(c.applied.Now, false)
-	if err := errors.Join(r.storage.ApplySnapshot(r.snapshotMetadata()), r.storage.SetHardState(c.hard), r.storage.Append(c.entries)); err != nil {
-		return nil, err
-	}
-	r.node, err = raft.NewRawNode(&raft.Config{
-		ID: r.id.ID, Storage: r.storage, Applied: r.saved, ElectionTick: electionTicks, HeartbeatTick: heartbeatTicks,
-		PreVote: true, CheckQuorum: true, DisableProposalForwarding: true, StepDownOnRemoval: true,
-		MaxSizePerMsg: 1 << 20, MaxCommittedSizePerReady: 1 << 20, MaxUncommittedEntriesSize: 64 << 20,
-		MaxInflightMsgs: 256, MaxInflightBytes: 32 << 20,
-		Logger: &raft.DefaultLogger{Logger: log.New(debugWriter{cfg.Log}, "", 0)},
-	})
-	if err != nil {
-		return nil, err
-	}
-	r.log, err = createLog(cfg, c.head, c.hard, c.entries)
-	return r, err
-}
-
-// debugWriter passes the Raft library's log on at debug level.
-type debugWriter struct{ log zerolog.Logger }
-
-func (w debugWriter) Write(line []byte) (int, error) {
-	w.log.Debug().Bytes("text", line[:len(line)-1]).Msg("raft event")
-	return len(line), nil
 }
 
 // Run runs the replica until the context of Open is done, or until it fails. It closes the files.
@@ -230,7 +164,9 @@ func (r *Replica) loop() (err error) {
 func (r *Replica) tick() error {
 	r.node.Tick()
 	// Only an election makes Raft forget a silent leader, and a learner or a removed replica starts none.
-	if lead := r.node.BasicStatus().Lead; lead != raft.None && lead != r.id.ID && time.Since(r.leaderContact) > 2*r.cfg.ElectionTimeout {
+	lead := r.node.BasicStatus().Lead
+	follows := lead != raft.None && lead != r.id.ID
+	if follows && time.Since(r.leaderContact) > 2*r.cfg.ElectionTimeout {
 		_ = r.node.ForgetLeader()
 	}
 	r.calls.dropCanceled()
@@ -265,7 +201,8 @@ func (r *Replica) advance() error {
 }
 
 func (r *Replica) handleReady(rd raft.Ready) error {
-	configIndex, appliedTerm := r.applied.Config.Index, r.applied.Term
+	oldConfigIndex := r.applied.Config.Index
+	oldTerm := r.applied.Term
 	if rd.SoftState != nil {
 		r.setLeading(rd.RaftState == raft.StateLeader)
 	}
@@ -289,14 +226,15 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 		r.hard = rd.HardState
 	}
 	// A replica that forgot the commit of a configuration could wait for voters that were removed.
-	if rd.MustSync || r.applied.Config.Index != configIndex {
+	configChanged := r.applied.Config.Index != oldConfigIndex
+	if rd.MustSync || configChanged {
 		if err := r.persist(rd.Entries); err != nil {
 			return err
 		}
 	}
 	r.send(rd.Messages, afterSync)
 	r.node.Advance(rd)
-	if rd.SoftState != nil || r.applied.Config.Index != configIndex || r.applied.Term != appliedTerm {
+	if rd.SoftState != nil || configChanged || r.applied.Term != oldTerm {
 		r.cfg.Changed(r.publish())
 	}
 	return nil
@@ -304,7 +242,8 @@ func (r *Replica) handleReady(rd raft.Ready) error {
 
 // persist makes the hard state and the entries durable.
 func (r *Replica) persist(entries []*raftpb.Entry) error {
-	began, record := time.Now(), logRecord(r.hard, entries)
+	began := time.Now()
+	record := logRecord(r.hard, entries)
 	r.makeRoom(int64(len(record)))
 	if err := r.log.Append(record); err != nil {
 		return err

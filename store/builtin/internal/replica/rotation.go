@@ -36,8 +36,13 @@ func (n *rotation) add(record []byte) {
 func (n *rotation) take() (records [][]byte, more bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for size := 0; len(n.pending) > 0 && size < 4*state.PieceBytes; n.pending = n.pending[1:] {
-		records, size = append(records, n.pending[0]), size+len(n.pending[0])
+	const maxSyncBytes = 4 * state.PieceBytes
+	size := 0
+	for len(n.pending) > 0 && size < maxSyncBytes {
+		record := n.pending[0]
+		n.pending = n.pending[1:]
+		records = append(records, record)
+		size += len(record)
 	}
 	return records, len(n.pending) > 0
 }
@@ -55,18 +60,24 @@ func (n *rotation) catchUp(cfg *Config) (err error) {
 
 // finishRotation replaces the log. If the new file has failed, or was deleted, it writes another.
 func (r *Replica) finishRotation() error {
-	n, old := r.rotation, r.log
+	n := r.rotation
+	old := r.log
 	if n.err == nil && len(n.pending) > 0 {
 		n.err = n.log.Append(n.pending...)
 	}
 	if runtime.GOOS == "windows" { // it cannot replace an open file
 		_ = old.Close()
 	}
-	if n.err != nil || n.log.Move(r.cfg.FS, r.cfg.path(nextLogFile), r.cfg.path(logFile)) != nil {
+	if n.err == nil {
+		n.err = n.log.Move(r.cfg.FS, r.cfg.path(nextLogFile), r.cfg.path(logFile))
+	}
+	if n.err != nil {
 		r.abortRotation()
 		return r.truncateLog()
 	}
-	r.log, r.rotation = n.log, nil
+
+	r.log = n.log
+	r.rotation = nil
 	r.workers.Go(func() { _ = old.Close() }) // frees its blocks, which takes milliseconds
 	return nil
 }

@@ -28,11 +28,15 @@ func (r *Replica) sendSnapshot(m *raftpb.Message, node string) {
 	}
 	m.Snapshot = r.snapshotMetadata()
 	m.Snapshot.Data = r.checkpointMeta()
-	ctx, log := r.leaderCtx, r.cfg.Log.With().Str("member", node).Uint64("index", r.applied.Applied).Logger()
+	ctx := r.leaderCtx
+	log := r.cfg.Log.With().Str("member", node).Uint64("index", r.applied.Applied).Logger()
 	r.workers.Go(func() {
-		began, result := time.Now(), raft.SnapshotFailure
-		err := r.cfg.Network.SendSnapshot(ctx, node, r.encodePacket(m), func(send func([]byte) error) error { return state.Dump(snapshot, send) })
+		began := time.Now()
+		dump := func(send func([]byte) error) error { return state.Dump(snapshot, send) }
+		err := r.cfg.Network.SendSnapshot(ctx, node, r.encodePacket(m), dump)
 		snapshot.Close()
+
+		result := raft.SnapshotFailure
 		if err == nil {
 			result = raft.SnapshotFinish
 			r.cfg.Stats.SnapshotsSent.Add(1)
@@ -60,38 +64,53 @@ func (r *Replica) ReceiveSnapshot(ctx context.Context, p Packet, next func() ([]
 		return state.ErrMalformed
 	}
 	if err := meta.CheckFormat(r.cfg.Format); err != nil {
+		// The error also stops the replica, which could not follow this leader anyway.
 		return cmp.Or(r.submit(ctx, func() error { return err }), err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	// A worker owns the file, so that Run can return while a stalled sender blocks next.
-	chunks, done := make(chan []byte, 4), make(chan error, 1)
+	const bufferedChunks = 4
+	chunks := make(chan []byte, bufferedChunks)
+	done := make(chan error, 1)
 	err := r.submit(ctx, func() error {
 		if r.abortReceive != nil {
 			if m.GetTerm() >= r.hard.GetTerm() {
-				r.abortReceive() // its sender may be frozen; the current leader tries again
+				r.abortReceive() // The other sender may be frozen. The current leader tries again.
 			}
 			done <- errors.New("the replica is receiving another snapshot")
-		} else {
-			r.abortReceive = cancel
-			maxDirty := r.limits.bytes / 2 // a worker must not read r.limits
-			r.workers.Go(func() { done <- r.receive(ctx, p, chunks, maxDirty) })
+			return nil
 		}
+		r.abortReceive = cancel
+		maxDirty := r.limits.bytes / 2 // A worker must not read r.limits.
+		r.workers.Go(func() { done <- r.receive(ctx, p, chunks, maxDirty) })
 		return nil
 	})
-	for err == nil {
-		var chunk []byte
-		if chunk, err = next(); errors.Is(err, io.EOF) {
+	if err != nil {
+		return err
+	}
+	return forwardChunks(next, chunks, done)
+}
+
+// forwardChunks passes the chunks of next to a worker, and returns the worker's result, or the error of next. The
+// worker succeeds only after chunks is closed.
+func forwardChunks(next func() ([]byte, error), chunks chan<- []byte, done <-chan error) error {
+	for {
+		chunk, err := next()
+		if errors.Is(err, io.EOF) {
 			close(chunks)
 			return <-done
-		} else if err == nil {
-			select {
-			case chunks <- bytes.Clone(chunk):
-			case err = <-done:
-			}
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case chunks <- bytes.Clone(chunk):
+		case err := <-done:
+			return err
 		}
 	}
-	return err
 }
 
 // errTransfer marks the failures of a snapshot that are not the fault of the receiver's disk.
@@ -117,12 +136,15 @@ func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte, 
 		_ = r.cfg.FS.Remove(r.cfg.path(snapshotFile))
 	}
 	stopped := r.submit(r.ctx, func() error {
-		r.abortReceive, r.received = nil, db
-		defer func() { discard(r.received) }() // unless it was installed
+		r.abortReceive = nil
+		r.received = db
+		defer func() { discard(r.received) }() // That is nil if the snapshot was installed.
+
 		switch {
 		case errors.Is(err, errTransfer):
 			return nil
-		case errors.Is(err, disk.ErrFull) && r.applied.Applied > 0: // the leader adds this node anew, which empties it
+		case errors.Is(err, disk.ErrFull) && r.applied.Applied > 0:
+			// The leader adds this node anew, which empties it.
 			r.space.noRoom = true
 			return nil
 		case err != nil:
@@ -140,7 +162,8 @@ func (r *Replica) receive(ctx context.Context, in Packet, chunks <-chan []byte, 
 
 // fill writes the chunks of a snapshot to an empty database, with a checkpoint every maxDirty bytes.
 func (r *Replica) fill(ctx context.Context, db *kv.DB, meta []byte, chunks <-chan []byte, maxDirty int) error {
-	for machine := (state.Machine{DB: db}); ; {
+	machine := state.Machine{DB: db}
+	for {
 		select {
 		case <-ctx.Done():
 			return errTransfer
@@ -176,16 +199,24 @@ func (r *Replica) installSnapshot(snapshot *raftpb.Snapshot, hard *raftpb.HardSt
 	if err := r.log.Append(logRecord(r.hard, nil)); err != nil {
 		return err
 	}
-	old, db := r.machine.DB, r.received
-	r.machine, r.received, r.applied = state.Machine{}, nil, checkpoint{}
+
+	// The replica has no state until the new one is in place.
+	old := r.machine.DB
+	db := r.received
+	r.machine = state.Machine{}
+	r.received = nil
+	r.applied = checkpoint{}
 	_ = old.Close()
 	if err := db.Move(r.cfg.FS, r.cfg.path(snapshotFile), r.cfg.path(stateFile)); err != nil {
 		return err
 	}
-	_ = json.Unmarshal(snapshot.GetData(), &r.applied) // ReceiveSnapshot has checked it
-	r.machine, r.saved = state.Machine{DB: db, Counters: r.applied.Counters}, r.applied.Applied
+
+	_ = json.Unmarshal(snapshot.GetData(), &r.applied) // ReceiveSnapshot has checked it.
+	r.machine = state.Machine{DB: db, Counters: r.applied.Counters}
+	r.saved = r.applied.Applied
 	r.cfg.Clock.Observe(r.applied.Now, false)
-	r.space.noRoom, r.space.deleted = false, false
+	r.space.noRoom = false
+	r.space.deleted = false
 	finishAll(&r.calls.proposed, errInterrupted)
 	if err := r.storage.ApplySnapshot(snapshot); err != nil {
 		return err

@@ -11,8 +11,14 @@ import (
 	"github.com/meshnode/meshnode/store/builtin/internal/roster"
 )
 
-// compactRetry is the pause after a compaction has failed.
+// compactRetry is the pause after a compaction, before one starts by itself.
 const compactRetry = 10 * time.Second
+
+// The reserve is baseReserveBytes plus the size of the database, up to maxReserveBytes and a fifth of the volume.
+const (
+	baseReserveBytes = 128 << 20
+	maxReserveBytes  = 512 << 20
+)
 
 // space is the state of a replica's volume and files.
 //
@@ -25,17 +31,27 @@ const compactRetry = 10 * time.Second
 //	1/8   what the ballast leaves free when it grows
 //	1/16  the margin of each write
 type space struct {
-	free, total int64 // bytes, with the ballast as free; 0 if the system does not tell
-	reusable    int64 // see kv.DB.Reusable
-	ballast     int64 // the size of that file
-	low         bool  // less than the reserve is available
-	noRoom      bool  // a snapshot has not fitted beside the state
-	deleted     bool  // the state file was deleted, and a compaction has yet to write it again
+	// free and total are in bytes, and the ballast counts as free. They are 0 if the system does not tell.
+	free  int64
+	total int64
+	// reusable is kv.DB.Reusable.
+	reusable int64
+	// ballast is the size of that file.
+	ballast int64
+	// low means that less than the reserve is available.
+	low bool
+	// noRoom means that a snapshot has not fitted beside the state.
+	noRoom bool
+	// deleted means that the state file was deleted, and a compaction has yet to write it again.
+	deleted bool
 
-	waiting []chan<- error // for a compaction
-	retryAt time.Time      // no compaction starts by itself before
+	// waiting are the callers of Compact.
+	waiting []chan<- error
+	// retryAt is the earliest time at which a compaction starts by itself.
+	retryAt time.Time
 }
 
+// notify gives the callers of Compact their result.
 func (s *space) notify(err error) {
 	for _, c := range s.waiting {
 		c <- err
@@ -45,32 +61,43 @@ func (s *space) notify(err error) {
 
 // reserve returns the bytes that must stay available. A checkpoint copies each page that it changes.
 func (r *Replica) reserve() int64 {
-	return min(r.space.total/5, 128<<20+min(r.machine.DB.Size(), 384<<20))
+	return min(baseReserveBytes+r.machine.DB.Size(), maxReserveBytes, r.space.total/5)
 }
 
 // measureSpace updates r.space, the ballast and the limits.
 func (r *Replica) measureSpace() {
-	s, fsys := &r.space, r.cfg.FS
-	free, total, err := fsys.Space(r.cfg.Dir)
+	free, total, err := r.cfg.FS.Space(r.cfg.Dir)
 	if err != nil {
 		return
 	}
-	s.total, s.reusable = total, r.machine.DB.Reusable()
-	reserve, available := r.reserve(), free+s.ballast
-	if ballast := min(reserve/2, available-reserve/8); ballast > s.ballast*5/4 && r.checkpointDone == nil {
+	s := &r.space
+	s.total = total
+	s.reusable = r.machine.DB.Reusable()
+	reserve := r.reserve()
+	available := free + s.ballast
+
+	// The ballast grows only by large steps, and never while a checkpoint may need the space.
+	ballast := min(reserve/2, available-reserve/8)
+	worthGrowing := ballast > s.ballast*5/4
+	if worthGrowing && r.checkpointDone == nil {
 		r.setBallast(ballast)
 	}
+
 	// Free pages count only in part, because the log cannot use them, and large values need adjacent ones.
+	usablePages := min(max(s.reusable-reserve, 0), reserve/2)
 	_, unsaved := r.machine.DB.Dirty()
-	low := available-int64(unsaved)+min(max(s.reusable-reserve, 0), reserve/2) < reserve
+	low := available+usablePages-int64(unsaved) < reserve
 	if low && !s.low {
-		r.cfg.Log.Warn().Int64("free_bytes", available).Int64("reserve_bytes", reserve).Msg("the store's disk is nearly full")
+		r.cfg.Log.Warn().Int64("free_bytes", available).Int64("reserve_bytes", reserve).
+			Msg("the store's disk is nearly full")
 	}
-	s.free, s.low = available, low
+	s.free = available
+	s.low = low
+
 	r.machine.DB.SetTight(available < 2*reserve)
 	r.limits = limitsFor(r.cfg).within(min(available, reserve))
-	if available+s.reusable < reserve { // even a deletion copies its page, whose other values may be large
-		r.limits.keys = 1
+	if available+s.reusable < reserve {
+		r.limits.keys = 1 // Even a deletion copies its page, whose other values may be large.
 	}
 }
 
@@ -94,13 +121,18 @@ func (r *Replica) watchDisk() error {
 	r.measureSpace()
 	fsys := r.cfg.FS
 	id, err := fsys.ID(r.cfg.path(logFile))
-	logDeleted := errors.Is(err, fs.ErrNotExist) || err == nil && id != r.log.ID()
+	logReplaced := err == nil && id != r.log.ID()
+	logDeleted := logReplaced || errors.Is(err, fs.ErrNotExist)
 	stateDeleted := r.saved > 0 && !fsys.Exists(r.cfg.path(stateFile))
-	if !logDeleted && (!stateDeleted || r.space.deleted) {
+	stateNewlyDeleted := stateDeleted && !r.space.deleted
+	if !logDeleted && !stateNewlyDeleted {
 		return nil
 	}
+
 	r.cfg.Log.Error().Str("dir", r.cfg.Dir).Msg("the store's files were deleted while in use; writing them again")
-	r.space.deleted, r.space.ballast, r.space.retryAt = r.saved > 0, 0, time.Time{}
+	r.space.deleted = r.saved > 0
+	r.space.ballast = 0
+	r.space.retryAt = time.Time{}
 	if err := fsys.MkdirAll(r.cfg.Dir); err != nil {
 		return err
 	}
@@ -114,12 +146,16 @@ func (r *Replica) lacksSpace() bool { return r.space.low || r.space.deleted }
 func (r *Replica) isFull() bool {
 	anyLacks := false
 	slack := r.applied.Config.Slack(func(m roster.Member) bool {
-		lacks, responds := r.lacksSpace(), true
+		lacks := r.lacksSpace()
+		responds := true
 		if m.ID != r.id.ID {
 			p := r.peers[m.ID]
-			lacks, responds = p != nil && p.lacksSpace, p != nil && time.Since(p.lastResponse) < r.cfg.ElectionTimeout
+			lacks = p != nil && p.lacksSpace
+			responds = p != nil && time.Since(p.lastResponse) < r.cfg.ElectionTimeout
 		}
-		anyLacks = anyLacks || lacks && responds
+		if lacks && responds {
+			anyLacks = true
+		}
 		return responds && !lacks
 	})
 	return anyLacks && slack < 0
@@ -146,9 +182,20 @@ func (r *Replica) Compact(ctx context.Context) error {
 // isCompactionDue reports whether a compaction should start without a request: it restores a deleted file,
 // or it fits and returns more than half of a large one.
 func (r *Replica) isCompactionDue() bool {
-	s, size := &r.space, r.machine.DB.Size()
+	s := &r.space
+	if time.Now().Before(s.retryAt) {
+		return false
+	}
+	if s.deleted {
+		return true
+	}
+
+	size := r.machine.DB.Size()
 	used := size - s.reusable
-	return (s.deleted || size >= 4*r.limits.log && used < size/2 && used+r.reserve()/2 < s.free) && !time.Now().Before(s.retryAt)
+	large := size >= 4*r.limits.log
+	mostlyUnused := used < size/2
+	fits := used+r.reserve()/2 < s.free
+	return large && mostlyUnused && fits
 }
 
 // maybeCompact starts, completes or aborts a compaction. The checkpoints in between do its work.
@@ -156,42 +203,62 @@ func (r *Replica) maybeCompact() error {
 	if r.checkpointDone != nil {
 		return nil
 	}
-	db, s := r.machine.DB, &r.space
-	running, copying, err := db.Compaction()
+
+	running, copying, err := r.machine.DB.Compaction()
 	switch {
 	case !running && r.applied.Applied == 0:
-		s.notify(nil) // it has no data yet
+		r.space.notify(nil) // The replica has no data yet.
 		return nil
-	case !running && (len(s.waiting) > 0 || r.isCompactionDue()):
+	case !running && (len(r.space.waiting) > 0 || r.isCompactionDue()):
 		r.makeRoom(r.reserve())
-		err = db.BeginCompaction(r.cfg.FS, r.cfg.path(compactFile), r.limits.bytes/2)
-	case running && err == nil && s.free < r.reserve()/4:
-		err = disk.ErrFull
-	case running && err == nil && !copying && !r.cfg.FS.Exists(r.cfg.path(compactFile)):
-		err = errors.New("its file was deleted")
+		err = r.machine.DB.BeginCompaction(r.cfg.FS, r.cfg.path(compactFile), r.limits.bytes/2)
 	case running && err == nil:
-		return r.finishCompaction()
-	}
-	if err != nil {
-		db.AbortCompaction()
-		r.cfg.Log.Warn().Err(err).Msg("cannot compact the store's database")
-		s.retryAt = time.Now().Add(compactRetry)
-		if errors.Is(err, disk.ErrFull) {
-			err = fmt.Errorf("%w; a compaction needs free space for a second copy of the data", err)
+		err = r.checkCompaction(copying)
+		if err == nil {
+			return r.finishCompaction()
 		}
-		s.notify(err)
+	}
+
+	if err != nil {
+		r.abortCompaction(err)
 	}
 	return nil
 }
 
+// checkCompaction returns why a running compaction cannot go on, or nil.
+func (r *Replica) checkCompaction(copying bool) error {
+	if r.space.free < r.reserve()/4 {
+		return disk.ErrFull
+	}
+	if !copying && !r.cfg.FS.Exists(r.cfg.path(compactFile)) {
+		return errors.New("its file was deleted")
+	}
+	return nil
+}
+
+func (r *Replica) abortCompaction(cause error) {
+	r.machine.DB.AbortCompaction()
+	r.cfg.Log.Warn().Err(cause).Msg("cannot compact the store's database")
+	r.space.retryAt = time.Now().Add(compactRetry)
+	if errors.Is(cause, disk.ErrFull) {
+		cause = fmt.Errorf("%w; a compaction needs free space for a second copy of the data", cause)
+	}
+	r.space.notify(cause)
+}
+
+// finishCompaction replaces the database by its copy, if that is complete.
 func (r *Replica) finishCompaction() error {
 	before := r.machine.DB.Size()
 	done, err := r.machine.DB.FinishCompaction(r.cfg.path(stateFile))
 	if !done {
 		return err
 	}
-	r.cfg.Log.Info().Int64("before_bytes", before).Int64("state_bytes", r.machine.DB.Size()).Msg("compacted the store's database")
-	r.space.deleted, r.space.reusable, r.space.retryAt = false, 0, time.Now().Add(compactRetry)
+
+	r.cfg.Log.Info().Int64("before_bytes", before).Int64("state_bytes", r.machine.DB.Size()).
+		Msg("compacted the store's database")
+	r.space.deleted = false
+	r.space.reusable = 0
+	r.space.retryAt = time.Now().Add(compactRetry)
 	err = r.truncateLog()
 	if err == nil {
 		r.publish()

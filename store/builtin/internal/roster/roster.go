@@ -95,9 +95,10 @@ type Situation struct {
 
 // Change is one step towards the wanted configuration. Its zero value does nothing.
 type Change struct {
-	TransferTo      uint64  // the next leader
-	Add             *Member // a new learner
-	Promote, Remove []uint64
+	TransferTo uint64  // the next leader
+	Add        *Member // a new learner
+	Promote    []uint64
+	Remove     []uint64
 }
 
 func (c Change) IsZero() bool {
@@ -125,7 +126,8 @@ func (s *Situation) Plan() Change {
 		case !r.Voter && !isWanted(r.ID):
 			return Change{Remove: []uint64{r.ID}}
 		case !r.Voter && r.isHealthy():
-			change.Promote, voters = append(change.Promote, r.ID), append(voters, r)
+			change.Promote = append(change.Promote, r.ID)
+			voters = append(voters, r)
 		case r.Voter && isWanted(r.ID):
 			voters = append(voters, r)
 		case r.Voter:
@@ -165,7 +167,8 @@ func (s *Situation) MayLeave(id uint64) bool {
 		return true
 	}
 	// Waiting helps only if the voters are changing, or a present one is catching up.
-	return s.Plan().IsZero() && !slices.ContainsFunc(s.wanted(), func(r Replica) bool { return !r.Voter || r.Presence == Present && !r.CaughtUp })
+	worthAwaiting := func(r Replica) bool { return !r.Voter || (r.Presence == Present && !r.CaughtUp) }
+	return s.Plan().IsZero() && !slices.ContainsFunc(s.wanted(), worthAwaiting)
 }
 
 // IsSettled reports whether the requested voters exist and are healthy, and there are no others.
@@ -189,7 +192,8 @@ func (s *Situation) successor() uint64 {
 		return 0 // the quorum outlives this leader only if the learner completes its copy
 	}
 	for _, r := range slices.Backward(s.Replicas) {
-		if isHealthyVoter(r) && (leader.Presence == Leaving || leader.Cordoned && !r.Cordoned) {
+		betterLeader := leader.Presence == Leaving || (leader.Cordoned && !r.Cordoned)
+		if isHealthyVoter(r) && betterLeader {
 			return r.ID
 		}
 	}
@@ -215,7 +219,7 @@ func (s *Situation) wanted() (chosen []Replica) {
 		case !r.Voter:
 			return r.Presence == Disowned || r.Presence == Leaving || r.Silent >= learnerTimeout
 		}
-		return r.Presence == Disowned || r.Silent >= s.ReplaceAfter || urgent && r.Presence != Present
+		return r.Presence == Disowned || r.Silent >= s.ReplaceAfter || (urgent && r.Presence != Present)
 	})
 	slices.SortFunc(candidates, s.compare)
 	for _, spare := range s.Spares {
