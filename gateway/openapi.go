@@ -139,10 +139,7 @@ func (rt *route) responses(method string) object {
 		return object{"101": object{"description": "The connection continues as a WebSocket, with lines of JSON; see docs/reference/connect.md."}}
 	case rt.id == "subscribe":
 		events := "The event open, then one unnamed event for each published one, and gap if some are missing. The event error has a Problem, and is the last."
-		return object{
-			"200": object{"description": events, "content": content(mediaEvents, stringSchema())},
-			"101": object{"description": "The subscription continues as a WebSocket. Each text message is a SubscriptionMessage."},
-		}
+		return object{"200": object{"description": events, "content": content(mediaEvents, stringSchema())}}
 	case rt.events:
 		all := ok(content(mediaEvents, stringSchema()))
 		if rt.callsMethod() && method == http.MethodGet {

@@ -34,7 +34,7 @@ func deriveSchemas(t *testing.T) string {
 		"Mesh": overview.Mesh{}, "Rollout": overview.Rollout{}, "Problem": problem{}, "Rates": overview.Rates{},
 		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{},
 		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
-		"StoreStatus": admin.StoreStatusReply{}, "SubscriptionMessage": subscriptionMessage{},
+		"StoreStatus": admin.StoreStatusReply{},
 		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
 		"Matches": entityrpc.Matches{}, "RowPage": entityrpc.PrintableRows{},
 	}

@@ -26,7 +26,7 @@ func (g *Gateway) routes() []route {
 		{id: "getEntity", path: "/v1/entities/{kind}/{key}", methods: []string{http.MethodGet, http.MethodDelete}, reply: schemaRef("Entity"), serve: g.entity, summary: "Get or delete an entity's state, collections and timers."},
 		{id: "listRows", path: "/v1/entities/{kind}/{key}/rows", methods: get, reply: schemaRef("RowPage"), query: []string{"collection", "after", "limit"}, serve: g.listRows, summary: "A page of the rows of an entity's map or list."},
 		{id: "deleteTimer", path: "/v1/entities/{kind}/{key}/timers/{name}", methods: []string{http.MethodDelete}, serve: g.deleteTimer, summary: "Delete a timer of an entity."},
-		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, upgrades: true, query: []string{"after", "presence"}, serve: g.subscribe, summary: "Subscribe to an entity's events: a WebSocket, or server-sent events."},
+		{id: "subscribe", path: "/v1/entities/{kind}/{key}/events", methods: get, events: true, query: []string{"after", "presence"}, serve: g.subscribe, summary: "Subscribe to an entity's events, as server-sent events."},
 
 		{id: "listMembers", path: "/v1/members", methods: get, reply: arrayOf("MemberInfo"), serve: g.members, summary: "The members known to this node, including those that recently failed or left."},
 		{id: "drainMember", path: "/v1/members/{member}/drain", methods: post, serve: g.drainMember, summary: "Take a member's keys away, and wait for the handoff. It keeps running."},

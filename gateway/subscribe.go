@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -9,15 +8,13 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/coder/websocket"
-
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// subscriptionMessage is a WebSocket message of a subscription. A server-sent event has Type and ID
+// subscriptionMessage is a notice on a socket. A server-sent event has Type and ID
 // as its fields, and Data or the remaining members as its data.
 type subscriptionMessage struct {
 	Type      string          `json:"type,omitempty"`
@@ -36,15 +33,10 @@ func newSubscriptionMessage(e *entityrpc.Event) subscriptionMessage {
 	return subscriptionMessage{e.Type, e.ID(), e.Position.Seq, e.Missed, dataOf(e.Data), e.Transient, e.Reset, entityrpc.PrintablePresence(e.Set), e.Left}
 }
 
-// subscriptionWriter sends a subscription to a client, in one of the two protocols.
-type subscriptionWriter interface {
-	message(m subscriptionMessage) error
-	heartbeat() error
-	// end closes the subscription because of err, or because the gateway is stopping if err is nil.
-	end(err error)
-}
-
 func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values) error {
+	if isWebSocket(r) {
+		return badRequest("this path sends server-sent events; for a WebSocket, subscribe at " + connectPath)
+	}
 	release, err := g.acquireStream(r)
 	if err != nil {
 		return err
@@ -61,16 +53,7 @@ func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values
 	if !open {
 		return &callError{rpc.AsError(cmp.Or(*failure, ctx.Err()))}
 	}
-	var out subscriptionWriter
-	if !isWebSocket(r) {
-		out = startStream(w, mediaEvents)
-	} else if conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}); err == nil { // checkOrigin has already run
-		defer conn.CloseNow() //nolint:errcheck // nothing left to report to
-		context.AfterFunc(conn.CloseRead(context.Background()), cancel)
-		out = &socketSubscription{socketStream{conn: conn, timeout: g.cfg.Limits.ClientTimeout}}
-	} else {
-		return nil // Accept wrote the error response
-	}
+	out := startStream(w, mediaEvents)
 	beat := time.Tick(heartbeatInterval)
 	for err = out.message(newSubscriptionMessage(e)); err == nil && open; {
 		select {
@@ -84,8 +67,6 @@ func (g *Gateway) subscribe(w http.ResponseWriter, r *http.Request, q url.Values
 	}
 	if err == nil && ctx.Err() == nil {
 		out.end(*failure)
-	} else if err == nil {
-		out.end(nil)
 	}
 	return nil
 }
@@ -141,28 +122,5 @@ func (e *eventWriter) message(m subscriptionMessage) error {
 func (e *eventWriter) end(err error) {
 	if err != nil {
 		_ = e.write("event: error\ndata: %s\n", marshal(problemOf(http.Header{}, &callError{rpc.AsError(err)})))
-	}
-}
-
-type socketSubscription struct{ socketStream }
-
-func (s *socketSubscription) message(m subscriptionMessage) error {
-	text := bytes.TrimSuffix(marshal(m), []byte("\n"))
-	ctx, cancel := context.WithTimeout(context.Background(), transferTimeout(s.timeout, len(text)))
-	defer cancel()
-	return s.conn.Write(ctx, websocket.MessageText, text)
-}
-
-func (s *socketSubscription) heartbeat() error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
-	defer cancel()
-	return s.conn.Ping(ctx)
-}
-
-func (s *socketSubscription) end(err error) {
-	if e := rpc.AsError(err); e != nil {
-		s.close(closeStatus(e.Code), e.Message)
-	} else {
-		s.close(websocket.StatusGoingAway, "")
 	}
 }

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/coder/websocket"
-
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
@@ -95,7 +93,7 @@ func TestCallID(t *testing.T) {
 
 var eventEpoch = regexp.MustCompile(`\w{6,}-`)
 
-func TestSubscriptionOverEventsAndWebSocket(t *testing.T) {
+func TestSubscriptionOverEventsAndSocket(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newTallyHarness(t, true, Config{})
 		const key = "a%2F%C3%A9"
@@ -118,18 +116,10 @@ func TestSubscriptionOverEventsAndWebSocket(t *testing.T) {
 			}
 		}
 		events := open(path)
-		socket, _, err := websocket.Dial(t.Context(), path, &websocket.DialOptions{HTTPClient: l.client})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer socket.CloseNow() //nolint:errcheck // the test is over
-		messages := make(chan string, 10)
-		go func() { // reading also answers pings
-			for _, text, err := socket.Read(t.Context()); err == nil; _, text, err = socket.Read(t.Context()) {
-				messages <- string(text)
-			}
-		}()
+		socket := l.greet("").send(`{"id":1,"subscribe":{"kind":"tally","key":"a/é"}}`)
+		notices := socket.next()
 		l.send(http.MethodPost, l.urls[0]+"/v1/call/tally.Next?key="+key, "{}")
+		notices += socket.next()
 		_, owner := l.nodes[0].TableOf("tally").Lookup("a/é")
 		time.Sleep(time.Second)
 		l.Crash(owner)
@@ -137,7 +127,7 @@ func TestSubscriptionOverEventsAndWebSocket(t *testing.T) {
 		got := events(7)
 		for _, c := range [][2]string{
 			{got, `event: open|id: 0-0|data: {"seq":0}|id: E-1|data: {"count":1}|id: E-2|data: {"count":2}`},
-			{<-messages + <-messages, `{"type":"open","id":"0-0","seq":0}{"type":"event","id":"E-1","seq":1,"data":{"count":1}}`},
+			{notices, `{"id":1,"notice":{"type":"open","id":"0-0","seq":0}}{"id":1,"notice":{"type":"event","id":"E-1","seq":1,"data":{"count":1}}}`},
 			{regexp.MustCompile(`\w{32}`).ReplaceAllString(open(path+"?presence=[1]")(6), "C"), `event: open|id: E-2|data: {"seq":2}|event: presence|id: E-2|data: {"seq":2,"reset":true,"set":[{"connection":"C","user":"","value":[1]}]}`},
 			{open(path + "?after=0-0")(8), `event: open|id: 0-0|data: {"seq":0}|event: gap|id: E-1|data: {"seq":1,"missed":1}|id: E-2|data: {"count":2}`},
 		} {
@@ -166,6 +156,16 @@ func TestSubscriptionErrors(t *testing.T) {
 			if got := l.send(http.MethodGet, l.urls[0]+"/v1/entities/"+c.path, "", "Authorization", "Bearer "+c.token+"-secret-0123456789"); got.StatusCode != c.status {
 				t.Errorf("%s as %s: %d %s", c.path, c.token, got.StatusCode, got.body)
 			}
+		}
+	})
+}
+
+func TestSubscriptionRefersWebSocketsToConnect(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newTallyHarness(t, false, Config{})
+		a := l.wantStatus(400, "GET", l.urls[0]+"/v1/entities/tally/k/events", "Connection", "Upgrade", "Upgrade", "websocket")
+		if !strings.Contains(a.body, "/v1/connect") {
+			t.Error(a.body)
 		}
 	})
 }

@@ -89,7 +89,7 @@ type subscriber struct {
 	last   atomic.Pointer[entityrpc.Position] // of the latest message; nil before the first
 }
 
-// notice is a message of a subscription, in the form that it has on a WebSocket.
+// notice is a message of a subscription, in the form that it has on a socket.
 type notice struct {
 	Type, ID string
 	Missed   uint64
@@ -179,15 +179,11 @@ func (s *subscriber) String() string {
 func (a *audience) follow(ctx context.Context, s *subscriber) {
 	for ; ctx.Err() == nil; pause.For(ctx, 50*time.Millisecond) {
 		a.send(s.node.Store)
-		url := "http://" + s.node.Load().web + "/v1/entities/chat/" + s.key + "/events"
-		if last := s.last.Load(); last != nil {
-			url += "?after=" + last.String()
-		}
 		read, opened := a.readEvents, false
 		if s.socket {
 			read = a.readSocket
 		}
-		err := read(ctx, url, func(n notice) {
+		err := read(ctx, s, func(n notice) {
 			if problem := a.receive(s, n, opened); problem != "" && a.disordered.Add(1) <= 5 {
 				a.t.Errorf("%s: %+v", problem, n)
 			}
@@ -229,22 +225,48 @@ func (a *audience) receive(s *subscriber, n notice, opened bool) (problem string
 	return problem
 }
 
-func (a *audience) readSocket(ctx context.Context, url string, each func(notice)) error {
+// readSocket subscribes on a socket of its own. It returns when the node asks it to move.
+func (a *audience) readSocket(ctx context.Context, s *subscriber, each func(notice)) error {
+	url := "http://" + s.node.Load().web + "/v1/connect"
 	conn, _, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: &a.client}) //nolint:bodyclose // Dial closes it
 	if err != nil {
 		return err
 	}
 	defer conn.CloseNow() //nolint:errcheck // the read error says more
-	for {
-		var n notice
-		if err := wsjson.Read(ctx, conn, &n); err != nil {
+	subscription := map[string]string{"kind": "chat", "key": s.key}
+	if last := s.last.Load(); last != nil {
+		subscription["after"] = last.String()
+	}
+	for _, line := range []map[string]any{{"hello": struct{}{}}, {"id": 1, "subscribe": subscription}} {
+		if err := wsjson.Write(ctx, conn, line); err != nil {
 			return err
 		}
-		each(n)
+	}
+	lines := json.NewDecoder(websocket.NetConn(ctx, conn, websocket.MessageText))
+	for {
+		var line struct {
+			Notice *notice
+			Error  json.RawMessage
+			Move   bool
+		}
+		switch err := lines.Decode(&line); {
+		case err != nil:
+			return err
+		case line.Error != nil:
+			return errors.New(string(line.Error))
+		case line.Move:
+			return errors.New("the node is leaving")
+		case line.Notice != nil:
+			each(*line.Notice)
+		}
 	}
 }
 
-func (a *audience) readEvents(ctx context.Context, url string, each func(notice)) error {
+func (a *audience) readEvents(ctx context.Context, s *subscriber, each func(notice)) error {
+	url := "http://" + s.node.Load().web + "/v1/entities/chat/" + s.key + "/events"
+	if last := s.last.Load(); last != nil {
+		url += "?after=" + last.String()
+	}
 	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil) // the URL is valid
 	resp, err := a.client.Do(r)
 	if err != nil {

@@ -56,7 +56,7 @@ func (t *target) watch(ctx context.Context, after *entityrpc.Cursor) error {
 	return nil
 }
 
-// eventLine is a line of the JSON output of watch. It matches the gateway's WebSocket messages.
+// eventLine is a line of the JSON output of watch. It matches the notices on the gateway's socket.
 type eventLine struct {
 	Type      string `json:"type"`
 	ID        string `json:"id"`
