@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
@@ -90,9 +91,9 @@ func TestProblems(t *testing.T) {
 				continue // the node retries these
 			}
 			a := l.send("POST", l.urls[0]+"/v1/call/cart.Fail?peer=b", `{"code":`+strconv.Itoa(int(code))+`,"detail":{"sku":[7,"x"]}}`)
-			p, outcome := decoded[problem](t, a), outcomeAnswered
+			p, outcome := decoded[problem.Problem](t, a), problem.OutcomeAnswered
 			if code == rpc.Canceled || code == rpc.DeadlineExceeded {
-				outcome = outcomeUnknown
+				outcome = problem.OutcomeUnknown
 			}
 			if a.StatusCode != httpstatus.Of(&rpc.Error{Code: code}) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
 				string(p.Data) != `{"sku":[7,"x"]}` || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
@@ -101,7 +102,7 @@ func TestProblems(t *testing.T) {
 			}
 		}
 		a := l.send("POST", l.urls[0]+"/v1/call/no.Such?key=k", "")
-		if p := decoded[problem](t, a); a.StatusCode != 501 || p.Outcome != outcomeNotExecuted || strings.Contains(a.body, "rpc.") {
+		if p := decoded[problem.Problem](t, a); a.StatusCode != 501 || p.Outcome != problem.OutcomeNotExecuted || strings.Contains(a.body, "rpc.") {
 			t.Errorf("an unknown method: %d %s", a.StatusCode, a.body)
 		}
 		a = l.send("POST", l.urls[0]+"/v1/call/cart.Add?key=k", `{"n":"many"}`)
@@ -109,7 +110,7 @@ func TestProblems(t *testing.T) {
 			t.Errorf("a wrong type: %d %s", a.StatusCode, a.body)
 		}
 		a = l.send("POST", l.urls[0]+"/v1/call/cart.Hang?key=k&timeout=50ms", "")
-		if p := decoded[problem](t, a); a.StatusCode != 504 || p.Outcome != outcomeUnknown {
+		if p := decoded[problem.Problem](t, a); a.StatusCode != 504 || p.Outcome != problem.OutcomeUnknown {
 			t.Errorf("a timeout: %d %s", a.StatusCode, a.body)
 		}
 	})
@@ -143,7 +144,7 @@ func TestOversizedRequestIsNotReportedAsOverload(t *testing.T) {
 		addStore(t, l.nodes[1])
 		for i, query := range []string{"", "", "&durable=id", "&durable=id"} { // local and forwarded
 			got := l.send("POST", l.urls[i%2]+"/v1/call/cart.Add?key=k"+query, `{"item":"`+strings.Repeat("x", 4<<20)+`"}`)
-			if got.StatusCode != 413 || got.Header.Get("Mesh-Outcome") != outcomeNotExecuted {
+			if got.StatusCode != 413 || got.Header.Get("Mesh-Outcome") != problem.OutcomeNotExecuted {
 				t.Errorf("got %d %.200s", got.StatusCode, got.body)
 			}
 		}

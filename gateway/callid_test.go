@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
@@ -40,10 +41,10 @@ func TestIdempotencyKey(t *testing.T) {
 			body    string
 		}{
 			{"cart.ID", nil, http.StatusOK, `"g`},
-			{"cart.ID", []string{idempotencyHeader, "order-17"}, http.StatusOK, `"korder-17"`},
-			{"cart.Add", []string{idempotencyHeader, "order-17"}, 412, "does not deduplicate"},
-			{"cart.ID", []string{idempotencyHeader, strings.Repeat("x", 129)}, http.StatusBadRequest, idempotencyHeader},
-			{"cart.ID", []string{idempotencyHeader, "1", idempotencyHeader, "2"}, http.StatusBadRequest, idempotencyHeader},
+			{"cart.ID", []string{rest.IdempotencyHeader, "order-17"}, http.StatusOK, `"korder-17"`},
+			{"cart.Add", []string{rest.IdempotencyHeader, "order-17"}, 412, "does not deduplicate"},
+			{"cart.ID", []string{rest.IdempotencyHeader, strings.Repeat("x", 129)}, http.StatusBadRequest, rest.IdempotencyHeader},
+			{"cart.ID", []string{rest.IdempotencyHeader, "1", rest.IdempotencyHeader, "2"}, http.StatusBadRequest, rest.IdempotencyHeader},
 			{"cart.ID", []string{"Mesh-Meta-Mesh-Message", "receipt"}, http.StatusBadRequest, "mesh-"},
 		} {
 			got := l.send(http.MethodPost, l.urls[0]+"/v1/call/"+c.method+"?peer=b", "{}", c.headers...)

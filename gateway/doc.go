@@ -25,6 +25,18 @@
 // bodies. Serve also limits connections and times out slow clients. If you mount a Gateway on your
 // own server, set that server's timeouts.
 //
+// # Where a request is refused
+//
+// This package only wires its internal packages, through which a request passes in this order:
+//
+//   - httpserver limits connections.
+//   - route finds the endpoint, and refuses a client outside its audience. The public listener has only the users' routes.
+//   - auth refuses missing and invalid credentials, and the pages of other origins.
+//   - quota refuses a client over its share of connections, memory, streams or calls.
+//   - rest and socket parse a call into an invoke.Request. operator and openapi serve the other endpoints.
+//   - invoke refuses a user whom the access policy does not allow the call, and makes it.
+//   - problem writes the error, without the text that a user must not see.
+//
 // # Concurrency
 //
 // All methods of a Gateway are safe for concurrent use. A call is canceled when its client

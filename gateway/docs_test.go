@@ -4,6 +4,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
 )
 
 // TestDocumented checks that the documentation has each path, parameter and header.
@@ -14,13 +17,13 @@ func TestDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{}
-	for _, rt := range (&Gateway{}).routes() {
-		path, _, _ := strings.Cut(rt.path, "{")
+	for _, rt := range newIdleGateway(t).private.router.Routes() {
+		path, _, _ := strings.Cut(rt.Path, "{")
 		want = append(want, "`"+path)
 	}
-	for _, p := range parameters() {
-		want = append(want, "| `"+p.name+"` | `"+p.header()+"` |")
-		for _, choice := range p.choices {
+	for _, p := range invoke.Parameters() {
+		want = append(want, "| `"+p.Name+"` | `"+rest.HeaderOf(p.Name)+"` |")
+		for _, choice := range p.Choices {
 			if choice != "true" && choice != "false" {
 				want = append(want, "`"+choice+"`")
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/extension"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -168,7 +169,8 @@ func TestOnlyAdminsSeeWhichEntityCannotBeIndexed(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 2, Config{Access: Access{Tokens: testTokens()}})
 		kind := entityrpc.Kind{Name: "note", Indexes: []entityrpc.Index{{Name: "n", Missing: 1, Error: "secret"}}}
-		if err := catalogOf(l.nodes[1]).Add("note", func() entityrpc.Kind { return kind }); err != nil {
+		catalog := extension.Attach(l.nodes[1], func() *entityrpc.Catalog { return entityrpc.NewCatalog(l.nodes[1]) })
+		if err := catalog.Add("note", func() entityrpc.Kind { return kind }); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)

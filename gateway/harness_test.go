@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -24,6 +25,23 @@ func TestMain(m *testing.M) { os.Exit(testkit.Run(m, testTimeout)) }
 
 // testTimeout limits how long a test waits for an expected event.
 const testTimeout = 20 * time.Second
+
+// Limits of the internal packages, which the tests pin.
+const (
+	maxHeader       = 80 << 10
+	maxTrace        = 8 << 10
+	shutdownTimeout = 5 * time.Second
+
+	connectPath   = "/v1/connect"
+	closeTimeout  = 5 * time.Second
+	frameSize     = 64 << 10
+	maxFraming    = 16 << 10
+	maxHello      = 16 << 10
+	maxLineRate   = 1000
+	maxOperations = 1024
+)
+
+type object = map[string]any
 
 type (
 	item struct {
@@ -51,6 +69,17 @@ var (
 	hangMethod = rpc.NewMethod[item, item]("cart.Hang")
 	sums       = rpc.NewStream[item, item]("cart.Sums")
 )
+
+// newIdleGateway returns the gateway of a node that has not started.
+func newIdleGateway(t *testing.T) *Gateway {
+	t.Helper()
+	n, err := node.New(node.Config{Name: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(n.Close)
+	return New(n, Config{})
+}
 
 // harness is a test cluster with a gateway on each node.
 type harness struct {
@@ -113,10 +142,16 @@ func (l *harness) listen(g *Gateway) string {
 // listenWith is like listen, with a custom handler.
 func (l *harness) listenWith(g *Gateway, handler http.Handler) string {
 	l.t.Helper()
+	return l.listenOn(func(ctx context.Context, at net.Listener) error { return g.Serve(ctx, at, handler, nil) })
+}
+
+// listenOn runs serve on a free port until the test ends, and returns its URL.
+func (l *harness) listenOn(serve func(context.Context, net.Listener) error) string {
+	l.t.Helper()
 	at := l.Listen("gateway")
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- g.Serve(ctx, at, handler, nil) }()
+	go func() { ended <- serve(ctx, at) }()
 	l.t.Cleanup(func() {
 		cancel()
 		if err := testkit.Await(l.t, testTimeout, "end of Serve", ended); err != nil {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/transport/wire"
 )
 
@@ -69,7 +69,7 @@ func TestBadInput(t *testing.T) {
 			{"POST", "/v1/call/cart.Sums?key=k", "", nil, 501, "a stream"},
 		} {
 			a := l.send(c.method, l.urls[0]+c.path, c.body, c.headers...)
-			if p := decoded[problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.message) {
+			if p := decoded[problem.Problem](t, a); a.StatusCode != c.status || p.Status != c.status || !strings.Contains(p.Detail, c.message) {
 				t.Errorf("%s %.80s %.20q %v: %d %s; want %d with %q", c.method, c.path, c.body, c.headers, a.StatusCode, a.body, c.status, c.message)
 			}
 			if c.status == 405 && a.Header.Get("Allow") == "" {
@@ -85,39 +85,10 @@ func TestBadInput(t *testing.T) {
 	})
 }
 
-// TestParametersAreKnown checks that each parameter of the documentation can be set, with each of
-// its choices.
-func TestParametersAreKnown(t *testing.T) {
-	t.Parallel()
-	for _, p := range parameters() {
-		values := p.choices
-		if values == nil {
-			values = []string{"2s"}
-		}
-		if p.name == "call-id" {
-			values = []string{"1800000000:token"}
-		}
-		for _, v := range values {
-			a := &callParams{}
-			if err := a.set(p.name, v); err != nil {
-				t.Errorf("%s=%s: %v", p.name, v, err)
-			}
-			if err := (&callParams{}).setHeader(p.header(), []string{v}, nil); err != nil {
-				t.Errorf("%s: %s: %v", p.header(), v, err)
-			}
-		}
-	}
-}
-
 // TestOpenAPI checks that the OpenAPI document and the served routes match.
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
-	n, err := node.New(node.Config{Name: "a"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	g := New(n, Config{})
+	g := newIdleGateway(t)
 	w := httptest.NewRecorder()
 	g.ServeHTTP(w, httptest.NewRequest("GET", "/v1/openapi.json", nil))
 	type operation struct {
@@ -132,7 +103,7 @@ func TestOpenAPI(t *testing.T) {
 		OpenAPI string
 		Paths   map[string]map[string]operation
 	}](t, response{w.Result(), w.Body.String()})
-	if doc.OpenAPI != "3.1.0" || len(doc.Paths) != len(g.routes()) {
+	if doc.OpenAPI != "3.1.0" || len(doc.Paths) != len(g.private.router.Routes()) {
 		t.Fatalf("version %q with %d paths", doc.OpenAPI, len(doc.Paths))
 	}
 	for path, methods := range doc.Paths {
@@ -160,32 +131,4 @@ func TestOpenAPI(t *testing.T) {
 			}
 		}
 	}
-}
-
-// FuzzParameters checks that parsing never panics, and that accepted parameters have exactly one
-// destination.
-func FuzzParameters(f *testing.F) {
-	f.Add("key=alice&timeout=2s", "Mesh-Meta-A", "b", "application/json", "*/*")
-	f.Add("any&hedge=p95&idempotent", "Mesh-Priority", "critical", "", "a/b;q=2, application/*;q=0.1")
-	f.Fuzz(func(t *testing.T, query, header, value, media, accept string) {
-		q, err := url.ParseQuery(query)
-		if err != nil {
-			return
-		}
-		h := http.Header{"Content-Type": {media}, "Accept": {accept}}
-		h.Set(header, value)
-		if in, err := requestFormat(h); err == nil {
-			_, _ = replyFormat(h, in)
-		}
-		a, err := parseParams(&http.Request{Header: h}, q)
-		if err != nil {
-			if err.Error() == "" {
-				t.Error("an error without text")
-			}
-			return
-		}
-		if len(a.destNames) != 1 || a.timeout < 0 || a.timeout > maxTimeout {
-			t.Errorf("accepted %+v", a)
-		}
-	})
 }

@@ -43,11 +43,8 @@ func TestMesh(t *testing.T) {
 			t.Errorf("events %q; want the mesh, what happened, and the mesh again", seen)
 		}
 		cancel()
-		testkit.Eventually(t, testTimeout, "the poller to stop", func() bool {
-			g.pollers.mu.Lock()
-			defer g.pollers.mu.Unlock()
-			return len(g.pollers.byIdentity) == 0
-		})
+		// The handler frees its stream only after its poller has stopped.
+		testkit.Eventually(t, testTimeout, "the poller to stop", func() bool { return g.private.quotas.Streams.Used() == 0 })
 	})
 }
 

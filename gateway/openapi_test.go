@@ -2,12 +2,8 @@ package gateway
 
 import (
 	"context"
-	"encoding/json"
-	"flag"
-	"maps"
 	"mime"
-	"os"
-	"reflect"
+	"net/http"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,92 +12,11 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
-	"github.com/meshnode/meshnode/internal/observability/overview"
-	"github.com/meshnode/meshnode/queue"
 	"github.com/meshnode/meshnode/rpc"
 )
-
-var update = flag.Bool("update", false, "rewrite schemas.json")
-
-// deriveSchemas returns the contents of schemas.json.
-func deriveSchemas(t *testing.T) string {
-	types := map[string]any{
-		"Accepted": acceptedCall{}, "Counters": map[string]uint64{},
-		"Explanation": explanation{}, "KeyOwner": adminrpc.KeyOwner{}, "MemberInfo": admin.MemberInfo{},
-		"Mesh": overview.Mesh{}, "Rollout": overview.Rollout{}, "Problem": problem{}, "Rates": overview.Rates{},
-		"Ring": adminrpc.RingReply{}, "TableChange": adminrpc.TableChange{},
-		"QueueStatus": queue.Status{}, "QueuePage": queue.Page{}, "QueuedCall": queue.Message{}, "ShownCall": shownCall{},
-		"StoreStatus": admin.StoreStatusReply{},
-		"Kind": entityrpc.Kind{}, "EntityPage": entityrpc.Page{}, "Entity": entityrpc.Printable{}, "HotKeys": hotKeyList{},
-		"Matches": entityrpc.Matches{}, "RowPage": entityrpc.PrintableRows{},
-	}
-	ref := func(name string) *jsonschema.Schema { return &jsonschema.Schema{Ref: "#/components/schemas/" + name} }
-	known := map[reflect.Type]*jsonschema.Schema{
-		reflect.TypeFor[[]byte]():          {Type: "string", ContentEncoding: "base64"},
-		reflect.TypeFor[json.RawMessage](): {Description: "Any JSON value."},
-	}
-	for _, name := range []string{"Rates", "TableChange", "QueuedCall"} { // parts of other types
-		known[reflect.TypeOf(types[name])] = ref(name)
-	}
-	all := map[string]*jsonschema.Schema{}
-	for name, v := range types {
-		others := maps.Clone(known)
-		if name == "ShownCall" { // it embeds the type
-			delete(others, reflect.TypeFor[queue.Message]())
-		}
-		delete(others, reflect.TypeOf(v))
-		s, err := jsonschema.ForType(reflect.TypeOf(v), &jsonschema.ForOptions{TypeSchemas: others})
-		if err != nil {
-			t.Fatal(err)
-		}
-		all[name] = loosened(s)
-	}
-	all["Problem"].Properties["outcome"].Enum = []any{outcomeNotExecuted, outcomeAnswered, outcomeUnknown}
-	// One line per schema: the file is generated and not meant for reading.
-	text, err := json.Marshal(all)
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines := string(text)
-	for name := range all {
-		lines = strings.Replace(lines, `"`+name+`":`, "\n"+`"`+name+`":`, 1)
-	}
-	return lines + "\n"
-}
-
-// loosened allows unknown fields in s, so that generated clients work with later versions.
-func loosened(s *jsonschema.Schema) *jsonschema.Schema {
-	if s == nil {
-		return nil
-	}
-	if s.Properties != nil {
-		s.AdditionalProperties = nil
-	}
-	if s.Ref != "" {
-		s.Types = nil // pointers to these types are omitted when nil
-	}
-	loosened(s.Items)
-	loosened(s.AdditionalProperties)
-	for _, property := range s.Properties {
-		loosened(property)
-	}
-	return s
-}
-
-func TestSchemas(t *testing.T) {
-	t.Parallel()
-	want := deriveSchemas(t)
-	if *update {
-		if err := os.WriteFile("schemas.json", []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if strings.ReplaceAll(schemas, "\r\n", "\n") != want {
-		t.Error("schemas.json does not match the Go types; run go test ./gateway -run TestSchemas -update")
-	}
-}
 
 // openAPIDocument is the part of the OpenAPI document that describes responses.
 type openAPIDocument struct {
@@ -126,7 +41,7 @@ func (doc *openAPIDocument) validate(t *testing.T, path, method string, a respon
 	schema := response.Content[media].Schema
 	if !ok || schema == nil && a.StatusCode != 204 {
 		t.Errorf("%s %s: no schema for %d %s", method, path, a.StatusCode, media)
-	} else if strings.HasSuffix(media, "json") && media != mediaNDJSON {
+	} else if strings.HasSuffix(media, "json") && media != respond.MediaNDJSON {
 		resolved, err := (&jsonschema.Schema{AllOf: []*jsonschema.Schema{schema}, Defs: doc.Components.Schemas}).Resolve(nil)
 		if err == nil {
 			err = resolved.Validate(decoded[any](t, a))
@@ -157,6 +72,10 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		}
 		g := New(l.nodes[0], Config{Access: Access{Tokens: testTokens()}})
 		at := l.listen(g)
+		var patterns http.ServeMux
+		for _, rt := range g.private.router.Routes() {
+			patterns.Handle(rt.Path, g)
+		}
 		text := l.send("GET", at+"/v1/openapi.json", "", bearerOf(rpc.RoleRead)...)
 		text.body = strings.ReplaceAll(text.body, "#/components/schemas/", "#/$defs/")
 		doc := decoded[openAPIDocument](t, text)
@@ -219,14 +138,14 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 				if a.StatusCode != c.status || strings.Contains(a.body, `"silent":[{`) {
 					t.Errorf("%s as %s: %d %s; want %d", request, c.role, a.StatusCode, a.body, c.status)
 				}
-				_, path := g.mux.Handler(a.Request)
+				_, path := patterns.Handler(a.Request)
 				doc.validate(t, path, method, a)
 				if a.StatusCode < 400 {
 					delete(untested, doc.Paths[path][strings.ToLower(method)].OperationID)
 				}
 			}
 		}
-		for _, media := range []string{mediaNDJSON, mediaEvents} {
+		for _, media := range []string{respond.MediaNDJSON, respond.MediaEvents} {
 			a := l.send("POST", at+"/v1/call/note.Write?key=k", "1", append(bearerOf(call), "Accept", media)...)
 			if a.Header.Get("Content-Type") != media {
 				t.Errorf("a call that accepts %s: %d %s", media, a.StatusCode, a.body)

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/call/forward"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
-
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -32,7 +34,7 @@ func TestHandlerStatusReachesTheCaller(t *testing.T) {
 			t.Helper()
 			for _, at := range l.urls { // remote, then local
 				a := l.send("POST", at+"/v1/call/note.Fail?key=k", fmt.Sprint(status), headers...)
-				if p := decoded[problem](t, a); a.StatusCode != status || p.Status != status || p.Title == "" || p.Detail != "no" || p.Data != nil {
+				if p := decoded[problem.Problem](t, a); a.StatusCode != status || p.Status != status || p.Title == "" || p.Detail != "no" || p.Data != nil {
 					t.Errorf("%d with %q: %d %s", status, headers, a.StatusCode, a.body)
 				}
 			}
@@ -40,9 +42,9 @@ func TestHandlerStatusReachesTheCaller(t *testing.T) {
 		for status := 400; status < 600; status++ {
 			check(status)
 		}
-		check(402, "Accept", mediaNDJSON)
+		check(402, "Accept", respond.MediaNDJSON)
 		runs = 0
-		check(402, idempotencyHeader, "once")
+		check(402, rest.IdempotencyHeader, "once")
 		check(422, "Mesh-Durable", "dead")
 		if runs != 2 {
 			t.Errorf("%d runs; want 2, and stored outcomes for the repeats", runs)
@@ -69,16 +71,16 @@ func TestAbsentDiffersFromNullAndEmptyObject(t *testing.T) {
 		entity.NewMethod[int, int](kind, "Next").Handle(host, func(_ *entity.Context, _ *noteState, n *int) (*int, error) { return new(*n + 1), nil })
 		time.Sleep(2 * time.Second)
 		for _, c := range []struct{ request, header, value, reply, marker string }{
-			{"", idempotencyHeader, "a", "null", "absent"},
-			{"null", idempotencyHeader, "b", "null", ""},
-			{"{}", idempotencyHeader, "c", "{}", ""},
+			{"", rest.IdempotencyHeader, "a", "null", "absent"},
+			{"null", rest.IdempotencyHeader, "b", "null", ""},
+			{"{}", rest.IdempotencyHeader, "c", "{}", ""},
 			{"", "Mesh-Durable", "absent", "null", "absent"},
 			{"null", "Mesh-Durable", "null", "null", ""},
 			{"", "Content-Type", "application/msgpack", "\xc0", "absent"},
 			{"", "Content-Type", "application/octet-stream", "", "absent"},
-			{"", "Accept", mediaNDJSON, `{"reply":null,"absent":true}`, ""},
-			{"null", "Accept", mediaNDJSON, `{"reply":null}`, ""},
-			{"", "Accept", mediaEvents, "event: reply\ndata: null", ""},
+			{"", "Accept", respond.MediaNDJSON, `{"reply":null,"absent":true}`, ""},
+			{"null", "Accept", respond.MediaNDJSON, `{"reply":null}`, ""},
+			{"", "Accept", respond.MediaEvents, "event: reply\ndata: null", ""},
 		} {
 			for _, at := range l.urls { // the second gets the stored outcome, if there is one
 				a := l.send("POST", at+"/v1/call/note.Echo?key=k", c.request, c.header, c.value)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshnode/meshnode/certs"
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/operator"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -263,7 +264,7 @@ func TestHotKeysEndpoint(t *testing.T) {
 		_, _ = hangMethod.Call(t.Context(), l.nodes[0], nil, rpc.Key("slow"), rpc.Timeout(2*time.Second))
 		mustGet(adminrpc.Echo.Call(t.Context(), l.nodes[0], nil, rpc.Key("other service")))
 		var keys []string
-		for _, k := range decoded[hotKeyList](t, l.send("GET", l.urls[0]+"/v1/hotkeys?service=cart", "")).Keys {
+		for _, k := range decoded[operator.HotKeys](t, l.send("GET", l.urls[0]+"/v1/hotkeys?service=cart", "")).Keys {
 			if _, owner := l.nodes[0].TableOf("cart").Lookup(k.Key); k.Node == owner {
 				keys = append(keys, k.Key)
 			}

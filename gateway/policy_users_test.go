@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -20,7 +21,7 @@ import (
 
 // userEndpoints is policyCaller.endpoints for a user. Those on behalf of the user skip the gateway's own check.
 func (c *policyCluster) userEndpoints(n *node.Node, url string, claims map[string]any, key string) map[string]func() error {
-	user := rpc.OnBehalf(rpc.Identity{Name: claims["sub"].(string), Role: rpc.RoleUser, Claims: string(marshal(claims))})
+	user := rpc.OnBehalf(rpc.Identity{Name: claims["sub"].(string), Role: rpc.RoleUser, Claims: string(format.Line(claims))})
 	ctx, builtin, routing := c.t.Context(), entityrpc.Of("doc"), rpc.Key("acme/routing")
 	all := map[string]func() error{
 		"Edit on behalf":          func() error { return errOf(docEdit.Call(ctx, n, key, nil, user)) },

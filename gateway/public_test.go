@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
@@ -35,10 +38,9 @@ func (l *harness) listenForUsers(cfg Config, methods ...string) (private, public
 	for _, n := range l.nodes {
 		extension.Of(n).Policy.Set(&policy.Policy{Rules: []policy.Rule{{Users: true, Methods: methods, Keys: []string{"{sub}", "{sub}/*"}}}})
 	}
-	cfg.Access.JWT.Dev = true
-	g := New(l.nodes[0], cfg)
-	g.access.JWT.Dev = false // keeps the key of dev, but treats origins as in production
-	return l.listen(g), l.listen(g.public)
+	users := JWT{Dev: true}.verifier(cfg.Logger) // only the key of dev: origins are treated as in production
+	g := newGateway(l.nodes[0], cfg, users)
+	return l.listen(g), l.listenOn(func(ctx context.Context, at net.Listener) error { return g.ServePublic(ctx, at, nil) })
 }
 
 func (l *harness) wantStatus(status int, method, url string, headers ...string) response {
@@ -76,14 +78,36 @@ func TestAccessMatrixOfUsersOverHTTP(t *testing.T) {
 	})
 }
 
+// userRoutes are the ids of the routes that users may reach.
+var userRoutes = []string{"call", "connect", "getLiveness", "getReadiness", "listEntities", "subscribe"}
+
+func TestPublicListenerMountsOnlyUserRoutes(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 1, Config{})
+		g := New(l.nodes[0], Config{Access: Access{JWT: JWT{Dev: true}, Tokens: testTokens()}})
+		var mounted []string
+		for _, rt := range g.public.router.Routes() {
+			mounted = append(mounted, rt.ID)
+		}
+		if slices.Sort(mounted); !slices.Equal(mounted, userRoutes) {
+			t.Errorf("the public listener has the routes %q; want %q", mounted, userRoutes)
+		}
+		public := l.listenOn(func(ctx context.Context, at net.Listener) error { return g.ServePublic(ctx, at, nil) })
+		for _, path := range []string{"/", "/console/app.js"} {
+			l.wantStatus(404, "GET", public+path, "Accept", "text/html")
+		}
+		l.wantStatus(404, "POST", public+"/v1/dev/token")
+	})
+}
+
 func TestUsersReachOnlyTheirRoutesAndParameters(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		l := newHarness(t, 1, Config{})
 		private, public := l.listenForUsers(Config{Access: Access{Tokens: testTokens()}}, "cart.Add")
-		for _, rt := range new(Gateway).routes() {
-			if !slices.Contains([]string{"call", "connect", "listEntities", "subscribe", "getLiveness", "getReadiness"}, rt.id) {
-				l.wantStatus(403, rt.methods[0], private+rt.path, signedIn("alice")...)
-				l.wantStatus(404, rt.methods[0], public+rt.path, append(bearerOf(rpc.RoleAdmin), "Accept", "text/html")...)
+		for _, rt := range newIdleGateway(t).private.router.Routes() {
+			if !slices.Contains(userRoutes, rt.ID) {
+				l.wantStatus(403, rt.Methods[0], private+rt.Path, signedIn("alice")...)
+				l.wantStatus(404, rt.Methods[0], public+rt.Path, append(bearerOf(rpc.RoleAdmin), "Accept", "text/html")...)
 			}
 		}
 		l.wantStatus(404, "POST", public+"/v1/dev/token")
@@ -182,17 +206,17 @@ func TestErrorsRevealNoInternalsToUsers(t *testing.T) {
 		private, public := l.listenForUsers(Config{}, "x.Fail")
 		for name := range failures {
 			const path = "/v1/call/x.Fail?key=alice"
-			want := decoded[problem](t, l.send("POST", private+path, `"`+name+`"`))
+			want := decoded[problem.Problem](t, l.send("POST", private+path, `"`+name+`"`))
 			if name != "deliberate" {
 				want.Detail, want.Data = strings.ToLower(want.Title), nil
 			}
-			if a := l.send("POST", public+path, `"`+name+`"`, signedIn("alice")...); a.body != string(marshal(want)) {
-				t.Errorf("%s: %s; want %s", name, a.body, marshal(want))
+			if a := l.send("POST", public+path, `"`+name+`"`, signedIn("alice")...); a.body != string(format.Line(want)) {
+				t.Errorf("%s: %s; want %s", name, a.body, format.Line(want))
 			}
 		}
 		_ = l.nodes[0].Stop(t.Context())
 		w := httptest.NewRecorder()
-		if New(l.nodes[0], Config{}).public.ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil)); w.Body.String() != "not ready\n" {
+		if New(l.nodes[0], Config{}).public.router.ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil)); w.Body.String() != "not ready\n" {
 			t.Error(w.Body)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/queue"
@@ -44,7 +45,7 @@ func TestMessagesUseStore(t *testing.T) {
 		for _, path := range []string{"call", "call?id=x&wait=1h", "calls?state=x", "calls?limit=0", "calls?after=x", "calls?key=k"} {
 			send("GET", "/v1/queue/"+path, 400, "")
 		}
-		l.send("POST", l.urls[0]+"/v1/call/mesh.Echo?key=k&durable", "{}", "Content-Type", "application/json", idempotencyHeader, "order-17")
+		l.send("POST", l.urls[0]+"/v1/call/mesh.Echo?key=k&durable", "{}", "Content-Type", "application/json", rest.IdempotencyHeader, "order-17")
 		send("GET", "/v1/queue/call?id=order-17", 200, `"state":"done"`)
 		send("POST", "/v1/call/mesh.Echo?key=k&durable=true", 400, "no value to generate")
 		send("POST", "/v1/call/mesh.Ping?key=k&durable=now", 412, "another")

@@ -67,7 +67,7 @@ func TestStreamClosesWhenCertificateExpires(t *testing.T) {
 		leaf := &x509.Certificate{NotAfter: time.Now().Add(time.Minute), DNSNames: []string{"ops"}}
 		r := httptest.NewRequest("GET", "/v1/events", nil)
 		r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
-		defer time.AfterFunc(2*time.Minute, g.cancel).Stop()
+		defer time.AfterFunc(2*time.Minute, g.private.server.CloseStreams).Stop()
 		if g.ServeHTTP(httptest.NewRecorder(), r); !time.Now().Equal(leaf.NotAfter) {
 			t.Errorf("it has closed %v after the expiry", time.Since(leaf.NotAfter))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/rpc"
@@ -49,7 +50,7 @@ func TestTokenRoles(t *testing.T) {
 			method, path, _ := strings.Cut(c.request, " ")
 			for role := rpc.RoleRead; role <= rpc.RoleAdmin; role++ {
 				a := l.send(method, l.urls[0]+path, "", bearerOf(role)...)
-				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == outcomeNotExecuted && strings.Contains(a.body, "requires the role "+c.need.String())
+				denied := a.StatusCode == 403 && a.Header.Get("Mesh-Outcome") == problem.OutcomeNotExecuted && strings.Contains(a.body, "requires the role "+c.need.String())
 				if role < c.need && !denied || role >= c.need && a.StatusCode != c.status {
 					t.Errorf("%s as %s: %d %s", c.request, role, a.StatusCode, a.body)
 				}

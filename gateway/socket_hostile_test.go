@@ -48,7 +48,7 @@ func TestSocketsWithoutHelloAreDisplaced(t *testing.T) {
 			last = l.openSocket()
 			time.Sleep(10 * time.Millisecond)
 		}
-		if n := len(l.g.connected.all()); n > 5 {
+		if n := l.g.private.sockets.Len(); n > 5 {
 			t.Errorf("%d sockets are open", n)
 		}
 		l.greet("secret")

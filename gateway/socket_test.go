@@ -60,7 +60,8 @@ func newSocketHarness(t *testing.T, limits Limits) *socketHarness {
 func (l *socketHarness) wantNoSocketsAfter(d time.Duration) {
 	l.t.Helper()
 	time.Sleep(d)
-	if held := fmt.Sprint(len(l.g.connected.all()), l.g.sockets.used.Load(), l.g.streams.used.Load(), l.g.bodies.used.Load()); held != "0 0 0 0" {
+	quotas := l.g.private.quotas
+	if held := fmt.Sprint(l.g.private.sockets.Len(), quotas.Sockets.Used(), quotas.Streams.Used(), quotas.Bodies.Used()); held != "0 0 0 0" {
 		l.t.Errorf("sockets, slots, streams and bytes: %s", held)
 	}
 }

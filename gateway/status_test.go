@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/gateway/internal/operator"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/node"
@@ -27,7 +28,7 @@ func TestStatusEndpoints(t *testing.T) {
 		if ring := decoded[adminrpc.RingReply](t, l.send("GET", url+"/v1/ring", "")); len(ring.Shares) != 3 || ring.Node != "b" {
 			t.Errorf("ring %+v", ring)
 		}
-		x := decoded[explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))
+		x := decoded[operator.Explanation](t, l.send("GET", url+"/v1/explain?key=alice", ""))
 		if !x.Agree || len(x.Members) != 3 || len(x.Silent) != 0 || x.Members[0].Owners[0].Name != owners[0].Owners[0] {
 			t.Errorf("explanation %+v", x)
 		}
@@ -68,7 +69,7 @@ func TestUnresponsiveMember(t *testing.T) {
 		l.frozen.Store("c")
 		defer l.frozen.Store("")
 		began := time.Now()
-		got := decoded[explanation](t, l.send("GET", l.urls[0]+"/v1/explain?key=alice", ""))
+		got := decoded[operator.Explanation](t, l.send("GET", l.urls[0]+"/v1/explain?key=alice", ""))
 		if len(got.Silent) != 1 || got.Silent[0].Node != "c" || time.Since(began) >= node.DefaultCallTimeout {
 			t.Errorf("after %v, %+v", time.Since(began), got.Silent)
 		}

@@ -74,11 +74,22 @@ func TestWebSocket(t *testing.T) {
 		}
 		conn, ctx := l.socket(l.urls[0] + "/v1/stream/cart.Sums?peer=b")
 		say(conn, ctx, websocket.MessageBinary, strings.Repeat("x", 5<<20), "")
-		if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != closeStatus(rpc.ResourceExhausted) {
+		if _, _, err := conn.Read(ctx); websocket.CloseStatus(err) != 4000+websocket.StatusCode(rpc.ResourceExhausted) {
 			t.Errorf("a message that is too long ends the socket with %v", err)
 		}
 	})
 }
+
+// The payloads of /v1/events, as far as the tests read them.
+type (
+	stateEvent struct {
+		Node        string
+		Ready       bool
+		Fingerprint string
+		Members     []memberEvent
+	}
+	memberEvent struct{ Name, Addr, State, Was string }
+)
 
 // event is one server-sent event.
 type event struct{ name, data string }
@@ -113,22 +124,9 @@ func readEvents(t *testing.T, lines *bufio.Scanner, visit func(event) bool) {
 	t.Fatalf("the events ended: %v", lines.Err())
 }
 
-// An event carries its message's id, and Last-Event-ID reaches the handler as metadata.
+// Last-Event-ID reaches the handler as metadata.
 func TestEventIDs(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		for data, want := range map[string]string{
-			`{"id":7,"text":"x"}`:     "7",
-			`{"text":"x","id":"a b"}`: "a b",
-			`{"id":"a\nb"}`:           "",
-			`{"id":{"x":1}}`:          "",
-			`{"inner":{"id":3}}`:      "",
-			`[{"id":3}]`:              "",
-			`"id":`:                   "",
-		} {
-			if got := eventID("", []byte(data)); got != want {
-				t.Errorf("%s: %q, want %q", data, got, want)
-			}
-		}
 		l := newHarness(t, 1, Config{})
 		last := make(chan string, 1)
 		rpc.NewStream[any, any]("cart.Last").Handle(l.nodes[0], func(ctx context.Context, _ *rpc.ServerStream[any, any]) error {

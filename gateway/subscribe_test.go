@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
@@ -59,10 +60,10 @@ func TestStreamedCall(t *testing.T) {
 			want         string
 		}{
 			{"application/json", "{}", 200, "1\n"},
-			{mediaNDJSON, "{}", 200, "{\"chunk\":\"a\\nb\"}\n{\"reply\":2}\n"},
-			{mediaEvents, "{}", 200, "event: chunk\ndata: \"a\\nb\"\n\nevent: reply\ndata: 3\n\n"},
-			{mediaNDJSON, `{"item":"early"}`, 404, `{"title":"Not Found"`},
-			{mediaNDJSON, `{"item":"late"}`, 200, "{\"chunk\":\"a\\nb\"}\n" + `{"error":{"title":"Not Found","status":404,"detail":"late"`},
+			{respond.MediaNDJSON, "{}", 200, "{\"chunk\":\"a\\nb\"}\n{\"reply\":2}\n"},
+			{respond.MediaEvents, "{}", 200, "event: chunk\ndata: \"a\\nb\"\n\nevent: reply\ndata: 3\n\n"},
+			{respond.MediaNDJSON, `{"item":"early"}`, 404, `{"title":"Not Found"`},
+			{respond.MediaNDJSON, `{"item":"late"}`, 200, "{\"chunk\":\"a\\nb\"}\n" + `{"error":{"title":"Not Found","status":404,"detail":"late"`},
 		} {
 			got := l.send(http.MethodPost, l.urls[0]+"/v1/call/tally.Next?key=k", c.body, "Accept", c.accept)
 			if got.StatusCode != c.status || !strings.HasPrefix(got.body, c.want) {

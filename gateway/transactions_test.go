@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/observability/overview"
 	"github.com/meshnode/meshnode/node/client"
@@ -86,7 +87,7 @@ func TestOverviewCountsTransactionsButNotLoans(t *testing.T) {
 				t.Errorf("%+v in %v s; want %d calls", r, m.Seconds, calls)
 			}
 		}
-		if !strings.Contains(string(marshal(m.Methods)), `"mesh.Lend","own":true`) {
+		if !strings.Contains(string(format.Line(m.Methods)), `"mesh.Lend","own":true`) {
 			t.Errorf("the loans are not among the built-in methods: %+v", m.Methods)
 		}
 	})

@@ -1,0 +1,57 @@
+package gateway
+
+import (
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/transport/connlimit"
+)
+
+// Config configures a Gateway. The zero value serves everything, without authentication.
+type Config struct {
+	// Access configures authentication and allowed origins.
+	Access Access
+	// Limits caps the resources that clients can use.
+	Limits Limits
+	// Logger receives errors and an audit line per request that Protect admits. Zero logs nothing.
+	Logger zerolog.Logger
+}
+
+// Limits caps the resources that clients can use. Zero fields take the defaults. One credential can take at
+// most three quarters of what is free of MaxBodies, MaxConns, MaxSockets and MaxStreams.
+type Limits struct {
+	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
+	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
+	MaxConns      int           // open connections in Serve, except WebSockets; default 4,096
+	MaxStreams    int           // open streams, including event subscriptions; default 50,000. Outside /v1/connect, at most a quarter of the limit on open files
+	MaxSockets    int           // sockets of /v1/connect; default 20,000, or 9/16 of the limit on open files if that is less
+	ClientTimeout time.Duration // how long a client may stall a read or write; default 20 s
+
+	UserConns   int   // one user's sockets, and also their busy HTTP connections; default 32
+	UserStreams int   // one user's share of MaxStreams; default 256
+	UserRate    int   // one user's calls per second, with bursts of twice as many; default 100
+	UserBytes   int64 // one user's share of MaxBodies; default 8 MiB
+	UserBody    int   // MaxBody for users; default 1 MiB
+}
+
+func (l Limits) withDefaults() Limits {
+	orDefault(&l.MaxBody, 8<<20)
+	orDefault(&l.MaxBodies, 256<<20)
+	orDefault(&l.MaxConns, 4096)
+	orDefault(&l.MaxStreams, 50_000)
+	orDefault(&l.MaxSockets, min(20_000, connlimit.MaxFiles()/16*9)) // within the node's connlimit.Budget
+	orDefault(&l.UserConns, 32)
+	orDefault(&l.UserStreams, 256)
+	orDefault(&l.UserRate, 100)
+	orDefault(&l.UserBytes, 8<<20)
+	orDefault(&l.UserBody, 1<<20)
+	orDefault(&l.ClientTimeout, 20*time.Second)
+	return l
+}
+
+func orDefault[T int | int64 | time.Duration](field *T, value T) {
+	if *field <= 0 {
+		*field = value
+	}
+}

@@ -1,0 +1,211 @@
+// Package auth finds out who has sent a request: the holder of a token or a certificate, or a user with a JWT.
+// It refuses missing and invalid credentials, and the requests of other sites' web pages.
+//
+// What the sender may then do is decided by packages route and invoke, and by the node that serves the call.
+package auth
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/certs"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/quota"
+	"github.com/meshnode/meshnode/gateway/internal/usertoken"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Config configures an Authenticator.
+type Config struct {
+	// Required means that every client needs a credential. Otherwise a client that is not a user is an admin.
+	Required     bool
+	Tokens       []Token
+	Certificates bool                // a verified TLS certificate is a credential
+	Users        *usertoken.Verifier // nil if no users are accepted
+	// RefuseProxies requires a token of the requests that come through a proxy, even if Required is false.
+	RefuseProxies bool
+
+	Origins         []string // of the pages that may make cross-origin requests
+	LoopbackOrigins bool     // so may all pages on localhost
+	// TrustOrigins lets the pages of Origins do without a user's token, for development without sign-in.
+	TrustOrigins bool
+
+	Logger   zerolog.Logger
+	Rejected *metrics.Counter // counts invalid and unknown tokens
+}
+
+// Authenticator identifies the clients of one listener. It is safe for concurrent use.
+//
+// Invariant: cfg never changes, so removing the last token does not disable authentication.
+type Authenticator struct {
+	cfg    Config
+	log    zerolog.Logger
+	tokens tokenSet
+}
+
+const loggedDenialsPerSecond = 10
+
+func New(cfg Config) *Authenticator {
+	a := &Authenticator{cfg: cfg, log: ratelog.Limit(cfg.Logger, loggedDenialsPerSecond)}
+	a.tokens.replace(cfg.Tokens)
+	return a
+}
+
+// SetTokens replaces the accepted tokens, and revokes those that are removed or changed.
+func (a *Authenticator) SetTokens(tokens []Token) { a.tokens.replace(tokens) }
+
+// Credentials are the parts of an HTTP request that identify its sender. A socket keeps those of its handshake.
+type Credentials struct {
+	Token string // the bearer token, or ""
+
+	tls        *tls.ConnectionState
+	origin     string
+	host       string
+	viaProxy   bool // not all proxies leave a mark
+	remoteAddr string
+	path       string
+}
+
+func CredentialsOf(r *http.Request) Credentials {
+	h := r.Header
+	return Credentials{
+		Token:      bearerToken(h),
+		tls:        r.TLS,
+		origin:     h.Get("Origin"),
+		host:       r.Host,
+		viaProxy:   h.Get("Forwarded") != "" || h.Get("X-Forwarded-For") != "" || h.Get("X-Real-Ip") != "",
+		remoteAddr: r.RemoteAddr,
+		path:       r.URL.Path,
+	}
+}
+
+func bearerToken(h http.Header) string {
+	scheme, secret, _ := strings.Cut(h.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimSpace(secret)
+}
+
+// Unauthorized returns the refusal with the status 401.
+func Unauthorized(text string) error {
+	return &problem.Refusal{Status: http.StatusUnauthorized, Challenge: `Bearer realm="meshnode"`, Text: text}
+}
+
+const maxLoggedPath = 256 // bytes
+
+// Authenticate identifies the sender of a request, and logs a wrong token.
+func (a *Authenticator) Authenticate(ctx context.Context, c Credentials) (Principal, error) {
+	who, err := a.identify(ctx, &c)
+	if err != nil && c.Token != "" {
+		a.cfg.Rejected.Add(1)
+		a.log.Warn().Err(err).Str("client", c.remoteAddr).Str("path", c.path[:min(len(c.path), maxLoggedPath)]).
+			Msg("rejected an HTTP request with an invalid or unknown token")
+	}
+	return who, err
+}
+
+// identify lets a JWT alone decide. Of another token and a certificate, the higher role applies, and on a tie the
+// certificate.
+func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal, error) {
+	token := a.tokens.find(c.Token)
+	fromUsersPage := a.isUsersPage(c)
+	switch {
+	case token != nil:
+	case a.isJWT(c.Token):
+		return a.identifyUser(ctx, c.Token)
+	case fromUsersPage:
+		return Principal{}, Unauthorized("a page of another origin needs a user's token")
+	case c.viaProxy && a.cfg.RefuseProxies && !a.cfg.Required: // a user would become an admin by omitting the token
+		return Principal{}, Unauthorized("a request through a proxy needs a token; point the proxy at the listener for users, --http-public")
+	}
+
+	var who Principal
+	expires := certificateExpiry(c.tls)
+	readsCertificate := (a.cfg.Certificates || !a.cfg.Required) && !fromUsersPage
+	if readsCertificate && time.Now().Before(expires) {
+		who.Identity = certificateIdentity(c.tls.PeerCertificates[0])
+	}
+	if !a.cfg.Required {
+		who.Role = rpc.RoleAdmin
+		return who, nil
+	}
+	who.Expires = expires
+	if token != nil && token.identity().Role > who.Role {
+		who = Principal{Identity: token.identity(), token: token}
+	}
+	if who.Role == 0 {
+		return Principal{}, a.missingCredential(c)
+	}
+	who.Owner = quota.Owner{Type: quota.Credential, Name: who.Name}
+	return who, nil
+}
+
+// isJWT reports whether an unknown token is meant as a user's. A JWT starts with "eyJ". It counts even without an
+// issuer, or an open port would treat a user as an admin.
+func (a *Authenticator) isJWT(token string) bool {
+	return strings.Contains(token, ".") && (a.cfg.Users != nil || strings.HasPrefix(token, "eyJ"))
+}
+
+func (a *Authenticator) identifyUser(ctx context.Context, token string) (Principal, error) {
+	if a.cfg.Users == nil {
+		return Principal{}, Unauthorized("the token is unknown, and this node has no issuer for users' tokens")
+	}
+	user, err := a.cfg.Users.Verify(ctx, token)
+	if errors.Is(err, usertoken.ErrNoKeys) {
+		return Principal{}, problem.RetryLater(http.StatusServiceUnavailable, err.Error())
+	}
+	if err != nil {
+		return Principal{}, Unauthorized(err.Error())
+	}
+	return Principal{
+		Identity: rpc.Identity{Name: user.Subject, Verified: true, Role: rpc.RoleUser, Claims: user.Claims},
+		Owner:    quota.Owner{Type: quota.User, Name: user.Subject},
+		Expires:  user.Expires,
+	}, nil
+}
+
+// missingCredential returns the refusal that says which credentials the listener accepts.
+func (a *Authenticator) missingCredential(c *Credentials) error {
+	const text = `a token is required in the header "Authorization: Bearer"`
+	switch {
+	case a.cfg.Certificates && len(a.tokens.all()) == 0:
+		return problem.New(http.StatusUnauthorized, "a client certificate is required")
+	case c.Token != "":
+		return Unauthorized(text + "; the one sent is unknown or revoked")
+	case a.cfg.Certificates:
+		return Unauthorized(text + ", or mutual TLS")
+	}
+	return Unauthorized(text)
+}
+
+func certificateIdentity(leaf *x509.Certificate) rpc.Identity {
+	role, _ := dispatch.ParseRole(certs.Role(leaf)) // zero selects the default role
+	return rpc.Identity{Name: certs.Subject(leaf), Verified: true, Role: dispatch.EffectiveRole(role)}
+}
+
+// certificateExpiry returns when the client's certificate expires, which a connection may outlast. It is zero
+// unless the server trusts that certificate.
+func certificateExpiry(state *tls.ConnectionState) (latest time.Time) {
+	if state == nil {
+		return latest
+	}
+	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	for _, chain := range state.VerifiedChains {
+		if end := slices.MinFunc(chain, byExpiry).NotAfter; end.After(latest) {
+			latest = end
+		}
+	}
+	return latest
+}

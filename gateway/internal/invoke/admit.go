@@ -1,0 +1,65 @@
+package invoke
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Admitted is a Request that may be called.
+//
+// Invariant: only Admit and AdmitStream create one, so no call of a user skips the rate limit or the policy.
+type Admitted struct {
+	req  *Request
+	spec *rpc.Spec
+}
+
+// Admit decides a call or a message. It needs no body and looks nothing up, so a refusal costs little and does not
+// tell what exists. req must have passed Validate; only its Body and IdempotencyKey may be set afterwards.
+func (v *Invoker) Admit(who *auth.Principal, req *Request) (Admitted, error) {
+	return v.admitAs(who, req, dispatch.Untyped)
+}
+
+// AdmitStream is Admit for a stream.
+func (v *Invoker) AdmitStream(who *auth.Principal, req *Request) (Admitted, error) {
+	return v.admitAs(who, req, dispatch.UntypedStream)
+}
+
+func (v *Invoker) admitAs(who *auth.Principal, req *Request, newSpec func(string, ...rpc.MethodOption) (*rpc.Spec, error)) (Admitted, error) {
+	spec, err := newSpec(req.Method, req.methodOptions()...)
+	if err != nil { // before the policy, whose denials log the name
+		return Admitted{}, problem.BadRequest(rpc.AsError(err).Message)
+	}
+	if err := v.admit(who, req.Method, req.Dest.Key); err != nil {
+		return Admitted{}, err
+	}
+	return Admitted{req, spec}, nil
+}
+
+// admit applies the rate limit and the policy to a user's call. The node that serves it checks the policy again,
+// and the role of every other client.
+func (v *Invoker) admit(who *auth.Principal, method, key string) error {
+	if !who.IsUser() {
+		return nil
+	}
+	if err := v.UserRate.CountCall(who.Name); err != nil {
+		return err
+	}
+	if denied := v.Policy.Check(who.Identity, method, key); denied != nil {
+		return problem.FromCall(denied)
+	}
+	return nil
+}
+
+// CheckUserParameter rejects the parameters that users may not set: those that steer routing, priorities or metadata.
+func CheckUserParameter(name string) error {
+	switch name {
+	case "key", "timeout", "call-id", "retry", "durable", "delay":
+		return nil
+	}
+	return problem.New(http.StatusForbidden, fmt.Sprintf("a user cannot set the parameter %.64q", name))
+}

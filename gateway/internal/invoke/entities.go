@@ -1,0 +1,69 @@
+package invoke
+
+import (
+	"context"
+	"errors"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// MethodsOf checks a kind and a key, and returns the kind's built-in methods.
+func (v *Invoker) MethodsOf(ctx context.Context, who *auth.Principal, kind, key string) (entityrpc.Methods, error) {
+	if err := checkEntity(kind, key); err != nil {
+		return entityrpc.Methods{}, err
+	}
+	return entityrpc.Of(kind), v.requireKind(ctx, who, kind)
+}
+
+func checkEntity(kind, key string) error {
+	if err := entityrpc.CheckKind(kind); err != nil {
+		return problem.BadRequest(rpc.AsError(err).Message)
+	}
+	if len(key) > wire.MaxKey {
+		return keyTooLong(key)
+	}
+	return nil
+}
+
+// requireKind fails if no node hosts the kind. It lets users pass, who must not learn which kinds exist.
+func (v *Invoker) requireKind(ctx context.Context, who *auth.Principal, kind string) error {
+	if who.IsUser() || v.Catalog.KindOf(ctx, kind+".X") != nil {
+		return nil
+	}
+	// A miss of the catalog can also mean that the kind is new, or that its hosts do not answer.
+	err := entityrpc.RequireKind(ctx, v.CallerFor(who), kind)
+	if errors.Is(err, rpc.NotFound) {
+		return v.unserved(rpc.AsError(err))
+	}
+	return problem.FromCall(err)
+}
+
+// List admits and returns a page of a kind's entities. The policy checks the prefix as the key.
+func (v *Invoker) List(ctx context.Context, who *auth.Principal, kind string, req *entityrpc.ListRequest) (*entityrpc.Page, error) {
+	methods, err := v.MethodsOf(ctx, who, kind, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := v.admit(who, methods.List.Spec().Name(), req.Prefix); err != nil {
+		return nil, err
+	}
+	page, err := methods.List.Call(ctx, v.CallerFor(who), req, rpc.Key(req.Prefix))
+	return page, problem.FromCall(err)
+}
+
+// Find is List for the matches in an index.
+func (v *Invoker) Find(ctx context.Context, who *auth.Principal, kind string, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
+	methods, err := v.MethodsOf(ctx, who, kind, "")
+	if err != nil {
+		return nil, err
+	}
+	if err := v.admit(who, methods.Find.Spec().Name(), req.KeyPrefix); err != nil {
+		return nil, err
+	}
+	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, rpc.Key(req.KeyPrefix))
+	return matches, problem.FromCall(err)
+}

@@ -1,0 +1,39 @@
+package invoke
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Send stores a message, and returns its id.
+func (v *Invoker) Send(ctx context.Context, who *auth.Principal, a Admitted) (id string, err error) {
+	if !who.IsUser() { // for a user, the policy has decided
+		if err := who.Require(rpc.RoleCall, "a message"); err != nil {
+			return "", err
+		}
+	}
+	id, err = queuerpc.Send(ctx, v.CallerFor(who), messages.Message{
+		ID:       cmp.Or(a.req.MessageID, a.req.IdempotencyKey),
+		Method:   a.req.Method,
+		Key:      a.req.Dest.Key,
+		Body:     a.req.Body,
+		Delay:    a.req.Delay,
+		Metadata: a.req.Metadata,
+	})
+	return id, problem.FromCall(err)
+}
+
+// Await returns the encoded reply of a message, once it has been delivered.
+func (v *Invoker) Await(ctx context.Context, who *auth.Principal, id string) ([]byte, error) {
+	reply, err := queuerpc.Await(ctx, v.CallerFor(who), id)
+	if err != nil {
+		return nil, problem.FromCall(err)
+	}
+	return *reply, nil
+}

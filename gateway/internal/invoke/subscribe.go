@@ -1,0 +1,84 @@
+package invoke
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Subscription is a client's wish to follow the events of an entity.
+//
+// Invariant: only AdmitSubscription creates one.
+type Subscription struct {
+	After    *entityrpc.Cursor   // nil starts at the present
+	Presence *entityrpc.Presence // nil if the client takes no part in the presence set
+
+	kind   string
+	key    string
+	opened bool // the client has had a notice
+}
+
+// AdmitSubscription is Admit for a subscription.
+func (v *Invoker) AdmitSubscription(who *auth.Principal, kind, key string) (*Subscription, error) {
+	if err := checkEntity(kind, key); err != nil {
+		return nil, err
+	}
+	if err := v.admit(who, kind+".WatchEvents", key); err != nil {
+		return nil, err
+	}
+	return &Subscription{kind: kind, key: key}, nil
+}
+
+// Subscribe passes the notices of a subscription to each, until it fails or ctx is done. It advances sub.After, so
+// that another Subscribe resumes. The result is nil if the subscription has ended without an error.
+func (v *Invoker) Subscribe(ctx context.Context, who *auth.Principal, sub *Subscription, each func(Notice)) error {
+	if err := v.requireKind(ctx, who, sub.kind); err != nil {
+		return err
+	}
+	watch := entityrpc.Of(sub.kind).Watch
+	for e, err := range entityrpc.Subscribe(ctx, v.Node, watch, sub.key, sub.After, sub.Presence, rpc.OnBehalf(who.Identity)) {
+		if err != nil || ctx.Err() != nil {
+			return problem.FromCall(err)
+		}
+		if e.Type == entityrpc.TypeOpen && sub.opened { // the client does not notice a resumption
+			continue
+		}
+		sub.opened = true
+		sub.After = new(e.Cursor)
+		each(noticeOf(e))
+	}
+	return nil
+}
+
+// Notice is what a subscriber receives: an event, a gap, a change of the presence set, or that it is open.
+type Notice struct {
+	Type      string          `json:"type,omitempty"`
+	ID        string          `json:"id,omitempty"`
+	Seq       uint64          `json:"seq"`
+	Missed    uint64          `json:"missed,omitempty"`
+	Data      json.RawMessage `json:"data,omitempty"`
+	Transient bool            `json:"transient,omitempty"`
+
+	Reset bool                       `json:"reset,omitempty"`
+	Set   []entityrpc.PrintableEntry `json:"set,omitempty"`
+	Left  []string                   `json:"left,omitempty"`
+}
+
+func noticeOf(e *entityrpc.Event) Notice {
+	return Notice{
+		Type:      e.Type,
+		ID:        e.ID(),
+		Seq:       e.Position.Seq,
+		Missed:    e.Missed,
+		Data:      format.OptionalJSON(e.Data),
+		Transient: e.Transient,
+		Reset:     e.Reset,
+		Set:       entityrpc.PrintablePresence(e.Set),
+		Left:      e.Left,
+	}
+}

@@ -1,0 +1,106 @@
+package operator
+
+import (
+	"net/http"
+
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+func (a *api) entityRoutes() []route.Route {
+	return []route.Route{
+		{
+			ID:      "listKinds",
+			Path:    "/v1/entities",
+			Methods: []string{http.MethodGet},
+			Summary: "The kinds of entities, with their methods and indexes.",
+			Reply:   route.ArrayOf("Kind"),
+			Serve:   a.listKinds,
+		},
+		{
+			ID:      "getEntity",
+			Path:    "/v1/entities/{kind}/{key}",
+			Methods: []string{http.MethodGet, http.MethodDelete},
+			Summary: "Get or delete an entity's state, collections and timers.",
+			Reply:   route.Ref("Entity"),
+			Serve:   a.getOrDeleteEntity,
+		},
+		{
+			ID:      "listRows",
+			Path:    "/v1/entities/{kind}/{key}/rows",
+			Methods: []string{http.MethodGet},
+			Summary: "A page of the rows of an entity's map or list.",
+			Reply:   route.Ref("RowPage"),
+			Query:   []string{"collection", "after", "limit"},
+			Serve:   a.listRows,
+		},
+		{
+			ID:      "deleteTimer",
+			Path:    "/v1/entities/{kind}/{key}/timers/{name}",
+			Methods: []string{http.MethodDelete},
+			Summary: "Delete a timer of an entity.",
+			Serve:   a.deleteTimer,
+		},
+	}
+}
+
+// methodsOf checks the kind and the key in a request's path, and returns the kind's built-in methods.
+func (a *api) methodsOf(r *route.Request) (entityrpc.Methods, error) {
+	return a.Invoker.MethodsOf(r.Context(), &r.Who, r.PathValue("kind"), r.PathValue("key"))
+}
+
+func (a *api) listKinds(w http.ResponseWriter, r *route.Request) error {
+	kinds, err := entityrpc.ListKinds(r.Context(), a.callerFor(r))
+	return writeResult(w, kinds, err)
+}
+
+func (a *api) getOrDeleteEntity(w http.ResponseWriter, r *route.Request) error {
+	methods, err := a.methodsOf(r)
+	if err != nil {
+		return err
+	}
+	key := rpc.Key(r.PathValue("key"))
+	if r.Method == http.MethodDelete {
+		_, err := methods.Delete.Call(r.Context(), a.callerFor(r), nil, key)
+		return writeResult(w, nil, err)
+	}
+	details, err := methods.Inspect.Call(r.Context(), a.callerFor(r), nil, key)
+	if err != nil {
+		return problem.FromCall(err)
+	}
+	return respond.JSON(w, details.Printable())
+}
+
+func (a *api) listRows(w http.ResponseWriter, r *route.Request) error {
+	limit, err := rest.PageLimit(r.Query)
+	if err != nil {
+		return err
+	}
+	req := entityrpc.RowsRequest{Collection: r.Query.Get("collection"), After: r.Query.Get("after"), Limit: limit}
+	if req.Collection == "" {
+		return problem.BadRequest("no collection; add ?collection=NAME")
+	}
+	methods, err := a.methodsOf(r)
+	if err != nil {
+		return err
+	}
+	page, err := methods.InspectRows.Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
+	if err != nil {
+		return problem.FromCall(err)
+	}
+	return respond.JSON(w, page.Printable())
+}
+
+func (a *api) deleteTimer(w http.ResponseWriter, r *route.Request) error {
+	methods, err := a.methodsOf(r)
+	if err != nil {
+		return err
+	}
+	req := entityrpc.TimerRequest{Name: r.PathValue("name")}
+	_, err = methods.DeleteTimer.Call(r.Context(), a.callerFor(r), &req, rpc.Key(r.PathValue("key")))
+	return writeResult(w, nil, err)
+}

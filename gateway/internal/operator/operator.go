@@ -1,0 +1,96 @@
+// Package operator serves the endpoints that inspect and change the cluster: members, rollouts, routing, stored
+// entities, messages, metrics and the console. Users reach none of them, and the public listener does not have them.
+//
+// The handlers check no roles. They call the nodes' built-in methods on behalf of the client, and those nodes do.
+package operator
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/quota"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
+	"github.com/meshnode/meshnode/internal/observability/overview"
+	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Node is the node that the gateway runs on.
+type Node interface {
+	rpc.Caller
+	Name() string
+	Ready() (ready bool, why string)
+	Members() *membership.Snapshot
+	ClusterTable() *router.Table
+	Changed() <-chan struct{}
+	Stats() map[string]uint64
+}
+
+// Invoker makes calls on behalf of clients; see invoke.Invoker.
+type Invoker interface {
+	CallerFor(who *auth.Principal) rpc.Caller
+	MethodsOf(ctx context.Context, who *auth.Principal, kind, key string) (entityrpc.Methods, error)
+}
+
+// Streams limits the open event streams; see quota.Set.
+type Streams interface {
+	ReserveHTTPStream(owner quota.Owner) (release func(), err error)
+}
+
+// Config has what the handlers need.
+type Config struct {
+	Node    Node
+	Invoker Invoker
+	Streams Streams
+	History func() []adminrpc.TableChange // the latest changes of the node's tables, oldest first
+	Metrics http.Handler
+	Closing context.Context // done when the listener shuts down
+}
+
+// api holds the handlers.
+//
+// Invariant: each of its calls carries the identity of the client.
+type api struct {
+	Config
+	pollers pollers
+}
+
+// Routes returns the endpoints, in documentation order.
+func Routes(cfg Config) []route.Route {
+	a := &api{Config: cfg}
+	return slices.Concat(a.entityRoutes(), a.memberRoutes(), a.rolloutRoutes(), a.routingRoutes(), a.queueRoutes(), a.statusRoutes())
+}
+
+func (a *api) callerFor(r *route.Request) rpc.Caller { return a.Invoker.CallerFor(&r.Who) }
+
+// callLocal calls a method on this node.
+func callLocal[Req, Reply any](a *api, r *route.Request, m rpc.Method[Req, Reply], req *Req) (*Reply, error) {
+	reply, err := m.Call(r.Context(), a.callerFor(r), req, rpc.Peer(a.Node.Name()))
+	return reply, problem.FromCall(err)
+}
+
+// callAll calls a method on all members, with a short timeout so that an unresponsive member does
+// not stall the response.
+func callAll[Req, Reply any](a *api, r *route.Request, m rpc.Method[Req, Reply], req *Req) ([]rpc.Result[Reply], error) {
+	all, err := m.Gather(r.Context(), a.Node, req, rpc.OnBehalf(r.Who.Identity), rpc.Timeout(overview.MemberTimeout))
+	return all, problem.FromCall(err)
+}
+
+// writeResult writes the result of a call. A nil reply becomes 204.
+func writeResult(w http.ResponseWriter, reply any, err error) error {
+	switch {
+	case err != nil:
+		return problem.FromCall(err)
+	case reply == nil:
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+	return respond.JSON(w, reply)
+}

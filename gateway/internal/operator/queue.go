@@ -1,0 +1,184 @@
+package operator
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/queuerpc"
+	"github.com/meshnode/meshnode/queue"
+)
+
+func (a *api) queueRoutes() []route.Route {
+	return []route.Route{
+		{
+			ID:      "getQueue",
+			Path:    "/v1/queue",
+			Methods: []string{http.MethodGet},
+			Summary: "The backlog of messages and the number of dead letters.",
+			Reply:   route.Ref("QueueStatus"),
+			Serve:   a.getQueue,
+		},
+		{
+			ID:      "listQueuedCalls",
+			Path:    "/v1/queue/calls",
+			Methods: []string{http.MethodGet},
+			Summary: "A page of messages and timers, oldest first.",
+			Reply:   route.Ref("QueuePage"),
+			Query:   []string{"state", "service", "key", "method", "after", "limit"},
+			Serve:   a.listMessages,
+		},
+		{
+			ID:      "getQueuedCall",
+			Path:    "/v1/queue/call",
+			Methods: []string{http.MethodGet},
+			Summary: "One message with its request and reply; wait awaits its completion.",
+			Reply:   route.Ref("ShownCall"),
+			Query:   []string{"id", "wait"},
+			Serve:   a.showMessage,
+		},
+		{
+			ID:      "cancelQueuedCall",
+			Path:    "/v1/queue/cancel",
+			Methods: []string{http.MethodPost},
+			Summary: "Make a pending message a dead letter.",
+			Reply:   route.Ref("QueuedCall"),
+			Query:   []string{"id"},
+			Serve:   a.cancelMessage,
+		},
+		{
+			ID:      "retryQueuedCall",
+			Path:    "/v1/queue/retry",
+			Methods: []string{http.MethodPost},
+			Summary: "Send a dead letter again, or all that match a filter.",
+			Query:   []string{"id", "state", "service", "key", "method"},
+			Serve:   a.retryMessages,
+		},
+		{
+			ID:      "dropQueuedCall",
+			Path:    "/v1/queue/drop",
+			Methods: []string{http.MethodPost},
+			Summary: "Delete a dead letter or a pending message, or all that match a filter.",
+			Query:   []string{"id", "state", "service", "key", "method", "force"},
+			Serve:   a.dropMessages,
+		},
+	}
+}
+
+func (a *api) queueFor(r *route.Request) *queue.Queue { return queue.New(a.callerFor(r)) }
+
+func (a *api) getQueue(w http.ResponseWriter, r *route.Request) error {
+	status, err := a.queueFor(r).Status(r.Context())
+	return writeResult(w, status, err)
+}
+
+func filterOf(q url.Values) queue.Query {
+	return queue.Query{State: queue.State(q.Get("state")), Service: q.Get("service"), Key: q.Get("key"), Method: q.Get("method")}
+}
+
+func requiredID(q url.Values) (string, error) {
+	if q.Get("id") == "" {
+		return "", problem.BadRequest("no message; add ?id=ID")
+	}
+	return q.Get("id"), nil
+}
+
+func (a *api) listMessages(w http.ResponseWriter, r *route.Request) (err error) {
+	q := r.Query
+	query := filterOf(q)
+	if q.Has("limit") {
+		if query.Limit, err = strconv.Atoi(q.Get("limit")); err != nil || query.Limit < 1 {
+			return problem.BadRequest("the query parameter limit: want a positive number")
+		}
+	}
+	if q.Has("after") {
+		if query.After, err = strconv.ParseUint(q.Get("after"), 10, 64); err != nil {
+			return problem.BadRequest("the query parameter after: want the field next of the previous page")
+		}
+	}
+	page, err := a.queueFor(r).List(r.Context(), query)
+	return writeResult(w, page, err)
+}
+
+// ShownMessage is the response of /v1/queue/call.
+type ShownMessage struct {
+	queue.Message
+	Request any `json:"request,omitempty"`
+	Reply   any `json:"reply,omitempty"`
+}
+
+const maxWait = time.Minute
+
+func (a *api) showMessage(w http.ResponseWriter, r *route.Request) error {
+	id, err := requiredID(r.Query)
+	if err != nil {
+		return err
+	}
+	if r.Query.Has("wait") {
+		wait, err := time.ParseDuration(r.Query.Get("wait"))
+		if err != nil || wait <= 0 || wait > maxWait {
+			return problem.BadRequest("the query parameter wait: want a positive duration of at most 1m, such as 30s")
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), wait)
+		defer cancel()
+		_, _ = queuerpc.Await(ctx, a.callerFor(r), id) // Show reports the outcome, or the error
+	}
+	m, err := a.queueFor(r).Show(r.Context(), id)
+	if err != nil {
+		return problem.FromCall(err)
+	}
+	return respond.JSON(w, ShownMessage{*m, jsonpack.Printable(m.Request), jsonpack.Printable(m.Reply)})
+}
+
+func (a *api) cancelMessage(w http.ResponseWriter, r *route.Request) error {
+	id, err := requiredID(r.Query)
+	if err != nil {
+		return err
+	}
+	m, err := a.queueFor(r).Cancel(r.Context(), id)
+	return writeResult(w, m, err)
+}
+
+func (a *api) retryMessages(w http.ResponseWriter, r *route.Request) error {
+	messages := a.queueFor(r)
+	return updateMessages(w, r, messages, messages.Retry, false)
+}
+
+func (a *api) dropMessages(w http.ResponseWriter, r *route.Request) error {
+	messages := a.queueFor(r)
+	onlyCount := r.Query.Get("force") != "true"
+	return updateMessages(w, r, messages, messages.Drop, onlyCount)
+}
+
+// updateMessages applies update to the message with the id, or to all that match a filter. With onlyCount, a filter
+// changes nothing.
+func updateMessages(w http.ResponseWriter, r *route.Request, messages *queue.Queue, update func(context.Context, string) error, onlyCount bool) error {
+	for name := range r.Query {
+		if r.Query.Get(name) == "" { // an unset variable must not widen the filter
+			return problem.BadRequest("the query parameter " + name + " is empty")
+		}
+	}
+	filter := filterOf(r.Query)
+	if filter == (queue.Query{}) {
+		id, err := requiredID(r.Query)
+		if err != nil {
+			return err
+		}
+		return writeResult(w, nil, update(r.Context(), id))
+	}
+	if r.Query.Has("id") {
+		return problem.BadRequest("want either an id or a filter")
+	}
+	ids, err := messages.Select(r.Context(), filter)
+	changed := 0
+	if err == nil && !onlyCount {
+		changed, err = queuerpc.UpdateAll(r.Context(), ids, update)
+	}
+	return writeResult(w, map[string]int{"matched": len(ids), "changed": changed}, err)
+}

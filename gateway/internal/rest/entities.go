@@ -1,0 +1,88 @@
+package rest
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+)
+
+const defaultPageLimit = 100
+
+// PageLimit returns the query parameter limit of a page of entities or rows.
+func PageLimit(q url.Values) (int, error) {
+	if !q.Has("limit") {
+		return defaultPageLimit, nil
+	}
+	limit, err := strconv.Atoi(q.Get("limit"))
+	if err != nil || limit < 1 || limit > entityrpc.PageSize {
+		return 0, problem.BadRequest(fmt.Sprintf("the query parameter limit: want a number from 1 to %d", entityrpc.PageSize))
+	}
+	return limit, nil
+}
+
+// findParameters returns the query parameters that findEntities has, and listEntities has not.
+func findParameters() []string {
+	return []string{"index", "equals", "to", "type", "key_prefix", "reverse", "cursor"}
+}
+
+func (api *API) listEntities(w http.ResponseWriter, r *route.Request) error {
+	q := r.Query
+	if q.Has("index") {
+		return api.findEntities(w, r)
+	}
+	for _, name := range findParameters() {
+		if q.Has(name) {
+			return problem.BadRequest(fmt.Sprintf("the query parameter %s applies to an index; add index=NAME", name))
+		}
+	}
+	limit, err := PageLimit(q)
+	if err != nil {
+		return err
+	}
+	req := &entityrpc.ListRequest{Prefix: q.Get("prefix"), From: q.Get("from"), Limit: limit}
+	page, err := api.Invoker.List(r.Context(), &r.Who, r.PathValue("kind"), req)
+	if err != nil {
+		return err
+	}
+	return respond.JSON(w, page)
+}
+
+func (api *API) findEntities(w http.ResponseWriter, r *route.Request) (err error) {
+	q := r.Query
+	optional := func(name string) *string {
+		if !q.Has(name) {
+			return nil
+		}
+		return new(q.Get(name))
+	}
+	req := &entityrpc.FindRequest{
+		Index:     q.Get("index"),
+		Equals:    optional("equals"),
+		Prefix:    q.Get("prefix"),
+		From:      optional("from"),
+		To:        optional("to"),
+		Type:      q.Get("type"),
+		KeyPrefix: q.Get("key_prefix"),
+		Cursor:    q.Get("cursor"),
+	}
+	if req.Limit, err = PageLimit(q); err != nil {
+		return err
+	}
+	if q.Has("reverse") {
+		if req.Reverse, err = invoke.ParseFlag(q.Get("reverse")); err != nil {
+			return problem.BadRequest("the query parameter reverse: " + err.Error())
+		}
+	}
+	matches, err := api.Invoker.Find(r.Context(), &r.Who, r.PathValue("kind"), req)
+	if err != nil {
+		return err
+	}
+	return respond.JSON(w, matches)
+}

@@ -1,0 +1,112 @@
+package rest
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/respond"
+	"github.com/meshnode/meshnode/gateway/internal/route"
+	"github.com/meshnode/meshnode/internal/codec/jsonpack"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// subscribe sends a subscription as server-sent events. The response starts with the first notice, so that an
+// earlier error has its own status.
+func (api *API) subscribe(w http.ResponseWriter, r *route.Request) error {
+	if r.IsWebSocket() {
+		return problem.BadRequest("this path sends server-sent events; for a WebSocket, subscribe at /v1/connect")
+	}
+	sub, err := api.Invoker.AdmitSubscription(&r.Who, r.PathValue("kind"), r.PathValue("key"))
+	if err != nil {
+		return err
+	}
+	release, err := api.Quotas.ReserveHTTPStream(r.Who.Owner)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := parseSubscription(r, sub); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(api.Closing, cancel)()
+	notices, ended := api.follow(ctx, &r.Who, sub)
+
+	var out *respond.Stream
+	select {
+	case first := <-notices:
+		out = respond.StartStream(w, respond.MediaEvents)
+		err = writeNotice(out, first)
+	case failure := <-ended:
+		return problem.FromCall(cmp.Or(failure, ctx.Err()))
+	}
+	heartbeat := time.Tick(respond.HeartbeatInterval)
+	for err == nil {
+		select {
+		case notice := <-notices:
+			err = writeNotice(out, notice)
+		case <-heartbeat:
+			err = out.Heartbeat()
+		case failure := <-ended:
+			if failure != nil && ctx.Err() == nil {
+				_ = out.Printf("event: error\ndata: %s\n", format.Line(problem.Of(r.Who.Redact(failure))))
+			}
+			return nil
+		}
+	}
+	return nil // the client disconnected
+}
+
+func parseSubscription(r *route.Request, sub *invoke.Subscription) (err error) {
+	sub.After, err = entityrpc.ParseCursor(cmp.Or(r.Header.Get(LastEventIDHeader), r.Query.Get("after")))
+	if err != nil {
+		return problem.BadRequest(rpc.AsError(err).Message)
+	}
+	if r.Query.Has("presence") {
+		value, err := jsonpack.FromJSON([]byte(r.Query.Get("presence")))
+		if err != nil {
+			return problem.BadRequest("presence: want a JSON value, or null to observe")
+		}
+		sub.Presence = entityrpc.NewPresence(value)
+	}
+	return nil
+}
+
+// follow subscribes on a goroutine, so that the handler can send heartbeats. ended receives one value, after the
+// last notice, even if an interceptor panics.
+func (api *API) follow(ctx context.Context, who *auth.Principal, sub *invoke.Subscription) (<-chan invoke.Notice, <-chan error) {
+	notices := make(chan invoke.Notice)
+	ended := make(chan error, 1)
+	forward := func(notice invoke.Notice) {
+		select {
+		case notices <- notice:
+		case <-ctx.Done():
+		}
+	}
+	go invoke.Guard(
+		func() error { return api.Invoker.Subscribe(ctx, who, sub, forward) },
+		func(err error) { ended <- err },
+	)
+	return notices, ended
+}
+
+// writeNotice sends a notice's type and id as the fields of an event. Its data is the published value, or the
+// notice's other members.
+func writeNotice(out *respond.Stream, n invoke.Notice) error {
+	switch {
+	case n.Type == entityrpc.TypeEvent && n.Transient:
+		return out.Printf("event: transient\nid: %s\ndata: %s\n\n", n.ID, n.Data)
+	case n.Type == entityrpc.TypeEvent:
+		return out.Printf("id: %s\ndata: %s\n\n", n.ID, n.Data)
+	}
+	others := invoke.Notice{Seq: n.Seq, Missed: n.Missed, Transient: n.Transient, Reset: n.Reset, Set: n.Set, Left: n.Left}
+	return out.Printf("event: %s\nid: %s\ndata: %s\n", n.Type, n.ID, format.Line(others))
+}

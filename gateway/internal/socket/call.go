@@ -1,0 +1,134 @@
+package socket
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
+)
+
+// callOverhead is the bytes of quota that a call takes beyond its line, so that calls without a request are limited too.
+const callOverhead = 4 << 10
+
+type callLine struct {
+	Method  string            `json:"method"`
+	Key     *string           `json:"key"`
+	Request json.RawMessage   `json:"request"`
+	Stream  bool              `json:"stream"`
+	Params  map[string]string `json:"params"`
+}
+
+// startCall admits a call on the reader, which keeps the order of the lines, and leaves the rest to a worker.
+func (s *socket) startCall(op *operation, line *callLine, size int) error {
+	who := s.who.Load()
+	if limit := s.Quotas.MaxRequest(who.Owner); len(line.Request) > limit {
+		return problem.TooLong(limit)
+	}
+	req, err := line.parse(who)
+	if err != nil {
+		return err
+	}
+	admitted, err := s.Invoker.Admit(who, req)
+	if err != nil {
+		return err
+	}
+	if err := op.held.reserve(s.Quotas.Bodies, who, size+callOverhead); err != nil {
+		return err
+	}
+	if req.Dest.Kind == rpc.ToKey {
+		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
+	}
+	s.workers.Submit(func() {
+		s.run(op, func() ([]byte, error) { return s.call(op, line, req, admitted) })
+	})
+	return nil
+}
+
+// parse returns the line's request, without its body.
+func (line *callLine) parse(who *auth.Principal) (*invoke.Request, error) {
+	if who.IsUser() {
+		for name := range line.Params {
+			if name == idempotencyKey || isTraceField(name) {
+				continue
+			}
+			if err := invoke.CheckUserParameter(name); err != nil {
+				return nil, err
+			}
+		}
+	}
+	req := &invoke.Request{Method: line.Method}
+	if line.Key != nil {
+		_ = req.Set("key", *line.Key) // every key can be parsed
+	}
+	for name, value := range line.Params {
+		if name == "key" && line.Key != nil {
+			continue
+		}
+		if err := setParameter(req, who, name, value); err != nil {
+			return nil, problem.BadRequest(fmt.Sprintf("the parameter %.64s: %v", name, err))
+		}
+	}
+	if err := req.Validate(); err != nil {
+		return nil, err
+	}
+	if req.Message {
+		return nil, problem.BadRequest("a socket does not carry messages; send them to /v1/call")
+	}
+	return req, nil
+}
+
+const idempotencyKey = "idempotency-key"
+
+func isTraceField(name string) bool {
+	return name == "traceparent" || name == "tracestate" || name == "baggage"
+}
+
+func setParameter(req *invoke.Request, who *auth.Principal, name, value string) error {
+	if key, ok := strings.CutPrefix(name, "meta-"); ok {
+		return req.SetMetadata(key, value)
+	}
+	switch {
+	case name == idempotencyKey:
+		return req.SetIdempotencyKey(value)
+	case isTraceField(name):
+		req.SetTrace(who, name, value)
+		return nil
+	}
+	return req.Set(name, value)
+}
+
+func (s *socket) call(op *operation, line *callLine, req *invoke.Request, admitted invoke.Admitted) ([]byte, error) {
+	if err := req.SetBody(format.JSON, line.Request); err != nil {
+		return nil, err
+	}
+	if err := s.awaitTurn(op, req.Method); err != nil {
+		return nil, err
+	}
+	var result invoke.Result
+	var err error
+	if line.Stream {
+		result, err = s.callStreamed(op, admitted)
+	} else {
+		result, err = s.Invoker.Call(op.ctx, s.who.Load(), admitted)
+	}
+	if result.StoreTime != "" {
+		op.extra += `,"store_time":` + result.StoreTime
+	}
+	return result.Reply, err
+}
+
+func (s *socket) callStreamed(op *operation, admitted invoke.Admitted) (invoke.Result, error) {
+	who := s.who.Load()
+	if err := op.held.reserve(s.Quotas.Streams, who, 1); err != nil {
+		return invoke.Result{}, err
+	}
+	return s.Invoker.CallStreamed(op.ctx, who, admitted, func(chunk []byte) error {
+		return s.sendPaced(op, op.line("chunk", format.ToJSON(chunk), ""))
+	})
+}

@@ -1,0 +1,188 @@
+package socket
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/meshnode/meshnode/gateway/internal/auth"
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/invoke"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/quota"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+)
+
+const maxOperations = 1024 // per socket
+
+// operation is a call or a subscription of a socket.
+//
+// Invariant: socket.ops holds it until its last line is queued or the client cancels it. Nothing is sent for it
+// afterwards, so the client may reuse its id at once.
+type operation struct {
+	id     uint64
+	ctx    context.Context
+	cancel context.CancelFunc
+	held   charges
+
+	isCall bool
+	lane   lane
+	turn   chan struct{} // closed when it becomes the first of its lane; nil if it always was
+	extra  string        // further members of its last line, each with a leading comma
+
+	presence *entityrpc.Presence
+	reopen   func() // resubscribes with the current claims; guarded by socket.mu
+}
+
+// charges are the reservations of quota for one buffer or operation.
+type charges []func()
+
+func (c *charges) reserve(pool *quota.Pool, who *auth.Principal, n int) error {
+	release, err := pool.Reserve(who.Owner, int64(n))
+	if err == nil {
+		*c = append(*c, release)
+	}
+	return err
+}
+
+func (c *charges) release() {
+	for _, release := range *c {
+		release()
+	}
+	*c = nil
+}
+
+// lineOverhead is room for the bytes of a line around its value.
+const lineOverhead = 40
+
+// line returns {"id":ID,"name":value} with further members.
+func (op *operation) line(name string, value []byte, extra string) []byte {
+	b := make([]byte, 0, len(value)+len(extra)+lineOverhead)
+	b = append(b, `{"id":`...)
+	b = strconv.AppendUint(b, op.id, 10)
+	b = append(b, `,"`...)
+	b = append(b, name...)
+	b = append(b, `":`...)
+	b = append(b, bytes.TrimSuffix(value, []byte("\n"))...)
+	b = append(b, extra...)
+	return append(b, "}\n"...)
+}
+
+// start begins an operation without blocking. Its error closes the socket; those of the operation do not.
+func (s *socket) start(line *clientLine, size int) error {
+	op := &operation{id: line.ID, isCall: line.Call != nil}
+	op.ctx, op.cancel = context.WithCancel(s.ctx)
+	running, err := s.register(op)
+	if err != nil {
+		return err
+	}
+	switch {
+	case s.Closing.Err() != nil:
+		err = errLeaving()
+	case running > maxOperations:
+		err = problem.RetryLater(http.StatusTooManyRequests, "this socket has as many open operations as it may; try again")
+	case op.isCall:
+		err = s.startCall(op, line.Call, size)
+	default:
+		err = s.startSubscription(op, line.Subscribe)
+	}
+	if err != nil {
+		s.end(op, nil, err)
+	}
+	return nil
+}
+
+// register gives op its id, and returns the number of running operations. end undoes it.
+func (s *socket) register(op *operation) (running int, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ops[op.id] != nil {
+		return 0, problem.BadRequest(fmt.Sprintf("the id %d is in use; give each open operation its own", op.id))
+	}
+	s.ops[op.id] = op
+	s.running++
+	if op.isCall {
+		s.calls++
+	}
+	return s.running, nil
+}
+
+// run ends op with the result of f, even if an interceptor panics.
+func (s *socket) run(op *operation, f func() ([]byte, error)) {
+	var reply []byte
+	invoke.Guard(func() (err error) {
+		reply, err = f()
+		return err
+	}, func(err error) { s.end(op, reply, err) })
+}
+
+// end sends the last line of an operation, and frees its resources.
+func (s *socket) end(op *operation, reply []byte, err error) {
+	var last []byte
+	switch {
+	case op.ctx.Err() != nil: // the client has canceled it, or the socket is closed
+	case err != nil:
+		last = s.errorLine(op, err, op.extra)
+	default:
+		last = s.replyLine(op, reply)
+	}
+	op.held.release()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retireLocked(op, last)
+	s.leaveLaneLocked(op)
+	s.running--
+	if op.isCall {
+		s.calls--
+	}
+}
+
+func (s *socket) replyLine(op *operation, reply []byte) []byte {
+	s.Answers.Add(http.StatusOK)
+	if len(reply) == 0 {
+		return op.line("reply", []byte(`null,"absent":true`), op.extra)
+	}
+	return op.line("reply", format.ToJSON(reply), op.extra)
+}
+
+func (s *socket) errorLine(op *operation, err error, extra string) []byte {
+	err = s.Invoker.ExplainUnserved(problem.FromCall(err))
+	p := problem.Of(s.who.Load().Redact(err))
+	s.Answers.Add(p.Status)
+	if p.RetryAfter > 0 {
+		extra += `,"retry_after":` + strconv.Itoa(p.RetryAfter)
+	}
+	return op.line("error", format.Line(p), extra)
+}
+
+// retireLocked cancels op and frees its id. last may be nil.
+func (s *socket) retireLocked(op *operation, last []byte) {
+	op.cancel()
+	if s.ops[op.id] != op { // it is already retired, and its id may be in use again
+		return
+	}
+	delete(s.ops, op.id)
+	if last != nil {
+		s.sendLocked(last)
+	}
+}
+
+// update cancels an operation, or changes its presence value. It ignores one that has ended.
+func (s *socket) update(line *clientLine) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	op := s.ops[line.ID]
+	switch {
+	case op == nil:
+	case line.Cancel:
+		s.retireLocked(op, nil)
+		s.drained.Broadcast()
+	case !op.isCall:
+		if err := op.setPresence(line.Presence); err != nil {
+			s.retireLocked(op, s.errorLine(op, err, ""))
+			s.drained.Broadcast()
+		}
+	}
+}
