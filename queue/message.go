@@ -42,6 +42,8 @@ type Message struct {
 	Error string   `json:"error,omitempty"`
 	// HTTPStatus is the status with which an app has failed a dead letter, or 0 if it follows from Code.
 	HTTPStatus int `json:"http_status,omitempty"`
+	// ErrorIsPublic reports that the gateway shows a dead letter's error to the user who has sent it.
+	ErrorIsPublic bool `json:"error_is_public,omitempty"`
 	// Request and Reply are encoded, or empty if absent. Only Show sets them. The Reply of a dead letter
 	// is the Detail of its error.
 	Request []byte `json:"request,omitempty"`

@@ -94,6 +94,9 @@ func (e *Error) Is(target error) bool {
 	case context.DeadlineExceeded:
 		return e.Code == DeadlineExceeded
 	}
+	if target != nil && target == rpcstate.OfError(e).Original {
+		return true
+	}
 	code, ok := target.(Code)
 	return ok && code == e.Code
 }

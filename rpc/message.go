@@ -28,6 +28,7 @@ type progress struct {
 	Code       Code      `json:"code"`
 	Error      string    `json:"error"`
 	HTTPStatus uint16    `json:"http_status"`
+	Public     bool      `json:"error_is_public"`
 	Reply      []byte    `json:"reply"`
 }
 
@@ -149,6 +150,10 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 		case e == nil && p.State == "dead":
 			e = &Error{Code: p.Code, Message: p.Error, Detail: p.Reply}
 			rpcstate.OfError(e).DeadLetter, rpcstate.OfError(e).HTTPStatus = true, p.HTTPStatus
+			rpcstate.OfError(e).Visibility = rpcstate.Hidden
+			if p.Public {
+				rpcstate.OfError(e).Visibility = rpcstate.Public
+			}
 			return nil, e.normalized()
 		case e == nil && p.Code != OK:
 			reason, reached = (&Error{Code: p.Code, Message: p.Error}).Error(), true

@@ -33,6 +33,7 @@ const (
 	keyAborted     = 23 // on failed replies: 1 if the sender stopped while a handler that deduplicates ran
 	keyHTTPStatus  = 24 // on failed replies: the status for an HTTP caller, unless it follows from the code
 	keySession     = 25 // the connection of the original caller, a space, and its claims
+	keyPublic      = 26 // on failed replies: 1 if end users may see the message and the detail
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -105,6 +106,7 @@ type Meta struct {
 	Refused     bool   // the sender itself rejected the call, so no handler ran
 	Aborted     bool   // the sender stopped while a handler that deduplicates ran, so the outcome is unknown
 	Consumed    bool   // the handler has completed the stored message that the call delivers
+	Public      bool   // end users may see the message and the detail of the error
 	HTTPStatus  uint16 // 0 if it follows from the code
 	Victim      uint64 // boot ID of Owner, whose connection broke during the call; 0 for none
 	StoreTime   uint64 // if the call is refused for its id: Unix milliseconds, or NoStore
@@ -174,6 +176,9 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 		number(keyAborted, 1)
 	}
 	number(keyHTTPStatus, uint64(m.HTTPStatus))
+	if m.Public {
+		number(keyPublic, 1)
+	}
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}
@@ -262,6 +267,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.StoreTime = c.uint()
 	case keyAborted:
 		m.Aborted = c.uint() != 0
+	case keyPublic:
+		m.Public = c.uint() != 0
 	case keyHTTPStatus:
 		m.HTTPStatus = uint16(min(c.uint(), math.MaxUint16))
 	default:

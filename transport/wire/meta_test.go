@@ -34,7 +34,7 @@ func TestMetaRoundTrip(t *testing.T) {
 		{Partition: NoPartition, Takeover: Relayed, Owner: []byte("b"), Victim: 1<<63 + 5},
 		{Partition: NoPartition, Refused: true, StoreTime: 1 << 41},
 		{Partition: NoPartition, Aborted: true},
-		{Partition: NoPartition, HTTPStatus: 402},
+		{Partition: NoPartition, HTTPStatus: 402, Public: true},
 		{Partition: NoPartition, Owner: []byte("node-b"), Message: []byte(long)},
 		{Partition: NoPartition, User: []Pair{{[]byte("k"), []byte("v")}, {[]byte(""), []byte("")}}},
 		{Partition: 0, User: []Pair{{[]byte(long), []byte(long)}}},

@@ -229,6 +229,8 @@ func (e *example) set(name, value string) (err error) {
 		var u uint64
 		u, err = strconv.ParseUint(value, 0, 32)
 		*medium[name] = uint32(u)
+	case name == "public":
+		m.Public = value == "1"
 	case name == "http-status":
 		_, err = fmt.Sscan(value, &m.HTTPStatus)
 	case name == "aborted":

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -90,6 +91,7 @@ type Answer struct {
 	Message     string   `json:"message,omitempty"`
 	Detail      []byte   `json:"detail,omitempty"`
 	HTTPStatus  uint16   `json:"http_status,omitempty"`  // see package httpstatus
+	Public      bool     `json:"public,omitempty"`       // see package visibility
 	Pushback    uint32   `json:"pushback,omitempty"`     // rpc.Error.Pushback
 	NotExecuted bool     `json:"not_executed,omitempty"` // see rpc.NotExecuted
 	ElapsedUS   int64    `json:"elapsed_us"`             // as measured by the forwarding node
@@ -106,6 +108,7 @@ func (a *Answer) Err() error {
 	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
 	rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted = a.StoreTime, a.Interrupted
 	rpcstate.OfError(e).HTTPStatus = a.HTTPStatus
+	visibility.Restore(e, a.Public)
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
 }
 
@@ -249,6 +252,7 @@ func Invoke(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	if err != nil {
 		e := rpc.AsError(err)
 		a.Code, a.Message, a.Detail, a.HTTPStatus = e.Code, e.Message, e.Detail, rpcstate.OfError(e).HTTPStatus
+		a.Public = visibility.IsPublic(e)
 		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
 		// A sender that has canceled ctx does not read the answer, so the cause is this node.
 		a.StoreTime, a.Interrupted = rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted || ctx.Err() == context.Canceled

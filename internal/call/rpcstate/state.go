@@ -80,7 +80,7 @@ func (c *CallState) Recycled() CallState {
 	return CallState{shared: c.shared}
 }
 
-// ErrorState holds the unexported fields of an rpc.Error. A handler passes on only HTTPStatus to its caller.
+// ErrorState holds the unexported fields of an rpc.Error. A handler passes on only HTTPStatus and Visibility to its caller.
 type ErrorState struct {
 	NotExecuted bool // no handler started the call
 	Unanswered  bool // RetryAfter is NeverRetry only because the call's outcome is unknown
@@ -91,7 +91,18 @@ type ErrorState struct {
 	HTTPStatus  uint16 // 0 if it follows from the code; see package httpstatus
 	LostBoot    uint64 // boot id of the contact node, if it may have crashed during the call
 	StoreTime   uint64 // not 0 if the call was refused for its id; see wire.Meta
+	Visibility  Visibility
+	Original    error // the *rpc.Error that was copied to set Visibility, which errors.Is still matches; may be nil
 }
+
+// Visibility says whether end users may see an error's text; see package visibility.
+type Visibility uint8
+
+const (
+	Undecided Visibility = iota
+	Public
+	Hidden
+)
 
 // InfoState is the server-side state of a call, stored in its rpc.Info.
 type InfoState struct {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -37,6 +38,8 @@ type call struct {
 	wake chan struct{}
 	// queries are the goroutines that serve the app's queries.
 	queries sync.WaitGroup
+	// hidden is the set of HTTP statuses of the hidden errors that the app has been sent.
+	hidden sync.Map
 
 	// conn.mu guards the fields below.
 
@@ -181,12 +184,13 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		}
 		return line.Done, nil
 	case line.Problem != nil:
+		_, line.Problem.Hidden = c.hidden.Load(line.Problem.Status)
 		err = line.Problem
 	case line.Query != nil:
 		c.startQuery(ctx, line.Query, line.Seq, sizeOf(text))
 		return nil, nil
 	case line.Call != nil:
-		reply = replyMember(c.run.Call(ctx, line.Call, c.invokeParticipant))
+		reply = c.replyMember(c.run.Call(ctx, line.Call, c.invokeParticipant))
 	case line.Rows != nil:
 		reply, err = c.rows(line.Rows)
 	case line.Chunk != nil:
@@ -214,7 +218,7 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 // startQuery serves a query on a goroutine of its own, so that a handler can run several at once.
 func (c *call) startQuery(ctx context.Context, query *appproto.Message, seq uint64, size int) {
 	c.queries.Go(func() {
-		reply := replyMember(c.run.Query(ctx, query))
+		reply := c.replyMember(c.run.Query(ctx, query))
 		c.answer(ctx, seq, size, reply)
 	})
 }
@@ -251,8 +255,11 @@ func (c *call) invokeParticipant(ctx context.Context, req *appproto.Request) (*a
 }
 
 // replyMember returns the member of the answer to a call of another entity.
-func replyMember(reply []byte, err error) string {
+func (c *call) replyMember(reply []byte, err error) string {
 	if err != nil {
+		if e := rpc.AsError(err); visibility.IsHidden(e) {
+			c.hidden.Store(httpstatus.Of(e), nil)
+		}
 		return errorMember(err)
 	}
 	if len(reply) == 0 {

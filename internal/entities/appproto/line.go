@@ -32,6 +32,8 @@ type Line struct {
 type Problem struct {
 	Status int // 400 to 599
 	Body   json.RawMessage
+	// Hidden means that the app may be passing on an error of the mesh, which users must not see.
+	Hidden bool
 }
 
 // Error implements error.

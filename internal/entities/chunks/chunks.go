@@ -19,6 +19,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -121,7 +122,8 @@ func probeTimeoutOf(ctx context.Context, call *rpc.Call) time.Duration {
 }
 
 func errAborted(why string) error {
-	return rpc.Errorf(rpc.Aborted, "%s; nothing was committed", why).After(rpc.NeverRetry)
+	err := rpc.Errorf(rpc.Aborted, "%s; nothing was committed", why)
+	return visibility.Hide(err.After(rpc.NeverRetry)) // the handler gets it from send, and returns it
 }
 
 func (s *Sinks) serve(ctx context.Context, stream *rpc.ServerStream[[]byte, []byte]) error {

@@ -273,7 +273,7 @@ func (a *attempt) record(u store.Update, result attemptResult, next ...store.Mes
 		return
 	}
 	a.stats.outcomes[result].Add(1)
-	text, _ := cutStatus(u.Error)
+	text, _, _ := cutMarks(u.Error)
 	m, cause := &a.message, &rpc.Error{Code: rpc.Code(u.Code), Message: text}
 	switch {
 	case result == outcomeSkipped:

@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -70,11 +71,11 @@ func validate(msg *messages.Message, sender *rpc.Identity) error {
 	}
 	switch {
 	case msg.Key == "" || len(msg.Key) > store.MaxKey:
-		return rpc.Errorf(rpc.InvalidArgument, "a message has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
+		return visibility.Errorf(rpc.InvalidArgument, "a message has a key of %d bytes; want 1 to %d", len(msg.Key), store.MaxKey)
 	case len(msg.ID) > callid.MaxLength:
 		return rpc.Errorf(rpc.InvalidArgument, "an id of %d bytes; want at most %d", len(msg.ID), callid.MaxLength)
 	case strings.HasPrefix(msg.ID, timerPrefix), strings.HasPrefix(msg.ID, userPrefix):
-		return rpc.Errorf(rpc.InvalidArgument, "ids that start with %s or %s are reserved for timers and users", timerPrefix, userPrefix)
+		return visibility.Errorf(rpc.InvalidArgument, "ids that start with %s or %s are reserved for timers and users", timerPrefix, userPrefix)
 	case sender != nil && len(sender.Name) > maxCallerName:
 		return rpc.Errorf(rpc.InvalidArgument, "a caller's name of %d bytes; want at most %d", len(sender.Name), maxCallerName)
 	}

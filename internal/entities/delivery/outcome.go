@@ -113,7 +113,7 @@ func replaceDeadLetter(m *store.Message, u *store.Update) []store.Message {
 		return nil
 	}
 	o := outcomeOf(m, header.ReplyTo)
-	text, status := cutStatus(u.Error)
+	text, status, _ := cutMarks(u.Error)
 	o.Err = &rpc.Error{Code: rpc.Code(u.Code), Message: text, Detail: u.Reply}
 	httpstatus.Restore(o.Err, uint16(status))
 	u.To, u.Delay, u.Reply = store.Done, 0, nil

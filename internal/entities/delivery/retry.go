@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -82,6 +83,9 @@ func (f *failure) update() store.Update {
 	if status := httpstatus.Exact(f.err); status != 0 {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}
+	if visibility.IsPublic(f.err) {
+		u.Error += publicSuffix
+	}
 	return u
 }
 
@@ -93,19 +97,23 @@ func (f *failure) attempts() int {
 	return cmp.Or(f.policy.Attempts, defaultAttempts)
 }
 
-// statusSuffix and three digits end the stored error of a dead letter that has an exact HTTP status.
-// Unlike a field, that needs no new format of the stores and backups.
-const statusSuffix = "; mesh-http-status="
+// Marks at the end of a dead letter's stored error, in this order. Unlike fields, they need no new format of the
+// stores and backups.
+const (
+	statusSuffix = "; mesh-http-status=" // and three digits, if it has an exact HTTP status
+	publicSuffix = "; mesh-public"       // see package visibility
+)
 
-// cutStatus splits a stored error into its message and its exact HTTP status, which may be 0.
-func cutStatus(stored string) (message string, status int) {
+// cutMarks splits a stored error into its message, its exact HTTP status, which may be 0, and its visibility.
+func cutMarks(stored string) (message string, status int, public bool) {
+	stored, public = strings.CutSuffix(stored, publicSuffix)
 	digits := max(len(stored)-3, 0)
 	if message, ok := strings.CutSuffix(stored[:digits], statusSuffix); ok {
 		if status, err := strconv.Atoi(stored[digits:]); err == nil && status > 0 {
-			return message, status
+			return message, status, public
 		}
 	}
-	return stored, 0
+	return stored, 0, public
 }
 
 // isHandlersFault reports whether the failure counts against the method's attempts. It does not if

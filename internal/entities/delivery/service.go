@@ -15,6 +15,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
@@ -103,7 +104,7 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 	case err != nil:
 		return nil, err
 	case old.Method != m.Method || old.Target != m.Target || old.Timer != "" || !bytes.Equal(old.Body, m.Body) || !isSentBy(old, sender):
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", req.ID)
+		return nil, visibility.Errorf(rpc.FailedPrecondition, "the id %q belongs to a message with another caller, method, key or request", req.ID)
 	}
 	return &struct{}{}, nil
 }
@@ -151,7 +152,7 @@ func (s *service) describe(m *store.Message) *queue.Message {
 		ID: m.ID, Method: m.Method, Key: m.Target.Key, Timer: m.Timer, State: states[m.Status],
 		Sent: s.store.ToWall(m.Created), Due: s.store.ToWall(m.Due), Attempts: attemptsOf(m), Code: rpc.Code(m.Code),
 	}
-	call.Error, call.HTTPStatus = cutStatus(m.Error)
+	call.Error, call.HTTPStatus, call.ErrorIsPublic = cutMarks(m.Error)
 	if m.Status == store.Pending {
 		if call.Blocked = m.Blocked; !m.Blocked {
 			call.NextAttempt = s.store.ToWall(m.NextAttempt)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/callid"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -70,7 +71,7 @@ func (s *service) commit(ctx context.Context, m *store.Message, sender *rpc.Iden
 	if byUser {
 		if len(m.Body) > maxUserBody || m.Delay > maxUserDelay {
 			s.usersLimited.Add(1)
-			return false, rpc.Errorf(rpc.InvalidArgument, "a user's message has at most %d bytes, and a delay of at most %v", maxUserBody, maxUserDelay)
+			return false, visibility.Errorf(rpc.InvalidArgument, "a user's message has at most %d bytes, and a delay of at most %v", maxUserBody, maxUserDelay)
 		}
 		q := s.quotas.of(sender.Name)
 		select {
@@ -117,5 +118,5 @@ func (s *service) reserve(ctx context.Context, q *quota, id string) error {
 		return err // a duplicate needs no room
 	}
 	s.usersLimited.Add(1)
-	return rpc.Errorf(rpc.ResourceExhausted, "a user may have %d messages that are pending or dead letters; wait for their delivery", maxUserMessages)
+	return visibility.Errorf(rpc.ResourceExhausted, "a user may have %d messages that are pending or dead letters; wait for their delivery", maxUserMessages)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/policy"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -285,7 +286,7 @@ func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, e
 				if info.Caller.Role == rpc.RoleUser {
 					t.Detail = "it needs an operator"
 				}
-				return nil, rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is paused: %s", info.Key(), t.Detail)
+				return nil, visibility.Errorf(rpc.FailedPrecondition, "the run %.128q is paused: %s", info.Key(), t.Detail)
 			}
 			return nil, rpc.Errorf(rpc.DeadlineExceeded, "the run %.128q is still %s; ask again", info.Key(), t.Status.Status)
 		}

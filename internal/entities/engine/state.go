@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -247,5 +248,5 @@ func errorOf(f *wf.Failure) error {
 	} else if !f.Permanent() || f.Status == wf.StatusCanceled {
 		final.Status = 500
 	}
-	return final.Err().After(rpc.NeverRetry)
+	return visibility.Show(final.Err().After(rpc.NeverRetry))
 }

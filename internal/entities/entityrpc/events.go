@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -34,7 +35,7 @@ func ParsePosition(id string) (p Position, err error) {
 		p.Seq, err = strconv.ParseUint(seq, 10, 64)
 	}
 	if err != nil {
-		return Position{}, rpc.Errorf(rpc.InvalidArgument, "%.64q is not the id of an event", id)
+		return Position{}, visibility.Errorf(rpc.InvalidArgument, "%.64q is not the id of an event", id)
 	}
 	return p, nil
 }

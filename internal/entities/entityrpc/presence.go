@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -47,12 +48,12 @@ func PrintablePresence(set []PresenceEntry) []PrintableEntry {
 // CheckPresence returns InvalidArgument unless every subscriber can read the value. It may be empty.
 func CheckPresence(value []byte) error {
 	if len(value) > maxPresenceValue {
-		return rpc.Errorf(rpc.InvalidArgument, "a presence value of %d bytes; want at most %d", len(value), maxPresenceValue)
+		return visibility.Errorf(rpc.InvalidArgument, "a presence value of %d bytes; want at most %d", len(value), maxPresenceValue)
 	} else if len(value) == 0 {
 		return nil
 	}
 	if _, err := jsonpack.ToJSON(value); err != nil {
-		return rpc.Errorf(rpc.InvalidArgument, "a presence value must be convertible to JSON: %v", err)
+		return visibility.Errorf(rpc.InvalidArgument, "a presence value must be convertible to JSON: %v", err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -183,11 +184,11 @@ func (p *Presence) Set(value []byte) error {
 
 	growth := p.sizeOf(value) - p.sizeOf(p.value)
 	if p.isUser && r.userSizes[p.user]+growth > maxUserSize {
-		return rpc.Errorf(rpc.ResourceExhausted,
+		return visibility.Errorf(rpc.ResourceExhausted,
 			"this user's presence in %.128q would exceed %d bytes; close some subscriptions", r.key, maxUserSize)
 	}
 	if r.size+growth > r.all.MaxSize {
-		return rpc.Errorf(rpc.ResourceExhausted,
+		return visibility.Errorf(rpc.ResourceExhausted,
 			"the presence set of %.128q would exceed %d bytes; use smaller values or more keys", r.key, r.all.MaxSize)
 	}
 

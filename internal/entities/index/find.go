@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/rpc"
@@ -119,7 +120,7 @@ func decodeCursor(cursor string) *store.Match {
 }
 
 func invalid(format string, args ...any) error {
-	return rpc.Errorf(rpc.InvalidArgument, format, args...)
+	return visibility.Errorf(rpc.InvalidArgument, format, args...)
 }
 
 // newQuery checks a request, and returns its query without the range and the limit.

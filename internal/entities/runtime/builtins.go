@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -12,11 +13,12 @@ import (
 
 // serveBuiltins registers the methods of entityrpc.Methods. None of them decodes the state.
 func (k *Kind) serveBuiltins() error {
-	k.builtin.List.Handle(k.node, k.list)
-	k.builtin.Inspect.Handle(k.node, k.maxBody, k.inspect)
-	k.builtin.InspectRows.Handle(k.node, k.maxBody, k.inspectRows)
-	k.builtin.Find.Handle(k.node, k.find)
-	k.builtin.Watch.Handle(k.node, k.watch)
+	registrar := visibility.Hiding(k.node)
+	k.builtin.List.Handle(registrar, k.list)
+	k.builtin.Inspect.Handle(registrar, k.maxBody, k.inspect)
+	k.builtin.InspectRows.Handle(registrar, k.maxBody, k.inspectRows)
+	k.builtin.Find.Handle(registrar, k.find)
+	k.builtin.Watch.Handle(registrar, k.watch)
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
 		return k.node.Register(k.handler(&Method{Spec: spec, NewReply: func() any { return new(struct{}) }, Handle: fn}))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
@@ -47,7 +48,7 @@ func (c *call) overloaded(cause error) *rpc.Error {
 	case mailbox.ErrShed:
 		counter, err.Message = &k.stats.shed, fmt.Sprintf("%s is overloaded: %v", c, cause)
 	case backend.ErrTooManyEntities:
-		err = rpc.Errorf(rpc.ResourceExhausted, "node %s has reached its limit of %d entities of %s", k.node.Name(), k.cfg.MaxEntities, k.cfg.Name)
+		err = rpc.Errorf(rpc.ResourceExhausted, "the node has reached its limit of %d entities of %s", k.cfg.MaxEntities, k.cfg.Name)
 	}
 	counter.Add(1)
 	k.log.Warn().Str("kind", k.cfg.Name).Str("key", c.Key[:min(len(c.Key), 128)]).Str("reason", err.Message).Msg("overloaded entity rejected a call")
@@ -71,7 +72,8 @@ func (r *Run) Refuse(err *rpc.Error) error {
 
 // Abort returns the error of a call that must not run again, because it has sent chunks.
 func (r *Run) Abort(why string) error {
-	return rpc.Errorf(rpc.Aborted, "%s: %s during the streamed reply; nothing was committed", r.call, why).After(rpc.NeverRetry)
+	err := rpc.Errorf(rpc.Aborted, "%s: %s during the streamed reply; nothing was committed", r.call, why)
+	return visibility.Hide(err.After(rpc.NeverRetry))
 }
 
 // StateError counts and logs a state that this node cannot read or write. It returns err with the

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
@@ -45,7 +46,7 @@ func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc
 	if err := k.host.env.Policy.CheckCaller(ctx, k.builtin.Find.Name(), req.KeyPrefix); err != nil {
 		return nil, err
 	} else if !k.cfg.Durable {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is in memory; only durable kinds have indexes", k.cfg.Name)
+		return nil, visibility.Errorf(rpc.InvalidArgument, "%s is in memory; only durable kinds have indexes", k.cfg.Name)
 	}
 	kind := k.Describe()
 	if !slices.ContainsFunc(kind.Indexes, func(x entityrpc.Index) bool { return x.Name == req.Index }) { // a newer app may have it

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
@@ -168,7 +169,10 @@ func (k *Kind) Handle(m *Method) error {
 
 // handler accepts ids for the queries of a durable kind too, so that all its calls are retried alike.
 func (k *Kind) handler(m *Method) *rpc.Handler {
-	h := &rpc.Handler{Spec: m.Spec, Serve: func(ctx context.Context, req any) (any, error) { return k.serve(ctx, m, req) }}
+	h := &rpc.Handler{Spec: m.Spec, Serve: func(ctx context.Context, req any) (any, error) {
+		reply, err := k.serve(ctx, m, req)
+		return reply, visibility.Hide(err)
+	}}
 	if !m.Query {
 		inbound.UseMailboxes(h)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	"github.com/meshnode/meshnode/node"
@@ -66,7 +67,7 @@ func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve)
 			return k.serve(ctx, &one, req)
 		})
 	}
-	return k.node.Register(h)
+	return visibility.Hiding(k.node).Register(h)
 }
 
 // Local runs a handler for a durable entity on this node, whether or not it owns the key. It stores no outcome, so

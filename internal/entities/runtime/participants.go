@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/loan"
@@ -60,9 +61,9 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 		}
 		keys, ok := c.method.KeysOf(req, p)
 		if len(keys) > maxListed {
-			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), maxListed, maxParticipants)
+			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: the field %q lists %d keys; want at most %d keys, and %d participants", c.Info.Method, p.Field, len(keys), maxListed, maxParticipants)
 		} else if !ok || slices.ContainsFunc(keys, func(key string) bool { return key == "" || len(key) > store.MaxKey }) {
-			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
+			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: the field %q must hold the key of a participant, or a list of keys; a key is a string of 1 to %d bytes", c.Info.Method, p.Field, store.MaxKey)
 		}
 		for _, key := range keys {
 			ids = append(ids, store.EntityID{Kind: p.Kind, Key: key})
@@ -70,14 +71,14 @@ func (c *call) newTransaction() (t *transaction, all []store.EntityID, err error
 	}
 	slices.SortFunc(ids, loan.Compare)
 	if ids = slices.Compact(ids); len(ids) > maxParticipants {
-		return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s has %d participants; want at most %d, so use several calls or messages", c.Info.Method, len(ids), maxParticipants)
+		return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s has %d participants; want at most %d, so use several calls or messages", c.Info.Method, len(ids), maxParticipants)
 	}
 	all = append(make([]store.EntityID, 0, 1+len(ids)), c.entityID())
 	for _, id := range ids {
 		if id != all[0] {
 			all = append(all, id)
 		} else if !c.method.Query { // the handler's own copy of the state would overwrite the participant's
-			return nil, nil, rpc.Errorf(rpc.InvalidArgument, "%s: %s cannot be its own participant; name another key", c.Info.Method, c)
+			return nil, nil, visibility.Errorf(rpc.InvalidArgument, "%s: %s cannot be its own participant; name another key", c.Info.Method, c)
 		}
 	}
 	c.Trace.SetParticipants(len(ids))

@@ -9,6 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -86,7 +87,7 @@ func (w *watcher) authorize(resumed bool) error {
 		return rpc.Errorf(code, "%s has failed; see the log", m.Spec.Name())
 	} else if err != nil || !isTrue(reply) {
 		k.stats.subscriptionsDenied.Add(1)
-		return rpc.Errorf(rpc.PermissionDenied, "%s has not admitted the subscriber to %.128q", m.Spec.Name(), w.call.Key)
+		return visibility.Errorf(rpc.PermissionDenied, "%s has not admitted the subscriber to %.128q", m.Spec.Name(), w.call.Key)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/relay"
 	"github.com/meshnode/meshnode/rpc"
@@ -11,7 +12,7 @@ import (
 // query runs the handler on the last committed state. It has no effects, so it needs no machine.
 func (c *call) query() (reply any, err error) {
 	if c.machine.explicit {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
+		return nil, visibility.Errorf(rpc.InvalidArgument, "%s is a query, so it takes no idempotency key", c.Info.Method)
 	}
 	if !c.RelayAttempted {
 		c.kind.stats.queries.Add(1)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/memory"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
@@ -192,7 +193,7 @@ func (r *Run) invoke() (err error) {
 		}
 	}()
 	r.reply, err = r.call.method.Handle(r, req)
-	return err
+	return visibility.Show(err)
 }
 
 // invokeStreamed succeeds only once the caller has all chunks.

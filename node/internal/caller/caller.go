@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/traffic/budget"
 	"github.com/meshnode/meshnode/node/internal/guard"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -84,7 +85,9 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Caller {
 	if next == nil {
 		next = c.dispatch
 	}
-	c.invoker = dispatch.ChainClient(cfg.Interceptors, next)
+	c.invoker = dispatch.ChainClient(cfg.Interceptors, func(ctx context.Context, call *rpc.Call) error {
+		return visibility.Hide(next(ctx, call))
+	})
 	return c
 }
 
@@ -103,12 +106,21 @@ func (c *Caller) IDs() *dedup.Methods { return &c.ids }
 // Invoke makes a call or opens a stream, through the client interceptors unless it skips them.
 func (c *Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	if len(c.cfg.Interceptors) > 0 && rpcstate.OfCall(call).RelayedPeer == nil && (c.cfg.Skip == nil || !c.skips(ctx, call)) {
-		return c.invokeIntercepted(ctx, call)
+		return interceptorsError(c.invokeIntercepted(ctx, call))
 	}
 	if c.cfg.Next != nil {
-		return c.cfg.Next(ctx, call)
+		return visibility.Hide(c.cfg.Next(ctx, call))
 	}
-	return c.dispatch(ctx, call)
+	return visibility.Hide(c.dispatch(ctx, call))
+}
+
+// interceptorsError decides the visibility of an error that the client interceptors have created. It counts as the
+// application's answer if the call was made.
+func interceptorsError(err error) error {
+	if err == nil || rpc.NotExecuted(err) {
+		return visibility.Hide(err)
+	}
+	return visibility.Show(err)
 }
 
 // Direct sends a client's call to its destination node, skipping the interceptors. It does not wait

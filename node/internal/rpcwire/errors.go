@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
@@ -37,6 +38,7 @@ func ErrorOf(reply *transport.Reply) *rpc.Error {
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
 	rpcstate.OfError(e).Interrupted, rpcstate.OfError(e).HTTPStatus = reply.Meta.Aborted, reply.Meta.HTTPStatus
+	visibility.Restore(e, reply.Meta.Public)
 	if reply.Meta.Refused {
 		rpcstate.OfError(e).StoreTime = reply.Meta.StoreTime
 	}

@@ -81,7 +81,7 @@ func (s *Server) acquireTicket(h *handler, p rpc.Priority) (ticket, *rpc.Error) 
 	if !ok {
 		s.stats.Add(stats.Shed)
 		s.overloadLog.Warn().Str("service", wire.ServiceOf(h.Spec.Name())).Int64("retry_ms", retryAfter.Milliseconds()).Msg("concurrency limit reached; rejecting calls")
-		e := rpc.Errorf(rpc.ResourceExhausted, "node %s is overloaded: service %s is at its concurrency limit", s.cfg.Name, wire.ServiceOf(h.Spec.Name()))
+		e := rpc.Errorf(rpc.ResourceExhausted, "the node is overloaded: service %s is at its concurrency limit", wire.ServiceOf(h.Spec.Name()))
 		e.RetryAfter = retryAfter
 		return ticket{}, e
 	}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 	"github.com/meshnode/meshnode/internal/traffic/rebalance"
 	"github.com/meshnode/meshnode/node/internal/inflight"
@@ -53,7 +55,15 @@ func (s *Server) handle(ctx *callContext, h *handler, req any) (any, error) {
 		// Returned unchanged, the error would look like the caller's own timeout or cancellation.
 		err = dispatch.HandlerError(ctx, err)
 	}
+	if err != nil && answeredByApplication(&ctx.Info) {
+		err = visibility.Show(err)
+	}
 	return reply, err
+}
+
+// answeredByApplication reports whether an undecided error of a call's handler comes from the application.
+func answeredByApplication(info *rpc.Info) bool {
+	return !strings.HasPrefix(info.Method, "mesh.") && !rpcstate.OfInfo(info).Refused()
 }
 
 // run runs and times a handler under Guard.Protect, and passes the outcome to done.
@@ -83,7 +93,7 @@ func messageMeta(format string, args ...any) *wire.Meta {
 func errorMeta(key Key, e *rpc.Error) *wire.Meta {
 	return &wire.Meta{
 		Partition: wire.NoPartition, Message: []byte(e.Message), Takeover: key.Takeover, Pushback: dispatch.Pushback(e),
-		HTTPStatus: rpcstate.OfError(e).HTTPStatus,
+		HTTPStatus: rpcstate.OfError(e).HTTPStatus, Public: visibility.IsPublic(e),
 	}
 }
 

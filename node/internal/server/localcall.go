@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/node/internal/handoff"
 	"github.com/meshnode/meshnode/node/internal/inflight"
 	"github.com/meshnode/meshnode/node/internal/stats"
@@ -145,6 +146,7 @@ func copyError(e *rpc.Error, limit int) *rpc.Error {
 	}
 	clone := &rpc.Error{Code: e.Code, Message: truncateMessage(e.Message), RetryAfter: dispatch.RetryAfterOf(dispatch.Pushback(e))}
 	rpcstate.OfError(clone).HTTPStatus = rpcstate.OfError(e).HTTPStatus
+	visibility.Restore(clone, visibility.IsPublic(e))
 	if len(e.Detail) > 0 {
 		clone.Detail = bytes.Clone(e.Detail)
 	}

@@ -31,7 +31,7 @@ func relayedReplyMeta(m *wire.Meta, peer string) wire.Meta {
 	meta := wire.Meta{
 		Partition: wire.NoPartition, Fingerprint: m.Fingerprint, Refused: m.Refused, Owner: m.Owner,
 		Message: m.Message, Encoding: m.Encoding, Pushback: m.Pushback, Takeover: wire.Relayed, Consumed: m.Consumed, User: m.User,
-		StoreTime: m.StoreTime, Aborted: m.Aborted, HTTPStatus: m.HTTPStatus,
+		StoreTime: m.StoreTime, Aborted: m.Aborted, HTTPStatus: m.HTTPStatus, Public: m.Public,
 	}
 	if m.Takeover == wire.ServedByFallback {
 		meta.Takeover = wire.ServedByFallback

@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func TestBadHelloIsNamedAndLeavesOthersRunning(t *testing.T) {
@@ -232,6 +234,20 @@ func TestHandlerQueriesOtherEntities(t *testing.T) {
 		}
 		e.expect(a.call("Ask", "0", `"query": {"method": "counter.Add", "key": "1"}`), "counter.Add is not a query")
 		e.expect(a.call("Ask", "0", `"query": {"method": "mesh.Leave", "key": "1"}`), "cannot query mesh.Leave")
+	})
+}
+
+func TestAppThatMayPassOnAHiddenErrorIsNotShownToUsers(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.startSDK("a", 1)
+		tooLong := strings.Repeat("k", wire.MaxKey+1) // the node answers the query with 400
+		for key, public := range map[string]bool{"k": true, tooLong: false} {
+			query := fmt.Sprintf(`"query": {"method": "counter.Get", "key": %q}`, key)
+			_, err := entity.NewMethod[string, []byte](counters, "Reject").Call(e.Context(), a.Node, "0", &query)
+			if failed := rpc.AsError(err); failed == nil || failed.Message != "rejected" || visibility.IsPublic(failed) != public {
+				e.Errorf("after a query with a key of %d bytes: %v; want public: %v", len(key), err, public)
+			}
+		}
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/appconn"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -202,6 +203,9 @@ func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *app
 	}
 	if p, ok := err.(*appproto.Problem); ok {
 		err = statusError(&http.Response{StatusCode: p.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, p.Body)
+		if p.Hidden {
+			err = visibility.Hide(err)
+		}
 	}
 	return resp, err
 }

@@ -220,6 +220,15 @@ func (p *sdkProcess) handle(id int, call *sdkCall) {
 			lines = before + strings.Repeat("x", appproto.MaxResponse) + after
 		}
 		p.out <- lines
+	case "Reject": // like Ask, but it then fails with the status 400
+		answers := make(chan string, 1)
+		p.answers.Store(id, answers)
+		send(`"seq": 1, %s`, call.Request)
+		select {
+		case <-answers:
+			send(`"error": {"status": 400, "detail": "rejected"}`)
+		case <-p.ctx.Done():
+		}
 	case "Ask": // the request is that to the node, and the reply the node's answer
 		answers := make(chan string, 1)
 		p.answers.Store(id, answers)

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -205,6 +206,7 @@ type storedError struct {
 	Message    string   `msgpack:"m"`
 	Detail     []byte   `msgpack:"d,omitempty"`
 	HTTPStatus uint16   `msgpack:"h,omitempty"`
+	Public     bool     `msgpack:"p,omitempty"`
 }
 
 // fingerprint hashes the call's method and request.
@@ -239,6 +241,7 @@ func encodeResult(c *backend.Call, outcome backend.Outcome) []byte {
 		Message:    outcome.Err.Message,
 		Detail:     outcome.Err.Detail,
 		HTTPStatus: httpstatus.Exact(outcome.Err),
+		Public:     visibility.IsPublic(outcome.Err),
 	})
 	return b
 }
@@ -256,7 +259,7 @@ func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
 		var sameCaller bool
 		rest, sameCaller = bytes.CutPrefix(rest, storedCaller(c))
 		if !sameCaller {
-			return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition,
+			return backend.Outcome{Err: visibility.Errorf(rpc.FailedPrecondition,
 				"the idempotency key %q was used by another caller of %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 		}
 	}
@@ -266,7 +269,7 @@ func (b *Backend) decodeResult(c *backend.Call, result []byte) backend.Outcome {
 		return damagedResult(c)
 	}
 	if c.ID.Explicit() && storedFingerprint != fingerprint(c) {
-		return backend.Outcome{Err: rpc.Errorf(rpc.FailedPrecondition,
+		return backend.Outcome{Err: visibility.Errorf(rpc.FailedPrecondition,
 			"the idempotency key %q was used for a different request to %s %.128q", c.ID.Token, b.cfg.Kind, c.Key)}
 	}
 	return outcome
@@ -289,6 +292,7 @@ func decodeOutcome(b []byte) (outcome backend.Outcome, ok bool) {
 		}
 		err := &rpc.Error{Code: stored.Code, Message: stored.Message, Detail: stored.Detail}
 		httpstatus.Restore(err, stored.HTTPStatus)
+		visibility.Restore(err, stored.Public)
 		return backend.Outcome{Err: err}, true
 	}
 	return backend.Outcome{}, false

@@ -1,0 +1,85 @@
+// Package visibility records in an error whether end users may see its text. The gateway shows them only public errors.
+//
+// An error starts undecided, and the first decision stands, also across nodes and in stored outcomes:
+//
+//   - Show makes it public where it leaves the application's code.
+//   - Hide hides it where it leaves the mesh's code. So an error of the mesh stays hidden if a handler passes it on.
+//   - Errorf creates one of the few public errors of the mesh.
+//
+// Only a rejection of the request can be public. Other errors may quote an exception, even if they are the application's.
+package visibility
+
+import (
+	"context"
+
+	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// Errorf is rpc.Errorf for an error that describes only the request: it names no node, and quotes no other error.
+func Errorf(code rpc.Code, format string, args ...any) *rpc.Error {
+	e := rpc.Errorf(code, format, args...)
+	Restore(e, true)
+	return e
+}
+
+// Show returns err, or a public copy if it is an undecided rejection.
+func Show(err error) error { return decide(err, rpcstate.Public) }
+
+// Hide returns err, or a hidden copy if it is an undecided rejection.
+func Hide(err error) error { return decide(err, rpcstate.Hidden) }
+
+func decide(err error, v rpcstate.Visibility) error {
+	if err == nil {
+		return nil
+	}
+	e := rpc.AsError(err)
+	if !isRejection(e.Code) || rpcstate.OfError(e).Visibility != rpcstate.Undecided {
+		return err
+	}
+	decided := *e // e may be a variable that all calls share
+	rpcstate.OfError(&decided).Visibility = v
+	rpcstate.OfError(&decided).Original = e
+	return &decided
+}
+
+// isRejection reports whether a code blames the request, like an HTTP status of the class 4xx.
+func isRejection(code rpc.Code) bool {
+	switch code {
+	case rpc.InvalidArgument, rpc.NotFound, rpc.AlreadyExists, rpc.PermissionDenied, rpc.ResourceExhausted,
+		rpc.FailedPrecondition, rpc.Aborted, rpc.Unauthenticated:
+		return true
+	}
+	return false
+}
+
+// IsPublic reports whether users may see the message and the detail of e.
+func IsPublic(e *rpc.Error) bool {
+	return rpcstate.OfError(e).Visibility == rpcstate.Public && isRejection(e.Code)
+}
+
+// IsHidden reports whether e has been hidden, as opposed to being public or undecided.
+func IsHidden(e *rpc.Error) bool { return rpcstate.OfError(e).Visibility == rpcstate.Hidden }
+
+// Restore sets what IsPublic has reported on a new e, which was decoded from the wire or the store.
+func Restore(e *rpc.Error, public bool) {
+	rpcstate.OfError(e).Visibility = rpcstate.Hidden
+	if public {
+		rpcstate.OfError(e).Visibility = rpcstate.Public
+	}
+}
+
+// Hiding returns a registrar for the mesh's own handlers, which hides their errors. The server takes the errors of
+// other handlers for the application's, except in the namespace mesh.
+func Hiding(r rpc.Registrar) rpc.Registrar { return hiding{r} }
+
+type hiding struct{ rpc.Registrar }
+
+func (r hiding) Register(h *rpc.Handler) error {
+	wrapped := *h
+	wrapped.Serve = func(ctx context.Context, req any) (any, error) {
+		reply, err := h.Serve(ctx, req)
+		return reply, Hide(err)
+	}
+	return r.Registrar.Register(&wrapped)
+}
