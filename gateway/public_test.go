@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -14,11 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/meshnode/meshnode/gateway/internal/format"
-	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/gateway/internal/usertoken"
-	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -175,50 +170,6 @@ func TestDevIssuesTokensToLocalPages(t *testing.T) {
 		l.wantStatus(401, "GET", l.urls[0]+"/v1/members", "Origin", page)
 		l.wantStatus(400, "POST", l.urls[0]+"/v1/dev/token")
 		l.wantStatus(403, "POST", l.urls[0]+"/v1/dev/token", "Origin", "http://localhost.evil.example")
-	})
-}
-
-func TestErrorsRevealNoInternalsToUsers(t *testing.T) {
-	testcluster.Run(t, func(t *testing.T) {
-		fromApp := func(status int) error {
-			e := httpstatus.Errorf(status, "secret")
-			e.Detail = mustGet(rpc.Encode(nil, "secret"))
-			return e
-		}
-		failures := map[string]error{
-			"deliberate": fromApp(422), "exception": fromApp(500), "plain": errors.New("secret"), "panic": nil, "refused": nil,
-			"stream": rpc.Errorf(rpc.Aborted, "secret").After(rpc.NeverRetry),
-			"store":  rpc.Errorf(rpc.Unavailable, "secret"), "overload": rpc.Errorf(rpc.ResourceExhausted, "node secret is overloaded"),
-		}
-		l := newHarness(t, 0, Config{})
-		l.Setup = func(n *node.Node) {
-			rpc.NewMethod[string, int]("x.Fail").Handle(n, func(ctx context.Context, name *string) (*int, error) {
-				switch *name {
-				case "panic":
-					panic("secret")
-				case "refused":
-					return nil, dispatch.Refuse(ctx, rpc.Errorf(rpc.FailedPrecondition, "secret"))
-				}
-				return nil, failures[*name]
-			})
-		}
-		l.add(Config{})
-		private, public := l.listenForUsers(Config{}, "x.Fail")
-		for name := range failures {
-			const path = "/v1/call/x.Fail?key=alice"
-			want := decoded[problem.Problem](t, l.send("POST", private+path, `"`+name+`"`))
-			if name != "deliberate" {
-				want.Detail, want.Data = strings.ToLower(want.Title), nil
-			}
-			if a := l.send("POST", public+path, `"`+name+`"`, signedIn("alice")...); a.body != string(format.Line(want)) {
-				t.Errorf("%s: %s; want %s", name, a.body, format.Line(want))
-			}
-		}
-		_ = l.nodes[0].Stop(t.Context())
-		w := httptest.NewRecorder()
-		if New(l.nodes[0], Config{}).public.router.ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil)); w.Body.String() != "not ready\n" {
-			t.Error(w.Body)
-		}
 	})
 }
 

@@ -1,0 +1,157 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/format"
+	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/rest"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/checks/testcluster"
+	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// secret is the text of the errors in these tests. Like many errors of the mesh, it names a node.
+const secret = "node secret"
+
+func errorOfApp(status int) error {
+	e := httpstatus.Errorf(status, secret)
+	e.Detail = mustGet(rpc.Encode(nil, "secret"))
+	return e
+}
+
+// failAs fails in the named way. The errors that it passes on do not contain "node ".
+func failAs(ctx context.Context, n *node.Node, name string) error {
+	switch name {
+	case "deliberate":
+		return errorOfApp(422)
+	case "deliberate limit":
+		return rpc.Errorf(rpc.ResourceExhausted, secret)
+	case "wrapped code":
+		return fmt.Errorf("%s: %w", secret, rpc.NotFound)
+	case "passed on from an app":
+		_, err := failPlain.Call(ctx, n, new("deliberate"), rpc.Key("other"))
+		return err
+	case "passed on from the caller":
+		_, err := failPlain.Call(ctx, n, new(""), rpc.Peer("secret"))
+		return fmt.Errorf("wrapped: %w", err)
+	case "passed on from a refusal":
+		_, err := failPlain.Call(ctx, n, new(""), rpc.Key("other"), rpc.OnBehalf(rpc.Identity{Name: "secret", Role: rpc.RoleRead}))
+		return err
+	case "refused":
+		return dispatch.Refuse(ctx, rpc.Errorf(rpc.FailedPrecondition, "secret"))
+	case "exception":
+		return errorOfApp(500)
+	case "store":
+		return rpc.Errorf(rpc.Unavailable, "secret")
+	case "panic":
+		panic("secret")
+	}
+	return errors.New("secret")
+}
+
+var (
+	failPlain  = rpc.NewMethod[string, int]("x.Fail")
+	failKind   = entity.New[int]("ledger")
+	failEntity = entity.NewMethod[string, int](failKind, "Fail")
+)
+
+// newFailingHarness serves both methods on two nodes, and returns the listeners of a gateway on the first.
+func newFailingHarness(t *testing.T) (l *harness, private, public string) {
+	l = newHarness(t, 0, Config{})
+	shared := store.NewMemory()
+	l.Setup = func(n *node.Node) {
+		failPlain.Handle(n, func(ctx context.Context, name *string) (*int, error) { return nil, failAs(ctx, n, *name) })
+		failEntity.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, _ *int, name *string) (*int, error) {
+			return nil, failAs(ctx, n, *name)
+		})
+	}
+	l.add(Config{})
+	l.add(Config{})
+	time.Sleep(2 * time.Second)
+	private, public = l.listenForUsers(Config{}, "x.Fail", "ledger.Fail")
+	return l, private, public
+}
+
+// keyOn returns a key of the user alice that a node owns.
+func (l *harness) keyOn(service, owner string) string {
+	for i := 0; ; i++ {
+		key := fmt.Sprint("alice/", i)
+		if _, name := l.nodes[0].TableOf(service).Lookup(key); name == owner {
+			return key
+		}
+	}
+}
+
+func TestUsersSeeOnlyTheApplicationsRejections(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l, private, public := newFailingHarness(t)
+		shown := []string{"deliberate", "deliberate limit", "wrapped code", "passed on from an app"}
+		hidden := []string{"passed on from the caller", "passed on from a refusal", "refused", "exception", "store", "panic", "plain"}
+		for _, service := range []string{"x", "ledger"} {
+			for _, owner := range []string{"a", "b"} {
+				path := "/v1/call/" + service + ".Fail?key=" + l.keyOn(service, owner)
+				for _, name := range slices.Concat(shown, hidden) {
+					want := decoded[problem.Problem](t, l.send("POST", private+path, strconv.Quote(name)))
+					if name != "panic" && !strings.Contains(want.Detail, "secret") {
+						t.Errorf("%s on %s, %s: a backend gets %+v", service, owner, name, want)
+					}
+					if slices.Contains(hidden, name) {
+						want.Detail = strings.ToLower(want.Title)
+						want.Data = nil
+					}
+					if want.Status == http.StatusForbidden {
+						want.Detail = "this user may not use this method with this key"
+					}
+					if a := l.send("POST", public+path, strconv.Quote(name), signedIn("alice")...); a.body != string(format.Line(want)) {
+						t.Errorf("%s on %s, %s: %s; want %s", service, owner, name, a.body, format.Line(want))
+					}
+				}
+			}
+		}
+	})
+}
+
+func TestStoredErrorsKeepTheirVisibility(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l, _, public := newFailingHarness(t)
+		for name, shown := range map[string]bool{"deliberate": true, "passed on from the caller": false} {
+			for _, query := range []string{"", "&durable"} { // a call's outcome, and a dead letter
+				for range 2 { // the second gets what the first has stored
+					headers := signedIn("alice", rest.IdempotencyHeader, name+query)
+					a := l.send("POST", public+"/v1/call/ledger.Fail?key=alice"+query, strconv.Quote(name), headers...)
+					p := decoded[problem.Problem](t, a)
+					if shown && p.Detail != secret || !shown && p.Detail != "not found" {
+						t.Errorf("%s%s: %s", name, query, a.body)
+					}
+				}
+			}
+		}
+		a := l.send("POST", public+"/v1/call/ledger.Fail?key=alice", `"other"`, signedIn("alice", rest.IdempotencyHeader, "deliberate")...)
+		if !strings.Contains(a.body, "was used for a different request") {
+			t.Errorf("a public error of the mesh: %s", a.body)
+		}
+	})
+}
+
+func TestPublicReadinessGivesNoReason(t *testing.T) {
+	t.Parallel()
+	w := httptest.NewRecorder()
+	newIdleGateway(t).public.router.ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil))
+	if w.Body.String() != "not ready\n" {
+		t.Error(w.Body)
+	}
+}
