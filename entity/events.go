@@ -119,7 +119,8 @@ func (e Events[E]) SubscribeWith(ctx context.Context, c rpc.Caller, key, after s
 func newNotice[E any](e *entityrpc.Event, set presenceSet) (Notice[E], error) {
 	n := Notice[E]{ID: e.ID(), Seq: e.Position.Seq, Transient: e.Transient, Gap: e.Type == entityrpc.TypeGap, Missed: e.Missed}
 	if e.Type == entityrpc.TypePresence {
-		n.Presence, n.Transient = set.apply(e), true
+		n.Presence = set.apply(e)
+		n.Transient = true
 	}
 	if e.Type == entityrpc.TypeEvent {
 		n.Event = new(E)

@@ -55,12 +55,15 @@ func New[S any](name string, opts ...Option) Kind[S] {
 		k.codec, err = statecodec.New[S](name)
 	}
 	k.require(err == nil, "%v", err)
-	k.builtin, k.cfg.NewState, k.cfg.IndexState = entityrpc.Of(name), k.codec.Initial, k.indexState
+	k.builtin = entityrpc.Of(name)
+	k.cfg.NewState = k.codec.Initial
+	k.cfg.IndexState = k.indexState
 	for _, o := range opts {
 		o(k)
 	}
 	k.cfg.Schema = k.codec.Schema
-	cfg, moves := &k.cfg, &k.cfg.Memory
+	cfg := &k.cfg
+	moves := &k.cfg.Memory
 	k.require(!cfg.Durable || moves.Merge == nil && !moves.Takeovers && moves.InterruptAfter == 0,
 		"Merge, Takeovers and InterruptAfter need InMemory, because a durable kind has no handoff")
 	k.require(min(cfg.Expire, cfg.Idle, moves.InterruptAfter) >= 0 && min(cfg.MaxQueued, cfg.MaxEntities) >= 0, "an option has a negative value")

@@ -252,7 +252,8 @@ func (c *Cluster) hasLeft() bool {
 // probe intervals. They have no effect.
 func (c *Cluster) Stop() {
 	c.life.mu.Lock()
-	was, left := c.life.phase, c.life.leaving
+	was := c.life.phase
+	left := c.life.leaving
 	c.life.phase = phaseStopped
 	c.life.mu.Unlock()
 	switch was {
@@ -314,7 +315,9 @@ func (c *Cluster) Members(ctx context.Context) ([]member.Info, error) {
 		if err != nil || !s.Live() && s.Name != c.cfg.Name && c.roster.Since(s.Name).IsZero() { // invalid, or removed by Forget
 			continue
 		}
-		m.Health, m.Incarnation, m.Since = s.Health, swim.RelativeIncarnation(m.Boot, s.Incarnation), c.roster.Since(s.Name)
+		m.Health = s.Health
+		m.Incarnation = swim.RelativeIncarnation(m.Boot, s.Incarnation)
+		m.Since = c.roster.Since(s.Name)
 		m.UDPBlocked = s.Live() && c.updates.packetLoss.has(s.Name, m.Boot)
 		members = append(members, m)
 	}

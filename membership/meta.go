@@ -23,7 +23,8 @@ func (o *ownMeta) set(meta member.Meta) error {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.meta, o.encoded = meta, encoded
+	o.meta = meta
+	o.encoded = encoded
 	return nil
 }
 
@@ -58,7 +59,8 @@ func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	c.own.updating <- struct{}{}
 	defer func() { <-c.own.updating }()
 	c.life.mu.Lock()
-	phase, left := c.life.phase, c.life.leaving != nil
+	phase := c.life.phase
+	left := c.life.leaving != nil
 	c.life.mu.Unlock()
 	switch {
 	case phase == phaseStopped:
@@ -69,7 +71,9 @@ func (c *Cluster) UpdateMeta(edit func(*member.Meta)) error {
 	old := c.own.get()
 	meta := old
 	edit(&meta)
-	meta.Boot, meta.Protocol, meta.Params = old.Boot, old.Protocol, old.Params
+	meta.Boot = old.Boot
+	meta.Protocol = old.Protocol
+	meta.Params = old.Params
 	if meta == old {
 		return nil
 	}

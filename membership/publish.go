@@ -82,7 +82,8 @@ func (c *Cluster) publishLoop() {
 // with the channel that Sync waits on.
 func (c *Cluster) coalesce() chan<- struct{} {
 	pause, longest := publishDelays(len(c.publish.snap.Load().Members))
-	quiet, limit := time.NewTimer(pause), time.NewTimer(longest)
+	quiet := time.NewTimer(pause)
+	limit := time.NewTimer(longest)
 	defer quiet.Stop()
 	defer limit.Stop()
 	for {

@@ -64,7 +64,8 @@ func (n *Node) beginStop() (first, running bool) {
 	l := &n.life
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	first, l.stopping = !l.stopping, true
+	first = !l.stopping
+	l.stopping = true
 	if first {
 		n.router.MarkStopping()
 		close(l.leaving)
@@ -218,7 +219,9 @@ func (n *Node) startGossip(ctx context.Context, port *portmux.Port) (*membership
 		if err != nil {
 			return nil, fmt.Errorf("node %s cannot start: %w", n.cfg.Name, err)
 		}
-		cfg.Join.KnownPeers, cfg.Events.OnChange, knownAt = known, tracker.Observe, tracker.Location()
+		cfg.Join.KnownPeers = known
+		cfg.Events.OnChange = tracker.Observe
+		knownAt = tracker.Location()
 		n.peers.Store(tracker)
 		n.life.tasks.Go(func() { tracker.Run(n.ctx, n.guard, n.log) })
 		if len(known) > 0 {

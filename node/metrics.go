@@ -105,7 +105,10 @@ func (n *Node) collectGossip(s *metrics.Sink) {
 		return
 	}
 	stats, blocked := cluster.Stats()
-	const sent, received = "sent", "received"
+	const (
+		sent     = "sent"
+		received = "received"
+	)
 	s.Family("meshnode_gossip_packets_total", "Gossip packets, by direction. A receive rate of 0 means that UDP is blocked.", "direction")
 	s.Counter(stats.PacketsSent, sent)
 	s.Counter(stats.PacketsReceived, received)

@@ -92,9 +92,11 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, log: cfg.Logger.With().Str("node", cfg.Name).Logger(), stats: stats.New()}
 	n.boot = member.NewBootID(sim.Hooks.Wall(), rand.New(rand.NewPCG(sim.Seed, 0)))
 	n.guard = &guard.Guard{Node: cfg.Name, Log: ratelog.Limit(n.log, 100), Stats: n.stats}
-	n.life.leaving, n.life.stopped = make(chan struct{}), make(chan struct{})
+	n.life.leaving = make(chan struct{})
+	n.life.stopped = make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.keyring, n.budget = builtin.NewKeyring(cfg.Gossip.keys(), cfg.Gossip.Save), connlimit.NewBudget(connlimit.MaxFiles())
+	n.keyring = builtin.NewKeyring(cfg.Gossip.keys(), cfg.Gossip.Save)
+	n.budget = connlimit.NewBudget(connlimit.MaxFiles())
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
 		return nil, bad("%w", err)
 	}
@@ -128,7 +130,9 @@ func New(cfg Config) (*Node, error) {
 
 // wire creates the router, the announcer, the joiner, the server, the caller and their endpoint.
 func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
-	cfg, limits, codec := &n.cfg, &n.cfg.Limits, new(rpcwire.Codec)
+	cfg := &n.cfg
+	limits := &n.cfg.Limits
+	codec := new(rpcwire.Codec)
 	n.router, err = routing.New(n.ctx, routing.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Boot: n.boot, Weight: cfg.Weight, MinMembers: cfg.Join.MinMembers,
 		Connections: limits.Connections,

@@ -79,7 +79,8 @@ func (n *Node) nextTable(h *ownershipHook) (old, table *router.Table) {
 	defer n.life.mu.Unlock()
 	v := n.router.View()
 	if table = v.Announced(h.service); v.Joined && n.ctx.Err() == nil && h.table.Fingerprint() != table.Fingerprint() {
-		old, h.table = h.table, table
+		old = h.table
+		h.table = table
 		return old, table
 	}
 	close(h.running)

@@ -30,7 +30,8 @@ func (w *slogWriter) WriteLevel(level zerolog.Level, line []byte) (n int, err er
 			err = fmt.Errorf("the slog.Handler panicked: %v", p)
 		}
 	}()
-	ctx, at := context.Background(), slogLevel(level)
+	ctx := context.Background()
+	at := slogLevel(level)
 	if !w.to.Enabled(ctx, at) {
 		return len(line), nil
 	}

@@ -48,7 +48,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	var err error // stays nil if the node was not started
 	if cluster := n.router.Cluster(); running && cluster != nil {
 		drained, stateErr := n.leave(bounded, cluster)
-		handlers, err = append(handlers, drained), n.leaveError(ctx, bounded.Err(), stateErr)
+		handlers = append(handlers, drained)
+		err = n.leaveError(ctx, bounded.Err(), stateErr)
 	}
 	n.life.drainErr = err
 	limit, cancel := context.WithDeadline(ctx, due) // unlike bounded, it outlives n.ctx
@@ -176,7 +177,8 @@ func (n *Node) leave(ctx context.Context, cluster *membership.Cluster) (handlers
 	n.waitHooks(early)            // the hooks see the loss of all partitions
 	n.server.Gateway.Drain(early) // first, because its clients call through the caller
 	n.epochs.Leave(early)
-	calls, late := n.caller.Close(), n.server.CloseHandlers()
+	calls := n.caller.Close()
+	late := n.server.CloseHandlers()
 	n.router.Endpoint.Drain(ctx)
 	n.waitHooks(ctx)
 	n.server.Gateway.Drain(ctx)

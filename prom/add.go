@@ -29,7 +29,8 @@ type snapshot []prometheus.Metric
 // function of a GaugeFunc, so it must happen here, where the node recovers from panics.
 func takeSnapshot(c prometheus.Collector) snapshot {
 	var s snapshot
-	ch, drained := make(chan prometheus.Metric), make(chan struct{})
+	ch := make(chan prometheus.Metric)
+	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
 		for m := range ch {
@@ -98,7 +99,12 @@ func (e evaluated) Desc() *prometheus.Desc { return e.desc }
 // Write implements prometheus.Metric.
 func (e evaluated) Write(m *dto.Metric) error {
 	v := e.value
-	m.Label, m.TimestampMs = v.Label, v.TimestampMs
-	m.Gauge, m.Counter, m.Summary, m.Untyped, m.Histogram = v.Gauge, v.Counter, v.Summary, v.Untyped, v.Histogram
+	m.Label = v.Label
+	m.TimestampMs = v.TimestampMs
+	m.Gauge = v.Gauge
+	m.Counter = v.Counter
+	m.Summary = v.Summary
+	m.Untyped = v.Untyped
+	m.Histogram = v.Histogram
 	return e.err
 }

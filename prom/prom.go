@@ -96,7 +96,8 @@ func (h histogram) Write(m *dto.Metric) error {
 	if err := h.Metric.Write(m); err != nil {
 		return err
 	}
-	m.Histogram.Bucket, m.Histogram.CreatedTimestamp = nil, nil
+	m.Histogram.Bucket = nil
+	m.Histogram.CreatedTimestamp = nil
 	for bound, count := range h.counts.ClassicBuckets() {
 		m.Histogram.Bucket = append(m.Histogram.Bucket, &dto.Bucket{CumulativeCount: new(count), UpperBound: new(bound)})
 	}

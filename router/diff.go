@@ -33,7 +33,8 @@ func (t *Table) Diff(old *Table) (Moves, error) {
 		return nil, fmt.Errorf("%w: %d, before %d", errPartitionsDiffer, t.params.Partitions, old.params.Partitions)
 	}
 	kept := t.indexOf(old.members)
-	was, is := old.place().primary, t.place().primary
+	was := old.place().primary
+	is := t.place().primary
 	moved := func(p uint32) bool {
 		if len(is) == 0 || len(was) == 0 {
 			return len(is) != len(was)

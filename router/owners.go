@@ -59,7 +59,8 @@ func (t *Table) pickFew(partition uint32, chosen []int, n int) []int {
 // true of a zone that drops off, unless a better member of it follows.
 func (t *Table) pickBest(salt uint64, chosen []int, n int, distinct bool) []int {
 	var few [fewOwners]candidate
-	best, limit := few[:0], n-len(chosen)
+	best := few[:0]
+	limit := n - len(chosen)
 	var least uint64 // a smaller hash cannot enter best: one comparison rules out nearly all members
 	for member, seed := range t.rank.seeds {
 		if mix64(seed^salt) < least || t.excluded(chosen, member, distinct) {

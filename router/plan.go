@@ -127,12 +127,14 @@ func (o *overlay) owner(partition uint32, home int) int {
 	if o.eligible(partition, home) && o.accepts(salt, home) {
 		return home
 	}
-	best, accepted := candidate{member: -1}, false
+	best := candidate{member: -1}
+	accepted := false
 	for member := range o.weights {
 		if !o.eligible(partition, member) {
 			continue
 		}
-		c, accepts := o.hashed.rank.candidate(salt, member), o.accepts(salt, member)
+		c := o.hashed.rank.candidate(salt, member)
+		accepts := o.accepts(salt, member)
 		if best.member < 0 || accepts && !accepted || accepts == accepted && c.before(&best) {
 			best, accepted = c, accepts
 		}

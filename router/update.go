@@ -116,7 +116,8 @@ func (u *update) copyHeld(index []int32) {
 	}
 	backing := make([]bid, total)
 	for m, r := range capacity {
-		u.held[m], backing = backing[:0:r], backing[r:]
+		u.held[m] = backing[:0:r]
+		backing = backing[r:]
 	}
 	for p, was := range u.was.primary {
 		m := index[was]
@@ -152,7 +153,8 @@ func (u *update) copyQueues(index []int32) {
 	backing := make([]uint32, total)
 	for m, s := range sizes {
 		own := u.queue[m] // the partitions that copyHeld dropped
-		u.queue[m], backing = backing[:0:s], backing[s:]
+		u.queue[m] = backing[:0:s]
+		backing = backing[s:]
 		u.queue[m] = append(u.queue[m], own...)
 	}
 	for _, r := range u.was.rejections {
@@ -185,10 +187,12 @@ func (u *update) prefers(partition uint32, member int) bool {
 	}
 	salt := partitionSalt(partition)
 	if rank := &u.next.rank; rank.logs == nil {
-		a, b := mix64(rank.seeds[member]^salt), mix64(rank.seeds[holder]^salt)
+		a := mix64(rank.seeds[member] ^ salt)
+		b := mix64(rank.seeds[holder] ^ salt)
 		return a > b || a == b && member < holder
 	}
-	a, b := u.next.rank.candidate(salt, member), u.next.rank.candidate(salt, holder)
+	a := u.next.rank.candidate(salt, member)
+	b := u.next.rank.candidate(salt, holder)
 	return a.before(&b)
 }
 
@@ -206,7 +210,8 @@ func (u *update) run() {
 		switch {
 		case len(u.vacant) > 0:
 			m := u.vacant[len(u.vacant)-1]
-			u.vacant, u.isVacant[m] = u.vacant[:len(u.vacant)-1], false
+			u.vacant = u.vacant[:len(u.vacant)-1]
+			u.isVacant[m] = false
 			u.refill(m)
 		case len(u.unassigned) > 0:
 			p := u.unassigned[len(u.unassigned)-1]
@@ -267,7 +272,8 @@ func (u *update) heapify(member int) {
 func (u *update) popWeakest(member int) bid {
 	u.heapify(member)
 	h := u.held[member]
-	weakest, last := h[0], len(h)-1
+	weakest := h[0]
+	last := len(h) - 1
 	h[0] = h[last]
 	u.held[member] = h[:last]
 	u.held[member].siftDown(0)
@@ -298,7 +304,8 @@ func (u *update) compact(member int) {
 	if !u.dirty[member] {
 		return
 	}
-	u.dirty[member], u.heaps[member] = false, false
+	u.dirty[member] = false
+	u.heaps[member] = false
 	u.held[member] = slices.DeleteFunc(u.held[member], func(b bid) bool { return int(u.holder[b.partition]) != member })
 }
 

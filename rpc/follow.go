@@ -47,9 +47,11 @@ func (m Stream[In, Out]) Follow(ctx context.Context, c Caller, key string, resum
 			stopped = c.Done()
 		}
 		for wait := minFollowWait; ; wait = min(2*wait, maxFollowWait) {
-			more, start := true, time.Now()
+			more := true
+			start := time.Now()
 			opened, err := m.each(ctx, c, key, resume(last), opts, func(out *Out) bool {
-				last, wait = out, minFollowWait/2
+				last = out
+				wait = minFollowWait / 2
 				more = yield(out, nil)
 				return more
 			})

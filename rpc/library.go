@@ -62,7 +62,9 @@ var errNotOne = errors.New("its own marshaller did not write one value of msgpac
 // Append implements pack.Library.
 func (library) Append(dst []byte, v reflect.Value, b pack.Bounds) ([]byte, error) {
 	e := encoders.Get().(*encoder)
-	e.buf, e.start, e.err = dst, len(dst), nil
+	e.buf = dst
+	e.start = len(dst)
+	e.err = nil
 	e.scan.Reset(b.Size, b.Depth)
 	// A custom marshaller may have changed the settings.
 	e.enc.Reset(e)

@@ -116,7 +116,10 @@ func storeMessage(ctx context.Context, c Caller, msg messages.Message, sender *I
 }
 
 // The interval between the polls of Await grows from minPoll to maxPoll.
-const minPoll, maxPoll = 4 * time.Millisecond, time.Second
+const (
+	minPoll = 4 * time.Millisecond
+	maxPoll = time.Second
+)
 
 // Await waits for the reply to a message that any node or client has sent. If the message has become a
 // dead letter, Await returns its error. NotExecuted is false for that error, because a dead letter can be
@@ -156,9 +159,11 @@ func awaitMessage(ctx context.Context, c Caller, id string) (reply []byte, err e
 			}
 			return nil, e.normalized()
 		case e == nil && p.Code != OK:
-			reason, reached = (&Error{Code: p.Code, Message: p.Error}).Error(), true
+			reason = (&Error{Code: p.Code, Message: p.Error}).Error()
+			reached = true
 		case e == nil:
-			reason, reached = messages.PendingReason(p.Blocked, p.Attempts, p.Due), true
+			reason = messages.PendingReason(p.Blocked, p.Attempts, p.Due)
+			reached = true
 		case ctx.Err() != nil:
 		case e.transient(), reached && e.Code == Unimplemented: // the nodes with a store may return
 			reason = cmp.Or(reason, e.Error())

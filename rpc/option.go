@@ -180,7 +180,8 @@ func (c *Call) apply(op operation, opts []CallOption) error {
 		case optOnBehalf:
 			c.For = o.caller
 		case optPriority:
-			c.Priority, c.HasPriority = Priority(o.n), true
+			c.Priority = Priority(o.n)
+			c.HasPriority = true
 		}
 	}
 	if c.OwnerOnly && c.Dest.Kind != ToKey {

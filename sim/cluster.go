@@ -203,7 +203,10 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 	}
 	c.mu.Lock()
 	m.observer = cfg.Observer
-	m.node, m.ready, m.failed, m.started = n, false, nil, make(chan struct{})
+	m.node = n
+	m.ready = false
+	m.failed = nil
+	m.started = make(chan struct{})
 	started := m.started
 	c.mu.Unlock()
 	c.tasks.Go(func() {
@@ -219,7 +222,8 @@ func (c *Cluster) boot(ctx context.Context, m *Member, seeds []string, bootstrap
 			m.host.Kill()
 			c.reapLocked(m, n)
 		default:
-			m.ready, m.readyAt = true, time.Now()
+			m.ready = true
+			m.readyAt = time.Now()
 		}
 	})
 	return nil

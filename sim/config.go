@@ -60,7 +60,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Nodes < 0 || c.Nodes > maxNodes {
 		return c, fmt.Errorf("sim: %d nodes; want 1 to %d", c.Nodes, maxNodes)
 	}
-	c.Link, c.Stagger = cmp.Or(c.Link, DefaultLink()), cmp.Or(c.Stagger, defaultStagger)
+	c.Link = cmp.Or(c.Link, DefaultLink())
+	c.Stagger = cmp.Or(c.Stagger, defaultStagger)
 	if c.Seeds <= 0 {
 		c.Seeds = defaultSeeds
 	}

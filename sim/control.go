@@ -50,7 +50,8 @@ func (ctl Control) Ready(i int) (bool, time.Time) {
 // again. It returns the start error, which should be membership.ErrNameTaken.
 func (ctl Control) StartDuplicate(ctx context.Context, i int) error {
 	c := ctl.cluster
-	m, k := c.Member(i), int(c.clientCount.Add(1))-1
+	m := c.Member(i)
+	k := int(c.clientCount.Add(1)) - 1
 	host := c.net.Host(fmt.Sprintf("%s-again%d", m.Name, k), clientAddr(k))
 	return c.runExtra(host, uint64(k)*7919+500_000_009, node.Config{Name: m.Name, Zone: m.Zone}, func(n *node.Node) error {
 		return n.Start(ctx)
@@ -87,7 +88,9 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	cfg.Seeds = c.seedsLocked(extra)
 	c.mu.Unlock()
 	cfg.Bind, cfg.Network = hostPort(host.Addr()), host.Boot()
-	cfg.Profile, cfg.Table, cfg.Logger = c.cfg.Profile, c.cfg.Table, c.cfg.Logger
+	cfg.Profile = c.cfg.Profile
+	cfg.Table = c.cfg.Table
+	cfg.Logger = c.cfg.Logger
 	hooks := c.hooks(extra)
 	hooks.Published = nil
 	cfg.Network = simhook.Network{Network: cfg.Network, Seed: c.cfg.Seed*1_000_003 + salt, Hooks: hooks}

@@ -35,7 +35,8 @@ func (c *Cluster) WaitConverged(ctx context.Context) (time.Duration, error) {
 // tables it compares the membership digests, because a restart does not change the table.
 func (c *Cluster) divergence() string {
 	tables := map[router.Fingerprint][]string{}
-	digests, placements := map[uint64][]string{}, map[uint64][]string{}
+	digests := map[uint64][]string{}
+	placements := map[uint64][]string{}
 	var last *router.Table
 	running := 0
 	for i := range c.Len() {

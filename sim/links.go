@@ -58,7 +58,8 @@ func (c *Cluster) Change(from, to []int, apply func(*Link)) (undo func()) {
 		}
 		return func(h *simnet.Host) bool { return hosts[h] }
 	}
-	a, b := match(from), match(to)
+	a := match(from)
+	b := match(to)
 	id := c.net.AddRule(simnet.Rule{
 		Match: func(x, y *simnet.Host) bool { return x != y && a(x) && b(y) },
 		Apply: func(l *simnet.Link) {

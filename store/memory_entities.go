@@ -26,7 +26,9 @@ func compareMatches(a, b Match) int {
 }
 
 func cloneRecord(r Record) Record {
-	r.State, r.Meta, r.Indexes = bytes.Clone(r.State), bytes.Clone(r.Meta), slices.Clone(r.Indexes)
+	r.State = bytes.Clone(r.State)
+	r.Meta = bytes.Clone(r.Meta)
+	r.Indexes = slices.Clone(r.Indexes)
 	return r
 }
 
@@ -120,7 +122,8 @@ func (e *storedEntity) readRows(q RowQuery) (page []Row) {
 			if !q.Contains(row.Key) {
 				return row.Key == q.To
 			}
-			page, size = append(page, Row{row.Key, bytes.Clone(row.Value)}), size+len(row.Key)+len(row.Value)
+			page = append(page, Row{row.Key, bytes.Clone(row.Value)})
+			size = size + len(row.Key) + len(row.Value)
 			return len(page) < q.Limit && size < PageBytes
 		})
 	}

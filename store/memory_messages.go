@@ -136,7 +136,8 @@ func (t *messageTable) send(m *Message, now time.Time) bool {
 func (t *messageTable) update(u *Update, now time.Time) {
 	m := t.byID[u.ID]
 	t.remove(m)
-	m.Status, m.Progress = u.To, u.Progress
+	m.Status = u.To
+	m.Progress = u.Progress
 	m.Reply = bytes.Clone(u.Reply)
 	at := storedTime(now.Add(u.Delay))
 	switch {
@@ -144,7 +145,10 @@ func (t *messageTable) update(u *Update, now time.Time) {
 		m.expires = at
 	case u.To == Pending && u.From == Dead:
 		t.seq++
-		m.Seq, m.Due, m.NextAttempt, m.Attempts = t.seq, at, at, 0
+		m.Seq = t.seq
+		m.Due = at
+		m.NextAttempt = at
+		m.Attempts = 0
 	case u.To == Pending:
 		m.NextAttempt = at
 	}
@@ -190,12 +194,15 @@ func (t *messageTable) claim(limit int, lease time.Duration, now time.Time) Clai
 }
 
 func (t *messageTable) list(q MessageQuery) (page []Message) {
-	index, start := t.all, &storedMessage{Message: Message{Seq: q.After}}
+	index := t.all
+	start := &storedMessage{Message: Message{Seq: q.After}}
 	switch {
 	case q.Target != nil && q.Timers:
-		index, start.Target = t.timers, *q.Target
+		index = t.timers
+		start.Target = *q.Target
 	case q.Target != nil:
-		index, start.Target = t.targets, *q.Target
+		index = t.targets
+		start.Target = *q.Target
 	case q.Status == Dead:
 		index = t.dead
 	}
@@ -205,7 +212,8 @@ func (t *messageTable) list(q MessageQuery) (page []Message) {
 		}
 		if m.Seq > q.After && (q.Status == 0 || m.Status == q.Status) && (!q.Timers || m.Timer != "") {
 			summary := m.Message
-			summary.Body, summary.Reply = nil, nil
+			summary.Body = nil
+			summary.Reply = nil
 			page = append(page, cloneMessage(summary))
 		}
 		return len(page) < q.Limit
@@ -242,6 +250,8 @@ func (t *messageTable) backlog(now time.Time) Backlog {
 }
 
 func cloneMessage(m Message) Message {
-	m.Body, m.Header, m.Reply = bytes.Clone(m.Body), bytes.Clone(m.Header), bytes.Clone(m.Reply)
+	m.Body = bytes.Clone(m.Body)
+	m.Header = bytes.Clone(m.Header)
+	m.Reply = bytes.Clone(m.Reply)
 	return m
 }

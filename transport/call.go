@@ -97,7 +97,9 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	if err != nil {
 		return err
 	}
-	r.deadline, r.end, r.watch = 0, notQueued, Unwatched
+	r.deadline = 0
+	r.end = notQueued
+	r.watch = Unwatched
 	if c.outCalls.probe.after > 0 && shape != asOpen {
 		r.watch = req.Watch
 	}
@@ -267,7 +269,10 @@ func (c *Conn) fits(method int, m *wire.Meta, body int) bool {
 
 // headerBound returns an upper bound, in bytes, for a header with these parts. m may be nil.
 func headerBound(method int, m *wire.Meta) int {
-	const fixed, perString = 134, 5
+	const (
+		fixed     = 134
+		perString = 5
+	)
 	if m == nil {
 		return fixed + method
 	}

@@ -109,7 +109,8 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	c.flow.credit = windowSize(h.ConnWindow)
 	c.in = inflow{window: int64(cfg.ConnWindow), credit: int64(cfg.ConnWindow)}
 	c.pool.init(int64(cfg.MaxUnread), int64(cfg.Window))
-	c.outCalls.onSweep, c.outCalls.start = c.sweepCalls, ep.start
+	c.outCalls.onSweep = c.sweepCalls
+	c.outCalls.start = ep.start
 	c.outCalls.probe = livenessProbe{after: int64(cfg.Liveness.After), lastRead: &c.activity.lastRead}
 	if dialled {
 		c.outCalls.odd = 1

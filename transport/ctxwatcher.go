@@ -35,7 +35,8 @@ func (w *ctxWatcher) start(ctx context.Context, f func()) {
 func (w *ctxWatcher) stop() {
 	w.mu.Lock()
 	unset := w.unregister
-	w.unregister, w.stopped = nil, true
+	w.unregister = nil
+	w.stopped = true
 	w.mu.Unlock()
 	if unset != nil {
 		unset()

@@ -109,7 +109,8 @@ func (ep *Endpoint) serverHandshake(nc net.Conn) (*Conn, error) {
 	}
 	// Only queue the hello, so that it is not sent unless Endpoint.add succeeds. A peer that has
 	// received it may send calls, and would then need an orderly goaway.
-	c, mine := ep.connOf(nc, &h, false), ep.hello("")
+	c := ep.connOf(nc, &h, false)
+	mine := ep.hello("")
 	c.out.buf = helloFrame(c.out.buf, &mine)
 	c.out.queued = uint64(len(c.out.buf))
 	return c, nil

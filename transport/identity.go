@@ -56,7 +56,9 @@ func (ep *Endpoint) verifyServerName(nc net.Conn, want string) error {
 
 func identityOf(nc net.Conn, h *wire.Hello) Identity {
 	id := CertificateIdentity(nc)
-	id.Name, id.Cluster, id.Boot = h.Name, h.Cluster, h.Boot
+	id.Name = h.Name
+	id.Cluster = h.Cluster
+	id.Boot = h.Boot
 	if h.Name != "" {
 		id.Subject = h.Name
 	}

@@ -189,14 +189,26 @@ func (ep *Endpoint) putIncoming(in *Incoming) {
 		in.frame = nil
 	}
 	in.reset()
-	in.conn, in.Scratch = nil, nil
+	in.conn = nil
+	in.Scratch = nil
 	ep.calls.Put(in)
 }
 
 // reset clears a completed call for reuse on the same connection.
 func (in *Incoming) reset() {
 	clearHeader(&in.head)
-	in.Method, in.Meta, in.Body, in.Deadline = nil, nil, nil, time.Time{}
-	in.parts, in.ctx, in.cancelErr, in.stream, in.place = nil, nil, nil, nil, nil
-	in.oneWay, in.inline, in.replied, in.started, in.ownsCtx = false, false, false, false, false
+	in.Method = nil
+	in.Meta = nil
+	in.Body = nil
+	in.Deadline = time.Time{}
+	in.parts = nil
+	in.ctx = nil
+	in.cancelErr = nil
+	in.stream = nil
+	in.place = nil
+	in.oneWay = false
+	in.inline = false
+	in.replied = false
+	in.started = false
+	in.ownsCtx = false
 }

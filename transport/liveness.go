@@ -99,7 +99,8 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 		q.next, q.pinged = 0, false
 		return probeNone
 	}
-	lastRead, late := q.lastRead.Load(), now-q.next > q.after/4
+	lastRead := q.lastRead.Load()
+	late := now-q.next > q.after/4
 	if q.pinged && lastRead == q.mark {
 		q.next = now + q.after
 		if late { // this process was paused, and may not have read the response yet
@@ -115,7 +116,10 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	if q.last == last { // the peer is alive and its handlers are slow, so back off
 		q.threshold = min(2*q.threshold, maxProbeBackoff*q.after)
 	}
-	q.pinged, q.mark, q.last, q.next = true, lastRead, last, now+q.after
+	q.pinged = true
+	q.mark = lastRead
+	q.last = last
+	q.next = now + q.after
 	return probePing
 }
 

@@ -108,7 +108,8 @@ func (c *Conn) keepalive(now int64) bool {
 // connection that was retired at least KeepaliveTimeout ago, once no call is in flight.
 func (c *Conn) checkIdle(now int64) {
 	cfg := &c.ep.cfg
-	last, unused := c.outCalls.issued(), c.isIdle()
+	last := c.outCalls.issued()
+	unused := c.isIdle()
 	if last != c.activity.issued || !unused {
 		c.activity.issued = last
 		c.activity.active.Store(now)

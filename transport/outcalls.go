@@ -61,13 +61,23 @@ func (ep *Endpoint) putReply(r *Reply) {
 	}
 	r.body, r.into = nil, nil
 	clearHeader(&r.head)
-	r.conn, r.Body, r.parts, r.stream, r.sending, r.err = nil, nil, nil, nil, nil, nil
+	r.conn = nil
+	r.Body = nil
+	r.parts = nil
+	r.stream = nil
+	r.sending = nil
+	r.err = nil
 	ep.replies.Put(r)
 }
 
 // clearHeader drops h's references to frame buffers, so that a pooled header does not retain them.
 func clearHeader(h *wire.Header) {
-	h.Method, h.Meta.Owner, h.Meta.Message, h.Meta.Key, h.Meta.CallerName, h.Meta.Session = nil, nil, nil, nil, nil, nil
+	h.Method = nil
+	h.Meta.Owner = nil
+	h.Meta.Message = nil
+	h.Meta.Key = nil
+	h.Meta.CallerName = nil
+	h.Meta.Session = nil
 	if cap(h.Meta.User) > maxPooledPairs {
 		h.Meta.User = nil
 	}
@@ -319,6 +329,8 @@ func (r *Reply) parse() error {
 		}
 		body = *r.into
 	}
-	r.Code, r.Meta, r.Body = r.head.Code, &r.head.Meta, body
+	r.Code = r.head.Code
+	r.Meta = &r.head.Meta
+	r.Body = body
 	return nil
 }

@@ -161,7 +161,9 @@ func (p *Peer) adoptLocked(c *Conn) *Conn {
 		go c.Close()
 		return old
 	}
-	p.failures, p.lastErr, p.retryAt = 0, nil, time.Time{}
+	p.failures = 0
+	p.lastErr = nil
+	p.retryAt = time.Time{}
 	if last := p.conn.Swap(c); last != nil {
 		last.retireIfUnresponsive()
 	}
@@ -197,7 +199,8 @@ func (p *Peer) dial(done chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer close(done)
-	p.dialling, p.lastErr = nil, err
+	p.dialling = nil
+	p.lastErr = err
 	switch {
 	case err == nil:
 		if p.adoptLocked(c) == nil {

@@ -91,7 +91,9 @@ func (f *frameReader) makeRoom() {
 
 func (f *frameReader) releaseBuffers() {
 	if f.pos == f.end && len(f.buf) > minReadBuffer {
-		f.buf, f.pos, f.end = make([]byte, minReadBuffer), 0, 0
+		f.buf = make([]byte, minReadBuffer)
+		f.pos = 0
+		f.end = 0
 	}
 }
 

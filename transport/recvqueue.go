@@ -40,8 +40,11 @@ type recvQueue struct {
 }
 
 func (q *recvQueue) init(c *Conn, out *sender) {
-	q.conn, q.out, q.wake = c, out, make(chan struct{}, 1)
-	q.window, q.credit = c.pool.floor, c.pool.floor
+	q.conn = c
+	q.out = out
+	q.wake = make(chan struct{}, 1)
+	q.window = c.pool.floor
+	q.credit = c.pool.floor
 }
 
 // widen enlarges the window of a new stream from the pool. It returns the credit to grant, in
@@ -220,7 +223,8 @@ func (q *recvQueue) swap() (recvState, error) {
 	case len(q.filling) > 0:
 		q.draining, q.filling, q.spare = q.filling, q.spare[:0], q.filling
 		if q.parked != nil {
-			q.message, q.parked = q.parked[:0], nil
+			q.message = q.parked[:0]
+			q.parked = nil
 		}
 		return recvReady, nil
 	case q.eof:
@@ -236,7 +240,8 @@ func (q *recvQueue) swap() (recvState, error) {
 func (q *recvQueue) parkLocked() {
 	q.draining = nil
 	if !q.partial {
-		q.parked, q.message = q.message, nil
+		q.parked = q.message
+		q.message = nil
 	}
 }
 
@@ -256,7 +261,11 @@ func (q *recvQueue) releaseBuffers() {
 }
 
 func (q *recvQueue) freeLocked() {
-	q.filling, q.draining, q.spare, q.message, q.parked = nil, nil, nil, nil, nil
+	q.filling = nil
+	q.draining = nil
+	q.spare = nil
+	q.message = nil
+	q.parked = nil
 }
 
 // discard drops buffered and future data. It must not run concurrently with next.

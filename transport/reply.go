@@ -19,7 +19,9 @@ func (c *Conn) reply(in *Incoming, code uint64, meta *wire.Meta, body []byte) er
 		if in.stream != nil {
 			limit = min(limit, MaxStreamDetail)
 		}
-		code, meta, body = codeResourceExhausted, errorMeta(ReplyTooLong(len(body), limit)), nil
+		code = codeResourceExhausted
+		meta = errorMeta(ReplyTooLong(len(body), limit))
+		body = nil
 		meta.Pushback = wire.NoRetry
 	}
 	if len(body) > wire.MaxInline {

@@ -35,7 +35,9 @@ func (c *Conn) handleCall(frame []byte) error {
 	}
 	in.id = in.head.ID
 	in.oneWay = in.head.Kind == wire.KindNotify
-	in.Method, in.Meta, in.Body = in.head.Method, &in.head.Meta, body
+	in.Method = in.head.Method
+	in.Meta = &in.head.Meta
+	in.Body = body
 	if in.Arrived = c.reader.now; in.Meta.Timeout > 0 {
 		in.Deadline = in.Arrived.Add(in.Meta.Timeout)
 	}
@@ -44,7 +46,8 @@ func (c *Conn) handleCall(frame []byte) error {
 		in.copyFrame(frame)
 	}
 	if err := c.admit(in); err != nil {
-		id, kind := in.id, in.head.Kind
+		id := in.id
+		kind := in.head.Kind
 		if in.oneWay && err != errBodyLength { // errBodyLength is a protocol violation
 			c.ep.DropOneWay(string(in.Method), err.Error())
 		}
@@ -82,7 +85,8 @@ func (in *Incoming) copyFrame(frame []byte) {
 	}
 	in.frame = append(in.frame[:0], frame...)
 	in.Body, _ = wire.Parse(in.frame, &in.head)
-	in.Method, in.Meta = in.head.Method, &in.head.Meta
+	in.Method = in.head.Method
+	in.Meta = &in.head.Meta
 }
 
 // admit checks a call against the limits and registers it. On error it releases everything reserved
@@ -115,7 +119,8 @@ func (c *Conn) admit(in *Incoming) error {
 // admitBody checks the length of a request, and reserves memory for a body that will arrive in
 // parts.
 func (c *Conn) admitBody(in *Incoming) error {
-	limits, n := &c.ep.cfg.Limits, in.Meta.Length
+	limits := &c.ep.cfg.Limits
+	n := in.Meta.Length
 	switch {
 	case n > 0 && (in.head.Kind != wire.KindCall || len(in.Body) > 0):
 		return errBodyLength

@@ -86,7 +86,8 @@ func (c *Conn) Open(ctx context.Context, req *Request) (*Stream, *Reply, error) 
 		return nil, nil, err
 	}
 	if r.Code == CodeOK {
-		r.Code, r.Meta = codeInternal, errorMeta("the peer ended the stream without accepting it")
+		r.Code = codeInternal
+		r.Meta = errorMeta("the peer ended the stream without accepting it")
 	}
 	return nil, r, nil
 }

@@ -23,7 +23,10 @@ func tryWriter(nc net.Conn) func(a, b []byte) (int, error) {
 	w := &rawWrite{}
 	step := w.step
 	return func(a, b []byte) (int, error) {
-		w.a, w.b, w.n, w.err = a, b, 0, nil
+		w.a = a
+		w.b = b
+		w.n = 0
+		w.err = nil
 		err := raw.Write(step)
 		w.a, w.b = nil, nil
 		if err == nil {
@@ -44,7 +47,8 @@ type rawWrite struct {
 // otherwise wait until fd is writable.
 func (w *rawWrite) step(fd uintptr) bool {
 	for w.n < len(w.a)+len(w.b) {
-		a, b := w.a[min(w.n, len(w.a)):], w.b[max(0, w.n-len(w.a)):]
+		a := w.a[min(w.n, len(w.a)):]
+		b := w.b[max(0, w.n-len(w.a)):]
 		n, err := writeBoth(int(fd), a, b)
 		w.n += max(n, 0)
 		switch err {

@@ -33,7 +33,8 @@ func (t *turnQueue) wakeNext() {
 		next := t.waiting[t.head]
 		t.waiting[t.head] = nil
 		if t.head++; !t.any() {
-			t.waiting, t.head = t.waiting[:0], 0
+			t.waiting = t.waiting[:0]
+			t.head = 0
 		}
 		if next != nil {
 			next <- struct{}{}

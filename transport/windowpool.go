@@ -32,7 +32,9 @@ type windowPool struct {
 }
 
 func (p *windowPool) init(size, window int64) {
-	p.size, p.floor, p.full = size, min(window, streamFloor), window
+	p.size = size
+	p.floor = min(window, streamFloor)
+	p.full = window
 }
 
 // lend returns by how many bytes a window may grow. It counts them as lent.
@@ -53,7 +55,8 @@ func (p *windowPool) lend(window int64) (more int64) {
 // window grows while the pool has enough free bytes, and shrinks by up to taken/2 when they are
 // scarce, so the windows of active streams converge.
 func (p *windowPool) adjust(window, taken int64) (change int64) {
-	free, less := p.size-p.lent.Load(), int64(0)
+	free := p.size - p.lent.Load()
+	less := int64(0)
 	if free < p.size/poolScarce {
 		less = min((window-p.floor)/4, taken/2)
 	}

@@ -23,13 +23,15 @@ const (
 	// holds that many, so the write does not block.
 	syncWriteWindow = 32 << 10
 	// readerBatch and readerFrames are how many bytes and frames the reader queues before it writes.
-	readerBatch, readerFrames = 128 << 10, 32
+	readerBatch  = 128 << 10
+	readerFrames = 32
 	// maxRetainedBuffer is the largest write buffer, in bytes, that a busy connection retains.
 	// Larger ones return to the endpoint's pool. An idle connection retains none.
 	maxRetainedBuffer = 128 << 10
 	// A batch is complete when it holds 1/batchesInFlight of the in-flight calls, and at least
 	// minBatch frames. With a single batch in flight, each side would idle while the other works.
-	batchesInFlight, minBatch = 4, 16
+	batchesInFlight = 4
+	minBatch        = 16
 	// directBody is the size, in bytes, from which a body counts as large: it is written without a
 	// copy if directLocked allows, grows the queue from the pool, and may wait in turnQueue.
 	directBody = 8 << 10
@@ -91,7 +93,12 @@ type writerConfig struct {
 }
 
 func (w *writer) init(nc net.Conn, pool *bufferPool, timeout time.Duration, limit int, flushers *sync.WaitGroup, failed func(error)) {
-	w.nc, w.pool, w.timeout, w.limit, w.flushers, w.failed = nc, pool, timeout, limit, flushers, failed
+	w.nc = nc
+	w.pool = pool
+	w.timeout = timeout
+	w.limit = limit
+	w.flushers = flushers
+	w.failed = failed
 	w.try = tryWriter(nc)
 	w.room = sync.NewCond(&w.mu)
 }
@@ -198,7 +205,8 @@ func (w *writer) tryLocked(body []byte) error {
 	if n < size+len(body) {
 		w.written = start + uint64(n)
 		late := w.buf
-		w.buf, out = out[:copy(out, out[min(n, size):])], late
+		w.buf = out[:copy(out, out[min(n, size):])]
+		out = late
 		rest := body[max(0, n-size):]
 		w.makeRoomLocked(len(rest) + len(late))
 		w.buf = append(append(w.buf, rest...), late...)
@@ -210,8 +218,10 @@ func (w *writer) tryLocked(body []byte) error {
 // beginLocked swaps out buf for a write that also includes more extra bytes. start is the offset of
 // that write in the outgoing byte stream.
 func (w *writer) beginLocked(more int) (out []byte, start uint64) {
-	out, start = w.buf, w.written
-	w.buf, w.spare = w.spare[:0], nil
+	out = w.buf
+	start = w.written
+	w.buf = w.spare[:0]
+	w.spare = nil
 	w.busy, w.frames = true, 0
 	w.written += uint64(len(out) + more)
 	if w.waiters > 0 && len(out) >= w.limit {

@@ -153,7 +153,8 @@ func outcomeOf(value any, err error) *engine.Outcome {
 		err = errors.New(panics.UnboundedText(err))
 	}
 	if next, ok := errors.AsType[continueError](err); ok {
-		value, out.Continue = next.input, true
+		value = next.input
+		out.Continue = true
 	} else if err != nil {
 		out.Error = wf.FailureOf(err)
 		out.Error.Canceled = errors.Is(err, ErrCanceled)
@@ -223,7 +224,8 @@ func (in *instance) perform(kind, name string, cmd engine.Command, opts []OpOpti
 	}
 	in.counts[kind+":"+name]++
 	cmd.Op = wf.Op(fmt.Sprintf("%s:%s:%d", kind, name, in.counts[kind+":"+name]))
-	in.results[cmd.Op], in.progress.Commands = nil, append(in.progress.Commands, cmd)
+	in.results[cmd.Op] = nil
+	in.progress.Commands = append(in.progress.Commands, cmd)
 	in.steps.Store(cmd.Op, step)
 	in.await(c, func() bool { return in.results[cmd.Op] != nil })
 	in.steps.Delete(cmd.Op)

@@ -105,7 +105,8 @@ func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (O
 		})
 	}}
 	types := rpc.NewMethod[In, Out](w.methods.Start.Name()).Spec()
-	cfg.InputSchema, cfg.ResultSchema = entityrpc.SchemaOf(types.Request()), entityrpc.SchemaOf(types.Reply())
+	cfg.InputSchema = entityrpc.SchemaOf(types.Request())
+	cfg.ResultSchema = entityrpc.SchemaOf(types.Reply())
 	var err error
 	for _, o := range opts {
 		err = cmp.Or(err, o(&cfg))

@@ -43,7 +43,8 @@ func run(ctx context.Context, c *demo.Cluster) error {
 
 // randomGraph generates a graph in which pages with low numbers attract more links.
 func randomGraph(pages int) Graph {
-	random, graph := rand.New(rand.NewPCG(1, 2)), Graph{}
+	random := rand.New(rand.NewPCG(1, 2))
+	graph := Graph{}
 	for page := range pages {
 		for range 1 + random.IntN(8) {
 			graph[page] = append(graph[page], random.IntN(1+random.IntN(pages)))

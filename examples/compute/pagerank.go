@@ -52,7 +52,8 @@ func serve(host *entity.Host) {
 		if b.Links != nil {
 			return nil, rpc.Errorf(rpc.FailedPrecondition, "the job has already started")
 		}
-		b.Links, b.Current.Ranks = *links, Ranks{}
+		b.Links = *links
+		b.Current.Ranks = Ranks{}
 		for page := range b.Links {
 			b.Current.Ranks[page] = unit
 		}

@@ -10,7 +10,10 @@ import (
 	"github.com/meshnode/meshnode/examples/rate-limiter/limiter"
 )
 
-const users, requests = 20, 4
+const (
+	users    = 20
+	requests = 4
+)
 
 var limit = limiter.Limit{Burst: 5, Interval: 10 * time.Minute}
 

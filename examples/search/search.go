@@ -91,7 +91,8 @@ func buildShard(key string, read corpus) (*Shard, error) {
 	}
 	s := &Shard{Postings: map[string][]Posting{}}
 	for id := first; id < len(docs); id += shardCount {
-		words, counts := tokenize(docs[id]), map[string]int{}
+		words := tokenize(docs[id])
+		counts := map[string]int{}
 		for _, word := range words {
 			counts[word]++
 		}
@@ -105,7 +106,8 @@ func buildShard(key string, read corpus) (*Shard, error) {
 }
 
 func (s *Shard) score(q *Query) (hits []Hit) {
-	docs, scores := float64(q.Corpus.Docs), map[int]float64{}
+	docs := float64(q.Corpus.Docs)
+	scores := map[int]float64{}
 	meanLength := float64(q.Corpus.Words) / docs
 	for _, term := range q.Terms {
 		matches := float64(q.Corpus.Matches[term])
@@ -144,7 +146,8 @@ func search(ctx context.Context, c rpc.Caller, text string, limit int) ([]Hit, e
 
 // scatter calls keys rather than nodes, so each shard answers exactly once, even while it moves.
 func scatter[R any](ctx context.Context, c rpc.Caller, m rpc.Method[Query, R], q *Query) ([]R, error) {
-	replies, errs := make([]R, shardCount), make([]error, shardCount)
+	replies := make([]R, shardCount)
+	errs := make([]error, shardCount)
 	var wg sync.WaitGroup
 	for i := range shardCount {
 		wg.Go(func() {

@@ -25,7 +25,9 @@ func run(ctx context.Context, c *demo.Cluster) error {
 	if err := produce(ctx, c, batches[len(batches)/2:]); err != nil {
 		return err
 	}
-	sent, counted, dropped := len(batches)*batchSize, 0, 0
+	sent := len(batches) * batchSize
+	counted := 0
+	dropped := 0
 	for _, page := range pages {
 		windows, tooLate, err := finish(ctx, c, page)
 		if err != nil {

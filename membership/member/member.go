@@ -132,7 +132,8 @@ func Diff(old, next []Info, visit func(was, now *Info)) {
 			if old[0] != next[0] {
 				visit(&old[0], &next[0])
 			}
-			old, next = old[1:], next[1:]
+			old = old[1:]
+			next = next[1:]
 		}
 	}
 }
@@ -143,7 +144,10 @@ func OwnsNothing(s State) bool {
 }
 
 // The values of Storage.Classes.
-const ClassMemory, ClassDurable = 1, 2
+const (
+	ClassMemory  = 1
+	ClassDurable = 2
+)
 
 // Classes iterates over the services for which m has announced a class.
 func (m *Info) Classes() iter.Seq2[uint64, byte] {

@@ -133,7 +133,8 @@ func (s Services) Has(id uint64) (found, available bool) {
 
 // Valid reports whether s consists of complete ids in strictly ascending order.
 func (s Services) Valid() bool {
-	last, first := uint64(0), true
+	last := uint64(0)
+	first := true
 	for id := range s.All() {
 		if !first && id <= last {
 			return false

@@ -125,7 +125,8 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if err != nil {
 		return c, nil //nolint:nilerr // it works, but bypasses slow owners early
 	}
-	distant.candidates.target, distant.candidates.addrs = c.candidates.target, c.candidates.addrs
+	distant.candidates.target = c.candidates.target
+	distant.candidates.addrs = c.candidates.addrs
 	c.Close()
 	return distant, nil
 }

@@ -93,7 +93,9 @@ func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *transp
 	case <-ctx.Done():
 		return nil, &transport.CallError{Unsent: true, Err: ctx.Err()}
 	}
-	h, contact, members := &c.candidates, c.contact.Load(), c.router.View().Members.Members
+	h := &c.candidates
+	contact := c.contact.Load()
+	members := c.router.View().Members.Members
 	if leaving {
 		err = errContactLeaving
 	} else if conn = contact.Current(); conn != nil {
@@ -108,7 +110,9 @@ func (c *Client) connectContact(ctx context.Context, leaving bool) (conn *transp
 			}
 			found, failed := c.switchContact(ctx, addr, len(h.addrs)+len(members) > 1)
 			if failed == nil {
-				conn, err, h.failed = found, nil, nil
+				conn = found
+				err = nil
+				h.failed = nil
 				return true
 			}
 			err = cmp.Or(err, failed)
@@ -131,7 +135,8 @@ const (
 	// retireTimeout limits how long calls to the previous contact node may take to drain.
 	retireTimeout = 10 * time.Second
 	// The backoff between attempts to watch the members.
-	minWatchRetry, maxWatchRetry = 50 * time.Millisecond, 5 * time.Second
+	minWatchRetry = 50 * time.Millisecond
+	maxWatchRetry = 5 * time.Second
 )
 
 // contactTimeout limits each dial and each DNS lookup during the search for a contact node.

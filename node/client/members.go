@@ -47,7 +47,9 @@ func (c *Client) watch(ctx context.Context) error {
 
 // init creates the router, the caller and the endpoint. A client has no port and no gossip.
 func (c *Client) init(cfg Config) (err error) {
-	counters, seed, log := stats.New(), uint64(time.Now().UnixNano()), cfg.Logger.With().Str("node", clientName).Logger()
+	counters := stats.New()
+	seed := uint64(time.Now().UnixNano())
+	log := cfg.Logger.With().Str("node", clientName).Logger()
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.router, err = routing.New(c.ctx, routing.Config{
 		Name: clientName, Weight: 1, ProbeTimeout: cfg.ProbeTimeout, TLS: cfg.TLS, External: true, Seed: seed, Log: log, Stats: counters,

@@ -51,7 +51,8 @@ const (
 )
 
 func (cfg RunConfig) withDefaults() (RunConfig, error) {
-	cfg.Memory, cfg.Watchdog = cmp.Or(cfg.Memory, DefaultMemory), cmp.Or(cfg.Watchdog, DefaultWatchdog)
+	cfg.Memory = cmp.Or(cfg.Memory, DefaultMemory)
+	cfg.Watchdog = cmp.Or(cfg.Watchdog, DefaultWatchdog)
 	if pages := cfg.Memory / pageSize; pages < 1 || pages > maxPages {
 		return cfg, fmt.Errorf("%w: %d bytes of memory; want 64 KiB to 4 GiB", ErrConfig, cfg.Memory)
 	}

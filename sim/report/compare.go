@@ -135,7 +135,8 @@ func (s *textWriter) compareCodes(a, b *scenario.Result) {
 		if slices.ContainsFunc(rows, func(row comparison) bool { return row.name == name }) {
 			continue
 		}
-		x, y := float64(a.Summary.ByCode[c.Name]), float64(b.Summary.ByCode[c.Name])
+		x := float64(a.Summary.ByCode[c.Name])
+		y := float64(b.Summary.ByCode[c.Name])
 		rows = append(rows, comparison{name: name, a: count(x), b: count(y), change: change(x, y)})
 	}
 	if len(rows) > 0 {

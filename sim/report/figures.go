@@ -86,7 +86,8 @@ func spread(name string, s *scenario.Spread, meaning, one, many string) []figure
 	if s == nil || s.N == 0 {
 		return []figure{middle, {name: name + ", max", none: true, minor: true}}
 	}
-	middle.none, middle.value = false, s.P50
+	middle.none = false
+	middle.value = s.P50
 	if s.N > 1 {
 		middle.note = fmt.Sprintf("%s to %s, %s", seconds(s.Min), seconds(s.Max), plural(s.N, one, many))
 	}
@@ -95,7 +96,8 @@ func spread(name string, s *scenario.Spread, meaning, one, many string) []figure
 
 // codes returns a row for each code with its number and share of the calls, the most frequent first.
 func codes(r *scenario.Result) (all []row) {
-	calls, total := r.Summary.ByCode, 0
+	calls := r.Summary.ByCode
+	total := 0
 	for _, n := range calls {
 		total += n
 	}

@@ -86,7 +86,8 @@ func (f *frame) faults(all []scenario.FaultRecord) (spans, points []span) {
 	for _, fault := range all {
 		if !(fault.UntilS > fault.AtS) {
 			if p := f.span(fault.AtS, 0, ""); p.X != last {
-				points, last = append(points, p), p.X
+				points = append(points, p)
+				last = p.X
 			}
 			continue
 		}
@@ -95,7 +96,9 @@ func (f *frame) faults(all []scenario.FaultRecord) (spans, points []span) {
 			continue
 		}
 		end()
-		from, until, open = fault.AtS, fault.UntilS, true
+		from = fault.AtS
+		until = fault.UntilS
+		open = true
 	}
 	end()
 	return spans, points
@@ -162,7 +165,8 @@ func (f *frame) timeline(r *scenario.Result) *timeline {
 		t.Lanes = append(t.Lanes, l)
 	}
 	for i, l := range t.Lanes {
-		l.Foot, l.Top = float64(i)*laneHeight+laneText, float64(i)*laneHeight+laneBar
+		l.Foot = float64(i)*laneHeight + laneText
+		l.Top = float64(i)*laneHeight + laneBar
 	}
 	t.Height = float64(len(t.Lanes)) * laneHeight
 	t.Label = fmt.Sprintf("Timeline of %s and %s over %s of virtual time; the table below lists them",

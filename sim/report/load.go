@@ -94,7 +94,8 @@ func check(r *scenario.Result) error {
 			return fmt.Errorf("sample %d is at %g s, after one at %g s", i, at, r.Series.T[i-1])
 		}
 	}
-	s, n := &r.Series, len(r.Series.T)
+	s := &r.Series
+	n := len(r.Series.T)
 	for _, series := range []struct {
 		name string
 		len  int

@@ -134,7 +134,8 @@ func invariants(r *scenario.Result) []invariant {
 			i.State = "never looked at"
 		}
 		if b, ok := broken[c.Invariant]; ok {
-			i.State, i.Broken = "broken at "+clock(b.AtS), true
+			i.State = "broken at " + clock(b.AtS)
+			i.Broken = true
 			delete(broken, c.Invariant)
 		}
 		all = append(all, i)

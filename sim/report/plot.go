@@ -86,7 +86,8 @@ func (f *frame) draw(g graph) *plot {
 		}
 		ys, values = linear(lo, highest, g.whole)
 	}
-	ys.from, ys.to = plotHeight, 0
+	ys.from = plotHeight
+	ys.to = 0
 	for _, v := range values {
 		p.Ticks = append(p.Ticks, tick{At: hundredths(ys.at(v)), Text: tickText(v)})
 	}
@@ -98,7 +99,8 @@ func (f *frame) draw(g graph) *plot {
 // extent returns the smallest and the largest value, or NaN if there are none. On a logarithmic
 // axis only values above 0 count.
 func extent(all []curve, log bool) (lowest, highest float64) {
-	lowest, highest = math.NaN(), math.NaN()
+	lowest = math.NaN()
+	highest = math.NaN()
 	for _, c := range all {
 		for _, v := range c.ys {
 			if math.IsNaN(v) || log && v <= 0 {
@@ -107,7 +109,8 @@ func extent(all []curve, log bool) (lowest, highest float64) {
 			if math.IsNaN(lowest) {
 				lowest, highest = v, v
 			}
-			lowest, highest = min(lowest, v), max(highest, v)
+			lowest = min(lowest, v)
+			highest = max(highest, v)
 		}
 	}
 	return lowest, highest

@@ -32,12 +32,14 @@ func loadPlot(f frame, load map[string][]int) *plot {
 		steps = max(steps, min(len(calls), int(f.end/scenario.LoadStep)))
 	}
 	g := graph{title: "Load per node", axis: "calls/s", empty: "no samples", unit: perS, note: "calls that each node executed"}
-	busiest, mean := make([]float64, steps), make([]float64, steps)
+	busiest := make([]float64, steps)
+	mean := make([]float64, steps)
 	for _, name := range slices.Sorted(maps.Keys(load)) {
 		rates := make([]float64, steps)
 		for i := range copy(rates, numbers(load[name])) {
 			rates[i] /= scenario.LoadStep
-			busiest[i], mean[i] = max(busiest[i], rates[i]), mean[i]+rates[i]/float64(len(load))
+			busiest[i] = max(busiest[i], rates[i])
+			mean[i] = mean[i] + rates[i]/float64(len(load))
 		}
 		if len(load) <= maxLoadCurves {
 			g.curves = append(g.curves, curve{name, "c1 thin", rates})
@@ -47,7 +49,8 @@ func loadPlot(f frame, load map[string][]int) *plot {
 	f.times, f.xs = nil, nil
 	for i := range steps {
 		at := float64(i * scenario.LoadStep)
-		f.times, f.xs = append(f.times, at), append(f.xs, f.scale.at(at+scenario.LoadStep/2.0))
+		f.times = append(f.times, at)
+		f.xs = append(f.xs, f.scale.at(at+scenario.LoadStep/2.0))
 	}
 	p := f.draw(g)
 	p.Legend = p.Legend[max(len(p.Legend)-2, 0):] // the tooltips name the nodes

@@ -228,9 +228,11 @@ func wrap(text string, columns int) []string {
 			line, width = "", 0
 		}
 		if width > 0 {
-			line, width = line+" ", width+1
+			line = line + " "
+			width = width + 1
 		}
-		line, width = line+word, width+long
+		line = line + word
+		width = width + long
 	}
 	return append(lines, line)
 }

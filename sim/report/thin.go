@@ -46,7 +46,9 @@ func polylines(xs, ys []float64) []polyline {
 func (r polyline) downsample() polyline {
 	var kept polyline
 	for from := 0; from < len(r); {
-		to, low, high := from, from, from
+		to := from
+		low := from
+		high := from
 		for ; to < len(r) && column(r[to].x) == column(r[from].x); to++ {
 			if r[to].y < r[low].y {
 				low = to
@@ -128,7 +130,8 @@ func bandPath(xs, low, high []float64) string {
 	}
 	lows := polylines(xs, low)
 	for i, r := range polylines(xs, high) {
-		upper, lower := r.envelope(math.Min), lows[i].envelope(math.Max)
+		upper := r.envelope(math.Min)
+		lower := lows[i].envelope(math.Max)
 		slices.Reverse(lower)
 		append(upper, lower...).path(&b)
 		b.WriteByte('Z')

@@ -79,7 +79,10 @@ func (s *sampler) checkNoResurrection(now time.Time) {
 	}
 	grace := s.run.scenario.Profile.DetectionTime(s.run.cluster.Len())
 	for _, l := range left {
-		name, blamed, inTable, witnessed := s.run.cluster.Member(l.index).Name, "", false, false
+		name := s.run.cluster.Member(l.index).Name
+		blamed := ""
+		inTable := false
+		witnessed := false
 		for i := range s.run.cluster.Len() {
 			n := s.run.cluster.Node(i)
 			if n == nil || s.run.cluster.Member(i).Paused() || s.run.truth.stopped(i, grace, now) {
@@ -183,7 +186,8 @@ func (r *run) seeds(i int, cfg *node.Config) {
 			all[k] = k
 		}
 		r.cluster.SetDNS(seedName, time.Millisecond, all...)
-		cfg.Seeds, cfg.Join.Bootstrap = []string{seedName + ":7101"}, false
+		cfg.Seeds = []string{seedName + ":7101"}
+		cfg.Join.Bootstrap = false
 	}
 }
 
@@ -206,7 +210,8 @@ func (r *run) checkFirstTable(i int, old, next *router.Table) {
 	if old.Len() > 0 || next.Len() == 0 || !onlyProcessesFail(r.scenario) {
 		return
 	}
-	now, missed := time.Now(), ""
+	now := time.Now()
+	missed := ""
 	for j := range r.cluster.Len() {
 		n := r.cluster.Node(j)
 		if j == i || n == nil || r.isClient(j) || r.truth.stopped(j, time.Second, now) {

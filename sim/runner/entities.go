@@ -111,7 +111,8 @@ func (e *entities) populate() {
 func (e *entities) acknowledged(req *workRequest) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.acked[req.Key], e.ackedAt[req.ID] = append(e.acked[req.Key], req.ID), time.Now()
+	e.acked[req.Key] = append(e.acked[req.Key], req.ID)
+	e.ackedAt[req.ID] = time.Now()
 }
 
 // crashed records that a process has exited without handing off its state.
@@ -160,7 +161,8 @@ func (e *entities) audit(ctx context.Context) {
 	if n == nil || ctx.Err() != nil {
 		return
 	}
-	keys, deadline := e.run.work.spec.Keys.Count, time.Now().Add(e.run.convergeTimeout())
+	keys := e.run.work.spec.Keys.Count
+	deadline := time.Now().Add(e.run.convergeTimeout())
 	for {
 		lost, existing := e.lostWrites(n)
 		copies := existing

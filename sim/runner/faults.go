@@ -33,7 +33,8 @@ func isProcessFault(do string) bool {
 
 // inject applies and records one fault and, if it is a lasting one, schedules its recovery.
 func (r *run) inject(ctx context.Context, ev *scenario.Event) {
-	involved, others := ev.Nodes, []int(nil)
+	involved := ev.Nodes
+	others := []int(nil)
 	if !isProcessFault(ev.Do) {
 		others = r.others(ev) // resolved now, to exclude nodes added later
 		involved = slices.Concat(ev.Nodes, others)

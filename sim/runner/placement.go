@@ -35,7 +35,8 @@ func (r *run) versionOf(i int) string {
 func (r *run) changePlacement(ctx context.Context, ev *scenario.Event) {
 	r.truth.begin(nil, false, false, time.Now())
 	for _, i := range ev.Nodes {
-		n, rnd := r.cluster.Node(i), rand.New(rand.NewPCG(r.scenario.Seed, uint64(ev.At)+uint64(i)))
+		n := r.cluster.Node(i)
+		rnd := rand.New(rand.NewPCG(r.scenario.Seed, uint64(ev.At)+uint64(i)))
 		if n == nil || r.cluster.Member(i).Paused() {
 			continue
 		}
@@ -94,7 +95,8 @@ func (t *tables) onServicesConverged(n *node.Node, live int) {
 		if t.services[s.name] = now; records.Digest() == 0 || old == nil {
 			continue
 		}
-		rollout, canaries := records.Get(placement.KindRollout, id).Rollout, []string(nil)
+		rollout := records.Get(placement.KindRollout, id).Rollout
+		canaries := []string(nil)
 		for i := range t.run.cluster.Len() {
 			if rollout.Version != "" && t.run.versionOf(i) == rollout.Version {
 				canaries = append(canaries, t.run.cluster.Member(i).Name)

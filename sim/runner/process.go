@@ -113,7 +113,8 @@ func (r *run) stopNodes(ev *scenario.Event) (undo func()) {
 	var leaving sync.WaitGroup
 	for _, i := range ev.Nodes {
 		r.applyProcessFault(i, ev)
-		n, began := r.cluster.Node(i), r.now()
+		n := r.cluster.Node(i)
+		began := r.now()
 		if n == nil {
 			continue
 		}

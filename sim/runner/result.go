@@ -87,7 +87,9 @@ func (r *run) result() *scenario.Result {
 }
 
 func (r *run) summary() scenario.Summary {
-	w, s, t := r.work, r.sampler, r.tables
+	w := r.work
+	s := r.sampler
+	t := r.tables
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	slices.Sort(w.total.millis)

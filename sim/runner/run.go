@@ -118,7 +118,9 @@ func (r *run) config() sim.Config {
 		Setup: r.work.serve, Logger: r.opts.Logger, Trace: r.trace.network,
 		Node: func(i int, cfg *node.Config) {
 			cfg.Observer = r.isClient(i)
-			cfg.Rebalance, cfg.AppVersion, cfg.RolloutFile = s.Rebalance, r.versionOf(i), "placement/rollouts.json"
+			cfg.Rebalance = s.Rebalance
+			cfg.AppVersion = r.versionOf(i)
+			cfg.RolloutFile = "placement/rollouts.json"
 			r.seeds(i, cfg)
 			r.book.boot(i, cfg.Seeds)
 		},
@@ -218,9 +220,11 @@ func (r *run) now() time.Duration { return time.Since(r.began) }
 
 // caller picks the node that makes the next call. It returns nil if no node can.
 func (r *run) caller(rnd *rand.Rand) (int, *node.Node) {
-	first, count := 0, r.cluster.Len()
+	first := 0
+	count := r.cluster.Len()
 	if c := r.scenario.Workload.Clients; c > 0 {
-		first, count = r.scenario.Nodes, c
+		first = r.scenario.Nodes
+		count = c
 	}
 	offset := rnd.IntN(count)
 	for k := range count {

@@ -102,7 +102,8 @@ func (s *sampler) takeSnapshot(now time.Time) snapshot {
 			continue
 		}
 		l.ready++
-		l.last, l.lastNode = n.ClusterTable(), n
+		l.last = n.ClusterTable()
+		l.lastNode = n
 		_, digest := s.run.control.Placement(n)
 		l.tables[digest^uint64(l.last.Fingerprint())]++
 		l.digests[n.Members().Digest]++
@@ -219,18 +220,24 @@ func (s *sampler) append(l *snapshot) {
 	x := &s.series
 	x.T = append(x.T, s.run.now().Seconds())
 	x.Live = append(x.Live, l.live)
-	lowest, highest, sum := 0, 0, 0
+	lowest := 0
+	highest := 0
+	sum := 0
 	if len(l.seen) > 0 {
-		lowest, highest = slices.Min(l.seen), slices.Max(l.seen)
+		lowest = slices.Min(l.seen)
+		highest = slices.Max(l.seen)
 	}
 	for _, n := range l.seen {
 		sum += n
 	}
-	x.SeenMin, x.SeenMax = append(x.SeenMin, lowest), append(x.SeenMax, highest)
+	x.SeenMin = append(x.SeenMin, lowest)
+	x.SeenMax = append(x.SeenMax, highest)
 	x.SeenMean = append(x.SeenMean, float64(sum)/float64(max(len(l.seen), 1)))
 	x.Tables = append(x.Tables, len(l.tables))
-	x.Calls, x.Failed = append(x.Calls, t.completed), append(x.Failed, t.failed)
-	x.P50Ms, x.P99Ms = append(x.P50Ms, quantile(t.millis, 0.5)), append(x.P99Ms, quantile(t.millis, 0.99))
+	x.Calls = append(x.Calls, t.completed)
+	x.Failed = append(x.Failed, t.failed)
+	x.P50Ms = append(x.P50Ms, quantile(t.millis, 0.5))
+	x.P99Ms = append(x.P99Ms, quantile(t.millis, 0.99))
 	x.MaxMs = append(x.MaxMs, quantile(t.millis, 1))
 	x.Moved = append(x.Moved, s.run.tables.takeMoved(l.live))
 	x.GossipPerSec = append(x.GossipPerSec, l.gossip)

@@ -91,7 +91,8 @@ const maxPerNodeMoves = 24
 func (t *tables) takeMoved(live int) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	seen, agreed := t.seen, t.interval
+	seen := t.seen
+	agreed := t.interval
 	t.seen, t.interval = 0, 0
 	if t.run.cluster.Len() > maxPerNodeMoves {
 		return agreed
@@ -194,7 +195,8 @@ func (r *run) bypassedOwner(i, caller int, name string, table *router.Table, par
 // knows reports whether node i has the current boot ID and address of node j. They are stale until
 // it learns of a restart or an address change.
 func (r *run) knows(i, j int) bool {
-	n, other := r.cluster.Node(i), r.cluster.Node(j)
+	n := r.cluster.Node(i)
+	other := r.cluster.Node(j)
 	if n == nil || other == nil {
 		return false
 	}
@@ -224,7 +226,8 @@ func (r *run) index(name string) (int, bool) {
 
 // reachable reports whether two nodes are running and reach each other.
 func (r *run) reachable(i, j int) bool {
-	a, b := r.cluster.Member(i), r.cluster.Member(j)
+	a := r.cluster.Member(i)
+	b := r.cluster.Member(j)
 	return r.alive(i) && r.alive(j) && !a.Paused() && !b.Paused() && r.control.Reaches(i, j) && r.control.Reaches(j, i)
 }
 

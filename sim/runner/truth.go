@@ -58,7 +58,8 @@ func (t *groundTruth) begin(nodes []int, lasting, onProcess bool, now time.Time)
 	if lasting {
 		t.active++
 	}
-	t.lastChange, t.links = now, false
+	t.lastChange = now
+	t.links = false
 	for _, i := range nodes {
 		h := t.hostLocked(i)
 		h.lastFault = now
@@ -79,7 +80,8 @@ func (t *groundTruth) end(nodes []int, onProcess bool, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.active--
-	t.lastChange, t.links = now, !onProcess && len(nodes) > 0
+	t.lastChange = now
+	t.links = !onProcess && len(nodes) > 0
 	for _, i := range nodes {
 		h := t.hostLocked(i)
 		h.faults--
@@ -96,7 +98,9 @@ func (t *groundTruth) started(i int, now time.Time) {
 	defer t.mu.Unlock()
 	h := t.changeLocked(i, now)
 	h.generation++
-	h.down, h.leaving, h.replaced = false, false, false
+	h.down = false
+	h.leaving = false
+	h.replaced = false
 }
 
 // replace records that a duplicate was admitted under the name of node i and then killed. Late
@@ -118,7 +122,8 @@ func (t *groundTruth) killed(i int, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.changeLocked(i, now)
-	h.down, h.leaving = true, false
+	h.down = true
+	h.leaving = false
 }
 
 // beginLeave records the start of a graceful leave by the process with the given boot ID. announced
@@ -127,7 +132,10 @@ func (t *groundTruth) beginLeave(i int, boot uint64, announced bool, now time.Ti
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.changeLocked(i, now)
-	h.down, h.leaving, h.leaver, h.announced = false, true, boot, announced
+	h.down = false
+	h.leaving = true
+	h.leaver = boot
+	h.announced = announced
 	return h.generation
 }
 
@@ -146,8 +154,11 @@ func (t *groundTruth) finishLeave(i, generation int, now time.Time) bool {
 // changeLocked records the time at which a node's process starts, leaves or exits.
 func (t *groundTruth) changeLocked(i int, now time.Time) *host {
 	h := t.hostLocked(i)
-	h.downAt, h.dropped, h.seen = now, false, true
-	h.lastFault, h.lastHalt = now, now
+	h.downAt = now
+	h.dropped = false
+	h.seen = true
+	h.lastFault = now
+	h.lastHalt = now
 	return h
 }
 
@@ -226,7 +237,8 @@ func (t *groundTruth) dropped(i int, byAll bool) (first bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.hostLocked(i)
-	first, h.dropped = !h.dropped, true
+	first = !h.dropped
+	h.dropped = true
 	if byAll {
 		h.seen = false
 	}

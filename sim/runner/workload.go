@@ -66,7 +66,8 @@ func newWorkload(r *run) *workload {
 	w.services = newServices(r.plan.Services)
 	if w.spec.Entities {
 		w.entities = newEntities(r)
-		w.services[0].read, w.services[0].write = w.entities.read.RPC(), w.entities.write.RPC()
+		w.services[0].read = w.entities.read.RPC()
+		w.services[0].write = w.entities.write.RPC()
 	}
 	w.spec.Timeout = cmp.Or(w.spec.Timeout, scenario.Duration(defaultTimeout))
 	w.spec.Keys.Count = cmp.Or(w.spec.Keys.Count, defaultKeys)

@@ -33,9 +33,11 @@ func Random(seed uint64) *Scenario {
 // addPlacement adds a plan or a rollout just before or during each fault. The first and the last node are
 // on different sides of every partition.
 func (s *Scenario) addPlacement(rnd *rand.Rand) {
-	s.Rebalance, s.Versions = true, []string{"v1", "v2"}
+	s.Rebalance = true
+	s.Versions = []string{"v1", "v2"}
 	if !s.Workload.Entities {
-		s.Workload.Keys.Distribution, s.Workload.Keys.Shift = "zipf", logUniform(rnd, 3*time.Second, 3*time.Minute)
+		s.Workload.Keys.Distribution = "zipf"
+		s.Workload.Keys.Shift = logUniform(rnd, 3*time.Second, 3*time.Minute)
 	}
 	for _, other := range s.Timeline {
 		f := Fault{At: max(other.At-logUniform(rnd, time.Millisecond, time.Second), 0), Do: "plan", Nodes: Nodes{"random:1"}}
@@ -46,7 +48,9 @@ func (s *Scenario) addPlacement(rnd *rand.Rand) {
 			f.Nodes = Nodes{"first", "last"}
 		}
 		if rnd.IntN(3) == 0 {
-			f.Do, f.Version, f.Percent = "rollout", []string{"", "v1", "v2", "v2", "absent"}[rnd.IntN(5)], 25*rnd.IntN(5)
+			f.Do = "rollout"
+			f.Version = []string{"", "v1", "v2", "v2", "absent"}[rnd.IntN(5)]
+			f.Percent = 25 * rnd.IntN(5)
 		} else if rnd.IntN(3) == 0 && s.Expect.Availability == 0 {
 			f.To = Nodes{"random:1"} // as if the planner had crashed while it published
 		}
@@ -84,8 +88,10 @@ func randomVariant(seed uint64) *Scenario {
 		s.Link.Latency = sim.Pareto(500*time.Microsecond, 2.5)
 	}
 	if rnd.IntN(5) == 0 {
-		s.Link.Loss, s.Link.Duplicate = 0.01, 0.01
-		s.Link.Reorder, s.Link.Jitter = 0.05, Duration(5*time.Millisecond)
+		s.Link.Loss = 0.01
+		s.Link.Duplicate = 0.01
+		s.Link.Reorder = 0.05
+		s.Link.Jitter = Duration(5 * time.Millisecond)
 	}
 	s.Expect.FalsePositives = new(int) // no healthy node may be declared dead, even briefly
 	for range 1 + rnd.IntN(8) {
@@ -102,12 +108,16 @@ func randomVariant(seed uint64) *Scenario {
 	return s
 }
 
-const massFailureAt, massFailureEvery = 27, 30
+const (
+	massFailureAt    = 27
+	massFailureEvery = 30
+)
 
 // randomMassFailure returns a smaller variant of the shipped scenario "ghosts".
 func randomMassFailure(seed uint64) *Scenario {
 	rnd := rand.New(rand.NewPCG(seed, 0x67686f73))
-	left, dead := 4+rnd.IntN(2), 20+rnd.IntN(9)
+	left := 4 + rnd.IntN(2)
+	dead := 20 + rnd.IntN(9)
 	seconds := func(least, more int) Duration {
 		return Duration(time.Duration(least*1000+rnd.IntN(more*1000)) * time.Millisecond)
 	}
@@ -136,7 +146,8 @@ func (s *Scenario) outlastGossip(rnd *rand.Rand) {
 		forgotten *= 2
 	}
 	at := Duration(1+rnd.IntN(10)) * Duration(time.Second)
-	leave, end := at+Duration(5*time.Second), at+Duration(5*time.Second)+forgotten
+	leave := at + Duration(5*time.Second)
+	end := at + Duration(5*time.Second) + forgotten
 	if rnd.IntN(2) == 0 {
 		s.Timeline = append(s.Timeline, Fault{At: at, Do: "partition", Nodes: Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}, For: end - at})
 	} else {
@@ -216,7 +227,8 @@ func (s *Scenario) randomFault(rnd *rand.Rand) Fault {
 		}
 		if rnd.IntN(3) == 0 {
 			// With the lan profile, finding the members and being rejected takes up to 7 s.
-			f.Do, f.For = "unreachable", max(f.For, Duration(10*time.Second))
+			f.Do = "unreachable"
+			f.For = max(f.For, Duration(10*time.Second))
 			if rnd.IntN(2) == 0 {
 				f.Nodes = nil
 			}
@@ -243,9 +255,11 @@ func randomEntities(seed uint64) *Scenario {
 	if rnd.IntN(2) == 0 { // most entities then have no write during a fault, so no conflict masks their loss
 		s.Workload.Keys.Distribution = "zipf"
 	}
-	faultless, changes := rnd.IntN(8) == 0, 2+rnd.IntN(4)
+	faultless := rnd.IntN(8) == 0
+	changes := 2 + rnd.IntN(4)
 	leavers := rnd.Perm(s.Nodes)[2:] // two nodes stay, so that the state has somewhere to go
-	at, over := Duration(2*time.Second), Duration(0)
+	at := Duration(2 * time.Second)
+	over := Duration(0)
 	for range changes {
 		fault := s.randomDisruption(rnd, at)
 		// The join or leave happens just before the fault, to disrupt the handoff, or during it.
@@ -284,9 +298,11 @@ func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 	case 0, 1, 2:
 		f.Do, f.For = "pause", logUniform(rnd, 100*time.Millisecond, 3*time.Minute)
 	case 3:
-		f.Do, f.Link = "link", Link{Loss: float64(1+rnd.IntN(5)) / 10, Duplicate: 0.05, Reorder: 0.3, Jitter: Duration(80 * time.Millisecond)}
+		f.Do = "link"
+		f.Link = Link{Loss: float64(1+rnd.IntN(5)) / 10, Duplicate: 0.05, Reorder: 0.3, Jitter: Duration(80 * time.Millisecond)}
 	case 4:
-		f.Do, f.Link = "link", Link{Bandwidth: 2000 << rnd.IntN(5), Latency: sim.Constant(logUniform(rnd, 10*time.Millisecond, 300*time.Millisecond).D())}
+		f.Do = "link"
+		f.Link = Link{Bandwidth: 2000 << rnd.IntN(5), Latency: sim.Constant(logUniform(rnd, 10*time.Millisecond, 300*time.Millisecond).D())}
 	case 5:
 		f.Do, f.Nodes = "partition", Nodes{fmt.Sprintf("0-%d", rnd.IntN(s.Nodes-1))}
 	case 6:
@@ -297,7 +313,10 @@ func (s *Scenario) randomDisruption(rnd *rand.Rand, at Duration) Fault {
 	return f
 }
 
-const mistakesAt, mistakesEvery = 3, 10
+const (
+	mistakesAt    = 3
+	mistakesEvery = 10
+)
 
 // randomMistakes returns a scenario in which durable entities are called while clocks jump, nodes start with
 // the wrong store, and disks return, all beside crashes. In half of them, the store is then recovered by

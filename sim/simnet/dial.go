@@ -96,7 +96,8 @@ func (s *Stack) attempt(to netip.AddrPort) (attempt, error) {
 	if host == nil || host.addr != to.Addr() {
 		return attempt{}, nil
 	}
-	there, back := n.linkLocked(s.host, host), n.linkLocked(host, s.host)
+	there := n.linkLocked(s.host, host)
+	back := n.linkLocked(host, s.host)
 	there.conns++
 	number := there.conns
 	n.traceLocked(EventDial, s.host.name, host.name, number, nil)
@@ -255,7 +256,8 @@ func (l *listener) shut(sendReset bool) bool {
 		return false
 	}
 	waiting := l.waiting
-	l.closed, l.waiting = true, nil
+	l.closed = true
+	l.waiting = nil
 	l.stopLocked()
 	l.mu.Unlock()
 	for _, c := range waiting {

@@ -232,9 +232,14 @@ func (s *Stack) Dead() bool {
 // running and resets the streams.
 func (s *Stack) closeAll(sendReset bool) {
 	s.host.net.mu.Lock()
-	s.dead, s.poweredOff = true, !sendReset
-	listeners, packets, conns := s.listeners, s.packets, s.conns
-	s.listeners, s.packets, s.conns = nil, nil, nil
+	s.dead = true
+	s.poweredOff = !sendReset
+	listeners := s.listeners
+	packets := s.packets
+	conns := s.conns
+	s.listeners = nil
+	s.packets = nil
+	s.conns = nil
 	s.host.net.mu.Unlock()
 	for _, l := range listeners {
 		l.shut(sendReset)

@@ -92,7 +92,8 @@ func (n *Net) Host(name string, addr netip.Addr) *Host {
 		panic(fmt.Sprintf("simnet: there is a host %s already", name))
 	}
 	h := &Host{net: n, name: name, addr: addr, hash: hashOf(name)}
-	n.byAddr[addr], n.byName[name] = h, h
+	n.byAddr[addr] = h
+	n.byName[name] = h
 	return h
 }
 

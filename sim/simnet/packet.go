@@ -139,7 +139,8 @@ func (p *packetConn) awaitWritable() error {
 // send applies the link's rules to a datagram, and queues it at the receiver
 // unless it is lost.
 func (s *Stack) send(from, to netip.AddrPort, b []byte) {
-	n, now := s.host.net, time.Now()
+	n := s.host.net
+	now := time.Now()
 	n.mu.Lock()
 	if s.dead {
 		n.mu.Unlock()

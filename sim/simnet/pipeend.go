@@ -67,7 +67,8 @@ func (p *pipe) closeReader() (unread, ok bool) {
 	refused := time.Time{}
 	unread, inFlight := p.pendingLocked()
 	p.reader.closed = true
-	p.queue, p.reader.deadline = nil, time.Time{}
+	p.queue = nil
+	p.reader.deadline = time.Time{}
 	if !p.blackholed {
 		p.size = sizeOf(p.held)
 		refused = p.rejectInFlightLocked(inFlight)
@@ -188,7 +189,8 @@ func (p *pipe) blackhole() {
 	delete(n.stalled, p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.blackholed, p.held = true, nil
+	p.blackholed = true
+	p.held = nil
 	now := time.Now()
 	for i := range p.queue {
 		if p.queue[i].due.After(now) {

@@ -56,7 +56,8 @@ func (p *pipe) holdLocked(now time.Time, s ...segment) {
 // passesLocked reports whether the pipe's segments reach the other host. If the other end is
 // closed, the host's reset must get back as well. Until then the segments are retransmitted.
 func (n *Net) passesLocked(p *pipe) bool {
-	from, to := p.from.host, p.to.host
+	from := p.from.host
+	to := p.to.host
 	switch {
 	case from.poweredOff || to.poweredOff || p.from.poweredOff || !n.openLocked(from, to):
 		return false
@@ -106,7 +107,8 @@ func (p *pipe) resumeLocked() {
 
 // releaseLocked is resumeLocked with both mutexes held. It returns the same time as putLocked.
 func (p *pipe) releaseLocked() (refused time.Time) {
-	now, at := time.Now(), p.heldSince
+	now := time.Now()
+	at := p.heldSince
 	for again := retransmit; at.Before(now); again = min(2*again, maxDelay) {
 		at = at.Add(again)
 	}

@@ -18,7 +18,8 @@ type conn struct {
 
 // pairLocked creates both ends of a stream. number is that of its connection attempt on the link.
 func (n *Net) pairLocked(a, b *Stack, at, to netip.AddrPort, number uint64) (near, far *conn) {
-	there, back := n.pipeLocked(a, b, 2*number), n.pipeLocked(b, a, 2*number+1)
+	there := n.pipeLocked(a, b, 2*number)
+	back := n.pipeLocked(b, a, 2*number+1)
 	there.back, back.back = back, there
 	return &conn{in: back, out: there, stack: a, local: at, remote: to},
 		&conn{in: there, out: back, stack: b, local: to, remote: at}

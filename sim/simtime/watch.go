@@ -65,7 +65,8 @@ func (w *Watchdog) monitor() {
 	const checks = 20 // checks per limit
 	ticker := time.NewTicker(max(w.limit/checks, time.Millisecond))
 	defer ticker.Stop()
-	last, since := int64(-1), time.Now()
+	last := int64(-1)
+	since := time.Now()
 	for {
 		select {
 		case <-w.end:

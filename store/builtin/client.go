@@ -26,7 +26,8 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 			return nil, err
 		}
 		for i, v := range reply.Values {
-			v.Now, v.SameInstant = reply.Now, i > 0
+			v.Now = reply.Now
+			v.SameInstant = i > 0
 			values = append(values, v)
 		}
 		if len(values) >= len(reads) {
@@ -47,7 +48,8 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 		if err != nil {
 			return nil, err
 		}
-		outcomes, txns = append(outcomes, batch...), txns[n:]
+		outcomes = append(outcomes, batch...)
+		txns = txns[n:]
 		if len(txns) == 0 {
 			return outcomes, nil
 		}
@@ -56,7 +58,8 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 
 // commitBatch commits txns in one log entry. If full is set, it rejects those that would grow the store.
 func (s *Store) commitBatch(ctx context.Context, txns []store.Txn, full bool) ([]store.Outcome, error) {
-	req, outcomes := state.Request{Op: state.Check, Txns: slices.Clone(txns)}, make([]store.Outcome, len(txns))
+	req := state.Request{Op: state.Check, Txns: slices.Clone(txns)}
+	outcomes := make([]store.Outcome, len(txns))
 	for i := range txns {
 		if outcomes[i].Err = txns[i].Validate(); outcomes[i].Err == nil && full && state.Grows(&txns[i]) {
 			outcomes[i].Err = replica.ErrFull
@@ -202,7 +205,8 @@ func (s *Store) send(ctx context.Context, to target, request []byte) ([]byte, er
 		return s.execute(ctx, to.Group, request)
 	}
 	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
-	frame, useStream := s.newFrame(to, request), state.OpOf(request) == state.Claim
+	frame := s.newFrame(to, request)
+	useStream := state.OpOf(request) == state.Claim
 	reply, err := decodeReply(s.mesh.call(ctx, to.node(), frame, useStream))
 	if errors.Is(err, errTooLarge) {
 		return decodeReply(s.mesh.call(ctx, to.node(), frame, true))
@@ -215,7 +219,8 @@ func (s *Store) send(ctx context.Context, to target, request []byte) ([]byte, er
 type attemptFunc func(ctx context.Context, to target, answered func()) error
 
 const (
-	minBackoff, maxBackoff = 5 * time.Millisecond, 100 * time.Millisecond
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 100 * time.Millisecond
 	// slowAttempt is the delay before an attempt checks whether its target is still the leader.
 	// During a leadership transfer, the old leader answers its pending calls much sooner.
 	slowAttempt = 200 * time.Millisecond

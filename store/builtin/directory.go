@@ -34,7 +34,8 @@ const (
 
 // Backoff after a disk failure.
 const (
-	minRetry, maxRetry = time.Second, 30 * time.Second
+	minRetry = time.Second
+	maxRetry = 30 * time.Second
 	// failureWindow is how long a failure keeps a node from becoming a learner. A replica that runs
 	// for longer resets the backoff.
 	failureWindow = time.Minute
@@ -95,7 +96,8 @@ func (d *directory) supervise(ctx context.Context) {
 		attempt, interrupt := context.WithCancel(ctx)
 		d.mu.Lock()
 		prepare := d.pending
-		d.pending, d.interrupt = nil, interrupt
+		d.pending = nil
+		d.interrupt = interrupt
 		d.mu.Unlock()
 		began := time.Now()
 		status, err := d.run(attempt, prepare)
@@ -129,7 +131,10 @@ func (d *directory) run(ctx context.Context, prepare func() error) (status *repl
 	}
 	d.mu.Lock()
 	if d.pending == nil { // otherwise ctx is canceled, and Run only closes the files
-		d.condition, d.problem, d.replica, d.stopped = running, nil, r, nil
+		d.condition = running
+		d.problem = nil
+		d.replica = r
+		d.stopped = nil
 	}
 	d.mu.Unlock()
 	return nil, r.Run()
@@ -142,17 +147,21 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 	if d.pending != nil {
 		return opening
 	}
-	d.replica, d.stopped, d.problem = nil, status, err
+	d.replica = nil
+	d.stopped = status
+	d.problem = err
 	switch log := d.cfg.Log; {
 	case err == nil: // the store is closed
 		d.condition = opening
 	case errors.Is(err, replica.ErrEmpty):
-		d.condition, d.problem = empty, nil
+		d.condition = empty
+		d.problem = nil
 	case errors.Is(err, replica.ErrSuperseded):
 		d.condition = superseded
 		log.Warn().Msg("stopped the store's replica, because the store was recovered by force from another copy")
 	case errors.Is(err, state.ErrUnreadable):
-		d.condition, d.stopped = outdated, nil
+		d.condition = outdated
+		d.stopped = nil
 		log.Error().Err(err).Msg("stopped the store's replica, which needs a newer version")
 	case errors.Is(err, replica.ErrCopied):
 		d.condition = copied
@@ -161,7 +170,8 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 		d.condition = damaged
 		log.Error().Err(err).Msg("the store's directory is damaged and does not vote; the leader can rebuild it")
 	default:
-		d.condition, d.failed = failing, time.Now()
+		d.condition = failing
+		d.failed = time.Now()
 		log.Error().Err(err).Msg("the store's replica has failed; it will be opened again")
 	}
 	return d.condition
@@ -169,8 +179,13 @@ func (d *directory) recordExit(status *replica.Status, err error) condition {
 
 // replaceLocked stops the replica. supervise then calls prepare, and opens the directory again.
 func (d *directory) replaceLocked(prepare func() error) {
-	d.condition, d.problem, d.replica, d.stopped, d.pending = opening, nil, nil, nil, prepare
-	d.joining, d.conflictEpoch = 0, 0
+	d.condition = opening
+	d.problem = nil
+	d.replica = nil
+	d.stopped = nil
+	d.pending = prepare
+	d.joining = 0
+	d.conflictEpoch = 0
 	d.interrupt()
 }
 
@@ -199,12 +214,16 @@ func (d *directory) canJoinLocked() bool {
 func (d *directory) describe(r *report) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r.Condition, r.Bootstrapping, r.Conflicts, r.Status = d.condition, d.initializing, d.conflictEpoch != 0, d.statusLocked()
+	r.Condition = d.condition
+	r.Bootstrapping = d.initializing
+	r.Conflicts = d.conflictEpoch != 0
+	r.Status = d.statusLocked()
 	if d.condition == opening {
 		r.Joining = d.joining
 	}
 	if d.problem != nil {
-		r.Problem, r.Full = d.problem.Error(), errors.Is(d.problem, disk.ErrFull)
+		r.Problem = d.problem.Error()
+		r.Full = errors.Is(d.problem, disk.ErrFull)
 	}
 	if d.replica != nil && d.replica.IsStalled() {
 		r.Condition, r.Problem, r.Status = failing, "its disk does not respond", nil // the status is stale
@@ -267,7 +286,8 @@ func (d *directory) conflicts() bool {
 func (d *directory) setInitializing(initializing bool) (changed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	changed, d.initializing = d.initializing != initializing, initializing
+	changed = d.initializing != initializing
+	d.initializing = initializing
 	return changed
 }
 
@@ -284,7 +304,8 @@ func (d *directory) bootstrap(ctx context.Context, group replica.Group, source u
 	d.mu.Unlock()
 	for pause.For(ctx, 5*time.Millisecond) {
 		d.mu.Lock()
-		current, problem := d.condition, d.problem
+		current := d.condition
+		problem := d.problem
 		d.mu.Unlock()
 		if current != opening {
 			return problem

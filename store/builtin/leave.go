@@ -68,7 +68,8 @@ func (v *survey) isVoter(r *report) bool {
 
 // giveUpCopy blocks until a spare has replaced the replica of this cordoned node. It fails if there is no spare.
 func (s *Store) giveUpCopy(ctx context.Context) error {
-	name, why := s.node.Name(), "the store has no leader"
+	name := s.node.Name()
+	why := "the store has no leader"
 	for s.isCordoned(name) {
 		v := s.surveyAll(ctx)
 		situation, _ := s.situation(v)

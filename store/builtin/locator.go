@@ -105,14 +105,16 @@ func (l *locator) record(before route, f searchResult) (slowDown bool) {
 		return false
 	}
 	if !f.exists && !l.pinned {
-		l.route, l.config = route{}, roster.Config{}
+		l.route = route{}
+		l.config = roster.Config{}
 	}
 	if f.answered {
 		l.missingSince = time.Time{}
 	} else if !l.isMissingLocked() {
 		l.missingSince = time.Now()
 	}
-	l.latest, l.searched = f, time.Now()
+	l.latest = f
+	l.searched = time.Now()
 	return !f.answered && time.Since(l.missingSince) >= slowSearchAfter*l.grace
 }
 
@@ -161,7 +163,8 @@ func (l *locator) target() (target, error) {
 func (l *locator) await(ctx context.Context, old target, d time.Duration) {
 	pause.Wake(l.wanted)
 	l.mu.Lock()
-	changed, same := l.changed, l.route.Group == old.Group && l.route.Leader == old.Leader
+	changed := l.changed
+	same := l.route.Group == old.Group && l.route.Leader == old.Leader
 	l.mu.Unlock()
 	if !same {
 		return
@@ -198,7 +201,8 @@ func (l *locator) pinLocked(group replica.Group) {
 	}
 	l.pinned = true
 	if l.route.Store != group.Store {
-		l.route, l.config = route{Group: group}, roster.Config{}
+		l.route = route{Group: group}
+		l.config = roster.Config{}
 	}
 }
 
@@ -207,7 +211,8 @@ func (l *locator) prefer(id uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.pinned && l.route.Store != id {
-		l.route, l.config = route{Group: replica.Group{Store: id}}, roster.Config{}
+		l.route = route{Group: replica.Group{Store: id}}
+		l.config = roster.Config{}
 	}
 }
 
@@ -223,7 +228,8 @@ func (l *locator) learn(r route) {
 	case r.Leader == "" || r.Term <= old.Term:
 		return
 	}
-	l.route, l.missingSince = r, time.Time{}
+	l.route = r
+	l.missingSince = time.Time{}
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
@@ -232,7 +238,8 @@ func (l *locator) learn(r route) {
 func (l *locator) learnFrom(s *replica.Status) {
 	r := route{Group: s.Group}
 	if leader, ok := s.Config.Member(s.Leader); ok {
-		r.Term, r.Leader = s.Term, leader.Node
+		r.Term = s.Term
+		r.Leader = leader.Node
 	}
 	l.learn(r)
 	l.mu.Lock()

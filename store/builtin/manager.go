@@ -29,7 +29,8 @@ const fullSurveyInterval = 10 * time.Second
 func (s *Store) manage() {
 	var nextFull time.Time // when to probe all members again
 	for stopping := s.node.Stopping(); ; {
-		changed, wait := s.node.Changed(), idleRound
+		changed := s.node.Changed()
+		wait := idleRound
 		s.dir.supersede(s.locator.current().Group, false)
 		if r := s.dir.current(); s.dir.conflicts() {
 			s.announceSplitBrain(r)
@@ -59,7 +60,8 @@ func (s *Store) manage() {
 
 // manageOnce starts at most one change, and returns when to plan again.
 func (s *Store) manageOnce(r *replica.Replica, nextFull *time.Time) (wait time.Duration) {
-	before, full := r.Status(), !time.Now().Before(*nextFull)
+	before := r.Status()
+	full := !time.Now().Before(*nextFull)
 	var v *survey
 	if full {
 		v, *nextFull = s.surveyAll(s.ctx), time.Now().Add(fullSurveyInterval)

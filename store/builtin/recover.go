@@ -135,7 +135,8 @@ func (v *survey) recoverySource(keep string) (name string, err error) {
 		copies = slices.DeleteFunc(copies, func(name string) bool { return v.reports[name].Status.Group != v.reports[keep].Status.Group })
 	}
 	return slices.MaxFunc(copies, func(a, b string) int {
-		x, y := v.reports[a].Status, v.reports[b].Status
+		x := v.reports[a].Status
+		y := v.reports[b].Status
 		return cmp.Or(cmp.Compare(x.Epoch, y.Epoch), cmp.Compare(x.LastTerm, y.LastTerm), cmp.Compare(x.Last, y.Last))
 	}), nil
 }

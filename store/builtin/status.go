@@ -19,7 +19,8 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		reply.ID = fmt.Sprintf("%016x", v.route.Store)
 	}
 	if leader := v.leader(); leader != nil {
-		reply.Leader, reply.Problem = v.route.Leader, leader.Refusal
+		reply.Leader = v.route.Leader
+		reply.Problem = leader.Refusal
 	} else if err := v.outage(); err != nil {
 		reply.Problem = err.Error()
 	} else {
@@ -44,7 +45,8 @@ func (s *Store) serveStatus(ctx context.Context, _ *struct{}) (*admin.StoreStatu
 		r := v.reports[name]
 		spare := admin.StoreNode{Node: name, Zone: r.Zone, Role: "spare", Healthy: r.Next != 0, Problem: r.Problem}
 		if r.Route.Store != 0 && r.Route.Store != v.route.Store {
-			spare.Healthy, spare.Problem = false, fmt.Sprintf("it belongs to another store, %016x", r.Route.Store)
+			spare.Healthy = false
+			spare.Problem = fmt.Sprintf("it belongs to another store, %016x", r.Route.Store)
 		} else if r.Conflicts {
 			spare.Problem = "it holds the history from before the recovery"
 		}
@@ -61,7 +63,10 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	}
 	r := v.reports[m.Node]
 	if r.runs(m.ID) {
-		n.Healthy, n.Zone, n.Bytes, n.Free = true, r.Zone, r.Status.Bytes, r.Status.Free
+		n.Healthy = true
+		n.Zone = r.Zone
+		n.Bytes = r.Status.Bytes
+		n.Free = r.Status.Free
 		for _, other := range v.reports {
 			if other.Status != nil && other.Status.Group == r.Status.Group && other.Status.Last > r.Status.Last {
 				n.Lag = max(n.Lag, other.Status.Last-r.Status.Last)
@@ -80,9 +85,11 @@ func (v *survey) describeReplica(m roster.Member) admin.StoreNode {
 	}
 	switch {
 	case r.runs(m.ID) && r.Leaving:
-		n.Healthy, n.Problem = false, "shutting down"
+		n.Healthy = false
+		n.Problem = "shutting down"
 	case r.runs(m.ID) && r.Status.Deleted:
-		n.Healthy, n.Problem = false, "its files were deleted; it is writing them again"
+		n.Healthy = false
+		n.Problem = "its files were deleted; it is writing them again"
 	case n.Healthy && r.runs(m.ID) && r.Status.LowSpace:
 		n.Problem = "its disk is nearly full"
 	case n.Healthy:

@@ -100,10 +100,12 @@ func (s *Store) survey(ctx context.Context, nodes ...string) *survey {
 		nodes = append(nodes, m.Node)
 	}
 	slices.Sort(nodes)
-	result, req := &survey{reports: make(map[string]*report)}, &probe{Route: known, Urgent: s.isLeaving() || s.dir.conflicts()}
+	result := &survey{reports: make(map[string]*report)}
+	req := &probe{Route: known, Urgent: s.isLeaving() || s.dir.conflicts()}
 	var mu sync.Mutex
 	var probes sync.WaitGroup
-	slots, members := make(chan struct{}, maxProbes), s.node.Members()
+	slots := make(chan struct{}, maxProbes)
+	members := s.node.Members()
 	for _, name := range slices.Compact(nodes) {
 		if _, alive := members.Find(name); !alive || name == s.node.Name() {
 			continue
@@ -217,7 +219,8 @@ func (v *survey) outage() error {
 	if v.config.Slack(v.isUp) >= 0 {
 		return nil
 	}
-	cause, missing := store.ErrUnavailable, []string(nil)
+	cause := store.ErrUnavailable
+	missing := []string(nil)
 	for _, m := range v.config.Members {
 		if m.Votes() && !v.isUp(m) {
 			missing = append(missing, fmt.Sprintf("%s (%s)", m.Node, v.whyDown(m)))

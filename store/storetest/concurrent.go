@@ -77,8 +77,10 @@ func testConcurrentDeleteAndTimer(h *harness) {
 // Each transaction only checks the entity that the other one changes, so exactly one can succeed.
 func testWriteSkew(h *harness) {
 	for round := range 2 * rounds {
-		a, b := entity(fmt.Sprint("a", round)), entity(fmt.Sprint("b", round))
-		op, v := []store.Op{store.Put, store.Put, store.Patch, store.Delete}[round%4], store.Version(0)
+		a := entity(fmt.Sprint("a", round))
+		b := entity(fmt.Sprint("b", round))
+		op := []store.Op{store.Put, store.Put, store.Patch, store.Delete}[round%4]
+		v := store.Version(0)
 		if round%4 > 0 { // otherwise there is no record to lock
 			v = h.apply(merge(put(a, 0, "state"), put(b, 0, "state"))).Version
 		}
@@ -93,7 +95,9 @@ func testWriteSkew(h *harness) {
 
 // Each transaction writes both entities, so at any instant they have the same version.
 func testSameInstant(h *harness) {
-	a, b, version := entity("a"), entity("b"), store.Version(0)
+	a := entity("a")
+	b := entity("b")
+	version := store.Version(0)
 	reads := slices.Repeat([]store.Read{{Entity: a}, {Entity: b}}, 20)
 	h.parallel(2, func(worker int) {
 		for range 2 * rounds {
@@ -131,7 +135,8 @@ func testConcurrentReindex(h *harness) {
 		}
 		o := commit(txnOf(store.Change{Entity: a, Version: v, Op: store.Reindex, Indexes: indexed("new")}), txnOf(other))
 		h.require(o[1].Err == nil, "operation %d failed beside a Reindex: %v", other.Op, o[1].Err)
-		got, want := h.record(a).Indexes, other.Indexes
+		got := h.record(a).Indexes
+		want := other.Indexes
 		if other.Op == store.Patch || other.Op == store.Reindex && !slices.Equal(got, want) {
 			want = indexed([]string{"old", "new"}[h.applied(o[:1])])
 		}
@@ -227,7 +232,8 @@ func testConcurrentOrderedDelivery(h *harness) {
 	h.parallel(workers, func(w int) {
 		if w < senders {
 			for i := range rounds {
-				sender, key := fmt.Sprint(w), []string{"a", "b"}[i%2]
+				sender := fmt.Sprint(w)
+				key := []string{"a", "b"}[i%2]
 				m := ordered(fmt.Sprint(sender+key, i/2), key)
 				m.Header = []byte(sender)
 				h.apply(send(m))

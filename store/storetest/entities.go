@@ -109,7 +109,8 @@ func testVersions(h *harness) {
 		h.between("Outcome.Now", o.Now, before, h.now(), 0)
 		h.require(o.Version > greatest, "version %d follows %d", o.Version, greatest)
 		h.require(o.Version >= store.Version(before.UnixMicro()), "version %d is below the time %d", o.Version, before.UnixMicro())
-		current, greatest = o.Version, o.Version
+		current = o.Version
+		greatest = o.Version
 		if i%3 == 2 {
 			current = h.apply(change(a, current, store.Delete)).Version
 		}
@@ -273,7 +274,8 @@ func testExtremeValues(h *harness) {
 	r := h.record(entity(""))
 	h.require(r.Schema == c.Schema && bytes.Equal(r.State, c.State), "got schema %d and %d bytes of the largest state", r.Schema, len(r.State))
 
-	first, last := time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 999_999_000, time.UTC)
+	first := time.Unix(0, 0).UTC()
+	last := time.Date(9999, 12, 31, 23, 59, 59, 999_999_000, time.UTC)
 	delayed := call("delayed", "a")
 	delayed.Delay = math.MaxInt64
 	h.apply(send(dueAt(call("first", "a"), first), dueAt(call("last", "a"), last), delayed))
@@ -296,7 +298,10 @@ func testNoSharedMemory(h *harness) {
 	build := func() []store.Txn {
 		txn := merge(put(a, 0, "state", "call"), send(call("sent", "a")), update(updated, store.Pending, 0))
 		c := &txn.Changes[0]
-		txn.Updates[0].Reply, c.Meta, c.Rows, c.Indexes = []byte("reply"), []byte("meta"), rowsOf("row", "key"), indexed("value")
+		txn.Updates[0].Reply = []byte("reply")
+		c.Meta = []byte("meta")
+		c.Rows = rowsOf("row", "key")
+		c.Indexes = indexed("value")
 		return []store.Txn{put(entity("z"), 0, "state"), txn}
 	}
 	txns := build()

@@ -21,7 +21,8 @@ func (h *harness) export(during func()) (items []store.Item) {
 		return nil
 	})
 	h.require(err == nil, "Export: %v", err)
-	section, hasRows := 0, make(map[store.EntityID]bool)
+	section := 0
+	hasRows := make(map[store.EntityID]bool)
 	for i, item := range items {
 		set := []bool{item.Record != nil, item.Row != nil, item.Result != nil, item.Message != nil}
 		first := slices.Index(set, true)
@@ -51,7 +52,8 @@ func describeItems(items []store.Item) (lines []string) {
 
 func testExport(h *harness) {
 	h.equal("items of an empty store", len(h.export(nil)), 0)
-	a, b := entity("a\x00\xff"), store.EntityID{Kind: "other"}
+	a := entity("a\x00\xff")
+	b := store.EntityID{Kind: "other"}
 	txn := put(a, 0, "state", "call")
 	txn.Changes[0].Schema = 7
 	h.apply(txn)
@@ -103,7 +105,8 @@ func (h *harness) fill() {
 	for i := range 64 {
 		id := fmt.Sprint(i)
 		txns = append(txns, merge(put(entity(id), 0, id, id), send(ordered(id, "a"))))
-		txns[i].Changes[0].Rows, txns[i].Changes[0].Indexes = rowsOf(id, "row"), indexed(id)
+		txns[i].Changes[0].Rows = rowsOf(id, "row")
+		txns[i].Changes[0].Indexes = indexed(id)
 	}
 	h.equal("applied transactions", h.applied(h.commit(txns...)), len(txns))
 }
@@ -158,7 +161,9 @@ func testConcurrentExport(h *harness) {
 	h.parallel(workers, func(w int) {
 		if w > 0 {
 			defer finished.Add(1)
-			key, state, v := fmt.Sprint(w), "", store.Version(0)
+			key := fmt.Sprint(w)
+			state := ""
+			v := store.Version(0)
 			for i := range rounds {
 				id := fmt.Sprint(w, "-", i)
 				state += "+"
@@ -170,8 +175,12 @@ func testConcurrentExport(h *harness) {
 			return
 		}
 		h.await("the writers", func() bool {
-			last, least := finished.Load() == workers-1, acknowledged[1].Load()
-			states, rows, results, messages := map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
+			last := finished.Load() == workers-1
+			least := acknowledged[1].Load()
+			states := map[string]int{}
+			rows := map[string]int{}
+			results := map[string]int{}
+			messages := map[string]int{}
 			for _, item := range h.export(nil) {
 				switch key := item.Entity.Key; {
 				case item.Record != nil:

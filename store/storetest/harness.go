@@ -59,14 +59,16 @@ func (h *harness) equal(label string, got, want any) {
 	if reflect.DeepEqual(got, want) { // much faster for large values
 		return
 	}
-	g, w := fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want)
+	g := fmt.Sprintf("%+v", got)
+	w := fmt.Sprintf("%+v", want)
 	h.require(g == w, "%s:\n got %.2000q\nwant %.2000q", label, g, w)
 }
 
 // between requires that got is offset after some time from earliest to latest.
 func (h *harness) between(label string, got, earliest, latest time.Time, offset time.Duration) {
 	h.t.Helper()
-	earliest, latest = earliest.Add(offset), latest.Add(offset)
+	earliest = earliest.Add(offset)
+	latest = latest.Add(offset)
 	h.require(!got.Before(earliest) && !got.After(latest), "%s is %v; want %v to %v", label, got, earliest, latest)
 }
 
@@ -132,7 +134,9 @@ func (h *harness) message(id string) store.Message {
 }
 
 func inUTC(m store.Message) store.Message {
-	m.Due, m.Created, m.NextAttempt = m.Due.UTC(), m.Created.UTC(), m.NextAttempt.UTC()
+	m.Due = m.Due.UTC()
+	m.Created = m.Created.UTC()
+	m.NextAttempt = m.NextAttempt.UTC()
 	return m
 }
 
@@ -278,8 +282,10 @@ func remove(key string, ids ...string) (txn store.Txn) {
 // merge returns one transaction with the parts of all txns.
 func merge(txns ...store.Txn) (all store.Txn) {
 	for _, t := range txns {
-		all.Changes, all.Updates = append(all.Changes, t.Changes...), append(all.Updates, t.Updates...)
-		all.Remove, all.Send = append(all.Remove, t.Remove...), append(all.Send, t.Send...)
+		all.Changes = append(all.Changes, t.Changes...)
+		all.Updates = append(all.Updates, t.Updates...)
+		all.Remove = append(all.Remove, t.Remove...)
+		all.Send = append(all.Send, t.Send...)
 	}
 	return all
 }

@@ -11,8 +11,14 @@ import (
 func testSend(h *harness) {
 	m := dueAt(ordered("z", "a"), future(0))
 	forged := m
-	forged.Delay, forged.Seq, forged.Created, forged.Status, forged.Blocked = time.Hour, 1<<40, past(0), store.Dead, true
-	forged.NextAttempt, forged.Attempts, forged.Progress = past(0), 3, store.Progress{Claimed: true, Crashes: 1, Code: 2, Error: "e", Reply: []byte("r")}
+	forged.Delay = time.Hour
+	forged.Seq = 1 << 40
+	forged.Created = past(0)
+	forged.Status = store.Dead
+	forged.Blocked = true
+	forged.NextAttempt = past(0)
+	forged.Attempts = 3
+	forged.Progress = store.Progress{Claimed: true, Crashes: 1, Code: 2, Error: "e", Reply: []byte("r")}
 	delayed := call("y", "a")
 	delayed.Delay = time.Hour
 	before := h.now()
@@ -20,7 +26,10 @@ func testSend(h *harness) {
 	after := h.now()
 
 	got := h.message("z")
-	m.Seq, m.Created, m.Status, m.NextAttempt = got.Seq, got.Created, store.Pending, m.Due
+	m.Seq = got.Seq
+	m.Created = got.Created
+	m.Status = store.Pending
+	m.NextAttempt = m.Due
 	h.equal("message", got, m)
 	h.between("Created", got.Created, before, after, 0)
 	for id, delay := range map[string]time.Duration{"y": time.Hour, "x": 0} {
@@ -51,7 +60,10 @@ func testTimers(h *harness) {
 		h.equal("skipped messages", h.apply(send(want, call("removed", "a"))).Skipped, 1)
 		got := h.message("replaced")
 		h.require(got.Seq > old.Seq, "Seq %d replaced Seq %d", got.Seq, old.Seq)
-		want.Seq, want.Created, want.Status, want.NextAttempt = got.Seq, got.Created, store.Pending, want.Due
+		want.Seq = got.Seq
+		want.Created = got.Created
+		want.Status = store.Pending
+		want.NextAttempt = want.Due
 		h.equal("replacement", got, want)
 
 		h.apply(remove("a", "removed", "absent", "removed"))
@@ -97,12 +109,16 @@ func testUpdates(h *harness) {
 		}
 		if to == store.Pending && want.Status == store.Dead {
 			h.require(got.Seq > h.message("later").Seq, "the revived message kept Seq %d", got.Seq)
-			want.Seq, want.Due, want.Attempts = got.Seq, got.NextAttempt, 0
+			want.Seq = got.Seq
+			want.Due = got.NextAttempt
+			want.Attempts = 0
 		}
 		if want.Status != to {
 			h.conflict("a repeated update", txn)
 		}
-		want.Status, want.NextAttempt, want.Progress = to, got.NextAttempt, txn.Updates[0].Progress
+		want.Status = to
+		want.NextAttempt = got.NextAttempt
+		want.Progress = txn.Updates[0].Progress
 		h.equal(fmt.Sprint("message after update ", i), got, want)
 		h.claimAll()
 	}
@@ -115,7 +131,8 @@ func testRetention(h *harness) {
 	const retention = 50 * time.Millisecond
 	h.apply(send(call("done", "a"), call("dead", "a")))
 	h.move("dead", store.Dead, time.Microsecond)
-	old, earliest := h.message("done"), h.now().Add(retention)
+	old := h.message("done")
+	earliest := h.now().Add(retention)
 	h.apply(update(old, store.Done, retention))
 	latest := h.now().Add(retention)
 	h.await("the end of the retention", func() bool {
@@ -152,7 +169,8 @@ func testClaim(h *harness) {
 		want.Attempts = 1
 		h.equal("returned message", inUTC(m), want)
 		h.between("NextAttempt", got.NextAttempt, before, after, time.Hour)
-		want.Claimed, want.NextAttempt = true, got.NextAttempt
+		want.Claimed = true
+		want.NextAttempt = got.NextAttempt
 		h.equal("stored message", got, want)
 	}
 	c = h.claim(2, time.Minute)
@@ -178,7 +196,8 @@ func testLeaseExpiry(h *harness) {
 			h.move("m", store.Pending, interval)
 		}
 		want := h.message("m")
-		want.Attempts, want.Claimed = attempt, attempt == 2
+		want.Attempts = attempt
+		want.Claimed = attempt == 2
 		h.await("the next attempt", func() bool {
 			before := h.now()
 			c := h.claim(1, interval)

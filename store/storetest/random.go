@@ -57,7 +57,8 @@ func (t *randomTest) value() []byte {
 }
 
 func (t *randomTest) span() store.Range {
-	a, b := pick(t, awkward()...), pick(t, awkward()...)
+	a := pick(t, awkward()...)
+	b := pick(t, awkward()...)
 	return pick(t, everything(), only(a), store.Range{From: a, To: b}, store.Range{From: min(a, b), To: max(a, b)})
 }
 
@@ -65,7 +66,8 @@ func (t *randomTest) span() store.Range {
 func (t *randomTest) commitBatch() {
 	txns := make([]store.Txn, 1+t.IntN(3))
 	for _, i := range t.Perm(len(t.entities))[:1+t.IntN(4)] {
-		txn, e := &txns[t.IntN(len(txns))], t.ref[t.entities[i]]
+		txn := &txns[t.IntN(len(txns))]
+		e := t.ref[t.entities[i]]
 		if t.IntN(5) > 0 {
 			txn.Changes = append(txn.Changes, t.randomChange(e))
 		}
@@ -183,7 +185,8 @@ func (t *randomTest) compareMessages() {
 	describe := func(m store.Message, blocked, due bool) string {
 		return fmt.Sprintln(m.ID, m.Timer, m.Ordered, m.Status, blocked, m.Attempts, m.Claimed, m.Status == store.Pending && due)
 	}
-	got, want := map[store.EntityID]string{}, map[store.EntityID]string{}
+	got := map[store.EntityID]string{}
+	want := map[store.EntityID]string{}
 	backlog := t.backlog()
 	for _, m := range t.list(store.MessageQuery{}) {
 		got[m.Target] += describe(m, m.Blocked, !m.NextAttempt.After(backlog.Now))

@@ -78,11 +78,13 @@ func (e *referenceEntity) change(c store.Change, v store.Version) {
 	case store.Reindex:
 		e.Indexes = c.Indexes
 	case store.Delete:
-		e.Record, e.discarded = store.Record{Entity: c.Entity}, nil
+		e.Record = store.Record{Entity: c.Entity}
+		e.discarded = nil
 		e.messages = slices.DeleteFunc(e.messages, func(m store.Message) bool { return m.Timer != "" })
 		clear(e.rows)
 	}
-	e.greatest, e.discarded = max(e.greatest, e.Version), append(e.discarded, c.Discard...)
+	e.greatest = max(e.greatest, e.Version)
+	e.discarded = append(e.discarded, c.Discard...)
 	for _, row := range c.Rows {
 		e.rows[row.Key] = row
 	}
@@ -101,7 +103,9 @@ func (e *referenceEntity) removeTimer(id string) {
 func (e *referenceEntity) update(u store.Update) {
 	i := e.messageIndex(u.ID)
 	m := e.messages[i]
-	m.Status, m.Delay, m.Progress = u.To, u.Delay, u.Progress
+	m.Status = u.To
+	m.Delay = u.Delay
+	m.Progress = u.Progress
 	switch {
 	case u.To == store.Done && u.Delay == 0:
 		e.messages = slices.Delete(e.messages, i, i+1)
@@ -123,7 +127,9 @@ func (ref reference) claim() (ids []string) {
 	for _, e := range ref {
 		for i := range e.messages {
 			if m := &e.messages[i]; m.Status == store.Pending && m.Delay == 0 && !e.blocked(i) {
-				m.Attempts, m.Claimed, m.Delay = m.Attempts+1, true, 1
+				m.Attempts = m.Attempts + 1
+				m.Claimed = true
+				m.Delay = 1
 				ids = append(ids, m.ID)
 			}
 		}

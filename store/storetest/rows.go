@@ -53,7 +53,8 @@ func (h *harness) exportedRows() (rows []store.Row) {
 }
 
 func testRowQueries(h *harness) {
-	a, all := entity("a"), rowsOf("\x00\xff", awkward()[1:]...)
+	a := entity("a")
+	all := rowsOf("\x00\xff", awkward()[1:]...)
 	for _, other := range []store.EntityID{entity(""), entity("a\x00"), entity("aa"), {Kind: kind + "a"}, {Kind: "other", Key: "a"}} {
 		h.write(store.Change{Entity: other, Op: store.Put, Rows: rowsOf("other", awkward()[1:]...)})
 	}
@@ -76,7 +77,8 @@ func testRowQueries(h *harness) {
 
 // A page ends with the row that reaches PageBytes, however many pages one Load reads.
 func testRowPages(h *harness) {
-	a, all := entity("a"), numbered(strings.Repeat("v", store.PageBytes/2-len("0000")), 4)
+	a := entity("a")
+	all := numbered(strings.Repeat("v", store.PageBytes/2-len("0000")), 4)
 	all[3].Value = all[3].Value[1:]
 	h.write(store.Change{Entity: a, Op: store.Put, Rows: all})
 	forward := store.Read{Type: store.ReadRows, Entity: a, Rows: allRows()}
@@ -90,7 +92,8 @@ func testRowPages(h *harness) {
 }
 
 func testDiscard(h *harness) {
-	a, all := entity("a"), numbered("value", 3000)
+	a := entity("a")
+	all := numbered("value", 3000)
 	h.write(store.Change{Entity: a, Op: store.Put, Rows: all[:2000], Discard: []store.Range{{To: "0001"}, {From: "2"}, {From: "3", To: "0"}}})
 	h.equal("rows after a Put that discards one", h.exportedRows(), all[1:2000])
 	h.write(store.Change{Entity: a, Op: store.Patch, Rows: all[2000:], Discard: []store.Range{{From: "1000", To: "2990"}, {From: "0010", To: "1500"}}})
@@ -111,7 +114,8 @@ func testDeleteAndRecreate(h *harness) {
 		h.write(store.Change{Entity: a, Op: store.Put, Meta: []byte("old"), Indexes: indexed("old"), Rows: numbered("old", 3000)})
 		v := h.write(store.Change{Entity: a, Op: store.Patch, Discard: []store.Range{{To: "2000"}}})
 		want := rowsOf("new", "0000", "1999", "2999")
-		deletion, creation := change(a, v, store.Delete), txnOf(store.Change{Entity: a, Op: store.Put, Rows: want})
+		deletion := change(a, v, store.Delete)
+		creation := txnOf(store.Change{Entity: a, Op: store.Put, Rows: want})
 		if !oneBatch {
 			h.apply(deletion)
 			h.equal("rows and items after Delete", len(h.rows(a, allRows()))+len(h.export(nil)), 0)
@@ -132,11 +136,13 @@ func testDeleteAndRecreate(h *harness) {
 func testLargestRowsAndIndexes(h *harness) {
 	unused := string(noise(1 << 16)) // no part repeats another, so that compression gains nothing
 	take := func(n int) (s string) {
-		s, unused = unused[:n], unused[n:]
+		s = unused[:n]
+		unused = unused[n:]
 		return s
 	}
 	for _, text := range []func(int) string{take, func(n int) string { return strings.Repeat("\x00", n) }} {
-		id, prefix := store.EntityID{Kind: text(store.MaxName), Key: text(store.MaxKey)}, text(store.MaxRowKey-1)
+		id := store.EntityID{Kind: text(store.MaxName), Key: text(store.MaxKey)}
+		prefix := text(store.MaxRowKey - 1)
 		c := store.Change{Entity: id, Op: store.Put, Meta: noise(100_000), Rows: rowsOf("value", prefix+"a", prefix+"b", prefix+"c")}
 		c.Discard = []store.Range{{From: prefix + "c", To: prefix + "d"}}
 		for i := range store.MaxIndexes {

@@ -42,12 +42,14 @@ func testInvalidTransactionInBatch(h *harness) {
 		func(t *store.Txn) { t.Send[0].Due = time.Date(10_000, 6, 1, 0, 0, 0, 0, time.UTC) },
 		func(t *store.Txn) { t.Send[0].Timer, t.Send[0].Ordered = "timer", true },
 	} {
-		bad, want := merge(put(entity("bad"), 0, "state", "call"), send(call("bad", "bad"))), store.ErrInvalid
+		bad := merge(put(entity("bad"), 0, "state", "call"), send(call("bad", "bad")))
+		want := store.ErrInvalid
 		damage(&bad)
 		if i == 0 {
 			want = store.ErrTooLarge
 		}
-		before, after := entity(fmt.Sprint("before", i)), entity(fmt.Sprint("after", i))
+		before := entity(fmt.Sprint("before", i))
+		after := entity(fmt.Sprint("after", i))
 		o := h.commit(put(before, 0, "state"), bad, put(after, 0, "state"))
 		h.require(errors.Is(o[1].Err, want), "invalid transaction %d: got error %v; want %v", i, o[1].Err, want)
 		h.require(o[0].Err == nil && o[2].Err == nil, "invalid transaction %d failed its neighbors: %+v", i, o)
@@ -61,7 +63,8 @@ func testConflictChangesNothing(h *harness) {
 	v := h.apply(merge(put(a, 0, "state", "recorded"), send(ordered("head", "a"), ordered("next", "a"), call("other", "a"), timer("removed", "b"), timer("replaced", "a")))).Version
 	c := entity("c")
 	vc := h.write(store.Change{Entity: c, Op: store.Put, Indexes: indexed("old"), Rows: rowsOf("old", "a", "b")})
-	head, other := h.message("head"), h.message("other")
+	head := h.message("head")
+	other := h.message("other")
 	snapshot := func() string {
 		return fmt.Sprint(h.record(a), h.result(a, "new"), h.result(a, "second"), h.list(store.MessageQuery{}),
 			h.record(c), h.rows(c, allRows()), h.find(wholeIndex()))
@@ -129,7 +132,8 @@ func testConflictsWithinBatch(h *harness) {
 func testOrderWithinTransaction(h *harness) {
 	a := entity("a")
 	h.apply(send(timer("rearmed", "a"), timer("deleted", "a"), timer("removed", "b"), ordered("reused", "b")))
-	rearmed, reused := h.message("rearmed"), h.message("reused")
+	rearmed := h.message("rearmed")
+	reused := h.message("reused")
 	txn := merge(
 		update(rearmed, store.Done, time.Hour), update(h.message("deleted"), store.Dead, 0), update(reused, store.Done, 0),
 		change(a, 0, store.Delete),

@@ -92,7 +92,8 @@ func (c *Context) Reset() (reusable bool) {
 		c.End(context.Canceled)
 		return false
 	}
-	c.deadline, c.err = time.Time{}, nil
+	c.deadline = time.Time{}
+	c.err = nil
 	return true
 }
 

@@ -103,7 +103,8 @@ type configs struct {
 }
 
 func (t *TLS) currentConfigs() *configs {
-	creds, c := t.Own(), t.configs.Load()
+	creds := t.Own()
+	c := t.configs.Load()
 	if c == nil || c.creds != creds {
 		c = &configs{creds, serverConfig(creds), clientConfig(creds, ProtoMesh), clientConfig(creds, ProtoGossip)}
 		t.configs.Store(c)
@@ -133,7 +134,8 @@ func baseConfig() *tls.Config {
 func serverConfig(creds *Credentials) *tls.Config {
 	config := baseConfig()
 	config.Certificates = []tls.Certificate{creds.Certificate}
-	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, creds.CAs
+	config.ClientAuth = tls.RequireAndVerifyClientCert
+	config.ClientCAs = creds.CAs
 	config.NextProtos = []string{ProtoMesh, ProtoGossip, protoHTTP1}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol == ProtoGossip {

@@ -86,7 +86,8 @@ func (f *credentialFiles) parse() (*Credentials, error) {
 // parseCAs parses a CA bundle. It fails if there is no PEM block, or if one is malformed or not a
 // valid certificate. Text between the blocks, such as comments, is ignored.
 func parseCAs(text []byte) (*x509.CertPool, error) {
-	pool, found := x509.NewCertPool(), 0
+	pool := x509.NewCertPool()
+	found := 0
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			return nil, fmt.Errorf("it holds a %s; want certificates only", block.Type)

@@ -95,7 +95,8 @@ func (t *TLS) load() (*Credentials, error) {
 		defer close(done)
 		defer func() {
 			if p := recover(); p != nil {
-				creds, err = nil, fmt.Errorf("transport: TLSConfig.Load panicked: %s", panicText(p))
+				creds = nil
+				err = fmt.Errorf("transport: TLSConfig.Load panicked: %s", panicText(p))
 			}
 		}()
 		c, e := t.cfg.Load()
@@ -152,7 +153,8 @@ func RequireName(t *TLS, name string) error {
 
 // Own returns the current credentials. Once per Recheck it first waits up to a second for a reload.
 func (t *TLS) Own() *Credentials {
-	now, due := int64(time.Since(t.start)), t.checkAt.Load()
+	now := int64(time.Since(t.start))
+	due := t.checkAt.Load()
 	if now >= due && t.checkAt.CompareAndSwap(due, now+int64(t.cfg.Recheck)) {
 		t.reload()
 	}
@@ -192,7 +194,8 @@ func (t *TLS) replace(creds *Credentials, err error) {
 		}
 		return
 	case creds == t.creds.Load():
-		t.loadErr, t.rejected = "", nil
+		t.loadErr = ""
+		t.rejected = nil
 		return
 	}
 	t.loadErr = ""

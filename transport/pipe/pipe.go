@@ -47,7 +47,8 @@ func (p *Pipe) End(status error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.ended {
-		p.ended, p.status = true, status
+		p.ended = true
+		p.status = status
 		p.up.finish()
 	}
 	p.down.stopSending(transport.ErrStreamEnded)
@@ -148,7 +149,8 @@ func (h *pipeHalf) init(l *transport.Limits) {
 	h.window = int64(l.Window)
 	h.credit = h.window
 	h.part = parts.Largest(h.window, int64(l.ConnWindow))
-	h.canSend, h.canRecv = make(chan struct{}, 1), make(chan struct{}, 1)
+	h.canSend = make(chan struct{}, 1)
+	h.canRecv = make(chan struct{}, 1)
 }
 
 func (c *Caller) MaxMessage() int { return c.p.down.limits.MaxBody }
@@ -267,7 +269,8 @@ func (h *pipeHalf) await() error {
 		switch {
 		case h.recvErr != nil:
 			defer h.mu.Unlock()
-			h.draining, h.spare = nil, nil
+			h.draining = nil
+			h.spare = nil
 			return h.recvErr
 		case len(h.draining) > 0:
 			h.mu.Unlock()

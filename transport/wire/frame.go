@@ -161,7 +161,11 @@ func Parse(frame []byte, h *Header) (body []byte, err error) {
 	if c.err == nil && kind >= uint64(kindCount) {
 		return nil, ErrUnknownKind
 	}
-	h.Kind, h.ID, h.Code, h.Method, h.More = Kind(kind), 0, 0, nil, false
+	h.Kind = Kind(kind)
+	h.ID = 0
+	h.Code = 0
+	h.Method = nil
+	h.More = false
 	used := 1
 	switch h.Kind {
 	case KindCall, KindOpen:
@@ -182,7 +186,8 @@ func Parse(frame []byte, h *Header) (body []byte, err error) {
 	case KindData:
 		h.ID = c.uint()
 		if used = 2; n > 2 {
-			h.More, used = c.uint() != 0, 3
+			h.More = c.uint() != 0
+			used = 3
 		}
 	case KindHalfClose:
 		h.ID = c.uint()

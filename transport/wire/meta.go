@@ -131,16 +131,19 @@ func appendMeta(dst []byte, m *Meta) []byte {
 // appendMetaWith appends m with timeout and length in place of its own. It counts the pairs as it
 // writes them, and fills in the header of the map afterwards.
 func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) []byte {
-	at, n := len(dst), len(m.User)
+	at := len(dst)
+	n := len(m.User)
 	dst = append(dst, emptyMap)
 	number := func(key byte, v uint64) {
 		if v != 0 {
-			dst, n = AppendUint(append(dst, key), v), n+1
+			dst = AppendUint(append(dst, key), v)
+			n = n + 1
 		}
 	}
 	text := func(key byte, b []byte) {
 		if len(b) > 0 {
-			dst, n = appendBytes(append(dst, key), b), n+1
+			dst = appendBytes(append(dst, key), b)
+			n = n + 1
 		}
 	}
 	if timeout > 0 { // rounded up, so that a short remaining time does not arrive as no deadline

@@ -107,7 +107,8 @@ type cursor struct {
 
 func (c *cursor) fail(err error) {
 	if c.err == nil {
-		c.err, c.pos = err, len(c.buf)
+		c.err = err
+		c.pos = len(c.buf)
 	}
 }
 

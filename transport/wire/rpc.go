@@ -28,7 +28,8 @@ type RPCMessage struct {
 // that the array has the wrong length or the ID is not an unsigned integer.
 func ParseRPC(msg []byte, m *RPCMessage) error {
 	c := cursor{buf: msg}
-	n, kind := c.array(), c.uint()
+	n := c.array()
+	kind := c.uint()
 	switch {
 	case c.err != nil:
 		return c.err
@@ -81,7 +82,8 @@ func Pairs(b []byte, each func(key, value []byte) error) (ok bool, err error) {
 		return false, nil
 	}
 	for range n {
-		key, value := c.value(MaxDepth), c.value(MaxDepth)
+		key := c.value(MaxDepth)
+		value := c.value(MaxDepth)
 		if c.err != nil {
 			return true, c.err
 		}

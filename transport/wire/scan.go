@@ -169,8 +169,11 @@ type Scanner struct {
 // Reset prepares for the next value. The value may have at most limit bytes and nest at most
 // maxDepth arrays and maps, not counting empty ones. maxDepth is capped at MaxDepth.
 func (s *Scanner) Reset(limit, maxDepth int) {
-	s.limit, s.maxDepth = limit, max(0, min(maxDepth, MaxDepth))
-	s.pos, s.pending, s.depth = 0, 1, 0
+	s.limit = limit
+	s.maxDepth = max(0, min(maxDepth, MaxDepth))
+	s.pos = 0
+	s.pending = 1
+	s.depth = 0
 	s.open[0] = 1
 }
 

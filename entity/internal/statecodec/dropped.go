@@ -32,7 +32,8 @@ func droppedPath(t reflect.Type, before, after reflect.Value) string {
 			}
 		}
 	case before.Kind() == reflect.Map:
-		old, now := entries(before), entries(after)
+		old := entries(before)
+		now := entries(after)
 		for _, name := range slices.Sorted(maps.Keys(old)) {
 			kept, ok := now[name]
 			member := memberType(t, name)

@@ -81,7 +81,9 @@ func hasOnlyHiddenFields(t reflect.Type) bool {
 func checkNames(t reflect.Type, path string, names map[string]string, outer []reflect.Type) error {
 	for _, f := range dataFields(t) {
 		tagged, _, _ := strings.Cut(tagOf(f), ",")
-		name, fieldPath, inner := cmp.Or(tagged, f.Name), path+"."+f.Name, pointee(f.Type)
+		name := cmp.Or(tagged, f.Name)
+		fieldPath := path + "." + f.Name
+		inner := pointee(f.Type)
 		inline := f.Anonymous && tagged == "" && inner.Kind() == reflect.Struct && encoderOf(inner) == "" && !strings.Contains(tagOf(f), ",noinline")
 		switch {
 		case inline && !slices.Contains(outer, inner):

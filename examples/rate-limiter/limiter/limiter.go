@@ -39,7 +39,8 @@ func Serve(host *entity.Host) {
 }
 
 func take(_ *entity.Context, bucket *Bucket, limit *Limit) (*bool, error) {
-	now, interval := time.Now().UnixMicro(), limit.Interval.Microseconds()
+	now := time.Now().UnixMicro()
+	interval := limit.Interval.Microseconds()
 	if interval <= 0 || limit.Burst <= 0 || limit.Burst > Expiry.Microseconds()/interval {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the limit must be positive, and refill within %v", Expiry)
 	}

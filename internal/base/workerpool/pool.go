@@ -86,7 +86,8 @@ func (p *Pool[T]) work() {
 func (p *Pool[T]) popLocked() T {
 	task := p.queue[p.head]
 	if p.head++; 2*p.head >= len(p.queue) {
-		p.queue, p.head = slices.Delete(p.queue, 0, p.head), 0
+		p.queue = slices.Delete(p.queue, 0, p.head)
+		p.head = 0
 		if len(p.queue) == 0 && cap(p.queue) > maxRetained {
 			p.queue = nil
 		}

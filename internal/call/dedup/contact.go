@@ -11,7 +11,10 @@ import (
 )
 
 // The limits of the backoff between attempts through a contact node.
-const minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
+const (
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 250 * time.Millisecond
+)
 
 // ThroughContact makes a client's call through its contact node. It assigns the call's id, and
 // retries a call with an id until the deadline if the contact node fails or stops. It retries an idempotent
@@ -43,7 +46,8 @@ func (m *Methods) ThroughContact(ctx context.Context, call *rpc.Call, deadline t
 		again := rpcstate.OfError(e).Interrupted || rpcstate.OfCall(call).Reached() && rpcstate.OfError(e).NotExecuted && e.Code == rpc.ResourceExhausted && e.RetryAfter >= 0
 		if lost := rpcstate.OfError(e).LostBoot; lost != 0 {
 			if crashed != 0 && crashed != lost {
-				again, e = false, rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
+				again = false
+				e = rpc.Errorf(rpc.Unavailable, "%s; the call is not retried because it may crash other nodes", e.Message)
 			}
 			crashed = lost
 		}

@@ -106,7 +106,8 @@ func (a *Answer) Err() error {
 		return nil
 	}
 	e := &rpc.Error{Code: a.Code, Message: a.Message, Detail: a.Detail, RetryAfter: dispatch.RetryAfterOf(a.Pushback)}
-	rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted = a.StoreTime, a.Interrupted
+	rpcstate.OfError(e).StoreTime = a.StoreTime
+	rpcstate.OfError(e).Interrupted = a.Interrupted
 	rpcstate.OfError(e).HTTPStatus = a.HTTPStatus
 	visibility.Restore(e, a.Public)
 	return dispatch.MarkNotExecuted(e, a.NotExecuted)
@@ -251,11 +252,15 @@ func Invoke(ctx context.Context, n rpc.Caller, call *rpc.Call) Answer {
 	a := Answer{Node: call.Peer, ElapsedUS: time.Since(start).Microseconds()}
 	if err != nil {
 		e := rpc.AsError(err)
-		a.Code, a.Message, a.Detail, a.HTTPStatus = e.Code, e.Message, e.Detail, rpcstate.OfError(e).HTTPStatus
+		a.Code = e.Code
+		a.Message = e.Message
+		a.Detail = e.Detail
+		a.HTTPStatus = rpcstate.OfError(e).HTTPStatus
 		a.Public = visibility.IsPublic(e)
 		a.Pushback, a.NotExecuted = dispatch.Pushback(e), rpc.NotExecuted(e)
 		// A sender that has canceled ctx does not read the answer, so the cause is this node.
-		a.StoreTime, a.Interrupted = rpcstate.OfError(e).StoreTime, rpcstate.OfError(e).Interrupted || ctx.Err() == context.Canceled
+		a.StoreTime = rpcstate.OfError(e).StoreTime
+		a.Interrupted = rpcstate.OfError(e).Interrupted || ctx.Err() == context.Canceled
 		return a
 	}
 	if reply, ok := call.Reply.(*[]byte); ok && reply != nil {

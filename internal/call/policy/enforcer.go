@@ -68,7 +68,8 @@ func (e *Enforcer) Check(caller rpc.Identity, method, key string) *rpc.Error {
 // Audit logs a call whose handler is about to run, if its rule asks for that. The policy must restrict
 // its caller.
 func (e *Enforcer) Audit(info *rpc.Info) {
-	p, key := e.policy.Load(), info.Key()
+	p := e.policy.Load()
+	key := info.Key()
 	if i := p.Match(info.Caller, info.Method, key); i >= 0 && p.Rules[i].Audit {
 		e.log.Info().Str("caller", info.Caller.Name).Str("method", info.Method).Str("key", key[:min(len(key), maxLoggedKey)]).Int("rule", i+1).
 			Msg("call allowed by the access policy")

@@ -132,7 +132,8 @@ func (s *InfoState) SetKey(key string) { s.key, s.keyBorrowed = key, false }
 
 // BorrowKey sets the call's key without copying it. key must not change until the handler returns.
 func (s *InfoState) BorrowKey(key []byte) {
-	s.key, s.keyBorrowed = unsafe.String(unsafe.SliceData(key), len(key)), true
+	s.key = unsafe.String(unsafe.SliceData(key), len(key))
+	s.keyBorrowed = true
 }
 
 func (s *InfoState) SetRefused() { s.refused = true }

@@ -131,7 +131,8 @@ func (s *Store) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 		case s.random() < f.PartialCommit:
 			_, _ = s.inner.Commit(ctx, slices.DeleteFunc(slices.Clone(txns), func(store.Txn) bool { return s.random() < 0.5 }))
 		case s.random() < f.LateCommit:
-			txns, delay := cloneTxns(txns), s.upTo(f.LateBy)
+			txns := cloneTxns(txns)
+			delay := s.upTo(f.LateBy)
 			s.late.Go(func() {
 				time.Sleep(delay)
 				_, _ = s.inner.Commit(context.WithoutCancel(ctx), txns)
@@ -191,7 +192,10 @@ func (s *Store) Export(ctx context.Context, yield func(store.Item) error) error 
 func cloneTxns(txns []store.Txn) []store.Txn {
 	return cloneEach(txns, func(t *store.Txn) {
 		t.Changes = cloneEach(t.Changes, func(c *store.Change) {
-			c.State, c.Meta, c.Indexes, c.Discard = bytes.Clone(c.State), bytes.Clone(c.Meta), slices.Clone(c.Indexes), slices.Clone(c.Discard)
+			c.State = bytes.Clone(c.State)
+			c.Meta = bytes.Clone(c.Meta)
+			c.Indexes = slices.Clone(c.Indexes)
+			c.Discard = slices.Clone(c.Discard)
 			c.Rows = cloneEach(c.Rows, func(r *store.Row) { r.Value = bytes.Clone(r.Value) })
 			c.Results = cloneEach(c.Results, func(r *store.Result) { r.Value = bytes.Clone(r.Value) })
 		})

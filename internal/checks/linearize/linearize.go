@@ -146,9 +146,11 @@ func (r *Report) mergeAttempts(ops []Op) (reads []Op, appends map[uint64]Op) {
 				r.violation("%q: append %d returned both %d and %d", op.Key, op.ID, first.Length, op.Length)
 			}
 			if op.Outcome > first.Outcome {
-				first.Outcome, first.Length = op.Outcome, op.Length
+				first.Outcome = op.Outcome
+				first.Length = op.Length
 			}
-			first.Call, first.Return = min(first.Call, op.Call), min(first.Return, op.Return)
+			first.Call = min(first.Call, op.Call)
+			first.Return = min(first.Return, op.Return)
 			appends[op.ID] = first
 		}
 	}
@@ -200,7 +202,8 @@ func model(ops []Op) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return state{} },
 		Step: func(before, input, _ any) (bool, any) {
-			s, op := before.(state), input.(Op)
+			s := before.(state)
+			op := input.(Op)
 			if op.ID == 0 {
 				return op.Length == s.length, state{s.length, s.reads + 1}
 			}

@@ -17,7 +17,8 @@ type Conn struct {
 }
 
 func newPair(buffer int, a, b netip.AddrPort) (near, far *Conn) {
-	there, back := makePipe(buffer), makePipe(buffer)
+	there := makePipe(buffer)
+	back := makePipe(buffer)
 	return &Conn{back, there, a, b}, &Conn{there, back, b, a}
 }
 
@@ -171,7 +172,8 @@ func (p *pipe) closeRead() (unread bool, err error) {
 		return false, net.ErrClosed
 	}
 	unread = len(p.buf) > 0
-	p.noReader, p.buf = true, nil
+	p.noReader = true
+	p.buf = nil
 	p.stopTimersLocked()
 	p.changed.Broadcast()
 	return unread, nil
@@ -189,7 +191,8 @@ func (p *pipe) closeWrite() {
 func (p *pipe) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.broken, p.buf = syscall.ECONNRESET, nil
+	p.broken = syscall.ECONNRESET
+	p.buf = nil
 	p.changed.Broadcast()
 }
 
@@ -207,7 +210,8 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) {
 	if d.timer != nil {
 		d.timer.Stop()
 	}
-	d.timer, d.passed = nil, false
+	d.timer = nil
+	d.passed = false
 	if t.IsZero() || p.noReader || p.noWriter {
 		return
 	}

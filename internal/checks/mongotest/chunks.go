@@ -11,7 +11,8 @@ import (
 // MoveChunk moves hashes of a collection with a hashed shard key to the next shard: those from the
 // given one to the end of its chunk. It can fail during other faults.
 func (c *Cluster) MoveChunk(ctx context.Context, database, collection string, hash int64) error {
-	config, namespace := c.Client.Database("config"), database+"."+collection
+	config := c.Client.Database("config")
+	namespace := database + "." + collection
 	var sharded struct {
 		UUID bson.Binary
 		Key  bson.D

@@ -126,7 +126,8 @@ func (s *Server) spawn() {
 		s.t.Fatal(fmt.Errorf("%w; set MONGODB_BIN to the directory of mongod and mongos", err))
 	}
 	exited := make(chan struct{})
-	s.Process, s.exited = cmd.Process, exited
+	s.Process = cmd.Process
+	s.exited = exited
 	go func() {
 		_ = cmd.Wait()
 		close(exited)

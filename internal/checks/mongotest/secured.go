@@ -18,7 +18,9 @@ func Secured(t TB, dir string) *Cluster {
 	check(t, err)
 	pair, err := ca.IssueNode("localhost", 24*time.Hour)
 	check(t, err)
-	key, caFile, cert := filepath.Join(dir, "key"), filepath.Join(dir, "ca.pem"), filepath.Join(dir, "router.pem")
+	key := filepath.Join(dir, "key")
+	caFile := filepath.Join(dir, "ca.pem")
+	cert := filepath.Join(dir, "router.pem")
 	check(t, cmp.Or(os.WriteFile(key, []byte("mongotest"), 0o600), os.WriteFile(caFile, ca.Pair().Cert, 0o600),
 		os.WriteFile(cert, slices.Concat(pair.Cert, pair.Key), 0o600)))
 

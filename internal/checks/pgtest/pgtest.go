@@ -194,7 +194,8 @@ func (s *Server) Promote() {
 // password.
 func (s *Server) Bouncer() string {
 	s.t.Helper()
-	dir, port := tempDir(s.t), freePort(s.t)
+	dir := tempDir(s.t)
+	port := freePort(s.t)
 	writeFile(s.t, filepath.Join(dir, "users"), fmt.Sprintf("%q %q\n", "postgres", Password))
 	writeFile(s.t, filepath.Join(dir, "pgbouncer.ini"), fmt.Sprintf(`[databases]
 * = host=127.0.0.1 port=%d

@@ -100,7 +100,9 @@ func start(t testing.TB, dir, name string, args ...string) *process {
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	check(t, err)
 	defer log.Close()
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = dir, log, log
+	p.cmd.Dir = dir
+	p.cmd.Stdout = log
+	p.cmd.Stderr = log
 	check(t, p.cmd.Start())
 	go func() {
 		defer close(p.exited)

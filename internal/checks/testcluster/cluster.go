@@ -201,7 +201,8 @@ func Agree[N Node](t testing.TB, nodes ...N) {
 
 func disagreement[N Node](nodes []N) error {
 	first, owners := nodes[0], 0
-	members, table := first.Members(), first.ClusterTable()
+	members := first.Members()
+	table := first.ClusterTable()
 	for _, n := range nodes {
 		if ready, why := n.Ready(); !ready {
 			return fmt.Errorf("%s is not ready: %s", n.Name(), why)

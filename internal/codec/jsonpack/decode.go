@@ -182,7 +182,8 @@ func timestamp(kind int8, data []byte) (time.Time, bool, error) {
 		sec = int64(binary.BigEndian.Uint32(data))
 	case len(data) == 8:
 		both := binary.BigEndian.Uint64(data)
-		nsec, sec = uint32(both>>34), int64(both&(1<<34-1))
+		nsec = uint32(both >> 34)
+		sec = int64(both & (1<<34 - 1))
 	case len(data) == 12:
 		nsec = binary.BigEndian.Uint32(data)
 		sec = int64(binary.BigEndian.Uint64(data[4:]))

@@ -112,7 +112,8 @@ func appendNumber(dst []byte, text string) ([]byte, error) {
 // appendArray appends the elements after an opening bracket. It collects them first, as msgpack puts
 // their number in front.
 func appendArray(dst []byte, in *jsonscan.Decoder, depth int) (_ []byte, err error) {
-	elems, count := make([]byte, 0, 64), 0
+	elems := make([]byte, 0, 64)
+	count := 0
 	for ; in.PeekKind() != ']'; count++ {
 		if elems, err = appendValue(elems, in, depth); err != nil {
 			return nil, err

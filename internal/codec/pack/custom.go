@@ -79,7 +79,8 @@ func (o *customCodec) addStdMethods(t reflect.Type) {
 		}
 	}
 	if o.decode == byKind {
-		binary, text := p.Implements(reflect.TypeFor[encoding.BinaryUnmarshaler]()), p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+		binary := p.Implements(reflect.TypeFor[encoding.BinaryUnmarshaler]())
+		text := p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 		switch {
 		case binary && text:
 			o.decode = byEither

@@ -150,7 +150,8 @@ func (r *reader) structure(n *node, p unsafe.Pointer) error {
 		if i < 0 {
 			err = r.skip()
 		} else {
-			err, next = r.field(&n.fields[i], p), i+1
+			err = r.field(&n.fields[i], p)
+			next = i + 1
 		}
 		if err != nil {
 			return err

@@ -140,7 +140,8 @@ func (n *node) appendMap(dst []byte, p unsafe.Pointer, end int) []byte {
 		return append(dst, 0xc0)
 	}
 	dst = wire.AppendMapHeader(dst, m.Len())
-	key, elem := reflect.New(n.key.typ), reflect.New(n.elem.typ)
+	key := reflect.New(n.key.typ)
+	elem := reflect.New(n.elem.typ)
 	for pairs := m.MapRange(); pairs.Next(); {
 		key.Elem().SetIterKey(pairs)
 		elem.Elem().SetIterValue(pairs)

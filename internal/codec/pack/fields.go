@@ -81,7 +81,9 @@ func (c *compiler) planStruct(t reflect.Type) (*node, error) {
 func (n *node) add(f field) {
 	n.index[f.name] = len(n.fields)
 	n.fields = append(n.fields, f)
-	n.bytes, n.maps, n.plain = n.bytes || f.bytes, n.maps || f.maps, n.plain && f.plain && !f.userCode
+	n.bytes = n.bytes || f.bytes
+	n.maps = n.maps || f.maps
+	n.plain = n.plain && f.plain && !f.userCode
 	n.omits = n.omits || f.omit || f.zero != nil || f.hops != nil
 	n.height = max(n.height, f.height)
 }

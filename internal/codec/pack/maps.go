@@ -72,7 +72,8 @@ func (r *reader) mapOf(n *node, p unsafe.Pointer) error {
 	if err := r.reserve(count+1, indirect); err != nil { // plus one for the pair that is being decoded
 		return err
 	}
-	key, elem := reflect.New(n.key.typ), reflect.New(n.elem.typ)
+	key := reflect.New(n.key.typ)
+	elem := reflect.New(n.elem.typ)
 	r.pending += 2 * count
 	for range count {
 		key.Elem().SetZero()

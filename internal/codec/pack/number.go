@@ -13,7 +13,8 @@ func (r *reader) integer(n *node, p unsafe.Pointer) error {
 	if err != nil {
 		return err
 	}
-	v, neg := uint64(int8(c)), c >= 0xe0
+	v := uint64(int8(c))
+	neg := c >= 0xe0
 	if c >= 0x80 && c < 0xe0 {
 		if c == 0xca || c == 0xcb {
 			v, neg, err = r.floatAsInt(c, n)

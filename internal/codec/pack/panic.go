@@ -70,7 +70,9 @@ func (n *node) locate(b []byte, err error) error {
 		if bad != nil {
 			break
 		}
-		last, b, count = b[:size], b[size:], count+1
+		last = b[:size]
+		b = b[size:]
+		count = count + 1
 	}
 	switch {
 	case isMap && count%2 == 0:

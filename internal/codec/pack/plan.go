@@ -116,7 +116,8 @@ func (c *compiler) rollback(from int) {
 // choose plans t by its custom marshalling if it has any, and otherwise by its kind. n is the
 // placeholder node of t.
 func (c *compiler) choose(t reflect.Type, n *node) (*node, error) {
-	custom, from := c.customCodecOf(t), len(c.done)
+	custom := c.customCodecOf(t)
+	from := len(c.done)
 	if custom == nil {
 		return c.plan(t)
 	}
@@ -276,8 +277,11 @@ func (c *compiler) planMap(t reflect.Type) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.key, n.maps, n.mayExpand = key, true, true
-	n.bytes, n.plain = n.bytes || key.bytes, n.plain && key.plain
+	n.key = key
+	n.maps = true
+	n.mayExpand = true
+	n.bytes = n.bytes || key.bytes
+	n.plain = n.plain && key.plain
 	n.height = max(n.height, key.height+1)
 	return n, nil
 }

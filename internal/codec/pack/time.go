@@ -16,7 +16,8 @@ const (
 
 // appendTime appends a msgpack timestamp in the shortest form that holds it. The time zone is lost.
 func appendTime(dst []byte, t *time.Time) []byte {
-	sec, nsec := uint64(t.Unix()), uint64(t.Nanosecond())
+	sec := uint64(t.Unix())
+	nsec := uint64(t.Nanosecond())
 	switch {
 	case sec>>32 == 0 && nsec == 0:
 		return binary.BigEndian.AppendUint32(append(dst, 0xd6, timeExt), uint32(sec))
@@ -87,9 +88,11 @@ func (r *reader) timestamp() (time.Time, error) {
 		sec = int64(binary.BigEndian.Uint32(b))
 	case 8:
 		both := binary.BigEndian.Uint64(b)
-		sec, nsec = int64(both&(1<<34-1)), int64(both>>34)
+		sec = int64(both & (1<<34 - 1))
+		nsec = int64(both >> 34)
 	case 12:
-		sec, nsec = int64(binary.BigEndian.Uint64(b[4:])), int64(binary.BigEndian.Uint32(b))
+		sec = int64(binary.BigEndian.Uint64(b[4:]))
+		nsec = int64(binary.BigEndian.Uint32(b))
 	default:
 		return time.Time{}, errTimestamp
 	}

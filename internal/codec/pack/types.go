@@ -153,7 +153,8 @@ func (c *Codec[T]) Decode(b []byte) (*T, error) {
 			value T
 			arena [inlineArena]byte
 		})
-		v, r.arena = &both.value, both.arena[:0]
+		v = &both.value
+		r.arena = both.arena[:0]
 	} else {
 		v = new(T)
 	}

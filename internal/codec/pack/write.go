@@ -184,7 +184,8 @@ func (w *writer) pairs(n *node, p unsafe.Pointer) error {
 		return err
 	}
 	var order []pair
-	key, elem := reflect.New(n.typ.Key()), reflect.New(n.typ.Elem())
+	key := reflect.New(n.typ.Key())
+	elem := reflect.New(n.typ.Elem())
 	for pairs := m.MapRange(); pairs.Next(); {
 		key.Elem().SetIterKey(pairs)
 		elem.Elem().SetIterValue(pairs)

@@ -204,7 +204,8 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 	defer cancel()
 	for {
 		resp, err := k.app.Invoke(ctx, req)
-		down, canceled := err == appproto.ErrRetry, err != nil && r.Err() == context.Canceled
+		down := err == appproto.ErrRetry
+		canceled := err != nil && r.Err() == context.Canceled
 		switch {
 		case err == nil:
 			return resp, nil

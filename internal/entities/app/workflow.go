@@ -74,7 +74,11 @@ func (i *instance) Close() {
 type invalidReply struct{ error }
 
 func (i *instance) call(ctx context.Context, method string, req *appproto.Request, request, reply any) error {
-	req.Method, req.Key, req.CallID, req.Caller, req.State = i.workflow+"."+method, i.key, i.id, *i.host.identity(), []byte("null")
+	req.Method = i.workflow + "." + method
+	req.Key = i.key
+	req.CallID = i.id
+	req.Caller = *i.host.identity()
+	req.State = []byte("null")
 	body, err := rpc.Encode(nil, request)
 	if err == nil {
 		req.Request, err = jsonpack.ToJSON(body)

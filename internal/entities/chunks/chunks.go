@@ -83,7 +83,8 @@ func (c Caller) Invoke(ctx context.Context, call *rpc.Call) error {
 	_, owner := n.TableOf(call.Spec.Service()).Lookup(call.Dest.Key)
 	call.OwnerOnly = call.OwnerOnly || !isSilent(ctx, n, owner, probeTimeoutOf(ctx, call))
 	ctx, cancel := context.WithCancel(ctx)
-	id, k := rand.Text(), &sink{chunks: make(chan []byte), ctx: ctx}
+	id := rand.Text()
+	k := &sink{chunks: make(chan []byte), ctx: ctx}
 	if c.resumed {
 		k.state.Store(completed)
 	}

@@ -137,7 +137,8 @@ func (c *Catalog) list(ctx context.Context, _ any) (any, error) {
 	all := []Kind{}
 	for _, describe := range c.local.Range {
 		k := describe.(func() Kind)()
-		k.Methods, k.Indexes = slices.Clone(k.Methods), slices.Clone(k.Indexes)
+		k.Methods = slices.Clone(k.Methods)
+		k.Indexes = slices.Clone(k.Indexes)
 		for i, x := range k.Indexes {
 			if x.Error != "" && info.Caller.Role < rpc.RoleAdmin { // it names a key, and may quote a state
 				k.Indexes[i].Error = "an entity cannot be indexed; the details require the role admin"

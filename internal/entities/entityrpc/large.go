@@ -14,8 +14,9 @@ import (
 const (
 	maxPart = 1 << 20 // bytes
 	// A handler retains its unfinished replies until they are idle for retainFor, or exceed retainBytes.
-	retainFor, retainBytes = 30 * time.Second, 64 << 20
-	maxRestarts            = 3
+	retainFor   = 30 * time.Second
+	retainBytes = 64 << 20
+	maxRestarts = 3
 )
 
 // Large is a read-only method for admins whose reply may exceed the limit on a body. The handler runs once, and
@@ -48,7 +49,8 @@ func (m Large[Req, Reply]) Call(ctx context.Context, c rpc.Caller, req *Req, opt
 			return nil, err
 		}
 		if id, data = p.ID, append(data, p.Data...); len(p.Data) == 0 {
-			data, restarts = nil, restarts+1
+			data = nil
+			restarts = restarts + 1
 		} else if id == "" {
 			reply := new(Reply)
 			return reply, rpc.Decode(data, reply)
@@ -101,7 +103,8 @@ func (r *replies) cut(id string, data []byte, offset uint) *part {
 	for len(r.all) > 0 && r.size+len(data) > retainBytes {
 		r.removeLocked(0)
 	}
-	r.all, r.size = append(r.all, retained{id, data, time.AfterFunc(retainFor, func() { r.take(id) })}), r.size+len(data)
+	r.all = append(r.all, retained{id, data, time.AfterFunc(retainFor, func() { r.take(id) })})
+	r.size = r.size + len(data)
 	return &part{rest[:r.partSize], id}
 }
 
@@ -118,6 +121,7 @@ func (r *replies) take(id string) []byte {
 func (r *replies) removeLocked(i int) []byte {
 	x := r.all[i]
 	x.expiry.Stop()
-	r.all, r.size = slices.Delete(r.all, i, i+1), r.size-len(x.data)
+	r.all = slices.Delete(r.all, i, i+1)
+	r.size = r.size - len(x.data)
 	return x.data
 }

@@ -38,7 +38,8 @@ type Methods[Message, Query, Page, Status any] struct {
 
 // Declare returns the methods of Service.
 func Declare[Message, Query, Page, Status any]() Methods[Message, Query, Page, Status] {
-	read, admin := rpc.Requires(rpc.RoleRead), rpc.Requires(rpc.RoleAdmin)
+	read := rpc.Requires(rpc.RoleRead)
+	admin := rpc.Requires(rpc.RoleAdmin)
 	return Methods[Message, Query, Page, Status]{
 		Add:    rpc.NewMethod[messages.Message, struct{}](Service+".Add", rpc.Idempotent()),
 		Show:   rpc.NewMethod[messages.Ref, Message](Service+".Show", rpc.Idempotent(), read),

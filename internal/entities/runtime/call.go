@@ -93,7 +93,8 @@ func (c *call) identify() (err error) {
 	case c.Receipt != nil:
 		c.machine = machine{message: true}
 		if c.servesAsReader() { // the owner has ordered the batch
-			c.Receipt.Index, c.Receipt.More = 0, false
+			c.Receipt.Index = 0
+			c.Receipt.More = false
 		}
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {
@@ -186,7 +187,8 @@ func (c *call) drive() (stored *backend.Outcome, err error) {
 			} else {
 				c.entity.Mailbox().Requeue(&c.Ticket)
 			}
-			next, err = c.machine.rolledBack(), nil
+			next = c.machine.rolledBack()
+			err = nil
 		}
 	}
 	return nil, err
@@ -260,7 +262,8 @@ func (c *call) enter() (err error) {
 		return err
 	}
 	k := c.kind
-	c.Ticket.Call, c.Ticket.Method = c, c.Info.Method
+	c.Ticket.Call = c
+	c.Ticket.Method = c.Info.Method
 	if c.entity, err = k.backend.Open(&c.Call); err != nil {
 		return err
 	}

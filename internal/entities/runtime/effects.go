@@ -50,7 +50,9 @@ func (r *Run) checkWritable() error { return r.update(func(*backend.Effects) err
 func (r *Run) SetState(s backend.State, indexes []store.IndexEntry) error {
 	return r.update(func(e *backend.Effects) error {
 		if e.Op != store.Delete {
-			e.Op, e.State, e.Indexes = store.Put, s, indexes
+			e.Op = store.Put
+			e.State = s
+			e.Indexes = indexes
 		}
 		return nil
 	})
@@ -59,7 +61,8 @@ func (r *Run) SetState(s backend.State, indexes []store.IndexEntry) error {
 // Delete deletes the entity with its rows and timers.
 func (r *Run) Delete() {
 	_ = r.update(func(e *backend.Effects) error {
-		e.Op, e.State = store.Delete, backend.State{}
+		e.Op = store.Delete
+		e.State = backend.State{}
 		return nil
 	})
 }
@@ -86,7 +89,8 @@ func (r *Run) SetCache(v any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.returned {
-		r.input.Cache, r.usedCache = v, true
+		r.input.Cache = v
+		r.usedCache = true
 	}
 }
 
@@ -138,7 +142,8 @@ func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	message, err := delivery.NewMessage(m, delivery.Header{Caller: sender, ReplyTo: replyTo})
 	if err == nil {
 		err = r.update(func(e *backend.Effects) error {
-			e.Messages, id = append(e.Messages, message), message.ID
+			e.Messages = append(e.Messages, message)
+			id = message.ID
 			return nil
 		})
 	}
@@ -201,7 +206,9 @@ func (r *Run) emitLater(event []byte) error {
 
 // complete adds the effects that follow from those of a successful handler.
 func (r *Run) complete() error {
-	k, e, before := r.call.kind, &r.effects, &r.input
+	k := r.call.kind
+	e := &r.effects
+	before := &r.input
 	if e.Op == store.Delete {
 		e.Timers = nil
 		return nil
@@ -220,7 +227,8 @@ func (r *Run) complete() error {
 	if err := r.completeState(); err != nil || e.Op == store.Check {
 		return err
 	}
-	e.State.Position, e.State.Collections = before.Position, before.Collections
+	e.State.Position = before.Position
+	e.State.Collections = before.Collections
 	if r.wroteRows {
 		e.State.Collections, e.Rows = r.collections.txn.Finish()
 		k.stats.rowsWritten.Add(uint64(len(e.Rows.Rows)))
@@ -237,11 +245,14 @@ func (r *Run) complete() error {
 // completeState writes an entity whose state is unchanged, if other effects need that: its record has the position of
 // its events and the directory of its rows, and an entity with a timer exists.
 func (r *Run) completeState() (err error) {
-	k, e, exists := r.call.kind, &r.effects, r.input.Data != nil
+	k := r.call.kind
+	e := &r.effects
+	exists := r.input.Data != nil
 	switch patches := e.Events != nil || r.wroteRows; {
 	case e.Op != store.Check:
 	case exists && patches:
-		e.Op, e.State = store.Patch, r.input.State
+		e.Op = store.Patch
+		e.State = r.input.State
 		r.addMissingEntries()
 	case !exists && (patches || slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })):
 		state, invalid := k.cfg.NewState()

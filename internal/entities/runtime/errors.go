@@ -43,10 +43,12 @@ func (c *call) String() string { return fmt.Sprintf("%s %.128q", c.kind.cfg.Name
 // overloaded counts and logs a call that exceeds a limit of the kind, and returns its error.
 func (c *call) overloaded(cause error) *rpc.Error {
 	k := c.kind
-	counter, err := &k.stats.rejected, rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s already", k.cfg.MaxQueued, c).After(retryAfter)
+	counter := &k.stats.rejected
+	err := rpc.Errorf(rpc.ResourceExhausted, "%d calls wait for %s already", k.cfg.MaxQueued, c).After(retryAfter)
 	switch cause {
 	case mailbox.ErrShed:
-		counter, err.Message = &k.stats.shed, fmt.Sprintf("%s is overloaded: %v", c, cause)
+		counter = &k.stats.shed
+		err.Message = fmt.Sprintf("%s is overloaded: %v", c, cause)
 	case backend.ErrTooManyEntities:
 		err = rpc.Errorf(rpc.ResourceExhausted, "the node has reached its limit of %d entities of %s", k.cfg.MaxEntities, k.cfg.Name)
 	}

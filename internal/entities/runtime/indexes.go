@@ -37,7 +37,8 @@ func (r *Run) addMissingEntries() {
 	k := r.call.kind
 	if declared := k.declared.Load().Indexes; !index.Covers(r.input.Indexes, declared) {
 		if entries, err := k.cfg.IndexState(r.call, r.Key(), r.input); err == nil {
-			r.effects.Op, r.effects.Indexes = store.Put, entries
+			r.effects.Op = store.Put
+			r.effects.Indexes = entries
 		}
 	}
 }

@@ -109,7 +109,8 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	if err := h.env.Storage.DeclareStorage(cfg.Name, cfg.Durable); err != nil {
 		return nil, err
 	}
-	cfg.MaxQueued, cfg.MaxEntities = cmp.Or(cfg.MaxQueued, defaultMaxQueued), cmp.Or(cfg.MaxEntities, defaultMaxEntities)
+	cfg.MaxQueued = cmp.Or(cfg.MaxQueued, defaultMaxQueued)
+	cfg.MaxEntities = cmp.Or(cfg.MaxEntities, defaultMaxEntities)
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.backfill = k.newBackfill()
@@ -206,7 +207,8 @@ func (k *Kind) Owns(partition uint32) bool {
 
 // sweep evicts entities and old events, until the node stops.
 func (k *Kind) sweep() {
-	evict, expire := time.NewTicker(time.Second), time.NewTicker(10*time.Second)
+	evict := time.NewTicker(time.Second)
+	expire := time.NewTicker(10 * time.Second)
 	defer evict.Stop()
 	defer expire.Stop()
 	for changed := k.node.Changed(); ; {

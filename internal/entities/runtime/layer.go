@@ -74,7 +74,10 @@ func (k *Kind) Intercept(m Method, around func(ctx context.Context, serve Serve)
 // the handler must recognize its own changes when it runs again. ctx must have a deadline.
 func (k *Kind) Local(ctx context.Context, key string, query bool, handle func(*Run) error) (err error) {
 	c := &call{kind: k, req: new(struct{}), machine: machine{repeatable: true}}
-	c.run, c.Context, c.Key, c.Dedup = &c.first, ctx, key, &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
+	c.run = &c.first
+	c.Context = ctx
+	c.Key = key
+	c.Dedup = &backend.Dedup{ID: callid.New(k.backend.Now().Add(TimeLeft(ctx)))}
 	c.Info = inbound.Describe(rpc.Info{Method: k.cfg.Name, Keyed: true, Partition: k.node.ClusterTable().Partition(key), Failover: true}, key)
 	c.method = &Method{Spec: k.builtin.Delete.Spec(), Query: query, NewReply: func() any { return nil }} // only for its empty types
 	c.method.Handle = func(r *Run, empty any) (any, error) { return empty, handle(r) }

@@ -100,7 +100,8 @@ func (m *machine) ran(r result) step {
 
 // revised reports that the latest run has failed after all, because its effects are invalid.
 func (m *machine) revised(r result) step {
-	m.record, m.failed = m.storesOutcome(r), r >= failedPermanently
+	m.record = m.storesOutcome(r)
+	m.failed = r >= failedPermanently
 	return commit
 }
 

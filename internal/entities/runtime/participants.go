@@ -22,7 +22,8 @@ const (
 	maxParticipants = 100
 	maxListed       = 1000 // keys in one field, with repetitions
 	// How often a query with participants tries to do without loans: usually, and if a handler has made it.
-	optimisticReads, handlerReads = 2, 5
+	optimisticReads = 2
+	handlerReads    = 5
 )
 
 // transaction is a run's share in a transaction with participants.
@@ -125,7 +126,8 @@ func (c *call) borrow() error {
 // awaitDuplicates lets the transactions with one idempotency key run one at a time. Otherwise the second one would
 // find no stored outcome, and make its whole batch conflict.
 func (c *call) awaitDuplicates() (finish func(), _ error) {
-	id, done := [2]string{c.Key, c.ID.Token}, make(chan struct{})
+	id := [2]string{c.Key, c.ID.Token}
+	done := make(chan struct{})
 	for {
 		other, running := c.kind.keyedTxns.LoadOrStore(id, done)
 		if !running {
@@ -217,7 +219,8 @@ func (r *Run) MethodOf(name string) *Method {
 // CallParticipant runs m on a participant, and returns the encoded reply. The effects become part of r's, unless the
 // call fails. Concurrent calls run one at a time. ctx must derive from r.
 func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, request []byte) ([]byte, error) {
-	name, t := m.Spec.Name(), r.txn
+	name := m.Spec.Name()
+	t := r.txn
 	id := store.EntityID{Kind: m.Spec.Service(), Key: key}
 	switch {
 	case !r.HasParticipant(id):
@@ -238,7 +241,8 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 			return nil, err
 		}
 	}
-	c, i := r.participantCall(ctx, m, id, request), slices.Index(t.participants, id)
+	c := r.participantCall(ctx, m, id, request)
+	i := slices.Index(t.participants, id)
 	t.calls[i]++
 	c.run.txn = &transaction{Txn: t.Txn, parent: r, number: t.calls[i]}
 	steps := r.call.Trace.Steps()
@@ -256,12 +260,16 @@ func (r *Run) CallParticipant(ctx context.Context, m *Method, key string, reques
 
 // participantCall returns a call with the caller and the metadata of r's.
 func (r *Run) participantCall(ctx context.Context, m *Method, id store.EntityID, request []byte) *call {
-	c, of := &call{kind: r.call.kind.host.kindOf(id.Kind), method: m}, r.Info()
+	c := &call{kind: r.call.kind.host.kindOf(id.Kind), method: m}
+	of := r.Info()
 	c.Context, c.Info = rpc.WithInfo(ctx, rpc.Info{
 		Method: m.Spec.Name(), Caller: of.Caller, Peer: of.Peer, Metadata: of.Metadata, Attempt: of.Attempt, Priority: of.Priority,
 		Keyed: true, Partition: c.kind.node.TableOf(id.Kind).Partition(id.Key),
 	}, id.Key)
-	c.Key, c.Dedup, c.run, c.first.call = id.Key, &backend.Dedup{Request: request}, &c.first, c
+	c.Key = id.Key
+	c.Dedup = &backend.Dedup{Request: request}
+	c.run = &c.first
+	c.first.call = c
 	return c
 }
 

@@ -62,7 +62,8 @@ func (k *Kind) presenceChanged(key string) bool {
 // authorize runs the kind's Authorize query for a user. An app that has not announced its methods may have one, so it is
 // asked too. Without a verdict, the error is Unavailable, so that the subscription is opened and authorized again.
 func (w *watcher) authorize(resumed bool) error {
-	k, info := w.kind, w.call.Info
+	k := w.kind
+	info := w.call.Info
 	if info.Caller.Role != rpc.RoleUser {
 		return nil
 	}

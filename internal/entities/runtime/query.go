@@ -24,7 +24,9 @@ func (c *call) query() (reply any, err error) {
 		if r.call != nil { // a commit has overtaken the previous run
 			r = new(Run)
 		}
-		r.call, r.input, r.txn = c, s, t
+		r.call = c
+		r.input = s
+		r.txn = t
 		if needed = r.newerSchemas(); needed == nil {
 			err = r.invoke()
 		}

@@ -67,7 +67,10 @@ func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
 	defer queue.Leave(ticket)
 	c.RelayAttempted = true
 	c.closeEntity()
-	c.entity, c.finishStream, c.Ticket, c.run = nil, nil, mailbox.Ticket{}, new(Run)
+	c.entity = nil
+	c.finishStream = nil
+	c.Ticket = mailbox.Ticket{}
+	c.run = new(Run)
 	c.reportWaiting()
 	if queued {
 		err = queue.Wait(ticket)
@@ -89,7 +92,9 @@ func (c *call) relay(needed relay.Schemas) (*backend.Outcome, error) {
 	if err != nil {
 		return nil, err
 	}
-	relays, end, lost := c.kind.host.relays, time.Now().Add(min(readerWait, TimeLeft(c)/2)), 0
+	relays := c.kind.host.relays
+	end := time.Now().Add(min(readerWait, TimeLeft(c)/2))
+	lost := 0
 	for maxAge := relay.SurveyTTL; ; maxAge = relay.RetryTTL {
 		for _, reader := range relays.Readers(c.Key, needed, maxAge) {
 			if c.Receipt == nil {

@@ -72,7 +72,8 @@ func (r *Run) DiscardStaged() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.collections, r.wroteRows = nil, false
+	r.collections = nil
+	r.wroteRows = false
 }
 
 // lockCollections returns nil if the handler has returned.
@@ -117,7 +118,8 @@ func (r *Run) errRead(cause error) error {
 // RowError counts and logs a row that this node cannot decode or encode. It returns err with the row's name before
 // its message. key may be nil.
 func (r *Run) RowError(collection string, key any, err *rpc.Error) error {
-	k, row := r.call.kind, "a new row"
+	k := r.call.kind
+	row := "a new row"
 	if key != nil {
 		row = fmt.Sprintf("the row %.128q", fmt.Sprint(key))
 	}

@@ -83,7 +83,8 @@ func (r *Run) CallID() string {
 // Version waits until the run's state is committed, and returns its version.
 func (r *Run) Version(ctx context.Context) (uint64, error) {
 	c := r.call
-	version, err := r.input.Version, error(nil)
+	version := r.input.Version
+	err := error(nil)
 	if r.txn != nil {
 		version, err = r.txn.AwaitCommits(c.entityID())
 	} else if !c.method.Query {

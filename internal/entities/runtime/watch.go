@@ -17,7 +17,8 @@ const (
 	// A subscription compares its feed with the store at intervals that double from minFeedCheck to
 	// maxFeedCheck. That finds the events which other nodes have committed: the previous owner soon
 	// after a move, or a fallback owner.
-	minFeedCheck, maxFeedCheck = 500 * time.Millisecond, 30 * time.Second
+	minFeedCheck = 500 * time.Millisecond
+	maxFeedCheck = 30 * time.Second
 	// maxFeedRetries lets a new subscription wait for the store for about half a second.
 	maxFeedRetries = 7
 	// takeoverWatch is how long a fallback owner serves a subscription before it is routed again.
@@ -79,7 +80,8 @@ func (w *watcher) serveWithPresence(req *entityrpc.WatchRequest, open *entityrpc
 	if w.subscriber.Connection == "" { // a digest, so that nobody can choose another's connection
 		w.subscriber.Connection = callid.Digest("presence", dispatch.Principal(w.subscriber), req.Presence)
 	}
-	w.presence, w.rejected = k.rosters.Join(c.Key, &w.subscriber, req.After != nil), make(chan error, 1)
+	w.presence = k.rosters.Join(c.Key, &w.subscriber, req.After != nil)
+	w.rejected = make(chan error, 1)
 	err := w.setPresence(req.Value)
 	if err == nil {
 		go w.receivePresence()
@@ -116,7 +118,10 @@ func (w *watcher) receivePresence() {
 
 // serve sends next, and all later messages.
 func (w *watcher) serve(next *entityrpc.Event) error {
-	k, c, opened, interval := w.kind, w.call, time.Now(), minFeedCheck
+	k := w.kind
+	c := w.call
+	opened := time.Now()
+	interval := minFeedCheck
 	check := time.NewTimer(interval)
 	defer check.Stop()
 	for more := (<-chan struct{})(nil); ; *next, more = w.events.Next() {

@@ -138,7 +138,8 @@ func Next(schedule string, previous, now time.Time) (time.Time, error) {
 // The library mishandles some changes of the offset, so it only matches local times, which are written as UTC.
 func nextTick(spec cron.SpecSchedule, expression string, now time.Time) (first time.Time) {
 	const allHours = 1<<24 - 1
-	zone, fields := spec.Location, strings.Fields(expression)
+	zone := spec.Location
+	fields := strings.Fields(expression)
 	spec.Location = time.UTC
 	spec.DowOrDom = len(fields) == 5 && !strings.ContainsAny(fields[2][:1]+fields[4][:1], "*?")
 	offsetAt := func(t time.Time) time.Duration {
@@ -151,9 +152,12 @@ func nextTick(spec cron.SpecSchedule, expression string, now time.Time) (first t
 		if !end.IsZero() && !end.After(t) { // package time ends a leap year a day early
 			end = t.Add(24 * time.Hour)
 		}
-		offset, from, until := offsetAt(t), start, end
+		offset := offsetAt(t)
+		from := start
+		until := end
 		if spec.Hour&allHours != allHours {
-			from, until = start.Add(max(offsetAt(start.Add(-time.Second))-offset, 0)), end.Add(max(offsetAt(end)-offset, 0))
+			from = start.Add(max(offsetAt(start.Add(-time.Second))-offset, 0))
+			until = end.Add(max(offsetAt(end)-offset, 0))
 		}
 		if from = from.Add(-time.Second); from.Before(now) {
 			from = now

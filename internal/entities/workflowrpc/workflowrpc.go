@@ -48,7 +48,8 @@ func Of(name string) Methods {
 	name += "."
 	durable := outbound.Deduplicated()
 	method := outbound.ToMailbox()
-	query, admin := rpc.Idempotent(), rpc.Requires(rpc.RoleAdmin)
+	query := rpc.Idempotent()
+	admin := rpc.Requires(rpc.RoleAdmin)
 	// The queries are unlimited, because they may wait for a Start, which would need their admission slots.
 	return Methods{
 		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method),
@@ -121,7 +122,12 @@ type Step struct {
 type Op string
 
 // The types of operations.
-const OpStep, OpCall, OpSleep, OpSignal = "step", "call", "sleep", "signal"
+const (
+	OpStep   = "step"
+	OpCall   = "call"
+	OpSleep  = "sleep"
+	OpSignal = "signal"
+)
 
 func (o Op) Type() string {
 	kind, _, _ := strings.Cut(string(o), ":")

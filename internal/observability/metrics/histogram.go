@@ -29,7 +29,8 @@ const (
 	Buckets = 1 + octaves*perOctave
 	// firstClassic and lastClassic are log2 of the lowest and highest upper bound of a classic
 	// bucket in seconds: 15 µs and 64 s.
-	firstClassic, lastClassic = -16, 6
+	firstClassic = -16
+	lastClassic  = 6
 )
 
 // The float64 mantissas of 2^(1/4), 2^(2/4) and 2^(3/4).

@@ -33,7 +33,8 @@ func (r *Registry) WriteText(out io.Writer) error {
 			errs = append(errs, fmt.Errorf("metric name %s is reserved", name))
 		}
 		text, err := f.text(name)
-		texts[name], errs = text, append(errs, err)
+		texts[name] = text
+		errs = append(errs, err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(texts)) {
 		if _, err := io.WriteString(out, texts[name]); err != nil {

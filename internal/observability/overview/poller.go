@@ -110,12 +110,14 @@ type result struct {
 
 // queryAll queries the live members concurrently. The results are indexed like m.Members.
 func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
-	results, next := make([]result, len(m.Members)), make(chan int)
+	results := make([]result, len(m.Members))
+	next := make(chan int)
 	var workers sync.WaitGroup
 	for range min(maxConcurrent, len(m.Members)) {
 		workers.Go(func() {
 			for i := range next {
-				a, name := &results[i], m.Members[i].Name
+				a := &results[i]
+				name := m.Members[i].Name
 				req := adminrpc.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
 				a.reply, a.err = adminrpc.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
 				if a.err == nil && !validReply(a.reply, name) {
@@ -161,13 +163,18 @@ func (p *Poller) aggregate(m *Mesh, results []result) map[serviceVersion]tally {
 		now := a.reply
 		if first == nil {
 			first, m.Agree = now, true
-			m.Cluster, m.Fingerprint, m.Partitions = now.Cluster, now.Fingerprint, now.Partitions
+			m.Cluster = now.Cluster
+			m.Fingerprint = now.Fingerprint
+			m.Partitions = now.Partitions
 		}
 		m.Agree = m.Agree && now.Ready && now.Fingerprint == first.Fingerprint && now.MembersDigest == first.MembersDigest
 		p.events.add(now)
 		sum.addServices(now.Services)
-		member.Answered, member.Running, member.Why = true, now.Serving, now.Why
-		member.Versions, m.HotKeys = now.Versions, append(m.HotKeys, now.HotKeys...)
+		member.Answered = true
+		member.Running = now.Serving
+		member.Why = now.Why
+		member.Versions = now.Versions
+		m.HotKeys = append(m.HotKeys, now.HotKeys...)
 		if member.App = now.App; now.App != nil { // more recent than gossip
 			member.AppUnhealthy = !now.App.Healthy
 		}

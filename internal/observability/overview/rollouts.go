@@ -40,7 +40,9 @@ func (p *Poller) addPlacement(ctx context.Context, m *Mesh, contact rpc.CallOpti
 	} else if err != nil {
 		return err
 	}
-	m.Planner, m.Paused, m.Plans = records.Planner, records.Paused, records.Plans
+	m.Planner = records.Planner
+	m.Paused = records.Paused
+	m.Plans = records.Plans
 	for _, service := range slices.Sorted(maps.Keys(records.Rollouts)) {
 		ring, err := adminrpc.Ring.Call(ctx, p.cfg.Caller, &adminrpc.RingRequest{Service: service}, p.options(contact)...)
 		if rpc.CodeOf(err) == rpc.NotFound {
@@ -63,7 +65,8 @@ func (p *Poller) rolloutOf(want admin.Rollout, shares []adminrpc.ShareInfo, serv
 			name = replies[0].AppVersion
 		}
 		if s.Canary { // known from gossip, even if the member is silent
-			name, canaries = want.Version, canaries+s.Weight
+			name = want.Version
+			canaries = canaries + s.Weight
 		} else {
 			others += s.Weight
 		}
@@ -72,7 +75,8 @@ func (p *Poller) rolloutOf(want admin.Rollout, shares []adminrpc.ShareInfo, serv
 	}
 	r := Rollout{Rollout: want, Versions: []Version{}, Warning: warningOf(want, canaries/cmp.Or(canaries+others, 1))}
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
-		v, calls := versions[name], served[serviceVersion{want.Service, name}]
+		v := versions[name]
+		calls := served[serviceVersion{want.Service, name}]
 		v.Served = calls.rates()
 		r.Versions = append(r.Versions, v)
 		if r.Warning == "" && v.Share == 0 && v.Served.Calls > 0 {

@@ -58,7 +58,10 @@ func (t *timeline) add(r *adminrpc.ActivityReply) {
 		s.reporters[r.Node] = true
 		if s.Count != e.Count || s.Seen != len(s.reporters) {
 			t.version++
-			s.Count, s.Conflicts, s.Seen, s.Version = e.Count, e.Conflicts, len(s.reporters), t.version
+			s.Count = e.Count
+			s.Conflicts = e.Conflicts
+			s.Seen = len(s.reporters)
+			s.Version = t.version
 		}
 	}
 }

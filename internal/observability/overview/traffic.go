@@ -106,10 +106,12 @@ func (s *trafficSum) addVersion(of serviceVersion, now, before *adminrpc.CallCou
 // totals returns the traffic of all methods that are not built in. A forwarded proxy request is
 // also counted as a call, so the proxy's rates are used as a lower bound instead of being added.
 func (s *trafficSum) totals() Traffic {
-	t, proxy := s.total.traffic(), s.proxy.rates()
+	t := s.total.traffic()
+	proxy := s.proxy.rates()
 	t.Made.Calls = max(t.Made.Calls, proxy.Calls)
 	if proxy.Errors > t.Made.Errors {
-		t.Made.Errors, t.Made.Codes = proxy.Errors, proxy.Codes
+		t.Made.Errors = proxy.Errors
+		t.Made.Codes = proxy.Codes
 	}
 	return t
 }

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	batchItems, batchBytes = 1000, 1 << 20
+	batchItems = 1000
+	batchBytes = 1 << 20
 	// maxRounds limits the attempts to restore a batch. An entity takes up to five, and a late write adds a conflict.
 	maxRounds = 10
 	// expiryMargin is the minimum remaining lifetime of a result to be restored, because one that
@@ -27,7 +28,8 @@ func (re *restorer) add(ctx context.Context, item store.Item) (err error) {
 	if n := len(re.batch); n == batchItems || re.size+size > batchBytes || n > 0 && tagOf(&re.batch[0]) != tagOf(&item) {
 		err = re.flush(ctx)
 	}
-	re.batch, re.size = append(re.batch, item), re.size+size
+	re.batch = append(re.batch, item)
+	re.size = re.size + size
 	return err
 }
 
@@ -67,7 +69,8 @@ func (re *restorer) restoreEntities(ctx context.Context, items []store.Item) (do
 	complete, deleted := true, 0
 	for i, item := range items {
 		change, last := nextChange(&values[i].Record, item.Record)
-		txn.Changes, complete = append(txn.Changes, change), complete && last
+		txn.Changes = append(txn.Changes, change)
+		complete = complete && last
 		if change.Op == store.Delete {
 			deleted++
 		}
@@ -83,7 +86,11 @@ func nextChange(stored, want *store.Record) (c store.Change, last bool) {
 	c = store.Change{Entity: want.Entity, Version: stored.Version}
 	switch sameMeta := bytes.Equal(stored.Meta, want.Meta); {
 	case stored.Version == 0:
-		c.Op, c.Schema, c.State, c.Meta, c.Indexes = store.Put, want.Schema, want.State, want.Meta, want.Indexes
+		c.Op = store.Put
+		c.Schema = want.Schema
+		c.State = want.State
+		c.Meta = want.Meta
+		c.Indexes = want.Indexes
 		// A Patch or a Reindex may have grown the record beyond what one transaction holds.
 		if last = (&store.Txn{Changes: []store.Change{c}}).Size() <= store.MaxTxnSize; !last {
 			c.Meta, c.Indexes = nil, nil
@@ -91,9 +98,11 @@ func nextChange(stored, want *store.Record) (c store.Change, last bool) {
 	case stored.Schema != want.Schema || !bytes.Equal(stored.State, want.State) || !sameMeta && len(stored.Meta) > 0:
 		c.Op = store.Delete // a call has written it, and a Put would keep that call's rows
 	case !sameMeta:
-		c.Op, c.Meta = store.Patch, want.Meta
+		c.Op = store.Patch
+		c.Meta = want.Meta
 	case !slices.Equal(stored.Indexes, want.Indexes):
-		c.Op, c.Indexes = store.Reindex, want.Indexes
+		c.Op = store.Reindex
+		c.Indexes = want.Indexes
 	default:
 		last = true
 	}
@@ -129,7 +138,8 @@ func (re *restorer) restoreRows(ctx context.Context, items []store.Item) (done b
 	slices.SortFunc(items, func(a, b store.Item) int { return strings.Compare(a.Row.Key, b.Row.Key) })
 	for _, item := range items {
 		c := &changes[place[item.Entity]]
-		c.Op, c.Rows = store.Patch, append(c.Rows, *item.Row)
+		c.Op = store.Patch
+		c.Rows = append(c.Rows, *item.Row)
 	}
 	return re.apply(ctx, re.fenced(store.Txn{Changes: changes}))
 }
@@ -186,7 +196,9 @@ func (re *restorer) restoreMessages(ctx context.Context, items []store.Item) (do
 	}
 	var txns []store.Txn
 	for i, item := range items {
-		stored, m, now := values[i].Message, item.Message, values[i].Now
+		stored := values[i].Message
+		m := item.Message
+		now := values[i].Now
 		untried := m.Status == store.Pending && m.Code == 0 && m.Crashes == 0 && !m.Claimed
 		if stored == nil || stored.Status != store.Pending || untried {
 			continue

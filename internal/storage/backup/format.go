@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	magic, version = "meshnode backup ", "2\n"
+	magic   = "meshnode backup "
+	version = "2\n"
 	// maxItem limits an encoded item. A message's request and reply come from two transactions.
 	maxItem = 2*store.MaxTxnSize + 64<<10
 	window  = 4 << 20 // the Zstandard window size, in bytes

@@ -27,7 +27,8 @@ func (re *restorer) prepare(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		clock, now := storeclient.ParseClock(&values[0].Record), values[0].Now
+		clock := storeclient.ParseClock(&values[0].Record)
+		now := values[0].Now
 		backupNow := latest(now.Add(clock.Offset-re.report.Offset), time.UnixMicro(int64(re.report.MaxVersion)))
 		target := latest(now, backupNow, resultsExpire)
 		if re.shift = target.Sub(backupNow); target.Equal(now) {
@@ -72,7 +73,8 @@ func (re *restorer) shifted(item store.Item) store.Item {
 		if due := m.Due.Add(re.shift); neverAttempted && due.Year() <= 9999 { // a store accepts no later year
 			m.Due = due
 		}
-		m.NextAttempt, item.Expires = m.NextAttempt.Add(re.shift), item.Expires.Add(re.shift)
+		m.NextAttempt = m.NextAttempt.Add(re.shift)
+		item.Expires = item.Expires.Add(re.shift)
 	}
 	return item
 }

@@ -94,7 +94,8 @@ func (re *restorer) begin(ctx context.Context) error {
 		return err
 	}
 	old := values[0].Record
-	re.version, re.report.Resumed = old.Version, old.Version != 0
+	re.version = old.Version
+	re.report.Resumed = old.Version != 0
 	checksum, wasReplacing := strings.CutSuffix(string(old.State), replaceSuffix)
 	if re.report.Resumed && checksum != re.report.Checksum && !re.replace {
 		return errIncomplete()

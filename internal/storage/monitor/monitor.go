@@ -24,10 +24,12 @@ import (
 
 const (
 	// The pauses between checks, once the store has answered, and before.
-	checkInterval, firstInterval = time.Second, 200 * time.Millisecond
+	checkInterval = time.Second
+	firstInterval = 200 * time.Millisecond
 	// A node gives up its keys after its checks have failed for downAfter, which outlasts a failover. It
 	// takes them back after they have passed for upAfter.
-	downAfter, upAfter = 3 * time.Second, 2 * time.Second
+	downAfter = 3 * time.Second
+	upAfter   = 2 * time.Second
 )
 
 // monitor checks the store of one node.
@@ -126,7 +128,8 @@ func (m *monitor) loadID() {
 
 func (m *monitor) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		changed, wait := m.node.Changed(), checkInterval
+		changed := m.node.Changed()
+		wait := checkInterval
 		if _ = m.check(ctx); m.gateOpen.Load() { // the state holds the error
 			changed = nil
 		} else {
@@ -248,7 +251,9 @@ func (m *monitor) setDown(down string) {
 	if !lasted(&m.changingSince, flips, delay) && flips && m.wasUp {
 		return
 	}
-	m.state.Down, m.changingSince, m.wasUp = down, time.Time{}, m.wasUp || down == ""
+	m.state.Down = down
+	m.changingSince = time.Time{}
+	m.wasUp = m.wasUp || down == ""
 }
 
 func (m *monitor) collect(s *metrics.Sink) {

@@ -27,7 +27,8 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	var names []string
 	now := time.Now()
 	for _, reply := range ping(ctx, n) {
-		r, names = append(r, time.UnixMicro(reply.Time).Sub(now)), append(names, reply.Node)
+		r = append(r, time.UnixMicro(reply.Time).Sub(now))
+		names = append(names, reply.Node)
 		if reply.Problem != "" {
 			status.Warnings = append(status.Warnings, reply.Node+" is not ready: "+reply.Problem)
 		}
@@ -37,11 +38,13 @@ func Describe(ctx context.Context, n *node.Node, storage Storage, s store.Store,
 	}
 	median, _, ok := r.bounds(0)
 	if !database.IsZero() {
-		r, names = append(r, database.Sub(now)), append(names, "the database")
+		r = append(r, database.Sub(now))
+		names = append(names, "the database")
 	}
 	for i, reading := range r {
 		if skew := (reading - median).Round(time.Millisecond).Seconds(); ok && math.Abs(skew) > math.Abs(status.Skew) {
-			status.Skew, status.SkewOf = skew, names[i]
+			status.Skew = skew
+			status.SkewOf = names[i]
 		}
 	}
 }

@@ -102,7 +102,8 @@ func (k *timekeeper) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := k.node.Changed()
 		if !k.isResponsible() {
-			k.wrongSince, k.shortSince = time.Time{}, time.Time{}
+			k.wrongSince = time.Time{}
+			k.shortSince = time.Time{}
 			select {
 			case <-changed:
 			case <-ctx.Done():
@@ -142,7 +143,9 @@ func (k *timekeeper) step(ctx context.Context, clock storeclient.Clock, atOnce b
 	}
 	offset := r.follow(clock.Offset, max(next.Members, members))
 	if lasted(&k.wrongSince, offset != clock.Offset, followAfter) || atOnce && offset != clock.Offset {
-		next.Offset, next.Changed, k.wrongSince = offset, now, time.Time{}
+		next.Offset = offset
+		next.Changed = now
+		k.wrongSince = time.Time{}
 	} else if !clock.Changed.IsZero() && k.retimeTimers(ctx, clock.Changed) {
 		next.Changed = time.Time{}
 	}
@@ -161,7 +164,10 @@ func (k *timekeeper) retimeTimers(ctx context.Context, changed time.Time) (done 
 	settled := changed.Add(lateCommits)
 	switch now := k.client.Now(); {
 	case !changed.Equal(k.retiming), !k.passing && now.After(settled):
-		k.retiming, k.began, k.cursor, k.passing = changed, now, 0, true
+		k.retiming = changed
+		k.began = now
+		k.cursor = 0
+		k.passing = true
 	case !k.passing:
 		return false
 	}

@@ -15,7 +15,8 @@ const (
 	// initialLatency stands for the recent latency until batches have been timed.
 	initialLatency = 10 * time.Millisecond
 	// After a batch of minGather items or more, the next one waits for up to the recent latency, but at most maxGather.
-	minGather, maxGather = 16, 10 * time.Millisecond
+	minGather = 16
+	maxGather = 10 * time.Millisecond
 )
 
 // batchLimits configures a batcher.
@@ -94,7 +95,8 @@ func (b *batcher[T]) work() {
 		}
 		allowed := min(max(overdueFactor*b.latency, minOverdue), b.limits.maxOverdue)
 		b.mu.Unlock()
-		began, timer := time.Now(), time.AfterFunc(allowed, b.markOverdue)
+		began := time.Now()
+		timer := time.AfterFunc(allowed, b.markOverdue)
 		sent := b.flush(items)
 		clear(items) // the queue may share their array
 		b.mu.Lock()
@@ -117,7 +119,8 @@ func (b *batcher[T]) gatherLocked(finished int) {
 	if !b.limits.gather || finished < minGather || len(b.queue) >= b.wanted {
 		return
 	}
-	gathered, limit := make(chan struct{}), time.NewTimer(min(b.latency, maxGather))
+	gathered := make(chan struct{})
+	limit := time.NewTimer(min(b.latency, maxGather))
 	defer limit.Stop()
 	b.gathered = gathered
 	b.mu.Unlock()

@@ -96,7 +96,8 @@ func do[T any](ctx context.Context, c *Client, op operation, f func(context.Cont
 func run[T any](ctx context.Context, c *Client, op operation, f func(context.Context) (T, error)) (result T, err error) {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	began, done := time.Now(), make(chan error, 1)
+	began := time.Now()
+	done := make(chan error, 1)
 	c.workers.Submit(func() {
 		panics.GuardTo(func() (_ any, err error) {
 			result, err = f(bounded)
@@ -198,10 +199,12 @@ func (c *Client) LoadAll(ctx context.Context, reads []store.Read) ([]store.Value
 }
 
 func (c *Client) flushLoads(loads []*load) (sent bool) {
-	live, reads := make([]*load, 0, len(loads)), make([]store.Read, 0, len(loads))
+	live := make([]*load, 0, len(loads))
+	reads := make([]store.Read, 0, len(loads))
 	for _, l := range loads {
 		if l.ctx.Err() == nil {
-			live, reads = append(live, l), append(reads, l.reads...)
+			live = append(live, l)
+			reads = append(reads, l.reads...)
 		}
 	}
 	if len(live) == 0 {
@@ -216,7 +219,8 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 	}
 	for _, l := range live {
 		if l.err = err; err == nil {
-			l.values, values = values[:len(l.reads)], values[len(l.reads):]
+			l.values = values[:len(l.reads)]
+			values = values[len(l.reads):]
 		}
 		for i := range l.values {
 			c.largeReads.observe(&l.reads[i], &l.values[i])

@@ -21,7 +21,9 @@ func (c *Client) Submit(job Job) { c.commits.add(job) }
 
 // prepare returns the next batch of from. It queues the other jobs again.
 func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) {
-	jobs, txns, total := make([]Job, 0, len(queued)), make([]store.Txn, 0, len(queued)), 0
+	jobs := make([]Job, 0, len(queued))
+	txns := make([]store.Txn, 0, len(queued))
+	total := 0
 	for i, job := range queued {
 		if total >= batchBytes {
 			from.putBack(queued[i:])
@@ -36,7 +38,9 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 			c.stats.largeTxns.Add(1)
 			c.largeCommits.add(&preparedJob{Job: job, txn: txn})
 		} else {
-			jobs, txns, total = append(jobs, job), append(txns, txn), total+size
+			jobs = append(jobs, job)
+			txns = append(txns, txn)
+			total = total + size
 		}
 	}
 	return jobs, txns
@@ -89,7 +93,8 @@ type commit struct {
 func (j *commit) Prepare() (store.Txn, bool) { return j.txn, j.ctx.Err() == nil }
 
 func (j *commit) Finish(outcome store.Outcome, err error) {
-	j.outcome, j.err = outcome, err
+	j.outcome = outcome
+	j.err = err
 	close(j.done)
 }
 
@@ -146,6 +151,7 @@ func (c *Client) Sent() <-chan struct{} { return c.sent }
 func (c *Client) TakeEarliest() (due time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	due, c.earliest = c.earliest, time.Time{}
+	due = c.earliest
+	c.earliest = time.Time{}
 	return due
 }

@@ -13,7 +13,8 @@ const (
 	// members of a batch wait for the slowest.
 	largeBytes = 256 << 10
 	// These are the numbers of bytes that take a store about as long as one more row or message.
-	writeCost, readCost = 2 << 10, 256
+	writeCost = 2 << 10
+	readCost  = 256
 
 	// largeTTL is how long after a large read similar ones are expected to be large.
 	largeTTL      = time.Minute

@@ -98,7 +98,8 @@ func (l *Limiter) windowLocked(now time.Duration, n int) {
 		weight := smoothing * min(1, float64(n)/(2*minWindowCalls))
 		target := l.limit*min(1, max(0.5, tolerance/ratio)) + math.Sqrt(l.limit)
 		if late > lateShare {
-			target, weight = l.limit*lateCut, 1
+			target = l.limit * lateCut
+			weight = 1
 			l.holdUntil = now + holdOff
 		}
 		if target < l.limit || now >= l.holdUntil {
@@ -131,10 +132,12 @@ func (l *Limiter) collectLocked(light bool) (ratio float64, typical time.Duratio
 		sum, all = sum+mean*n, all+n
 		switch {
 		case !c.known && n >= minClassCalls:
-			c.baseline, c.known = mean, true
+			c.baseline = mean
+			c.known = true
 			l.trusted = l.trusted && light
 		case c.known:
-			excess, known = excess+(mean-c.baseline)*n, known+n
+			excess = excess + (mean-c.baseline)*n
+			known = known + n
 			if n >= minClassCalls && light || n >= minWindowCalls && mean < c.baseline-noiseMargin {
 				c.baseline += learningRate * (mean - c.baseline)
 			}
@@ -230,7 +233,8 @@ func (l *Limiter) updateBaselinesLocked(complete bool) {
 		below := c.known && mean < c.baseline-noiseMargin
 		dropped = dropped || below
 		if !c.known || below {
-			c.baseline, c.known = mean, true
+			c.baseline = mean
+			c.known = true
 		} else {
 			c.baseline += learningRate * (mean - c.baseline)
 		}

@@ -27,7 +27,8 @@ func pickTwo(draw uint64, n int) (a, b int) {
 	if n == 1 {
 		return 0, 0
 	}
-	a, b = int(draw>>32)%n, int(uint32(draw))%(n-1)
+	a = int(draw>>32) % n
+	b = int(uint32(draw)) % (n - 1)
 	if b >= a {
 		b++
 	}

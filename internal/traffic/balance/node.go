@@ -50,7 +50,8 @@ func (n *Node) End(now, latency time.Duration, failed bool) {
 	if failed {
 		latency = max(latency, failurePenalty)
 	}
-	old, at := n.average(), time.Duration(n.updated.Load())
+	old := n.average()
+	at := time.Duration(n.updated.Load())
 	next := float64(latency)
 	if next < old {
 		keep := math.Exp(-float64(max(now-at, 0)) / float64(decay))

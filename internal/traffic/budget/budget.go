@@ -129,6 +129,7 @@ func (b *Budget) advanceLocked(now time.Duration) {
 	b.slotEnd.Store(int64(b.slotStart + slot))
 	for range min(passed, slots+1) {
 		copy(b.previous[:], b.previous[1:])
-		b.previous[slots-1], b.current = b.current, 0
+		b.previous[slots-1] = b.current
+		b.current = 0
 	}
 }

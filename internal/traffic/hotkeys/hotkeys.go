@@ -21,7 +21,8 @@ const (
 	window = 5 * time.Second
 	// capacity is the maximum number of keys in a window. kept is the number of keys per measure that
 	// survive when a full window is pruned.
-	capacity, kept = 1024, 192
+	capacity = 1024
+	kept     = 192
 	// maxSamples is the number of samples in a window after which the sampling rate halves.
 	maxSamples = 8192
 	// maxKey is the length in bytes at which keys are truncated.
@@ -61,7 +62,8 @@ type Sketch struct {
 func (s *Sketch) SwapMeter(slot int, next *rebalance.Meter) (old *rebalance.Meter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old, s.meters[slot] = s.meters[slot], next
+	old = s.meters[slot]
+	s.meters[slot] = next
 	return old
 }
 
@@ -97,7 +99,8 @@ func (s *Sketch) Add(now time.Duration, key string, call Call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rotateLocked(now)
-	shift, c := s.shift.Load(), &s.current
+	shift := s.shift.Load()
+	c := &s.current
 	key = key[:min(len(key), maxKey)]
 	k := c.keys[key]
 	if k == nil {
@@ -108,7 +111,9 @@ func (s *Sketch) Add(now time.Duration, key string, call Call) {
 		c.keys[k.Key] = k
 	}
 	weight := uint64(1) << shift
-	c.calls, k.Calls, k.Busy = c.calls+weight, k.Calls+float64(weight), k.Busy+float64(weight)*call.Took.Seconds()
+	c.calls = c.calls + weight
+	k.Calls = k.Calls + float64(weight)
+	k.Busy = k.Busy + float64(weight)*call.Took.Seconds()
 	for _, meter := range s.meters {
 		if meter != nil {
 			meter.Add(now, call.Partition, call.Load, float64(weight))
@@ -127,11 +132,14 @@ func (s *Sketch) rotateLocked(now time.Duration) {
 		return
 	}
 	if s.current.keys == nil || age >= 2*window {
-		s.previous, s.current = counters{began: now}, counters{began: now}
+		s.previous = counters{began: now}
+		s.current = counters{began: now}
 	} else {
-		s.previous, s.current = s.current, counters{began: s.current.began + window}
+		s.previous = s.current
+		s.current = counters{began: s.current.began + window}
 	}
-	s.current.keys, s.samples = map[string]*Key{}, 0
+	s.current.keys = map[string]*Key{}
+	s.samples = 0
 	s.shift.Store(uint32(min(bits.Len64(s.previous.calls/maxSamples), maxShift)))
 }
 
@@ -206,7 +214,8 @@ func Merge(entries []Key) []Key {
 			if sum.Calls > e.Calls {
 				e.Node = sum.Node
 			}
-			e.Calls, e.Busy = e.Calls+sum.Calls, e.Busy+sum.Busy
+			e.Calls = e.Calls + sum.Calls
+			e.Busy = e.Busy + sum.Busy
 		}
 		services[e.Service][e.Key] = &e
 	}

@@ -210,9 +210,16 @@ func (d *Detector) compareLocked(now time.Duration) {
 func (d *Detector) samplesLocked(now time.Duration) []sample {
 	var samples []sample
 	for _, p := range d.peers {
-		good, bad, timed, took := p.good.Load(), p.bad.Load(), p.timed.Load(), p.took.Load()
-		g, b, n, t := good-p.seen[0], bad-p.seen[1], timed-p.seen[2], took-p.seenTook
-		p.seen, p.seenTook = [3]uint64{good, bad, timed}, took
+		good := p.good.Load()
+		bad := p.bad.Load()
+		timed := p.timed.Load()
+		took := p.took.Load()
+		g := good - p.seen[0]
+		b := bad - p.seen[1]
+		n := timed - p.seen[2]
+		t := took - p.seenTook
+		p.seen = [3]uint64{good, bad, timed}
+		p.seenTook = took
 		if p.Ejected(now) {
 			continue
 		}

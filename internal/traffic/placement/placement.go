@@ -17,7 +17,11 @@ import (
 )
 
 // The kinds of records. The planner writes plans; only operators write the others.
-const KindPlan, KindRollout, KindPause = "plan", "rollout", "pause"
+const (
+	KindPlan    = "plan"
+	KindRollout = "rollout"
+	KindPause   = "pause"
+)
 
 // The reasons for an Override.
 const (
@@ -103,7 +107,8 @@ func (r *Record) check() error {
 	invalid := func(field string) error {
 		return fmt.Errorf("placement: the %.16q record of service %.128q has an invalid %s", r.Kind, r.Service, field)
 	}
-	ofCluster, ofService := r.Kind == KindPause && r.Service == "", (r.Kind == KindPlan || r.Kind == KindRollout) && wire.ValidName(r.Service)
+	ofCluster := r.Kind == KindPause && r.Service == ""
+	ofService := (r.Kind == KindPlan || r.Kind == KindRollout) && wire.ValidName(r.Service)
 	switch {
 	case !ofCluster && !ofService:
 		return invalid("kind or service")
@@ -164,9 +169,11 @@ func (s Set) Merge(records ...Record) (Set, error) {
 			return s, err
 		}
 		text, _ := json.Marshal([]any{r.Kind, r.Service, r.Counter, r.Author, r.Plan, r.Rollout, r.Paused}) // check has excluded NaN
-		at, e := register{r.Kind, wire.ServiceID(r.Service)}, entry{r, xxhash.Sum64(text)}
+		at := register{r.Kind, wire.ServiceID(r.Service)}
+		e := entry{r, xxhash.Sum64(text)}
 		if old := next.entries[at]; cmp.Or(cmp.Compare(e.Counter, old.Counter), cmp.Compare(e.Author, old.Author), cmp.Compare(e.hash, old.hash)) > 0 {
-			next.entries[at], next.digest = e, next.digest^old.hash^e.hash
+			next.entries[at] = e
+			next.digest = next.digest ^ old.hash ^ e.hash
 		}
 		if len(next.entries) > MaxRecords {
 			return s, fmt.Errorf("placement: more than %d plans and rollouts", MaxRecords)

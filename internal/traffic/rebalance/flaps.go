@@ -11,7 +11,10 @@ type flapDamping struct {
 }
 
 // A weight that rises within flapWindow rounds of its fall is a flap. Flaps are forgotten after an hour without one.
-const flapWindow, flapMemory = 2 * patience, int(time.Hour / Interval)
+const (
+	flapWindow = 2 * patience
+	flapMemory = int(time.Hour / Interval)
+)
 
 func (f flapDamping) nextRound() flapDamping {
 	recent := map[string]int{}

@@ -55,9 +55,11 @@ func (r *Report) Plausible(table *router.Table, member string) bool {
 
 // busy reports whether the load is worth balancing: 10 calls a second, or a handler that runs a tenth of the time.
 func (r *Report) busy() bool {
-	calls, nanos := r.Rest.Calls, r.Rest.Calls*math.Exp(r.LogTime)
+	calls := r.Rest.Calls
+	nanos := r.Rest.Calls * math.Exp(r.LogTime)
 	for _, u := range r.Listed {
-		calls, nanos = calls+u.Calls, nanos+u.Calls*math.Exp(u.LogTime)
+		calls = calls + u.Calls
+		nanos = nanos + u.Calls*math.Exp(u.LogTime)
 	}
 	return calls >= 10 || nanos >= 1e8
 }
@@ -89,7 +91,8 @@ func (m *Meter) Add(now time.Duration, partition uint32, took time.Duration, wei
 	c.calls[(now-m.began)*3/m.window] += weight
 	c.samples++
 	if took >= 0 {
-		c.timed, c.logTimes = c.timed+1, c.logTimes+math.Log(float64(took+callOverhead))
+		c.timed = c.timed + 1
+		c.logTimes = c.logTimes + math.Log(float64(took+callOverhead))
 	}
 	m.cells[partition] = c
 }
@@ -114,7 +117,9 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 	}
 	busy := func(u Usage) float64 { return u.Calls * math.Exp(cmp.Or(u.LogTime, r.LogTime)) }
 	slices.SortStableFunc(all, func(a, b Usage) int { return cmp.Compare(busy(b), busy(a)) })
-	overridden, busiest, largest := plan.Router(nil, 0).Overrides, 0, 0
+	overridden := plan.Router(nil, 0).Overrides
+	busiest := 0
+	largest := 0
 	for _, u := range all {
 		switch {
 		case overridden[u.Partition] != "":
@@ -125,7 +130,8 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 		default:
 			r.Rest.Bytes += u.Bytes
 			if u.Calls > 0 {
-				r.Rest.Calls, r.Rest.Samples = r.Rest.Calls+u.Calls, r.Rest.Samples+u.Samples
+				r.Rest.Calls = r.Rest.Calls + u.Calls
+				r.Rest.Samples = r.Rest.Samples + u.Samples
 			}
 			continue
 		}

@@ -43,7 +43,8 @@ func newModel(in *Input) *model {
 	for _, one := range in.Table.Members() {
 		r, reported := in.Reports[one.Name]
 		owner := &member{Member: one, canary: slices.Contains(in.Canaries, one.Name), reported: reported, busy: r.busy()}
-		m.members, m.byName[one.Name] = append(m.members, owner), owner
+		m.members = append(m.members, owner)
+		m.byName[one.Name] = owner
 		owned := in.Table.Owned(one.Name)
 		rest := float64(max(len(owned)-len(r.Listed), 1))
 		for _, p := range owned {
@@ -52,7 +53,9 @@ func newModel(in *Input) *model {
 		owner.noise = r.Rest.Calls / math.Sqrt(float64(max(r.Rest.Samples, 1)))
 		for _, u := range r.Listed {
 			p := &m.partitions[u.Partition]
-			p.load, p.bytes, p.samples = u.Calls*relativeCost(u, &r, usual), u.Bytes, u.Samples
+			p.load = u.Calls * relativeCost(u, &r, usual)
+			p.bytes = u.Bytes
+			p.samples = u.Samples
 			owner.noise = math.Hypot(owner.noise, p.load/math.Sqrt(float64(max(u.Samples, 1))))
 			m.listed = append(m.listed, p)
 		}
@@ -105,12 +108,16 @@ func (m *model) divide(canary bool) {
 	slices.SortStableFunc(side, func(a, b *member) int { return cmp.Compare(b.Weight, a.Weight) })
 	var load, weight float64
 	for _, one := range side {
-		load, weight = load+one.load, weight+one.Weight
+		load = load + one.load
+		weight = weight + one.Weight
 	}
 	free := side
 	for _, p := range m.listed {
 		if p.owner.canary == canary && len(free) > 1 && p.samples >= minMoveSamples && p.load > load/weight*free[0].Weight {
-			p.hot, load, weight, free = true, load-p.load, weight-free[0].Weight, free[1:]
+			p.hot = true
+			load = load - p.load
+			weight = weight - free[0].Weight
+			free = free[1:]
 		}
 	}
 	for _, one := range side {
@@ -140,10 +147,13 @@ func (m *member) negligible() float64 { return max(minGain*m.share, 1e-9*m.load)
 
 // relativeLoads returns the load of each member that has reported, relative to the mean for its weight.
 func (m *model) relativeLoads() map[string]float64 {
-	loads, weight, total := map[string]float64{}, 0.0, 0.0
+	loads := map[string]float64{}
+	weight := 0.0
+	total := 0.0
 	for _, one := range m.members {
 		if one.reported {
-			weight, total = weight+one.Weight, total+one.load
+			weight = weight + one.Weight
+			total = total + one.load
 		}
 	}
 	for _, one := range m.members {

@@ -32,7 +32,8 @@ const (
 	// minMoveSamples is the number of sampled calls from which a partition's load is known well enough.
 	minMoveSamples = 20
 	// A round moves at most this percentage of the partitions, and this much in-memory state.
-	maxMovedPercent, maxMovedBytes = 8, 128 << 20
+	maxMovedPercent = 8
+	maxMovedBytes   = 128 << 20
 	// maxPartitionBytes is the largest state that balancing moves. Calls wait while their state moves.
 	maxPartitionBytes = 32 << 20
 	// moveOverheadBytes is the amount of state that doubles the cost of a move.
@@ -161,7 +162,8 @@ func (r *round) affords(partitions int, bytes float64) bool {
 func (r *round) move(p *partition, to *member) {
 	if to != p.owner {
 		p.owner.load, to.load, p.owner = p.owner.load-p.load, to.load+p.load, to
-		r.out.Moved, r.out.Bytes = r.out.Moved+1, r.out.Bytes+int64(p.bytes)
+		r.out.Moved = r.out.Moved + 1
+		r.out.Bytes = r.out.Bytes + int64(p.bytes)
 	}
 }
 
@@ -194,7 +196,8 @@ func (r *round) moveBusiest(m *member) {
 		}
 		if to := r.destination(p, p == listed[0]); to != nil {
 			r.move(p, to)
-			r.overrides[p.id], r.history.cooldown[p.id] = r.overrideOf(p), patience
+			r.overrides[p.id] = r.overrideOf(p)
+			r.history.cooldown[p.id] = patience
 		}
 	}
 }
@@ -237,10 +240,13 @@ func (r *round) lowerWeight(m *member) {
 	if isolating := old < 100 && r.hotLoad(m) > 0; !isolating && !r.exceeds(m, lowerAbove, 2) {
 		return
 	}
-	before, quiet, spare := maps.Clone(r.overrides), m.load, 0.0
+	before := maps.Clone(r.overrides)
+	quiet := m.load
+	spare := 0.0
 	for _, p := range r.listedOf(m) {
 		if _, stays := r.overrides[p.id]; stays || p.load > pinAbove*m.share || p.bytes > maxPartitionBytes {
-			r.overrides[p.id], quiet = r.overrideOf(p), quiet-p.load
+			r.overrides[p.id] = r.overrideOf(p)
+			quiet = quiet - p.load
 		}
 	}
 	for _, o := range r.members {
@@ -269,7 +275,8 @@ func (r *round) shiftWeight(m *member, step int) bool {
 		var bytes float64
 		for i := range r.partitions {
 			if p := &r.partitions[i]; table.Owner(p.id) != p.owner.Name {
-				moved, bytes = append(moved, p), bytes+p.bytes
+				moved = append(moved, p)
+				bytes = bytes + p.bytes
 			}
 		}
 		if r.affords(reserve+len(moved), bytes) {
@@ -313,7 +320,8 @@ func (r *round) restoreWeights(urgent bool) {
 			continue
 		}
 		_, table := r.withWeight(m, 100)
-		restored, step := r.loadUnder(table, m), 100-r.weightOf(m)
+		restored := r.loadUnder(table, m)
+		step := 100 - r.weightOf(m)
 		fits := restored <= moveAbove*m.share
 		if !fits {
 			step = int(float64(step) * (m.share - m.load) / (restored - m.load))
@@ -341,7 +349,8 @@ func (r *round) dropOverrides() {
 		}
 		p := &r.partitions[o.Partition]
 		cooled := p.owner.reported && r.fraction(p.load) <= o.Share/4 && (p.load <= minGain*home.share || home.load+p.load <= moveAbove*home.share)
-		redundant, mayReturn := p.owner == home, (cooled || even) && p.bytes <= maxPartitionBytes
+		redundant := p.owner == home
+		mayReturn := (cooled || even) && p.bytes <= maxPartitionBytes
 		expired := (redundant || mayReturn) && r.markUnneeded(p.id)
 		if expired && (redundant || r.affords(1, p.bytes)) {
 			delete(r.overrides, p.id)

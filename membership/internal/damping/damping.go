@@ -251,7 +251,8 @@ func (d *Damper) HoldDown(wait time.Duration, now time.Time) bool {
 	if wait = min(wait, d.maxWait); wait <= 0 {
 		return false
 	}
-	old, until := time.Unix(0, d.until.Load()), now.Add(wait)
+	old := time.Unix(0, d.until.Load())
+	until := now.Add(wait)
 	duplicate := wait <= d.lastWait && d.lastWait < d.maxWait && now.Sub(old) < d.stablePeriod()
 	if duplicate || !old.Before(until.Add(-time.Second)) {
 		return false

@@ -36,7 +36,8 @@ func (d *search) decideBootstrap(err error) (reason string, listen time.Duration
 		return noPeers + ", and the port is ephemeral", 0
 	}
 	if d.listenUntil.IsZero() {
-		d.listenUntil, d.drained = time.Now().Add(c.tune.ListenTime), false
+		d.listenUntil = time.Now().Add(c.tune.ListenTime)
+		d.drained = false
 		c.log.Info().Int64("listen_ms", c.tune.ListenTime.Milliseconds()).
 			Msg("no seeds or known peers; listening for an existing cluster before bootstrapping")
 	}
@@ -97,7 +98,9 @@ func (d *search) recheckBootstrap(ctx context.Context) {
 		}
 		c.log.Warn().Stringer("addr", addr).Str("peer", p.id.Name).
 			Msg("found an existing cluster after bootstrapping; returning to joining")
-		d.bootstrapped, d.found, d.listenUntil = false, time.Time{}, time.Time{}
+		d.bootstrapped = false
+		d.found = time.Time{}
+		d.listenUntil = time.Time{}
 		c.join.restart()
 		if c.hooks.OnRejoin != nil {
 			c.hooks.OnRejoin()

@@ -226,8 +226,11 @@ func (m *mergeDetector) merged(now time.Time, wait time.Duration) (ours, theirs 
 		return nil, nil
 	}
 	healed := m.lastReturn.After(m.first.Add(-wait)) // a known member returned too, so a partition has healed
-	ours, theirs = m.ours, m.theirs
-	m.ours, m.theirs, m.first = nil, nil, time.Time{}
+	ours = m.ours
+	theirs = m.theirs
+	m.ours = nil
+	m.theirs = nil
+	m.first = time.Time{}
 	if healed || !m.oldest || len(ours) == 0 || len(theirs) < 2 {
 		return nil, nil
 	}

@@ -97,7 +97,8 @@ func (c *Controller) testLink(seed peer, m listedMember, wasCut bool) linkState 
 	defer cancel()
 	req := c.selfProbe()
 	req.To = m.name
-	direct, done := linkCut, make(chan struct{})
+	direct := linkCut
+	done := make(chan struct{})
 	c.tasks.Go(func() {
 		defer close(done)
 		reply, err := c.cfg.Reach(ctx, m.addr, req)

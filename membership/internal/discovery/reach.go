@@ -64,7 +64,8 @@ func (c *Controller) tryReach(ctx context.Context, req member.ReachRequest) (mem
 	if !c.reachLimit.begin(req.Name, req.Addr.Addr(), time.Now()) {
 		return member.ReachBusy, nil
 	}
-	reached, err := member.ReachNoAnswer, error(nil)
+	reached := member.ReachNoAnswer
+	err := error(nil)
 	defer func() { c.reachLimit.end(req.Name, req.Addr.Addr(), reached > member.ReachTCPOnly, time.Now()) }()
 	ctx, cancel := context.WithTimeout(ctx, c.tune.ContactTimeout)
 	defer cancel()
@@ -111,7 +112,8 @@ func (c *Controller) checkReach(ctx context.Context, p peer) error {
 	}
 	req := member.ReachRequest{Name: c.cfg.Name, Boot: c.cfg.Meta.Boot, Addr: c.cfg.Advertise}
 	if there := c.checkPeerAddr(ctx, p); there != nil {
-		req.Yours, req.Addr = p.advertised, netip.AddrPort{}
+		req.Yours = p.advertised
+		req.Addr = netip.AddrPort{}
 		_ = c.requestReach(ctx, p, req) // so that the peer logs it
 		return there
 	}

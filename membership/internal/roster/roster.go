@@ -49,7 +49,8 @@ func (r *Roster) Set(m member.Info, now time.Time) (back bool) {
 		r.sorted[at] = &m
 	}
 	r.digest += memberDigest(&m)
-	r.live[m.Name], r.addrOf[m.Addr] = &m, &m
+	r.live[m.Name] = &m
+	r.addrOf[m.Addr] = &m
 	back = r.departed[m.Name].Boot == m.Boot
 	delete(r.departed, m.Name)
 	return back
@@ -74,7 +75,8 @@ func (r *Roster) Remove(name string, now time.Time) {
 	r.vacateLocked(r.sorted[at])
 	r.sorted = slices.Delete(r.sorted, at, at+1)
 	delete(r.live, name)
-	m.Since, m.Health = now, member.HealthDead
+	m.Since = now
+	m.Health = member.HealthDead
 	r.departed[name] = departure{Info: m}
 }
 

@@ -131,5 +131,7 @@ func (d *dedupFilter) rotateLocked(now time.Time) {
 	if now.Sub(d.rotated) < dedupWindow && len(d.current) < maxDedupWindow {
 		return
 	}
-	d.previous, d.current, d.rotated = d.current, make(map[uint64]struct{}, len(d.current)/2), now
+	d.previous = d.current
+	d.current = make(map[uint64]struct{}, len(d.current)/2)
+	d.rotated = now
 }

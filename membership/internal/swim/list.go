@@ -88,7 +88,8 @@ func New(ctx context.Context, cfg Config) (*List, error) {
 		return nil, err
 	}
 	l := &List{cfg: cfg, codec: codec, log: newLogWriter(cfg.Logger), transport: newTransport(ctx, &cfg)}
-	l.log.onTCPOnly, l.log.onSuspect = cfg.Delegate.OnTCPOnly, cfg.Delegate.OnSuspect
+	l.log.onTCPOnly = cfg.Delegate.OnTCPOnly
+	l.log.onSuspect = cfg.Delegate.OnSuspect
 	l.log.onRefute = cfg.Delegate.OnRefute
 	cfg.Budget.Add(l.transport.inbound)
 	return l, nil
@@ -118,19 +119,35 @@ func (l *List) Start() error {
 
 // memberlistConfig returns memberlist's LAN defaults with this node's settings.
 func (l *List) memberlistConfig() *memberlist.Config {
-	cfg, t, d := &l.cfg, l.cfg.Timing, callbacks{l.cfg.Delegate, l.transport}
+	cfg := &l.cfg
+	t := l.cfg.Timing
+	d := callbacks{l.cfg.Delegate, l.transport}
 	conf := memberlist.DefaultLANConfig()
-	conf.Name, conf.Label, conf.Keyring = cfg.Name, cfg.Cluster, l.codec.keys
-	conf.BindAddr, conf.BindPort = cfg.Advertise.Addr().String(), int(cfg.Advertise.Port())
-	conf.AdvertiseAddr, conf.AdvertisePort = conf.BindAddr, conf.BindPort
+	conf.Name = cfg.Name
+	conf.Label = cfg.Cluster
+	conf.Keyring = l.codec.keys
+	conf.BindAddr = cfg.Advertise.Addr().String()
+	conf.BindPort = int(cfg.Advertise.Port())
+	conf.AdvertiseAddr = conf.BindAddr
+	conf.AdvertisePort = conf.BindPort
 	conf.Transport, conf.Logger = l.transport, log.New(l.log, "", 0)
-	conf.Delegate, conf.Events, conf.Alive, conf.Merge, conf.Conflict, conf.Ping = d, d, d, d, d, d
-	conf.ProbeInterval, conf.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
-	conf.GossipInterval, conf.GossipNodes = t.GossipInterval, t.GossipNodes
-	conf.PushPullInterval, conf.TCPTimeout = t.PushPullInterval, t.StreamTimeout
+	conf.Delegate = d
+	conf.Events = d
+	conf.Alive = d
+	conf.Merge = d
+	conf.Conflict = d
+	conf.Ping = d
+	conf.ProbeInterval = t.ProbeInterval
+	conf.ProbeTimeout = t.ProbeTimeout
+	conf.GossipInterval = t.GossipInterval
+	conf.GossipNodes = t.GossipNodes
+	conf.PushPullInterval = t.PushPullInterval
+	conf.TCPTimeout = t.StreamTimeout
 	conf.GossipToTheDeadTime = t.DeadRetention
-	conf.IndirectChecks, conf.RetransmitMult = t.IndirectChecks, t.RetransmitMult
-	conf.SuspicionMult, conf.SuspicionMaxTimeoutMult = t.SuspicionMult, t.SuspicionMaxMult
+	conf.IndirectChecks = t.IndirectChecks
+	conf.RetransmitMult = t.RetransmitMult
+	conf.SuspicionMult = t.SuspicionMult
+	conf.SuspicionMaxTimeoutMult = t.SuspicionMaxMult
 	conf.AwarenessMaxMultiplier = t.AwarenessMaxMult
 	// A dead member's name can be reused at another address immediately: the new process has
 	// already checked that the previous one does not answer. With a delay, nodes that learned of
@@ -139,7 +156,8 @@ func (l *List) memberlistConfig() *memberlist.Config {
 	// Compression costs more time than it saves for a few small messages.
 	conf.EnableCompression = false
 	conf.HandoffQueueDepth = 4096
-	conf.DelegateProtocolMin, conf.DelegateProtocolMax = delegateVersion, delegateVersion
+	conf.DelegateProtocolMin = delegateVersion
+	conf.DelegateProtocolMax = delegateVersion
 	conf.DelegateProtocolVersion = delegateVersion
 	return conf
 }

@@ -40,7 +40,8 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	if w.muted.Load() {
 		return len(line), nil
 	}
-	level, text := zerolog.DebugLevel, line
+	level := zerolog.DebugLevel
+	text := line
 	if tag, rest, ok := bytes.Cut(line, []byte("] ")); ok && len(tag) > 0 && tag[0] == '[' {
 		text = rest
 		switch string(tag[1:]) {

@@ -85,7 +85,10 @@ func (l *List) SetKeys(keys [][]byte) error {
 func (c codec) encrypted() bool { return c.keys != nil }
 
 // The sizes of AES-GCM's nonce and tag, in bytes.
-const nonceSize, tagSize = 12, 16
+const (
+	nonceSize = 12
+	tagSize   = 16
+)
 
 // cipherOf returns the cipher of a key that a keyring has validated.
 func cipherOf(key []byte) cipher.AEAD {

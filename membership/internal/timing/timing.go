@@ -45,21 +45,35 @@ func Of(profile string) Config {
 	}
 	switch profile {
 	case "wan":
-		t.ProbeInterval, t.ProbeTimeout = 5*time.Second, 3*time.Second
-		t.GossipInterval, t.GossipNodes = 500*time.Millisecond, 4
-		t.PushPullInterval, t.StreamTimeout, t.DeadRetention = time.Minute, 30*time.Second, 3*time.Minute
+		t.ProbeInterval = 5 * time.Second
+		t.ProbeTimeout = 3 * time.Second
+		t.GossipInterval = 500 * time.Millisecond
+		t.GossipNodes = 4
+		t.PushPullInterval = time.Minute
+		t.StreamTimeout = 30 * time.Second
+		t.DeadRetention = 3 * time.Minute
 		t.SuspicionMult = 6
 		t.ListenTime = 10 * time.Second
-		t.HealInterval, t.ContactTimeout, t.LeaveTimeout = time.Minute, 10*time.Second, 10*time.Second
-		t.BackoffMin, t.BackoffMax = time.Second, 30*time.Second
+		t.HealInterval = time.Minute
+		t.ContactTimeout = 10 * time.Second
+		t.LeaveTimeout = 10 * time.Second
+		t.BackoffMin = time.Second
+		t.BackoffMax = 30 * time.Second
 	case "local":
-		t.ProbeInterval, t.ProbeTimeout = 250*time.Millisecond, 150*time.Millisecond
+		t.ProbeInterval = 250 * time.Millisecond
+		t.ProbeTimeout = 150 * time.Millisecond
 		t.GossipInterval = 50 * time.Millisecond
-		t.PushPullInterval, t.StreamTimeout, t.DeadRetention = 5*time.Second, 2*time.Second, 20*time.Second
-		t.IndirectChecks, t.SuspicionMaxMult = 2, 4
+		t.PushPullInterval = 5 * time.Second
+		t.StreamTimeout = 2 * time.Second
+		t.DeadRetention = 20 * time.Second
+		t.IndirectChecks = 2
+		t.SuspicionMaxMult = 4
 		t.ListenTime = 750 * time.Millisecond
-		t.HealInterval, t.ContactTimeout, t.LeaveTimeout = 2*time.Second, time.Second, 2*time.Second
-		t.BackoffMin, t.BackoffMax = 100*time.Millisecond, 2*time.Second
+		t.HealInterval = 2 * time.Second
+		t.ContactTimeout = time.Second
+		t.LeaveTimeout = 2 * time.Second
+		t.BackoffMin = 100 * time.Millisecond
+		t.BackoffMax = 2 * time.Second
 	}
 	return t
 }

@@ -85,7 +85,8 @@ func (c *Config) sourceToSeeds(ctx context.Context, known []membership.KnownPeer
 		if err != nil || source.IsLoopback() || member.AddrProblem(source) != "" {
 			return false
 		}
-		from, to = source.Unmap(), fmt.Sprintf("%s (%v)", name, addr.Addr())
+		from = source.Unmap()
+		to = fmt.Sprintf("%s (%v)", name, addr.Addr())
 		return true
 	}
 	for _, text := range c.Seeds {

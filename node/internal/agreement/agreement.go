@@ -33,7 +33,9 @@ type Setting struct {
 // the node has none. others holds the values that the other live members have announced, by name, and 0
 // for those that object.
 func (s *Setting) Observe(own uint64, others map[string]uint64) {
-	conflicts, objectors, agreeing := make(map[string]uint64), make(map[string]uint64), 1
+	conflicts := make(map[string]uint64)
+	objectors := make(map[string]uint64)
+	agreeing := 1
 	for name, value := range others {
 		switch _, conflicted := s.largest[name]; {
 		case value == 0:
@@ -59,7 +61,8 @@ func (s *Setting) Observe(own uint64, others map[string]uint64) {
 	if s.Conflicts = conflicts; s.Gone {
 		s.Conflicts = s.largest
 	} else if len(conflicts) == 0 {
-		s.largest, s.Announced = nil, s.Announced || own != 0
+		s.largest = nil
+		s.Announced = s.Announced || own != 0
 	}
 }
 

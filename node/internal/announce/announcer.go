@@ -143,7 +143,9 @@ func (an *Announcer) updateAnnouncement(edit func(*announcement)) (changed bool,
 func (an *Announcer) Fill(m *member.Meta) {
 	an.mu.Lock()
 	defer an.mu.Unlock()
-	m.Services, m.AppUnhealthy, m.Weight = an.announced.services(), an.announced.appUnhealthy, an.announced.weight
+	m.Services = an.announced.services()
+	m.AppUnhealthy = an.announced.appUnhealthy
+	m.Weight = an.announced.weight
 	m.Storage = an.announced.storage.storageOf(m.Services)
 	if m.State != membership.StateServing && !member.OwnsNothing(m.State) || an.node.Stopping() {
 		return

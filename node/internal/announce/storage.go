@@ -132,7 +132,8 @@ func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
 	v := &storageVerdict{store: s.storeRefusal(), services: make(map[string]string)}
 	healthy := s.state != nil && s.state.Down == "" && v.store == ""
 	if s.store.Announced {
-		a.store, a.usable = s.state.ID, healthy
+		a.store = s.state.ID
+		a.usable = healthy
 	}
 	a.objections = a.objections.with(storeSetting, s.store.Objects())
 	for _, k := range s.kinds {
@@ -141,13 +142,16 @@ func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
 		if refusal := s.refusalOf(k, v.store); refusal != "" {
 			v.services[k.name] = refusal
 		}
-		a.memory, a.durable = a.memory.with(k.name, k.Announced && !durable), a.durable.with(k.name, k.Announced && durable)
-		classConflict, storeConflict := !k.Announced && len(k.Conflicts) > 0, !s.store.Announced && len(s.store.Conflicts) > 0
+		a.memory = a.memory.with(k.name, k.Announced && !durable)
+		a.durable = a.durable.with(k.name, k.Announced && durable)
+		classConflict := !k.Announced && len(k.Conflicts) > 0
+		storeConflict := !s.store.Announced && len(s.store.Conflicts) > 0
 		a.hidden = a.hidden.with(k.name, (classConflict || durable && storeConflict) && v.services[k.name] != "")
 		a.down = a.down.with(k.name, durable && !healthy)
 	}
 	if healthy || !othersUsable || s.state == nil {
-		s.wasReady, s.unusableSince = s.wasReady || s.joined, time.Time{}
+		s.wasReady = s.wasReady || s.joined
+		s.unusableSince = time.Time{}
 	} else if s.unusableSince.IsZero() {
 		s.unusableSince = time.Now()
 	}
@@ -161,7 +165,8 @@ func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
 // observe passes the announcements of the other members to the settings. It reports whether one of them
 // can use its store.
 func (s *storage) observe(self string, members *member.Snapshot) (othersUsable bool) {
-	stores, classes := make(map[string]uint64), make(map[uint64]map[string]uint64, len(s.kinds))
+	stores := make(map[string]uint64)
+	classes := make(map[uint64]map[string]uint64, len(s.kinds))
 	for id := range s.kinds {
 		classes[id] = make(map[string]uint64)
 	}
@@ -171,7 +176,8 @@ func (s *storage) observe(self string, members *member.Snapshot) (othersUsable b
 			continue
 		}
 		if m.Storage.Store != 0 {
-			stores[m.Name], othersUsable = m.Storage.Store, othersUsable || m.Storage.Usable
+			stores[m.Name] = m.Storage.Store
+			othersUsable = othersUsable || m.Storage.Usable
 		}
 		for id := range m.Storage.Objections.All() {
 			if id == wire.ServiceID(storeSetting) {

@@ -55,7 +55,8 @@ type service struct {
 
 // Register registers the handlers with cfg.Server. Their background work stops when ctx is done.
 func Register(ctx context.Context, cfg Config) {
-	s, srv := &service{Config: cfg, ctx: ctx}, cfg.Server
+	s := &service{Config: cfg, ctx: ctx}
+	srv := cfg.Server
 	adminrpc.Ping.Handle(srv, s.ping)
 	echoAny.Handle(srv, s.echo)
 	admin.Members.Handle(srv, s.members)

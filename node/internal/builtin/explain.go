@@ -39,7 +39,8 @@ func (s *service) explain(_ context.Context, req *adminrpc.ExplainRequest) (*adm
 	}
 	if history := s.historyOf(service); len(history) > 0 {
 		last := history[len(history)-1]
-		reply.LastChange, reply.AgeSeconds = &last, time.Since(last.At).Seconds()
+		reply.LastChange = &last
+		reply.AgeSeconds = time.Since(last.At).Seconds()
 	}
 	return reply, nil
 }
@@ -82,7 +83,8 @@ func adjusted(v *routing.View, asked uint64) (names []string) {
 
 // explainPlacement says why a partition's owner may differ from the one that hashing chose.
 func explainPlacement(v *routing.View, service uint64, table *router.Table, partition uint32) (lines []string) {
-	owner, plan := table.Owner(partition), v.Records.Get(placement.KindPlan, service).Plan
+	owner := table.Owner(partition)
+	plan := v.Records.Get(placement.KindPlan, service).Plan
 	for _, name := range adjusted(v, service) {
 		if other := v.Announced(wire.ServiceID(name)).Owner(partition); other != owner && other != "" {
 			lines = append(lines, fmt.Sprintf("in the service %s, which has a plan or a rollout, the owner is %s", name, other))

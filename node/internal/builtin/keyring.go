@@ -35,7 +35,8 @@ func (k *Keyring) IDs() (ids []uint64) {
 }
 
 func (s *service) stepKeyring(ctx context.Context, req *keyring.Request) (*keyring.Report, error) {
-	k, cluster := s.Keyring, s.Router.Cluster()
+	k := s.Keyring
+	cluster := s.Router.Cluster()
 	if cluster == nil || !cluster.Joined() {
 		return nil, rpc.Errorf(rpc.Unavailable, "node %s has not joined its cluster", s.Name)
 	}

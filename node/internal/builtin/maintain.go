@@ -97,7 +97,8 @@ func (s *service) forget(_ context.Context, name *string) (*bool, error) {
 	if _, live := s.Router.View().Members.Find(*name); live || cluster == nil {
 		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s has not declared %.128s dead; wait some seconds after a crash, or stop it with 'meshnode leave'", s.Name, *name)
 	}
-	departed, saved := cluster.Forget(*name), s.Peers().Forget(*name)
+	departed := cluster.Forget(*name)
+	saved := s.Peers().Forget(*name)
 	if departed || saved {
 		s.Log.Info().Str("member", *name).Msg("evicted a dead member")
 	}

@@ -24,7 +24,8 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 	}
-	shares, v := make(map[string]float64), s.Router.View()
+	shares := make(map[string]float64)
+	v := s.Router.View()
 	for _, share := range v.Table.Shares() {
 		shares[share.Name] = share.Fraction
 	}
@@ -39,7 +40,9 @@ func (s *service) describeMembers(ctx context.Context, req *admin.MembersRequest
 		var doubted bool
 		one.Identity, one.Doubt, doubted = s.Router.Verifier.Describe(v, &m)
 		if m.Health == member.HealthAlive || m.Health == member.HealthSuspect {
-			one.Serving, one.Share, one.AppUnhealthy = m.State.String(), shares[m.Name], m.AppUnhealthy
+			one.Serving = m.State.String()
+			one.Share = shares[m.Name]
+			one.AppUnhealthy = m.AppUnhealthy
 			if m.State == membership.StateServing && doubted {
 				one.Serving = one.Identity
 			}
@@ -62,7 +65,8 @@ const (
 func (s *service) reachability(ctx context.Context, v *routing.View, members []member.Info, check bool) map[string]string {
 	var probing sync.WaitGroup
 	slots := make(chan struct{}, maxConcurrentChecks)
-	found, lost := make([]routing.LinkState, len(members)), make([]bool, len(members))
+	found := make([]routing.LinkState, len(members))
+	lost := make([]bool, len(members))
 	asked := 0
 	for i := range members {
 		m := &members[i]

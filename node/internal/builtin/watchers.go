@@ -143,6 +143,8 @@ func (s *service) eventFor(old, v *routing.View) ([]byte, error) {
 			return nil, err
 		}
 	}
-	ws.from, ws.to, ws.event = old, v, event
+	ws.from = old
+	ws.to = v
+	ws.event = event
 	return event, nil
 }

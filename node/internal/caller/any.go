@@ -171,7 +171,8 @@ func isFailure(err error) bool {
 func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *transport.Reply, err error) {
 	now := cc.caller.router.Now()
 	cc.finishedAt = now
-	code, keyed := rpc.OK, t.partition != wire.NoPartition
+	code := rpc.OK
+	keyed := t.partition != wire.NoPartition
 	if err != nil {
 		code = rpc.Unavailable
 	} else if reply != nil {
@@ -190,7 +191,8 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *tran
 	}
 	took := now - start
 	if keyed { // its handler may wait on purpose until the deadline, as a workflow's Result does
-		failed, took = code == rpc.Unavailable, outlier.Untimed
+		failed = code == rpc.Unavailable
+		took = outlier.Untimed
 	}
 	cc.caller.router.Links.RecordAttempt(t.peer, code, failed, now, took)
 }

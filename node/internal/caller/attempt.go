@@ -94,7 +94,9 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 		cc.remaining = 0
 	}
 	var req transport.Request // a composite literal would cost a copy
-	req.Method, req.Body, req.Into = cc.call.Spec.Name(), cc.body, cc.call.Into
+	req.Method = cc.call.Spec.Name()
+	req.Body = cc.body
+	req.Into = cc.call.Into
 	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
 	cc.remaining = 0
 	cc.limit = conn.MaxBody()
@@ -175,7 +177,8 @@ func (cc *clientCall) handleReply(peer string, reply *transport.Reply) (outcome,
 		return redirect, string(reply.Meta.Owner), e
 	}
 	dispatch.SetPeer(cc.call, peer)
-	cc.answer, cc.refused = e, !executed
+	cc.answer = e
+	cc.refused = !executed
 	if e.Code == rpc.Unimplemented && !executed {
 		return missing, "", e
 	}
@@ -264,8 +267,12 @@ func unsafeBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), le
 // writeMeta fills in the wire metadata of an attempt. It sets fields one by one because a composite
 // literal would cost a copy.
 func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
-	m.Partition, m.Fingerprint, m.Hops, m.Takeover = t.partition, t.fingerprint, uint8(t.hops), t.takeover
-	m.Attempt, m.Priority = uint8(min(cc.route.repeats, 255)), uint8(cc.priority)
+	m.Partition = t.partition
+	m.Fingerprint = t.fingerprint
+	m.Hops = uint8(t.hops)
+	m.Takeover = t.takeover
+	m.Attempt = uint8(min(cc.route.repeats, 255))
+	m.Priority = uint8(cc.priority)
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	if t.partition != wire.NoPartition {
 		m.Key = unsafeBytes(cc.call.Dest.Key)
@@ -281,7 +288,8 @@ func (cc *clientCall) openStream(ctx context.Context, conn *transport.Conn, peer
 		return nil, errExpiredUnsent
 	}
 	if cc.unbounded {
-		req.Deadline, req.Left = time.Time{}, 0
+		req.Deadline = time.Time{}
+		req.Left = 0
 	}
 	s, refusal, err := conn.Open(ctx, req)
 	if err != nil || refusal != nil {

@@ -63,7 +63,8 @@ type lastAttempt struct {
 
 // run makes the call, including retries, and records its metrics.
 func (cc *clientCall) run(ctx context.Context) error {
-	c, call := cc.caller, cc.call
+	c := cc.caller
+	call := cc.call
 	served, _ := rpc.InfoFrom(ctx)
 	cc.nested = served != nil && served.Attempt > 0
 	cc.priority = rpcwire.PriorityOf(call, served)
@@ -166,7 +167,8 @@ func (cc *clientCall) encode() error {
 	}
 	if cc.call.Spec.Request().Raw() {
 		if b, ok := cc.call.Req.(*[]byte); ok && b != nil {
-			cc.body, cc.encoded = *b, true
+			cc.body = *b
+			cc.encoded = true
 			return nil
 		}
 	}
@@ -177,7 +179,9 @@ func (cc *clientCall) encode() error {
 		return err
 	}
 	*buf = b
-	cc.body, cc.buffer, cc.encoded = b, buf, true
+	cc.body = b
+	cc.buffer = buf
+	cc.encoded = true
 	return nil
 }
 

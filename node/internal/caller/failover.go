@@ -22,11 +22,13 @@ func (cc *clientCall) mayFailOver(v *routing.View) bool {
 // bypassed owners.
 func (cc *clientCall) toFallback(ctx context.Context, v *routing.View, partition uint32) (outcome, string, error) {
 	placement := v.Of(cc.call.Spec.ServiceID())
-	owners, n := placement.Owners(partition, routing.MaxOwners), cc.route.bypassed
+	owners := placement.Owners(partition, routing.MaxOwners)
+	n := cc.route.bypassed
 	if n >= len(owners) {
 		return unsent, "", rpc.Errorf(rpc.Unavailable, "no owner of the key could be reached")
 	}
-	before, name := owners[:n], owners[n]
+	before := owners[:n]
+	name := owners[n]
 	if name == cc.caller.cfg.Name {
 		return cc.takeover(ctx, v, partition, before, n == placement.Table.Len()-1)
 	}

@@ -101,9 +101,11 @@ func (cc *clientCall) hedged(ctx context.Context, after time.Duration) error {
 		return err
 	}
 	cc.caller.stats.Add(stats.HedgesWon)
-	cc.call.Reply, rpcstate.OfCall(cc.call).Consumed = h.second.call.Reply, rpcstate.OfCall(h.second.call).Consumed
+	cc.call.Reply = h.second.call.Reply
+	rpcstate.OfCall(cc.call).Consumed = rpcstate.OfCall(h.second.call).Consumed
 	dispatch.SetPeer(cc.call, h.second.call.Peer)
-	cc.answer, cc.refused = h.second.answer, h.second.refused
+	cc.answer = h.second.answer
+	cc.refused = h.second.refused
 	return h.err
 }
 
@@ -157,7 +159,8 @@ func (h *hedge) run(ctx context.Context) {
 	if h.canceled {
 		return
 	}
-	h.second, h.err = second, err
+	h.second = second
+	h.err = err
 	h.cancel()
 }
 
@@ -223,7 +226,8 @@ func (cc *clientCall) hedgeAtFallback(ctx context.Context) error {
 		return cc.spillTo(ctx, v, partition, 1)
 	}
 	for {
-		cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
+		cc.lost = rpcwire.NotLost
+		cc.served = wire.ServedByOwner
 		o, _, err := cc.toFallback(ctx, v, partition)
 		if o == done || o == missing {
 			return err

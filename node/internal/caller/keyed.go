@@ -58,8 +58,10 @@ func (cc *clientCall) toOne(ctx context.Context) error {
 // at a fallback owner if the preceding owners are unreachable. The string is the owner named by a
 // new redirect.
 func (cc *clientCall) toOwner(ctx context.Context, v *routing.View) (outcome, string, error) {
-	self, w := cc.caller.cfg.Name, &cc.route
-	cc.lost, cc.served = rpcwire.NotLost, wire.ServedByOwner
+	self := cc.caller.cfg.Name
+	w := &cc.route
+	cc.lost = rpcwire.NotLost
+	cc.served = wire.ServedByOwner
 	if !v.Ready {
 		if err := v.CheckServed(cc.call.Spec.ServiceID()); err != nil {
 			return done, "", err

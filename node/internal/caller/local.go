@@ -18,7 +18,8 @@ import (
 func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error) {
 	c := cc.caller
 	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.deadline, Endless: cc.unbounded, Attempt: cc.route.repeats, Priority: cc.priority}
-	req.ID, req.Key.Waited = cc.idText(), cc.waited
+	req.ID = cc.idText()
+	req.Key.Waited = cc.waited
 	defer req.Key.Release()
 	if key.Keyed && c.router.Paused(time.Now()) {
 		return unsent, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", c.cfg.Name, routing.WhyPaused)
@@ -116,7 +117,8 @@ func (cc *clientCall) recordLocalRefusal(e *rpc.Error) *rpc.Error {
 // recordLocalError records that this node answered the call with an error. For a one-way call,
 // deliver later discards the error.
 func (cc *clientCall) recordLocalError(e *rpc.Error) *rpc.Error {
-	cc.answer, cc.refused = e, false
+	cc.answer = e
+	cc.refused = false
 	if cc.call.OneWay {
 		cc.oneWayErr = e
 	} else {

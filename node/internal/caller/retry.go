@@ -96,7 +96,9 @@ func (cc *clientCall) next(ctx context.Context, v *routing.View, o outcome, owne
 }
 
 func (cc *clientCall) fillRetryPolicy(e *event) {
-	e.idempotent, e.nested, e.retries = cc.call.Spec.Idempotent(), cc.nested, cc.retries()
+	e.idempotent = cc.call.Spec.Idempotent()
+	e.nested = cc.nested
+	e.retries = cc.retries()
 	e.identified, e.unresolved = rpcstate.OfCall(cc.call).ID.Sent(), cc.unresolved()
 }
 

@@ -119,7 +119,8 @@ func (s *service) Current(partition uint32) string {
 }
 
 func (s *service) Served(partition uint32) {
-	p, t := &s.partitions[partition], s.tracker
+	p := &s.partitions[partition]
+	t := s.tracker
 	if p.reported.Load() {
 		return
 	}
@@ -196,13 +197,15 @@ func (t *Tracker) resetSharedLocked(m *member.Info) {
 }
 
 func (s *service) applyLocked(v *routing.View) {
-	t, table := s.tracker, v.Announced(s.id)
+	t := s.tracker
+	table := v.Announced(s.id)
 	if table.Fingerprint() == s.table.Fingerprint() && v.Ready == s.ready {
 		return
 	}
 	epoch := t.newEpoch()
 	for i := range uint32(len(s.partitions)) {
-		p, owner := &s.partitions[i], table.Owner(i)
+		p := &s.partitions[i]
+		owner := table.Owner(i)
 		if owner != t.cfg.Name || !v.Ready {
 			p.set(nil)
 		} else if p.epoch.Load() == nil {
@@ -212,7 +215,8 @@ func (s *service) applyLocked(v *routing.View) {
 			t.queueLocked(owner, s.id, i)
 		}
 	}
-	s.table, s.ready = table, v.Ready
+	s.table = table
+	s.ready = v.Ready
 }
 
 func (t *Tracker) stalled(now time.Time) bool {

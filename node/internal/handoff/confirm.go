@@ -49,7 +49,8 @@ func (m *machine) beginRound() {
 		return
 	}
 	m.lastID++
-	c.round, c.pending = m.lastID, map[Process]bool{}
+	c.round = m.lastID
+	c.pending = map[Process]bool{}
 	for _, member := range m.view.members {
 		if member.Name != m.self.Name {
 			c.pending[member] = true

@@ -61,7 +61,10 @@ type Config struct {
 }
 
 // The delay of the machine's timer doubles within these bounds until the view changes.
-const minRetry, maxRetry = 50 * time.Millisecond, time.Second
+const (
+	minRetry = 50 * time.Millisecond
+	maxRetry = time.Second
+)
 
 // Driver runs the handoff of one service at one node.
 //
@@ -149,7 +152,8 @@ func (d *Driver) Resumed() { d.step(resumed{}) }
 func (d *Driver) refresh() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c, old := d.cfg.Cluster(), d.machine.view
+	c := d.cfg.Cluster()
+	old := d.machine.view
 	next := newView(c.Members, c.Table.Owner)
 	if next.digest == old.digest && c.Table.Fingerprint() == d.table.Fingerprint() {
 		return c.Changed
@@ -178,7 +182,8 @@ func (d *Driver) refresh() <-chan struct{} {
 	}
 	clear(d.failures)
 	d.orphans.logged = ""
-	d.table, d.retry = c.Table, minRetry
+	d.table = c.Table
+	d.retry = minRetry
 	d.stepLocked(viewChanged{next})
 	return c.Changed
 }

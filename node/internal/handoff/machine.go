@@ -122,9 +122,11 @@ func (m *machine) setTimer() {
 func (m *machine) owns(p uint32) bool { return m.view.owner(p) == m.self.Name }
 
 func (m *machine) onView(next view) {
-	old, lostMember := m.view, false
+	old := m.view
+	lostMember := false
 	if m.view = next; next.digest != old.digest {
-		m.confirming, m.blockers = nil, nil
+		m.confirming = nil
+		m.blockers = nil
 		m.departed = slices.DeleteFunc(m.departed, next.has)
 		for _, member := range old.members {
 			if !next.has(member) {
@@ -217,13 +219,15 @@ func (m *machine) endTransfer(p uint32) {
 }
 
 func (m *machine) onSent(p uint32, o outcome) {
-	s, to := &m.partitions[p], m.outgoing[p].peer
+	s := &m.partitions[p]
+	to := m.outgoing[p].peer
 	s.inDoubt = o == unknown || (o == unsent && s.inDoubt)
 	if !s.inDoubt {
 		m.endTransfer(p)
 	}
 	if o == accepted {
-		s.phase, s.verified = dropping, false
+		s.phase = dropping
+		s.verified = false
 		m.emit(dropCopy{p})
 		return
 	}
@@ -266,14 +270,17 @@ func (m *machine) decide(t transfer, o outcome) {
 
 func (m *machine) onImported(p uint32, ok bool) {
 	s := &m.partitions[p]
-	next, result := closed, accepted
+	next := closed
+	result := accepted
 	if ok {
 		m.clock++
-		s.verified, s.acquired = true, m.clock
+		s.verified = true
+		s.acquired = m.clock
 	} else if s.phase == merging {
 		result = refused
 	} else {
-		next, result = absent, refused
+		next = absent
+		result = refused
 	}
 	if s.phase != creating {
 		m.decide(m.incoming[p], result)

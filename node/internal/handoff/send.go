@@ -60,7 +60,8 @@ func (d *Driver) enqueueLocked(t transfer) {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			if !d.cautiousLocked(q.to) {
-				q.batches, q.partitions = maxBatches, batchPartitions
+				q.batches = maxBatches
+				q.partitions = batchPartitions
 				d.startWorkersLocked(q)
 			}
 		})
@@ -137,14 +138,16 @@ func (d *Driver) deliver(s *rpc.ClientStream[PushRequest, PushReply], q *sendQue
 	for _, r := range reply.Results {
 		outcomes[r.Partition] = accepted
 		if !r.Accepted {
-			outcomes[r.Partition], err = refused, fmt.Errorf("it refused partition %d: %s", r.Partition, cmp.Or(reply.Error, "it is not the owner yet"))
+			outcomes[r.Partition] = refused
+			err = fmt.Errorf("it refused partition %d: %s", r.Partition, cmp.Or(reply.Error, "it is not the owner yet"))
 		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, e := range batch {
 		if reply.NoHandoff {
-			outcomes[e.partition], err = refused, errors.New("it serves the service without a handoff")
+			outcomes[e.partition] = refused
+			err = errors.New("it serves the service without a handoff")
 		}
 		d.stepLocked(sent{e.partition, outcomes[e.partition]})
 	}
@@ -209,7 +212,8 @@ func (d *Driver) exportBatch(q *sendQueue) []export {
 
 // export appends the state of a partition to buf, and calls done with it if it can be sent.
 func (d *Driver) export(t transfer, buf *bytes.Buffer, done func(data []byte)) {
-	start, partial := buf.Len(), false
+	start := buf.Len()
+	partial := false
 	d.cfg.Guard("Export", func() error {
 		err := d.cfg.State.Export(t.partition, buf)
 		partial = errors.Is(err, ErrPartialExport)
@@ -232,7 +236,8 @@ func (d *Driver) dequeue(q *sendQueue, size, bytes int) (t transfer, ok bool) {
 	defer d.mu.Unlock()
 	full := size >= q.partitions || bytes >= cautiousBytes && d.cautiousLocked(q.to)
 	if ok = len(q.waiting) > 0 && !full && d.ctx.Err() == nil; ok {
-		t, q.waiting = q.waiting[0], q.waiting[1:]
+		t = q.waiting[0]
+		q.waiting = q.waiting[1:]
 	}
 	return t, ok
 }
@@ -254,7 +259,8 @@ func (d *Driver) exportFailed(t transfer, err error, partial bool) {
 // exchange sends a batch and waits for the reply, without a timeout. The stream fails when the
 // receiver is declared dead. The reply is empty if there is an error.
 func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Process, batch []export) (PushReply, error) {
-	req, room := PushRequest{Header: Header{d.cfg.Service, d.cfg.Self, to}}, messageBytes
+	req := PushRequest{Header: Header{d.cfg.Service, d.cfg.Self, to}}
+	room := messageBytes
 	var err error
 	for i := 0; i < len(batch) && err == nil; {
 		e := &batch[i]
@@ -266,7 +272,8 @@ func (d *Driver) exchange(s *rpc.ClientStream[PushRequest, PushReply], to Proces
 		if room == 0 || i == len(batch) {
 			d.pace(messageBytes - room)
 			err = s.Send(&req)
-			req.Chunks, room = req.Chunks[:0], messageBytes
+			req.Chunks = req.Chunks[:0]
+			room = messageBytes
 		}
 	}
 	if err == nil {

@@ -43,7 +43,8 @@ func (w Wait) String() string {
 // waits groups the partitions that are not open by reason, sorted. A missing one counts for each
 // member that has yet to confirm it; if there is none and importFailed is set, as WaitImport.
 func (m *machine) waits(importFailed bool) (all []Wait) {
-	counts, missing := map[Wait]int{}, 0
+	counts := map[Wait]int{}
+	missing := 0
 	for i, s := range m.partitions {
 		switch p := uint32(i); {
 		case s.phase == closing:
@@ -63,9 +64,11 @@ func (m *machine) waits(importFailed bool) (all []Wait) {
 	unexplained := missing
 	for _, member := range m.view.members {
 		if blocked := min(m.blockers[member.Name], missing); blocked > 0 {
-			counts[Wait{Reason: WaitReceive, Node: member.Name}], unexplained = blocked, 0
+			counts[Wait{Reason: WaitReceive, Node: member.Name}] = blocked
+			unexplained = 0
 		} else if missing > 0 && m.confirming != nil && m.confirming.pending[member] {
-			counts[Wait{Reason: WaitConfirm, Node: member.Name}], unexplained = missing, 0
+			counts[Wait{Reason: WaitConfirm, Node: member.Name}] = missing
+			unexplained = 0
 		}
 	}
 	if unexplained > 0 && importFailed {

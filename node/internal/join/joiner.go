@@ -60,9 +60,17 @@ func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membershi
 		j.announcer.ReviewStorage()
 		j.router.Update(s)
 	}
-	j.hasSeeds, j.knownPeers, j.storeName = len(cfg.Join.Seeds) > 0, len(cfg.Join.KnownPeers), storeName
-	cfg.Name, cfg.Profile, cfg.Logger, cfg.RandSeed = j.cfg.Name, j.cfg.Profile, j.cfg.Log, j.cfg.Seed
-	cfg.Meta.Boot, cfg.Meta.Zone, cfg.Meta.Weight, cfg.Meta.State = j.cfg.Boot, j.cfg.Zone, j.cfg.Weight, membership.StateJoining
+	j.hasSeeds = len(cfg.Join.Seeds) > 0
+	j.knownPeers = len(cfg.Join.KnownPeers)
+	j.storeName = storeName
+	cfg.Name = j.cfg.Name
+	cfg.Profile = j.cfg.Profile
+	cfg.Logger = j.cfg.Log
+	cfg.RandSeed = j.cfg.Seed
+	cfg.Meta.Boot = j.cfg.Boot
+	cfg.Meta.Zone = j.cfg.Zone
+	cfg.Meta.Weight = j.cfg.Weight
+	cfg.Meta.State = membership.StateJoining
 	cfg.Meta.Params = member.TableParams{Partitions: j.cfg.Table.Partitions, SlackPermille: uint16(j.cfg.Table.SlackPermille)}
 	cfg.Identify = membership.IdentifyThrough(j.router.Endpoint)
 	cfg.Reach = j.askReach

@@ -20,7 +20,8 @@ func (j *Journal) RecordTable(members *member.Snapshot, old, table *router.Table
 		return c
 	}
 	none, _ := cmp.Or(old, table).With(nil) // cannot fail for an empty table
-	old, table = cmp.Or(old, none), cmp.Or(table, none)
+	old = cmp.Or(old, none)
+	table = cmp.Or(table, none)
 	c = adminrpc.TableChange{
 		At: time.Now(), Old: old.Fingerprint().String(), New: table.Fingerprint().String(), Owners: table.Len(), Services: services, Cause: cause,
 	}

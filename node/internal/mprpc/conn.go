@@ -105,7 +105,8 @@ func (c *conn) readLoop() error {
 		case buffered == 0:
 			due = time.Time{}
 		case due.IsZero() || buffered-seen >= progressBytes:
-			due, seen = time.Now().Add(messageTimeout), buffered
+			due = time.Now().Add(messageTimeout)
+			seen = buffered
 		}
 		if err := c.read(due); err != nil {
 			return err
@@ -159,7 +160,8 @@ func (c *conn) handleMessage(msg []byte) error {
 	c.g.stats.add(calls)
 	own := make([]byte, 0, len(m.Method)+len(m.Params)) // a copy, because the reader reuses its buffer
 	own = append(append(own, m.Method...), m.Params...)
-	r.method, r.params = own[:len(m.Method)], own[len(m.Method):]
+	r.method = own[:len(m.Method)]
+	r.params = own[len(m.Method):]
 	r.sequence()
 	c.tasks.Go(r.serve)
 	return nil

@@ -55,7 +55,8 @@ func (g *Gateway) assemble(method string, arg []byte, opts *options) (p parsedCa
 		return p, err
 	}
 	p.call.Timeout = opts.timeout
-	p.call.Dest, p.call.Metadata = opts.dest, opts.meta
+	p.call.Dest = opts.dest
+	p.call.Metadata = opts.meta
 	if opts.dest.Kind == rpc.ToAny && served != nil {
 		p.call.Dest = rpc.Dest{Kind: rpc.ToPeer, Peer: g.cfg.Self}
 	}

@@ -69,7 +69,8 @@ func (r *request) invoke(ctx context.Context) reply {
 		return reply{err: dispatch.MarkNotExecuted(rpc.AsError(err), true), full: p.errorMap}
 	}
 	_ = r.place.Wait(ctx) // if ctx is done, the call fails with its error
-	p.call.OneWay, p.call.For = r.notify, &r.c.who.Identity
+	p.call.OneWay = r.notify
+	p.call.For = &r.c.who.Identity
 	if err := g.call(ctx, &p.call); err != nil {
 		g.stats.add(failures)
 		return reply{err: rpc.AsError(err), full: p.errorMap}

@@ -78,8 +78,10 @@ func (c *conn) writeLoop() {
 func (c *conn) writeLocked() error {
 	o := &c.out
 	out := o.queue
-	o.queue, o.spare = o.spare[:0], nil
-	o.writingHeld, o.queuedHeld = o.queuedHeld, 0
+	o.queue = o.spare[:0]
+	o.spare = nil
+	o.writingHeld = o.queuedHeld
+	o.queuedHeld = 0
 	c.mu.Unlock()
 	err := c.write(out)
 	c.mu.Lock()

@@ -78,9 +78,11 @@ func (t *Tracker) Observe(s *member.Snapshot) {
 		}
 	})
 	t.live = slices.DeleteFunc(slices.Clone(s.Members), func(m member.Info) bool { return m.Name == s.Self })
-	names, addrs := make(map[string]bool, len(s.Members)), make(map[netip.AddrPort]bool, len(s.Members))
+	names := make(map[string]bool, len(s.Members))
+	addrs := make(map[netip.AddrPort]bool, len(s.Members))
 	for _, m := range s.Members {
-		names[m.Name], addrs[m.Addr] = true, true
+		names[m.Name] = true
+		addrs[m.Addr] = true
 	}
 	t.gone = slices.DeleteFunc(append(dead, t.gone...), func(p membership.KnownPeer) bool { return names[p.Name] || addrs[p.Addr] })
 	t.gone = t.gone[:min(len(t.gone), member.MaxKnownPeers)]
@@ -133,7 +135,8 @@ func (t *Tracker) listLocked() []membership.KnownPeer {
 
 func (t *Tracker) save() error {
 	t.mu.Lock()
-	list, before := t.listLocked(), t.saved
+	list := t.listLocked()
+	before := t.saved
 	t.saved = list
 	t.mu.Unlock()
 	saved := false

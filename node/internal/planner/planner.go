@@ -160,7 +160,8 @@ func (p *Planner) publishCommand(ctx context.Context, records ...placement.Recor
 	}
 	now := uint64(max(p.Router.Config().Hooks.Wall().UnixMilli(), 0))
 	for i, r := range records {
-		records[i].Author, records[i].Counter = p.Name, max(v.Records.Get(r.Kind, wire.ServiceID(r.Service)).Counter+1, now)
+		records[i].Author = p.Name
+		records[i].Counter = max(v.Records.Get(r.Kind, wire.ServiceID(r.Service)).Counter+1, now)
 	}
 	return &struct{}{}, p.publish(ctx, records)
 }
@@ -186,7 +187,9 @@ func (p *Planner) appServices() []string {
 
 // Collect adds the metrics of placement.
 func (p *Planner) Collect(s *metrics.Sink) {
-	status, last, own := p.status(), p.lastRound(), p.appServices()
+	status := p.status()
+	last := p.lastRound()
+	own := p.appServices()
 	s.Family("meshnode_plan_overrides", "Partitions of a service that balancing has placed one by one; at most 512.", "service")
 	for _, service := range own {
 		s.Gauge(float64(len(status.Plans[service].Overrides)), service)

@@ -57,10 +57,14 @@ func (p *Planner) lastRound() services {
 }
 
 func (p *Planner) serveMeasure(_ context.Context, req *MeasureRequest) (*map[string]rebalance.Report, error) {
-	v, now, reports := p.Router.View(), p.Router.Now(), map[string]rebalance.Report{}
-	slot, window := 0, rebalance.Interval
+	v := p.Router.View()
+	now := p.Router.Now()
+	reports := map[string]rebalance.Report{}
+	slot := 0
+	window := rebalance.Interval
 	if req.Preview {
-		slot, window = 1, adminrpc.PreviewWindow
+		slot = 1
+		window = adminrpc.PreviewWindow
 	}
 	for _, name := range p.appServices() {
 		id := wire.ServiceID(name)
@@ -155,9 +159,11 @@ func (p *Planner) preview(ctx context.Context, _ *struct{}) (*map[string]rebalan
 		return nil, rpc.Errorf(rpc.Unavailable, "another preview is measuring the load; try again in %v", adminrpc.PreviewWindow)
 	}
 	defer p.previewing.Store(false)
-	req, decisions := &MeasureRequest{Preview: true}, map[string]rebalance.Decision{}
+	req := &MeasureRequest{Preview: true}
+	decisions := map[string]rebalance.Decision{}
 	for range 2 { // the planner changes a table at most once in that time
-		since, end := p.Router.View(), time.Now().Add(adminrpc.PreviewWindow)
+		since := p.Router.View()
+		end := time.Now().Add(adminrpc.PreviewWindow)
 		p.collect(ctx, req, since) // starts the members' windows
 		if !pause.For(ctx, time.Until(end)) {
 			return nil, ctx.Err()

@@ -46,7 +46,8 @@ func (vf *Verifier) Await(ctx context.Context, cluster *membership.Cluster) erro
 // Watch periodically checks this node's certificate and those of its peers. It verifies
 // a peer again if its certificate is about to expire or is no longer valid. It runs only with TLS.
 func (vf *Verifier) Watch() {
-	creds, attempted := vf.cfg.TLS.Own(), make(map[*transport.Peer]time.Time)
+	creds := vf.cfg.TLS.Own()
+	attempted := make(map[*transport.Peer]time.Time)
 	for {
 		next := deadline.Earlier(time.Now().Add(certCheckInterval), vf.checkOwnCert())
 		newTrust := vf.cfg.TLS.Own() != creds
@@ -58,7 +59,8 @@ func (vf *Verifier) Watch() {
 			}
 			due, needed := vf.checkPeerCert(p, newTrust)
 			if again := latest[p.Peer].Add(maxVerifyBackoff); needed && !newTrust && again.After(time.Now()) {
-				due, needed = deadline.Earlier(due, again), false
+				due = deadline.Earlier(due, again)
+				needed = false
 			}
 			if needed {
 				latest[p.Peer] = time.Now()
@@ -82,7 +84,8 @@ func (vf *Verifier) checkPeerCert(p *Peer, newTrust bool) (due time.Time, needed
 	if p.identity != identityVerified || len(p.chain) == 0 {
 		return due, false
 	}
-	end, now := transport.ChainExpiry(p.chain), time.Now()
+	end := transport.ChainExpiry(p.chain)
+	now := time.Now()
 	margin := min(maxRenewMargin, end.Sub(p.chain[0].NotBefore)/10)
 	switch {
 	case now.After(end):
@@ -142,7 +145,8 @@ func (vf *Verifier) acceptExpiry(p *Peer, f verifyResult) bool {
 // checkOwnCert validates this node's own certificate and publishes a new view if its validity has
 // changed. It returns the latest time for the next check (zero: no limit).
 func (vf *Verifier) checkOwnCert() time.Time {
-	err, was := vf.cfg.TLS.Valid(), vf.ownCertErr.Load()
+	err := vf.cfg.TLS.Valid()
+	was := vf.ownCertErr.Load()
 	switch {
 	case err != nil && was == nil:
 		vf.ownCertErr.Store(&err)

@@ -78,7 +78,9 @@ func (r *Router) MarkJoined() bool {
 	}
 	old := r.view.Load()
 	next := *old
-	next.Ready, next.Joined, next.Changed = r.mayServe(old), true, make(chan struct{})
+	next.Ready = r.mayServe(old)
+	next.Joined = true
+	next.Changed = make(chan struct{})
 	r.publishLocked(old, &next)
 	return true
 }
@@ -95,7 +97,9 @@ func (r *Router) MarkJoining() bool {
 	next := *old
 	table, _ := old.Table.With(nil) // cannot fail for an empty table
 	next.placements = placements{Placement: &Placement{Table: table, Set: r.placer.setOf(&next, nil)}}
-	next.Ready, next.Joined, next.Changed = false, false, make(chan struct{})
+	next.Ready = false
+	next.Joined = false
+	next.Changed = make(chan struct{})
 	r.recordChangesLocked(&next, old)
 	r.publishLocked(old, &next)
 	return true

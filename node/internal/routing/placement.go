@@ -174,7 +174,9 @@ func (pl *placer) placeAbsent(v *View) {
 // servingGroups returns a mask over kinds, with a 1 for each group of members that owns keys of the
 // service: the groups that can serve it or, if none can, all that have handlers for it.
 func servingGroups(service uint64, kinds []member.Services) []byte {
-	up, all, any := make([]byte, len(kinds)), make([]byte, len(kinds)), false
+	up := make([]byte, len(kinds))
+	all := make([]byte, len(kinds))
+	any := false
 	for k, kind := range kinds {
 		there, can := kind.Has(service)
 		if there {

@@ -171,7 +171,9 @@ func (vf *Verifier) applyResults(batch []verifyResult, peers map[string]*Peer) (
 				continue
 			}
 			next := *p
-			next.identity, next.chain, next.verifyErr = f.identity, f.chain, ""
+			next.identity = f.identity
+			next.chain = f.chain
+			next.verifyErr = ""
 			if f.err != nil {
 				next.verifyErr = f.err.Error()
 			}

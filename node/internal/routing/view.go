@@ -192,7 +192,8 @@ func (r *Router) editPeers(edit func(map[string]*Peer) bool) {
 // viewMu.
 func (r *Router) recordChangesLocked(next, old *View) {
 	type tables struct{ old, now *router.Table }
-	mesh, of := tables{old.Table, next.Table}, make(map[tables][]string)
+	mesh := tables{old.Table, next.Table}
+	of := make(map[tables][]string)
 	var pairs []tables // ordered by service name, to keep simulations deterministic
 	var names []string
 	if r.cfg.Services != nil {

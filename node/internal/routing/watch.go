@@ -30,7 +30,8 @@ func (r *Router) Apply(e *adminrpc.WatchEvent) error {
 		old.placements = placements{Placement: &Placement{Table: table}}
 		r.placer.fillSets(&old)
 	}
-	members, records := map[string]member.Info{}, placement.Set{}
+	members := map[string]member.Info{}
+	records := placement.Set{}
 	if !e.All {
 		records = r.records
 		for _, m := range old.Members.Members {
@@ -104,7 +105,8 @@ func (v *View) clientMembers() []member.Info {
 			m.State = membership.StateJoining
 		}
 		list[i] = member.Info{Name: m.Name, Addr: m.Addr, Zone: m.Zone, Weight: m.Weight, State: m.State, Boot: m.Boot, Services: m.Services}
-		list[i].Storage.Classes, list[i].Placement.Version = m.Storage.Classes, m.Placement.Version
+		list[i].Storage.Classes = m.Storage.Classes
+		list[i].Placement.Version = m.Placement.Version
 	}
 	return list
 }

@@ -37,7 +37,8 @@ func ErrorOf(reply *transport.Reply) *rpc.Error {
 	e := &rpc.Error{Code: rpc.Code(reply.Code), Message: string(reply.Meta.Message)}
 	e.Detail = append([]byte(nil), reply.Body...)
 	e.RetryAfter = dispatch.RetryAfterOf(reply.Meta.Pushback)
-	rpcstate.OfError(e).Interrupted, rpcstate.OfError(e).HTTPStatus = reply.Meta.Aborted, reply.Meta.HTTPStatus
+	rpcstate.OfError(e).Interrupted = reply.Meta.Aborted
+	rpcstate.OfError(e).HTTPStatus = reply.Meta.HTTPStatus
 	visibility.Restore(e, reply.Meta.Public)
 	if reply.Meta.Refused {
 		rpcstate.OfError(e).StoreTime = reply.Meta.StoreTime

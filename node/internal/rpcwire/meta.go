@@ -77,7 +77,8 @@ func DeadlineOf(ctx context.Context, call *rpc.Call, fallback time.Duration, sta
 // SetCaller records in m the original caller on whose behalf this node forwards a call.
 func SetCaller(m *wire.Meta, caller *rpc.Identity) {
 	role := dispatch.EffectiveRole(caller.Role)
-	m.Caller, m.CallerName = wire.CallerForwarded+wire.CallerRole*wire.Caller(max(role, rpc.RoleRead)), []byte(caller.Name)
+	m.Caller = wire.CallerForwarded + wire.CallerRole*wire.Caller(max(role, rpc.RoleRead))
+	m.CallerName = []byte(caller.Name)
 	if role == rpc.RoleUser {
 		m.Caller |= wire.CallerUser
 	}

@@ -37,7 +37,10 @@ const maxLoggedKey = 1024
 
 // sendMethod is exempt from the policy check in authorize: its handler checks the call that it
 // sends. Users may also call awaitMethod, whose handler finds only their own messages.
-const sendMethod, awaitMethod = "mesh.queue.Add", "mesh.queue.Show"
+const (
+	sendMethod  = "mesh.queue.Add"
+	awaitMethod = "mesh.queue.Show"
+)
 
 func denialMessage(method string, required rpc.Role, caller rpc.Identity) string {
 	return fmt.Sprintf("%s requires the role %s; %.160s has the role %s", method, required, caller, caller.Role)

@@ -95,14 +95,16 @@ func (s *Server) peerIdentity(in *transport.Incoming) rpc.Identity {
 
 // peerStateOf returns the cached state of a call's peer, and refreshes it if the view has changed.
 func (s *Server) peerStateOf(in *transport.Incoming) *peerState {
-	v, value := s.router.View(), in.ConnValue()
+	v := s.router.View()
+	value := in.ConnValue()
 	old, cached := value.Load().(*peerState)
 	if cached && old.viewChanged == v.Changed {
 		return old
 	}
 	state := &peerState{viewChanged: v.Changed, identity: v.IdentityOf(in.Peer())}
 	if cached {
-		state.waited, state.logged = old.waited, old.logged
+		state.waited = old.waited
+		state.logged = old.logged
 	}
 	value.Store(state)
 	return state
@@ -149,7 +151,8 @@ func (s *Server) callerOf(in *transport.Incoming) rpc.Identity {
 // members may. If it returns false, it has already sent the error reply. An unknown node may have
 // just joined, so it gets the retryable NotOwner.
 func (s *Server) trustsForwarder(in *transport.Incoming) bool {
-	v, m := s.router.View(), in.Meta
+	v := s.router.View()
+	m := in.Meta
 	malformed := m.Caller&wire.CallerForwarded == 0 || m.Caller&wire.CallerMember != 0 && len(m.CallerName) == 0
 	if !malformed && s.peerIdentity(in).Member {
 		return true
@@ -160,12 +163,15 @@ func (s *Server) trustsForwarder(in *transport.Incoming) bool {
 		s.log.Warn().Str("method", string(in.Method)).Str("peer", in.PeerName()).Str("certificate", in.Peer().Subject).Bytes("claimed", m.CallerName[:min(len(m.CallerName), 128)]).
 			Msg("rejected a call that a non-member forwarded on behalf of another caller")
 	}
-	code, refusal := rpc.NotOwner, s.refusal(v, "node %s does not know %s as a verified member yet; only members may forward calls", s.cfg.Name, in.PeerName())
+	code := rpc.NotOwner
+	refusal := s.refusal(v, "node %s does not know %s as a verified member yet; only members may forward calls", s.cfg.Name, in.PeerName())
 	switch {
 	case malformed:
-		code, refusal = rpc.InvalidArgument, s.refusal(v, "malformed caller identity in a forwarded call")
+		code = rpc.InvalidArgument
+		refusal = s.refusal(v, "malformed caller identity in a forwarded call")
 	case in.PeerName() == "":
-		code, refusal = rpc.PermissionDenied, s.refusal(v, "only a member may forward a call on behalf of another caller")
+		code = rpc.PermissionDenied
+		refusal = s.refusal(v, "only a member may forward a call on behalf of another caller")
 	}
 	_ = in.Reply(uint64(code), refusal, nil)
 	return false

@@ -42,7 +42,8 @@ func (s *Server) newHandler(h *rpc.Handler) *handler {
 	wrapped.hotKeys = s.stats.HotKeys.Of(h.Spec.Service())
 	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.IsStream() {
-		wrapped.Handler, wrapped.intercepted = dispatch.BindToCall(h), true
+		wrapped.Handler = dispatch.BindToCall(h)
+		wrapped.intercepted = true
 	}
 	return wrapped
 }

@@ -82,7 +82,8 @@ func truncateMessage(text string) string { return text[:min(len(text), panics.Ma
 // handler may fail with the same codes, but its reply does not have the Refused flag.
 func (s *Server) refusal(v *routing.View, format string, args ...any) *wire.Meta {
 	m := messageMeta(format, args...)
-	m.Fingerprint, m.Refused = uint64(v.Table.Fingerprint()), true
+	m.Fingerprint = uint64(v.Table.Fingerprint())
+	m.Refused = true
 	return m
 }
 
@@ -212,7 +213,9 @@ type handlerTimer struct {
 }
 
 func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
-	t.server, t.h, t.info = s, h, info
+	t.server = s
+	t.h = h
+	t.info = info
 	if !h.Spec.Inline() {
 		t.start, t.trace = s.router.Now(), stats.TraceOf(info.Metadata)
 	}

@@ -158,7 +158,8 @@ func (s *Server) aborted(ctx context.Context, o Outcome) LocalResult {
 
 // initContext sets up the handler's context, which may outlive req. A zero deadline means none.
 func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Time) {
-	call, key := req.Call, &req.Key
+	call := req.Call
+	key := &req.Key
 	c.call.SetDeadline(deadline)
 	c.Context = &c.call
 	c.Info = rpc.Info{

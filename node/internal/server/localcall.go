@@ -65,7 +65,8 @@ func (c *localCall) decode(body []byte) (refused *rpc.Error) {
 // calls runtime.Goexit.
 func (c *localCall) run() {
 	defer c.finish()
-	s, decoded := c.server, c.req != nil
+	s := c.server
+	decoded := c.req != nil
 	var timer handlerTimer
 	timer.begin(s, c.h, &c.Info)
 	var body *[]byte

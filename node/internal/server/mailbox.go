@@ -27,14 +27,16 @@ type queuedCall struct {
 // Ownership of the ticket moves to the context, and *t is cleared.
 func (s *Server) trackQueued(ctx *callContext, place *sequencer.Place, t *ticket) {
 	if place.Held() || t.class != nil {
-		rpcstate.OfInfo(&ctx.Info).Queued, *t = &queuedCall{server: s, place: place, ticket: *t}, ticket{}
+		rpcstate.OfInfo(&ctx.Info).Queued = &queuedCall{server: s, place: place, ticket: *t}
+		*t = ticket{}
 	}
 }
 
 func (q *queuedCall) Waiting() {
 	if class := q.ticket.class; class != nil {
 		class.Release(q.server.router.Now(), 0, admission.Ignored)
-		q.paused, q.ticket = class, ticket{}
+		q.paused = class
+		q.ticket = ticket{}
 	}
 	q.place.Release()
 }

@@ -49,7 +49,9 @@ func (s *Server) ServeCall(in *transport.Incoming) {
 		return
 	}
 	var call inboundCall // filled in place: copying a freshly written struct stalls the CPU
-	call.server, call.in, call.h = s, in, h
+	call.server = s
+	call.in = in
+	call.h = h
 	if !s.admit(in, h, &call.key) {
 		return
 	}
@@ -120,7 +122,9 @@ func (s *Server) replyBody(in *transport.Incoming, key *Key, body []byte, consum
 		return
 	}
 	meta := in.ReplyMeta()
-	meta.Takeover, meta.Load, meta.Consumed = key.Takeover, uint32(s.router.Endpoint.Serving()), consumed
+	meta.Takeover = key.Takeover
+	meta.Load = uint32(s.router.Endpoint.Serving())
+	meta.Consumed = consumed
 	_ = in.Reply(transport.CodeOK, meta, body)
 }
 
@@ -167,7 +171,8 @@ func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
 // admitOwned admits a keyed call if this node owns its partition, and otherwise rejects it. If the
 // partition is not open, the call blocks until it opens; an inline call is rejected instead.
 func (s *Server) admitOwned(in *transport.Incoming, h *handler, key *Key) bool {
-	key.Keyed, key.Partition = true, uint32(in.Meta.Partition)
+	key.Keyed = true
+	key.Partition = uint32(in.Meta.Partition)
 	var waitStart time.Duration // relative to the node's start; 0 if the call has not waited
 	for {
 		v := s.router.View()
@@ -271,7 +276,8 @@ func (u *unserved) shouldLog(method string) bool {
 // refuseUnserved rejects a call that has no handler with Unimplemented. If the call is keyed and
 // this node is not the owner, it replies NotOwner instead, because the owner may have a handler.
 func (s *Server) refuseUnserved(in *transport.Incoming) {
-	v, method := s.router.View(), string(in.Method)
+	v := s.router.View()
+	method := string(in.Method)
 	key := Key{Keyed: in.Meta.Partition != wire.NoPartition, Partition: uint32(in.Meta.Partition)}
 	if key.Keyed {
 		if refusal := s.checkOwner(v, wire.ServiceID(wire.ServiceOf(method)), in.Meta); refusal != nil {

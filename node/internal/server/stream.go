@@ -136,8 +136,11 @@ func (s *Server) openLocal(ctx context.Context, req *LocalRequest, h *handler) L
 	if running == nil {
 		return notStarted
 	}
-	handlerCtx, key := new(callContext), req.Key
-	deadline, streamCtx, cancel := time.Time{}, ctx, context.CancelFunc(func() {})
+	handlerCtx := new(callContext)
+	key := req.Key
+	deadline := time.Time{}
+	streamCtx := ctx
+	cancel := context.CancelFunc(func() {})
 	if !req.Endless {
 		deadline = req.Deadline
 		streamCtx, cancel = context.WithDeadline(ctx, deadline)

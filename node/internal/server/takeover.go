@@ -143,7 +143,8 @@ func (s *Server) relay(in *transport.Incoming, p *routing.Peer) {
 	meta := messageMeta("%s", e.Message)
 	meta.Takeover = wire.Relayed
 	if victim != 0 {
-		meta.Owner, meta.Victim = []byte(conn.Peer().Name), victim
+		meta.Owner = []byte(conn.Peer().Name)
+		meta.Victim = victim
 	}
 	_ = in.Reply(uint64(e.Code), meta, nil)
 }

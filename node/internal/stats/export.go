@@ -16,7 +16,10 @@ const (
 
 func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
-	const calls, callsHelp = "meshnode_calls_total", "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
+	const (
+		calls     = "meshnode_calls_total"
+		callsHelp = "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
+	)
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {
 		m.eachOutgoing(func(kind rpc.DestKind, code string, count uint64) {

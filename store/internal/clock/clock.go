@@ -11,7 +11,8 @@ const (
 	Window = 1500 * time.Millisecond
 	// slack and 1/driftRatio of the elapsed time are how far the server's clock may differ from a node's
 	// monotonic clock without having jumped.
-	slack, driftRatio = 100 * time.Millisecond, 1000
+	slack      = 100 * time.Millisecond
+	driftRatio = 1000
 )
 
 // Row is the stored state of the clock, with the server's time when it was read. Times are Unix microseconds.
@@ -26,7 +27,9 @@ func (r *Row) Now() int64 { return r.Server + r.Correction }
 // Advance moves store time to t if that is later, and confirms it.
 func (r *Row) Advance(t time.Time) {
 	now := max(r.Now(), t.UnixMicro())
-	r.Correction, r.Confirmed, r.Resumed = now-r.Server, now, false
+	r.Correction = now - r.Server
+	r.Confirmed = now
+	r.Resumed = false
 }
 
 // Reading is a Row that the server has read between two instants of the node's monotonic clock.
@@ -44,7 +47,8 @@ func Reconcile(previous *Reading, r Reading) Row {
 	plausible := now >= r.Confirmed && now <= r.Confirmed+Window.Microseconds()
 	if previous == nil || previous.ID != r.ID {
 		if !plausible { // no node has been running, or the clock has just jumped
-			now, next.Resumed = r.Confirmed, true
+			now = r.Confirmed
+			next.Resumed = true
 		}
 	} else {
 		least, most := r.Sent.Sub(previous.Received), r.Received.Sub(previous.Sent) // the time between the readings
@@ -58,7 +62,8 @@ func Reconcile(previous *Reading, r Reading) Row {
 		next.Resumed = r.Resumed && previous.Resumed
 	}
 	if now != r.Now() || next.Resumed != r.Resumed || now-r.Confirmed >= (ConfirmInterval-slack).Microseconds() {
-		next.Correction, next.Confirmed = now-r.Server, now
+		next.Correction = now - r.Server
+		next.Confirmed = now
 	}
 	return next
 }

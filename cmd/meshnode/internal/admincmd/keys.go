@@ -37,7 +37,8 @@ func newKeys(a *cli.App) *cobra.Command {
 func keysCommand(a *cli.App, op keyring.Op, short, exampleArg string) *cobra.Command {
 	cmd := &cobra.Command{Use: string(op), Short: short, Long: short + ".", Example: "  meshnode keys " + string(op) + exampleArg, Args: cli.NoArgs}
 	if op != keyring.List {
-		cmd.Use, cmd.Args = cmd.Use+" KEY", cli.ArgCount(1, 1, "want one key: base64, @FILE or -")
+		cmd.Use = cmd.Use + " KEY"
+		cmd.Args = cli.ArgCount(1, 1, "want one key: base64, @FILE or -")
 	}
 	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {
 		if op == keyring.List {
@@ -84,11 +85,13 @@ func printKeys(a *cli.App, reports []keyring.Report) error {
 	if len(reports) == 0 {
 		return nil
 	}
-	byID, unsaved := map[string]keyUsage{}, []string{}
+	byID := map[string]keyUsage{}
+	unsaved := []string{}
 	for _, r := range reports {
 		for i, id := range r.Keys {
 			k := byID[id]
-			k.ID, k.Installed = id, append(k.Installed, r.Node)
+			k.ID = id
+			k.Installed = append(k.Installed, r.Node)
 			if i == 0 {
 				k.Primary = append(k.Primary, r.Node)
 			}

@@ -174,7 +174,8 @@ func runIssue(a *cli.App, f *certFlags, names []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", caCert, err)
 	}
-	all, pairs := make([]certJSON, len(names)), make([]*certs.Pair, len(names))
+	all := make([]certJSON, len(names))
+	pairs := make([]*certs.Pair, len(names))
 	for i, name := range names {
 		if pairs[i], err = f.issue(ca, name, &all[i]); err != nil {
 			return err

@@ -125,7 +125,8 @@ func (f *Failure) toJSON() ErrorJSON {
 		code = rpc.NotFound
 	default:
 		e := rpc.AsError(f.Err)
-		code, message = e.Code, e.Message
+		code = e.Code
+		message = e.Message
 	}
 	return ErrorJSON{Code: code.String(), Message: message, NotExecuted: f.notExecuted}
 }

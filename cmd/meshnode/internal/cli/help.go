@@ -118,7 +118,8 @@ func flagHelp(flags *pflag.FlagSet, width int) string {
 		if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "0" && f.DefValue != "[]" {
 			usage += " (default " + f.DefValue + ")"
 		}
-		usages, headings = append(usages, usage), append(headings, strings.Join(f.Annotations[heading], ""))
+		usages = append(usages, usage)
+		headings = append(headings, strings.Join(f.Annotations[heading], ""))
 		longest = max(longest, len(names[len(names)-1]))
 	})
 	var b strings.Builder

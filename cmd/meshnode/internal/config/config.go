@@ -100,7 +100,8 @@ const maxDepth = 16
 
 // checkTokens rejects input that the parser mishandles.
 func checkTokens(tokens token.Tokens) error {
-	depth, previous := 0, token.UnknownType
+	depth := 0
+	previous := token.UnknownType
 	for _, t := range tokens {
 		switch t.Type {
 		case token.CommentType:
@@ -130,7 +131,8 @@ func settingsOf(n ast.Node) (all []Setting, err error) {
 		return nil, fmt.Errorf("line %d: want NAME: VALUE", lineOf(n))
 	}
 	for _, entry := range mapping.Values {
-		s, items := Setting{Name: entry.Key.GetToken().Value, Line: lineOf(entry.Key)}, []ast.Node{entry.Value}
+		s := Setting{Name: entry.Key.GetToken().Value, Line: lineOf(entry.Key)}
+		items := []ast.Node{entry.Value}
 		if list, ok := entry.Value.(*ast.SequenceNode); ok {
 			s.IsList, s.Values, items = true, []string{}, list.Values
 		}

@@ -79,7 +79,8 @@ func ReadResponse(in *bufio.Reader, m *Message, method string, interim func(*Mes
 			continue
 		}
 		if p.chunked {
-			m.Close, m.Length = m.Close || m.Length >= 0, -1
+			m.Close = m.Close || m.Length >= 0
+			m.Length = -1
 		}
 		switch m.NoBody = Bodyless(method, m.Status); {
 		case m.NoBody || m.Length == 0:
@@ -174,7 +175,9 @@ func (p *parser) requestLine(line string) error {
 	if !IsToken(method) || target == "" || !targetBytes.all(target) || version != "HTTP/1.1" && version != "HTTP/1.0" {
 		return malformed("malformed request line %.64q", line)
 	}
-	m.Method, m.Target, m.HTTP10 = method, target, version == "HTTP/1.0"
+	m.Method = method
+	m.Target = target
+	m.HTTP10 = version == "HTTP/1.0"
 	if method == http.MethodConnect {
 		return &Error{http.StatusNotImplemented, "CONNECT is not supported"}
 	}
@@ -190,7 +193,8 @@ func (p *parser) absoluteTarget() error {
 		if !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") || n == 0 || n < len(rest) && rest[n] != '/' && rest[n] != '?' {
 			return malformed("malformed request target %.64q", m.Target)
 		}
-		m.Host, m.Target = rest[:n], "/"+strings.TrimPrefix(rest[n:], "/")
+		m.Host = rest[:n]
+		m.Target = "/" + strings.TrimPrefix(rest[n:], "/")
 	}
 	return nil
 }
@@ -202,7 +206,9 @@ func (p *parser) statusLine(line string) error {
 	if version != "HTTP/1.1" && version != "HTTP/1.0" || !ok || len(code) != 3 || status < 100 || !valueBytes.all(reason) {
 		return malformed("malformed status line %.64q", line)
 	}
-	p.m.Status, p.m.Reason, p.m.HTTP10 = int(status), reason, version == "HTTP/1.0"
+	p.m.Status = int(status)
+	p.m.Reason = reason
+	p.m.HTTP10 = version == "HTTP/1.0"
 	return nil
 }
 
@@ -281,7 +287,8 @@ func (p *parser) field(f Field) error {
 // and forwarding headers: a client must not be able to strip what a load balancer added.
 func (p *parser) applyConnection() {
 	m := p.m
-	upgrade, keepAlive := false, !m.HTTP10
+	upgrade := false
+	keepAlive := !m.HTTP10
 	for _, token := range p.tokens {
 		switch name := (Field{Name: token}); {
 		case name.Is("close"):

@@ -57,7 +57,8 @@ func (p *Proxy) unwrap(text string) session {
 	if !ok || len(token) != tokenLength || strings.Trim(token, "0123456789abcdef") != "" {
 		return session{value: text}
 	}
-	members, tokens := p.cfg.Node.Members(), p.tokens.Load()
+	members := p.cfg.Node.Members()
+	tokens := p.tokens.Load()
 	if tokens == nil || tokens.members != members {
 		tokens = &nodeTokens{members, make(map[string]string, len(members.Members))}
 		for _, m := range members.Members {
@@ -121,7 +122,8 @@ func (p *Proxy) pinSession(x *exchange) {
 		if f.Is(a.header) {
 			x.resp.Fields[i].Value = wrap(x.node, f.Value)
 		} else if rest, ok := strings.CutPrefix(f.Value, a.cookie+"="); ok && a.cookie != "" && f.Is("Set-Cookie") {
-			x.resp.Fields[i].Value, needsCookie = a.cookie+"="+wrap(x.node, rest), false
+			x.resp.Fields[i].Value = a.cookie + "=" + wrap(x.node, rest)
+			needsCookie = false
 		}
 	}
 	if needsCookie {

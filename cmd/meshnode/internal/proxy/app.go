@@ -44,7 +44,8 @@ const (
 // callApp sends x.req to the local app and sets x.resp. It calls connected once it has a connection,
 // before it first reads x.req.Body.
 func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err error) {
-	began, code := time.Now(), rpc.OK
+	began := time.Now()
+	code := rpc.OK
 	if p.cfg.App.H2C() && x.req.Upgrade == "" {
 		err = p.callH2C(ctx, x, connected)
 	} else {
@@ -58,7 +59,8 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 	p.env.CountRequest(code, time.Since(began))
 	p.recordServed(x)
 	x.resp.Fields = slices.DeleteFunc(x.resp.Fields, func(f http1.Field) bool { return isMeshHeader(f.Name) })
-	x.resp.Close, x.resp.HTTP10 = false, false
+	x.resp.Close = false
+	x.resp.HTTP10 = false
 	return err
 }
 
@@ -110,7 +112,8 @@ func (p *Proxy) callHTTP1(ctx context.Context, x *exchange, connected func()) er
 		p.pool.put(c, reusable)
 	default:
 		body := &appBody{Reader: x.resp.Body, release: func(complete bool) { p.pool.put(c, reusable && complete) }}
-		x.resp.Body, x.upstream = body, body
+		x.resp.Body = body
+		x.upstream = body
 	}
 	return nil
 }

@@ -140,7 +140,9 @@ func (c *clientConn) serveRequest() connAction {
 	x.client = c.peer
 	body, err := c.readRequest(&x.req)
 	// These flags describe the client's connection. Save them before the request is forwarded.
-	closing, http10, upgrade := x.req.Close || x.req.Upgrade != "", x.req.HTTP10, x.req.Upgrade != ""
+	closing := x.req.Close || x.req.Upgrade != ""
+	http10 := x.req.HTTP10
+	upgrade := x.req.Upgrade != ""
 	if x.req.Close = false; !http10 {
 		x.interim = c.writeInterim
 	}
@@ -222,7 +224,10 @@ func (c *clientConn) startTunnel(x *exchange) {
 	c.p.record(x, x.resp.Status, 0)
 	c.releaseSlot()
 	_ = c.SetReadDeadline(time.Time{})
-	app, toClient, toApp, untrack := x.upstream.(duplex), switchHead(x), buffered(c.in), c.p.trackLongLived(x)
+	app := x.upstream.(duplex)
+	toClient := switchHead(x)
+	toApp := buffered(c.in)
+	untrack := c.p.trackLongLived(x)
 	c.in = nil
 	c.p.server.tasks.Go(func() {
 		defer untrack()

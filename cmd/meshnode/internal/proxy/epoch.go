@@ -6,7 +6,8 @@ import "github.com/meshnode/meshnode/cmd/meshnode/internal/sidecar"
 func (p *Proxy) setEpoch(x *exchange, partition uint32) {
 	x.req.Fields.Del(sidecar.EpochHeader) // that of an earlier attempt, possibly on another node
 	x.req.Fields.Add(sidecar.EpochHeader, p.env.Epochs.Current(partition))
-	x.hasEpoch, x.partition = true, partition
+	x.hasEpoch = true
+	x.partition = partition
 }
 
 // recordServed records that the local app has served the key of x. It runs when the response

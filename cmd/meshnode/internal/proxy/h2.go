@@ -55,7 +55,8 @@ func (p *Proxy) newH2Server() *http.Server {
 }
 
 func (p *Proxy) serveH2(w http.ResponseWriter, r *http.Request) {
-	x, control := p.newExchange(), http.NewResponseController(w)
+	x := p.newExchange()
+	control := http.NewResponseController(w)
 	x.client = addrOf(r.RemoteAddr)
 	x.interim = func(m *http1.Message) {
 		for _, f := range m.Fields {
@@ -117,7 +118,8 @@ func readH2(x *exchange, r *http.Request, idleTimeout time.Duration) error {
 	if err := http1.ReadRequest(x.scratch.reader(x.encode(&head)), m, http1.MaxHead); err != nil || r.ContentLength == 0 {
 		return err
 	}
-	m.Length, m.Body = r.ContentLength, &trailerReader{r.Body, &r.Trailer, &m.Trailer}
+	m.Length = r.ContentLength
+	m.Body = &trailerReader{r.Body, &r.Trailer, &m.Trailer}
 	if m.Length < 0 { // a gRPC stream may be idle for any time
 		return nil
 	}
@@ -245,8 +247,11 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 	}
 	m := &x.resp
 	m.Reset()
-	m.Status, m.Reason, m.Fields = resp.StatusCode, http.StatusText(resp.StatusCode), fieldsOf(resp.Header)
-	m.NoBody, m.Length = http1.Bodyless(x.req.Method, m.Status), resp.ContentLength
+	m.Status = resp.StatusCode
+	m.Reason = http.StatusText(resp.StatusCode)
+	m.Fields = fieldsOf(resp.Header)
+	m.NoBody = http1.Bodyless(x.req.Method, m.Status)
+	m.Length = resp.ContentLength
 	body := &appBody{Reader: &trailerReader{resp.Body, &resp.Trailer, &m.Trailer}, release: func(bool) {
 		cancel()
 		_ = resp.Body.Close()
@@ -258,7 +263,8 @@ func (p *Proxy) callH2C(ctx context.Context, x *exchange, connected func()) erro
 	if m.NoBody || m.Length == 0 {
 		return body.Close()
 	}
-	m.Body, x.upstream = body, body
+	m.Body = body
+	x.upstream = body
 	return nil
 }
 
@@ -289,7 +295,8 @@ func h2Request(m *http1.Message) *http.Request {
 		r.Trailer[http.CanonicalHeaderKey(name)] = nil
 	}
 	// The transport may read after the exchange has been recycled.
-	data, trailer := bytes.Clone(m.Data), &m.Trailer
+	data := bytes.Clone(m.Data)
+	trailer := &m.Trailer
 	if m.Body == nil {
 		trailer = new(slices.Clone(m.Trailer))
 	}

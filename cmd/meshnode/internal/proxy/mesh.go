@@ -165,7 +165,9 @@ func (remoteDrop) Unwrap() error   { return errDropped }
 // callAppForPeer is callApp for a forwarded request. The node has already checked ownership for a
 // keyed request; any other is rejected if this node has left the service's table, or does not own its key.
 func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func()) error {
-	table, self, err := p.table(), p.cfg.Node.Name(), sidecar.ErrNotRunning
+	table := p.table()
+	self := p.cfg.Node.Name()
+	err := sidecar.ErrNotRunning
 	if info, _ := rpc.InfoFrom(ctx); info.Keyed {
 		inbound.Of(info).Counted()
 		err = p.callAppForKey(ctx, x, info.Partition, connected)
@@ -205,7 +207,8 @@ func (p *Proxy) serveCall(ctx context.Context, request *[]byte) (*[]byte, error)
 
 func (p *Proxy) serveStream(ctx context.Context, stream *rpc.ServerStream[segment, segment]) error {
 	defer p.cfg.App.Track()()
-	s, x := &pipe{stream: stream}, new(exchange)
+	s := &pipe{stream: stream}
+	x := new(exchange)
 	err := http1.ReadRequest(bufio.NewReader(s), &x.req, http1.MaxHead)
 	if err == nil && x.req.Length >= 0 && !x.req.Continue {
 		err = x.req.Buffer(maxBufferedRequest) // as the caller has
@@ -277,7 +280,8 @@ type heldResponses struct {
 
 // hold keeps the response of x for methods.fetch, and returns its id.
 func (p *Proxy) hold(x *exchange) uint64 {
-	h, done := &p.held, p.cfg.App.Track()
+	h := &p.held
+	done := p.cfg.App.Track()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.byID == nil {

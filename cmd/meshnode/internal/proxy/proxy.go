@@ -99,8 +99,10 @@ type Proxy struct {
 // New returns a proxy and registers its methods with the node. It panics if the node already has a
 // proxy for the service.
 func New(cfg Config, env Env) *Proxy {
-	cfg.appWait, cfg.drainIdle = cmp.Or(cfg.appWait, defaultAppWait), cmp.Or(cfg.drainIdle, defaultDrainIdle)
-	cfg.IdleTimeout, cfg.grpcGrace = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout), cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
+	cfg.appWait = cmp.Or(cfg.appWait, defaultAppWait)
+	cfg.drainIdle = cmp.Or(cfg.drainIdle, defaultDrainIdle)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout)
+	cfg.grpcGrace = cmp.Or(cfg.grpcGrace, defaultGRPCGrace)
 	p := &Proxy{cfg: cfg, env: env, methods: methodsOf(cfg.Service)}
 	p.exchanges.New = func() any { return new(exchange) }
 	p.routed = []string{cfg.Affinity.header}
@@ -278,16 +280,20 @@ func rejected(status int, reason string) error { return &http1.Error{Status: sta
 
 // fail sets x.resp to an RFC 9457 problem response for err.
 func (p *Proxy) fail(x *exchange, err error) {
-	status, outcome := http.StatusServiceUnavailable, "not-executed"
+	status := http.StatusServiceUnavailable
+	outcome := "not-executed"
 	if x.attempts.executed > 0 {
-		status, outcome = http.StatusBadGateway, "unknown"
+		status = http.StatusBadGateway
+		outcome = "unknown"
 	}
 	if e := new(*http1.Error); errors.As(err, e) {
 		status = (*e).Status
 	}
 	r := &x.resp
 	r.Reset()
-	r.Status, r.Reason, r.NoBody = status, http.StatusText(status), x.req.Method == http.MethodHead
+	r.Status = status
+	r.Reason = http.StatusText(status)
+	r.NoBody = x.req.Method == http.MethodHead
 	r.Fields.Add("Content-Type", "application/problem+json")
 	r.Fields.Add("Mesh-Outcome", outcome)
 	if status == http.StatusServiceUnavailable {
@@ -295,6 +301,7 @@ func (p *Proxy) fail(x *exchange, err error) {
 	}
 	text, _ := json.Marshal(map[string]any{"title": r.Reason, "status": status, "detail": err.Error()}) // cannot fail
 	r.Data = append(append(r.Data, text...), '\n')
-	r.Length, x.node = int64(len(r.Data)), ""
+	r.Length = int64(len(r.Data))
+	x.node = ""
 	p.stats.problems.Add(status)
 }

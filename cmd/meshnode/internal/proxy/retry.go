@@ -21,7 +21,8 @@ const (
 	// defaultAppWait is how long a request keeps retrying attempts that no app has executed.
 	defaultAppWait = 5 * time.Second
 	// The backoff between attempts doubles within these bounds. A routing change interrupts it.
-	minBackoff, maxBackoff = 5 * time.Millisecond, 250 * time.Millisecond
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 250 * time.Millisecond
 )
 
 // errDropped means that an app may have received a request, and returned no valid response.
@@ -114,13 +115,15 @@ func (p *Proxy) send(ctx context.Context, x *exchange) error {
 func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 	a := &x.attempts
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		changed, before := p.cfg.Node.Changed(), a.executed
+		changed := p.cfg.Node.Changed()
+		before := a.executed
 		err := p.attempt(ctx, x)
 		if err == nil {
 			return nil
 		}
 		if errors.Is(err, errDropped) {
-			a.executed, a.droppedBy = a.executed+1, x.node
+			a.executed = a.executed + 1
+			a.droppedBy = x.node
 		} else if a.executed == before && !notExecuted(err) {
 			a.executed++
 		}
@@ -190,7 +193,9 @@ func (p *Proxy) attempt(ctx context.Context, x *exchange) error {
 
 // destination selects the target of the next attempt. For the local app, Peer is this node's name.
 func (p *Proxy) destination(x *exchange) (rpc.Dest, error) {
-	table, self, a := p.table(), p.cfg.Node.Name(), &x.attempts
+	table := p.table()
+	self := p.cfg.Node.Name()
+	a := &x.attempts
 	if table.Len() == 0 && p.stopping() { // no other node remains
 		return rpc.Dest{Kind: rpc.ToPeer, Peer: self}, nil
 	}

@@ -40,7 +40,9 @@ func ParseRoute(text string) (r Route, err error) {
 	kind, arg, _ := strings.Cut(text, ":")
 	switch kind {
 	case "header":
-		r.header, r.secret, err = arg, looksSecret(arg), checkName(arg, "a header, as in header:X-User")
+		r.header = arg
+		r.secret = looksSecret(arg)
+		err = checkName(arg, "a header, as in header:X-User")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return m.Fields.Get(arg) }
 		if strings.EqualFold(arg, "Host") { // it is not among the fields
 			r.key = func(m *http1.Message, _ netip.Addr) string { return m.Host }
@@ -48,17 +50,23 @@ func ParseRoute(text string) (r Route, err error) {
 			r.key = func(m *http1.Message, _ netip.Addr) string { return unescape(m.Fields.Get(arg)) }
 		}
 	case "query":
-		r.query, r.secret, err = arg, looksSecret(arg), checkName(arg, "a parameter, as in query:user")
+		r.query = arg
+		r.secret = looksSecret(arg)
+		err = checkName(arg, "a parameter, as in query:user")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return unescapeQuery(parameter(m.Target, arg)) }
 	case "cookie":
-		r.header, r.secret, err = "Cookie", true, checkName(arg, "a cookie, as in cookie:tenant")
+		r.header = "Cookie"
+		r.secret = true
+		err = checkName(arg, "a cookie, as in cookie:tenant")
 		r.key = func(m *http1.Message, _ netip.Addr) string { return cookie(m.Fields, arg) }
 	case "path":
 		r.key, err = pathPattern(arg)
 	case "host":
-		r.key, err = func(m *http1.Message, _ netip.Addr) string { return strings.ToLower(hostOf(m.Host)) }, checkEmpty(arg)
+		r.key = func(m *http1.Message, _ netip.Addr) string { return strings.ToLower(hostOf(m.Host)) }
+		err = checkEmpty(arg)
 	case "client-ip":
-		r.key, err = func(_ *http1.Message, client netip.Addr) string { return client.String() }, checkEmpty(arg)
+		r.key = func(_ *http1.Message, client netip.Addr) string { return client.String() }
+		err = checkEmpty(arg)
 	default:
 		return Route{}, &RouteError{text, 0, "want header:NAME, query:NAME, cookie:NAME, path:PATTERN, host or client-ip"}
 	}
@@ -173,7 +181,9 @@ func pathPattern(pattern string) (keyFunc, error) {
 	if !strings.HasPrefix(pattern, "/") {
 		return nil, &RouteError{Reason: "want a pattern that begins with a slash, as in path:/rooms/{key}/**"}
 	}
-	segments, keyAt, at := strings.Split(strings.TrimSuffix(pattern[1:], "/"), "/"), -1, 1
+	segments := strings.Split(strings.TrimSuffix(pattern[1:], "/"), "/")
+	keyAt := -1
+	at := 1
 	for i, s := range segments {
 		switch {
 		case s == keySegment && keyAt >= 0:

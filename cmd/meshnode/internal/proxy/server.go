@@ -52,7 +52,8 @@ type server struct {
 func (s *server) init(p *Proxy) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.grpc, s.stopGRPC = context.WithCancel(s.ctx)
-	s.slots, s.conns = make(chan struct{}, maxConns), make(map[*clientConn]struct{})
+	s.slots = make(chan struct{}, maxConns)
+	s.conns = make(map[*clientConn]struct{})
 	s.longLived = &p.longLived
 	s.h2 = p.newH2Server()
 }

@@ -33,7 +33,8 @@ func (p *Proxy) record(x *exchange, status int, written int64) {
 	if p.cfg.Access == nil {
 		return
 	}
-	key, target := x.key, x.req.Target
+	key := x.key
+	target := x.req.Target
 	if key != "" && x.route.secret {
 		key = redact(key)
 	}

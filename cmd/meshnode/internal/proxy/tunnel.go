@@ -40,7 +40,8 @@ func tunnel(client, app duplex, toClient, toApp []byte) {
 	defer client.Close()
 	defer app.Close()
 	down := &activityWriter{Writer: client}
-	appDone, clientDone := make(chan struct{}), make(chan struct{})
+	appDone := make(chan struct{})
+	clientDone := make(chan struct{})
 	go func() {
 		err := relay(app, client, toApp)
 		if errors.Is(err, http1.ErrWrite) { // the app has stopped reading, but may still send
@@ -117,7 +118,8 @@ func (p *Proxy) trackLongLived(x *exchange) (untrack func()) {
 	if x.upstream == nil || x.resp.Status != http.StatusSwitchingProtocols && (x.req.Method != http.MethodGet || !isEventStream(&x.resp)) {
 		return func() {}
 	}
-	r, set := &longLived{x.upstream, x.key, x.owner, x.node}, &p.longLived
+	r := &longLived{x.upstream, x.key, x.owner, x.node}
+	set := &p.longLived
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	if set.all == nil {

@@ -106,7 +106,8 @@ func (c *Canvas) Draw(lines []Line, columns, rows int) error {
 	for _, width := range c.widths {
 		up += max((width+columns-1)/columns, 1)
 	}
-	c.last, c.widths = b.String(), widths
+	c.last = b.String()
+	c.widths = widths
 	erase := ""
 	if up > 0 {
 		erase = fmt.Sprintf("\x1b[%dA\r\x1b[J", up)

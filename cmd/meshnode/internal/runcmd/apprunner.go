@@ -65,7 +65,8 @@ func (f *AppFlags) open(ctx context.Context, a *cli.App, n *node.Node, host *run
 		if s.listener, s.secret, err = f.listen(ctx, a); err != nil {
 			return nil, err
 		}
-		entities.Listener, entities.Secret = s.listener, s.secret
+		entities.Listener = s.listener
+		entities.Secret = s.secret
 	}
 	if err := f.registerHTTP(ctx, s, n, cfg); err != nil {
 		s.close()
@@ -165,7 +166,9 @@ func (s *appRunner) environOf(worker int, env map[string]string) []string {
 	if worker == 1 {
 		port = s.port
 	}
-	env["APP_SOCKET"], env["APP_SECRET"], env["APP_WORKER"] = s.listener.Addr().String(), s.secret, strconv.Itoa(worker)
+	env["APP_SOCKET"] = s.listener.Addr().String()
+	env["APP_SECRET"] = s.secret
+	env["APP_WORKER"] = strconv.Itoa(worker)
 	environ := append(cli.StripEnv(os.Environ()), "PORT="+port)
 	if s.files != nil { // Python's bytecode cache misses an edit that keeps the file's size and its time in seconds
 		environ = append(environ, "PYTHONDONTWRITEBYTECODE=1")

@@ -58,7 +58,8 @@ func (f *runFlags) load(cmd *cobra.Command) error {
 			return cli.Usagef("%s: %w", c.path, err)
 		}
 	}
-	f.clusterSet, f.http.child = c.sources["cluster"] != "", len(f.app.command) > 0
+	f.clusterSet = c.sources["cluster"] != ""
+	f.http.child = len(f.app.command) > 0
 	return nil
 }
 

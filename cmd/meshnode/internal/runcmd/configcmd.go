@@ -96,7 +96,8 @@ type shownSetting struct {
 }
 
 func showConfig(_ context.Context, a *cli.App, f *runFlags) error {
-	all, lines := map[string]shownSetting{}, []string{}
+	all := map[string]shownSetting{}
+	lines := []string{}
 	for _, name := range f.settingNames() {
 		s := shownSetting{f.setting(name), cmp.Or(f.config.sources[name], "default")}
 		if list, isList := s.Value.([]string); s.Value == "" || isList && len(list) == 0 {
@@ -105,7 +106,8 @@ func showConfig(_ context.Context, a *cli.App, f *runFlags) error {
 			s.Value = redact(name, s.Value.(string))
 		}
 		text, _ := json.Marshal(s.Value) // JSON is YAML
-		all[name], lines = s, append(lines, fmt.Sprintf("%-50s # %s", name+": "+string(text), s.Source))
+		all[name] = s
+		lines = append(lines, fmt.Sprintf("%-50s # %s", name+": "+string(text), s.Source))
 	}
 	return a.Print(all, lines...)
 }
@@ -120,7 +122,8 @@ func redact(name, value string) string {
 	case !isURL:
 		return value
 	}
-	at, query := strings.LastIndex(rest, "@"), strings.Index(rest, "?")
+	at := strings.LastIndex(rest, "@")
+	query := strings.Index(rest, "?")
 	if query >= 0 && query < at {
 		return scheme + "://" + redacted
 	}

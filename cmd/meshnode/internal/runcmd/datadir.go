@@ -51,7 +51,9 @@ func openDataDir(path string, cfg *node.Config, clusterSet bool) (*datadir.Dir, 
 		return nil, errors.Join(err, dir.Close())
 	}
 	id := dir.Identity()
-	cfg.Name, cfg.Cluster, cfg.Join.PeerStore = id.Name, id.Cluster, store
+	cfg.Name = id.Name
+	cfg.Cluster = id.Cluster
+	cfg.Join.PeerStore = store
 	cfg.RolloutFile = filepath.Join(dir.Path(), "rollouts.json")
 	cfg.Logger.Info().Str("dir", dir.Path()).Str("name", id.Name).Str("cluster", id.Cluster).
 		Time("since", id.Created).Int("peers", len(store.known)).Msg("data directory")
@@ -89,5 +91,6 @@ func loadKeys(dir *datadir.Dir, cfg *node.Config) error {
 
 func setKeys(g *node.Gossip, keys [][]byte) {
 	keys = append(keys, nil, nil)
-	g.Key, g.Secondary = keys[0], keys[1]
+	g.Key = keys[0]
+	g.Secondary = keys[1]
 }

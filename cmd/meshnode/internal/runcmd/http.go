@@ -106,7 +106,8 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		return nil, errors.Join(err, l.Close())
 	}
 	s := &httpServer{appURL: "http://" + localAddr(l.Addr()), appToken: rand.Text()}
-	scheme, listeners := "http", map[net.Listener]*tls.Config{l: tlsConfig}
+	scheme := "http"
+	listeners := map[net.Listener]*tls.Config{l: tlsConfig}
 	if tlsConfig != nil {
 		scheme = "https"
 	}
@@ -115,7 +116,8 @@ func (f *httpFlags) serve(ctx context.Context, a *cli.App, n *node.Node, cfg *no
 		if err != nil {
 			return nil, errors.Join(cli.Failf(rpc.Unavailable, "cannot serve HTTP for the app: %w", err), l.Close())
 		}
-		s.appURL, listeners[plain] = "http://"+plain.Addr().String(), nil
+		s.appURL = "http://" + plain.Addr().String()
+		listeners[plain] = nil
 	}
 	cfg.Logger.Info().Str("url", scheme+"://"+l.Addr().String()).Str("for", describeAccess(access, l.Addr())).Msg("serving HTTP")
 	var appTokens []gateway.Token

@@ -126,7 +126,11 @@ func (f *proxyFlags) serve(ctx context.Context, a *cli.App, n *node.Node, runner
 		return nil, func() {}, nil
 	}
 	cfg := f.cfg
-	cfg.Node, cfg.App, cfg.KeepOnMove, cfg.Trace, cfg.Logger = n, runner.app, f.onMove == moveKeep, f.traced, log
+	cfg.Node = n
+	cfg.App = runner.app
+	cfg.KeepOnMove = f.onMove == moveKeep
+	cfg.Trace = f.traced
+	cfg.Logger = log
 	for _, text := range f.routes {
 		route, _ := proxy.ParseRoute(text) // validated by the flag
 		cfg.Routes = append(cfg.Routes, route)

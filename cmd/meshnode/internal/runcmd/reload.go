@@ -93,7 +93,8 @@ func (r *reloader) start(files ...*watchedFile) (stop func()) {
 
 func (r *reloader) watch(ctx context.Context, f *watchedFile) {
 	type snapshot struct{ text, err string }
-	previous, handled := snapshot{text: f.text}, snapshot{text: f.text}
+	previous := snapshot{text: f.text}
+	handled := snapshot{text: f.text}
 	for pause.For(ctx, reloadPoll) {
 		text, err := f.read()
 		now := snapshot{text: text}

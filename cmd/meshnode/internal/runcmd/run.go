@@ -195,7 +195,8 @@ func serveNode(ctx context.Context, a *cli.App, f *runFlags, n *node.Node, cfg *
 // once the node has stopped.
 func (f *runFlags) openListeners(ctx context.Context, a *cli.App, n *node.Node, runner *appRunner, cfg *node.Config) (env map[string]string, shutdown func(), err error) {
 	var server *httpServer
-	stopProxy, awaitSocket := func() {}, func() {}
+	stopProxy := func() {}
+	awaitSocket := func() {}
 	shutdown = func() {
 		awaitSocket()
 		stopProxy()

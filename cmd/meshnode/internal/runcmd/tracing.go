@@ -116,7 +116,10 @@ func (f *traceFlags) exporter(ctx context.Context) (*otlptrace.Exporter, error) 
 
 // sampleRatio converts OTEL_TRACES_SAMPLER and its argument to a telemetry.Config.Ratio.
 func sampleRatio(sampler, arg string) float64 {
-	const all, none = 0, -1
+	const (
+		all  = 0
+		none = -1
+	)
 	switch strings.TrimPrefix(strings.ToLower(strings.TrimSpace(sampler)), "parentbased_") {
 	case "always_off":
 		return none

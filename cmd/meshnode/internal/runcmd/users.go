@@ -70,7 +70,8 @@ func (f *httpFlags) servePublic(ctx context.Context, s *httpServer, g *gateway.G
 	}
 	scheme := "https"
 	if f.cert == "" { // browsers do not trust the mesh's certificate
-		scheme, tlsConfig = "http", nil
+		scheme = "http"
+		tlsConfig = nil
 	}
 	log.Info().Str("url", scheme+"://"+l.Addr().String()).Msg("serving users")
 	s.tasks.Go(func() {

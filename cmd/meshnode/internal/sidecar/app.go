@@ -282,8 +282,10 @@ func (a *App) Dial(ctx context.Context) (net.Conn, error) {
 // RoundTrip sends a request to an HTTP/2 app, ignoring the host in its URL. It returns
 // ErrNotRunning if the connection is refused.
 func (a *App) RoundTrip(r *http.Request) (*http.Response, error) {
-	to, u := r.WithContext(r.Context()), *r.URL
-	u.Scheme, u.Host = "http", a.host
+	to := r.WithContext(r.Context())
+	u := *r.URL
+	u.Scheme = "http"
+	u.Host = a.host
 	to.URL = &u
 	resp, err := a.client.Transport.RoundTrip(to)
 	if err != nil && a.refused(err) {

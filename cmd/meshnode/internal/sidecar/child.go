@@ -163,7 +163,8 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 			if stopping(n) {
 				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
 			} else {
-				s.exits, s.crashed = s.exits+1, true
+				s.exits = s.exits + 1
+				s.crashed = true
 				c.Logger.Warn().Str("status", exit).Dur("retry_in_ms", c.backoff(failures)).Msg("the app exited; restarting it")
 			}
 		}
@@ -220,7 +221,8 @@ func (c *Child) runOnce(ctx context.Context, signals <-chan os.Signal) (exit str
 	}
 	c.Logger.Info().Int("pid", tree.pid()).Str("command", strings.Join(c.Command, " ")).Msg("started the app")
 	s := c.snapshot()
-	s.running, s.started = true, time.Now()
+	s.running = true
+	s.started = time.Now()
 	c.publish(s)
 	p := process{tree, make(chan string, 1)}
 	go func() { p.exited <- tree.wait() }()

@@ -26,7 +26,8 @@ func (e *entities) discover(ctx context.Context) error {
 		return nil
 	}
 	release := e.acquire()
-	plain, declared := e.plain, e.declared
+	plain := e.plain
+	declared := e.declared
 	release()
 	if plain {
 		return nil

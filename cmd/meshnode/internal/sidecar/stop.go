@@ -28,7 +28,8 @@ type process struct {
 // replace makes way for the next run of the app. An SDK app that does not hold the port keeps serving until its
 // successor connects, and then finishes its calls. Any other app exits first.
 func (c *Child) replace(ctx context.Context, old process, reload bool) {
-	conns, exits := c.App.connectionsOf(c.Worker), c.snapshot().exits
+	conns := c.App.connectionsOf(c.Worker)
+	exits := c.snapshot().exits
 	conns.Outdate()
 	if len(conns) > 0 && !c.portInUse(ctx) {
 		c.publish(childState{running: true, exits: exits, reason: Starting, reloading: reload})

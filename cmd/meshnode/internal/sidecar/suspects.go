@@ -17,14 +17,16 @@ const (
 	crashWindow = 50 * time.Millisecond
 	// The first suspect after a crash runs alone for firstTurn. The nth gets laterTurn/n, so that 500 slow
 	// ones start within a second.
-	firstTurn, laterTurn = 250 * time.Millisecond, 100 * time.Millisecond
+	firstTurn = 250 * time.Millisecond
+	laterTurn = 100 * time.Millisecond
 	// replayWindow is the time within which the steps of one crash queue again, each after the replay of its run.
 	replayWindow = 1500 * time.Millisecond
 	// maxCrashes is the number of crashes after which the latest suspect to start is rejected, even if it never ran alone.
 	maxCrashes = 8
 	// A rejection lasts minQuarantine at first, and doubles with each further crash.
-	minQuarantine, maxQuarantine = 5 * time.Second, 10 * time.Minute
-	maxSuspects                  = 10_000
+	minQuarantine = 5 * time.Second
+	maxQuarantine = 10 * time.Minute
+	maxSuspects   = 10_000
 )
 
 // callKey identifies the calls of one method to one entity, or the attempts of one step of a run.
@@ -199,7 +201,8 @@ func (s *suspects) blame(key callKey, callID string, a *attempt, age time.Durati
 	defer s.mu.Unlock()
 	alone := slices.Contains(s.running, a) && !slices.ContainsFunc(s.running, func(other *attempt) bool { return other.key != key })
 	latest := len(s.running) > 0 && s.running[len(s.running)-1] == a
-	s.lastCrash, s.turns = time.Now(), 0
+	s.lastCrash = time.Now()
+	s.turns = 0
 	if a != nil {
 		a.broken = true
 	}

@@ -132,7 +132,8 @@ func (m *monitor) check(ctx context.Context) admin.AppStatus {
 	m.timedOut = errors.Is(err, errProbeTimeout)
 	process := worker.snapshot()
 	if m.failures++; err == nil {
-		m.failures, m.passed = 0, time.Now()
+		m.failures = 0
+		m.passed = time.Now()
 	}
 	status := admin.AppStatus{Processes: processes}
 	for _, w := range m.app.workers {
@@ -188,7 +189,8 @@ func (a *App) representative() *Child {
 
 // observeEntities announces the app's kinds, and restarts an HTTP app that a handler has blocked.
 func (m *monitor) observeEntities(healthy bool) {
-	e, grace := m.app.entities, restartGrace
+	e := m.app.entities
+	grace := restartGrace
 	if e == nil {
 		return
 	}

@@ -113,7 +113,9 @@ func runFuzz(ctx context.Context, a *cli.App, f *fuzzFlags) error {
 	out := fuzzJSON{Runs: state.runs, VirtualS: state.virtual.Seconds(), Broken: []scenario.Violation{}}
 	if r != nil {
 		s, r = shrink(ctx, a, pool, s, r)
-		out.Broken, out.Seed, out.Faults = r.Broken, s.Seed, len(s.Timeline)
+		out.Broken = r.Broken
+		out.Seed = s.Seed
+		out.Faults = len(s.Timeline)
 		out.Again = countReproductions(ctx, pool, s, r.Broken[0].Invariant)
 		out.File = cmp.Or(f.out, fmt.Sprintf("sim-fuzz-%d.yaml", s.Seed))
 		if err := writeScenario(out.File, s, r); err != nil {
@@ -190,7 +192,9 @@ func searchReproducible(ctx context.Context, a *cli.App, pool *workerPool, f *fu
 		next := state.found[0]
 		state.found = state.found[1:]
 		if again := countReproductions(ctx, pool, next.scenario, next.result.Broken[0].Invariant); again > best {
-			s, r, best = next.scenario, next.result, again
+			s = next.scenario
+			r = next.result
+			best = again
 		}
 	}
 	if s != nil {
@@ -268,7 +272,8 @@ const shrinkTimeout = 3 * time.Minute
 func shrink(ctx context.Context, a *cli.App, pool *workerPool, s *scenario.Scenario, r *scenario.Result) (*scenario.Scenario, *scenario.Result) {
 	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
 	defer cancel()
-	invariant, last := r.Broken[0].Invariant, r
+	invariant := r.Broken[0].Invariant
+	last := r
 	run := func(ctx context.Context, c *scenario.Scenario) (*scenario.Result, error) {
 		r, err := pool.run(ctx, c)
 		if err == nil && r.Violated(invariant) {

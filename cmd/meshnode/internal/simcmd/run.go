@@ -70,7 +70,8 @@ func tuneGC() (undo func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
-	percent, limit := debug.SetGCPercent(simGC), debug.SetMemoryLimit(simMemory)
+	percent := debug.SetGCPercent(simGC)
+	limit := debug.SetMemoryLimit(simMemory)
 	return func() {
 		debug.SetGCPercent(percent)
 		debug.SetMemoryLimit(limit)
@@ -213,7 +214,8 @@ func runExact(ctx context.Context, a *cli.App, s *scenario.Scenario, opts runner
 	if err := json.Unmarshal(out.Bytes(), r); err != nil {
 		return nil, fmt.Errorf("invalid simulator output: %w", err)
 	}
-	r.Exact, r.Module = true, program.Hash
+	r.Exact = true
+	r.Module = program.Hash
 	r.WallS = time.Since(began).Seconds()
 	r.Ratio = r.VirtualS / max(r.WallS, 1e-9)
 	return r, nil

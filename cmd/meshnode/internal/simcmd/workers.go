@@ -116,7 +116,8 @@ type workerReply struct {
 
 func runWorker(a *cli.App) error {
 	defer tuneGC()()
-	in, out := json.NewDecoder(a.Stdin), json.NewEncoder(a.Stdout)
+	in := json.NewDecoder(a.Stdin)
+	out := json.NewEncoder(a.Stdout)
 	for {
 		var text string
 		if err := in.Decode(&text); err == io.EOF {

@@ -26,7 +26,8 @@ type contents struct {
 func (c contents) run(req *request) (string, contents) {
 	table := map[string]uint64{}
 	maps.Copy(table, c.table)
-	c.table, c.list = table, slices.Clip(c.list)
+	c.table = table
+	c.list = slices.Clip(c.list)
 	var results []any
 	for _, s := range req.Steps {
 		results = append(results, c.execute(s, req.ID))
@@ -72,7 +73,8 @@ func (c *contents) execute(s step, id uint64) any {
 	case "clear map":
 		clear(c.table)
 	case "push":
-		c.list, c.next = append(c.list, entity.Row[int64, uint64]{Key: c.next, Value: id}), c.next+1
+		c.list = append(c.list, entity.Row[int64, uint64]{Key: c.next, Value: id})
+		c.next = c.next + 1
 		return c.next - 1
 	case "trim":
 		c.list = last
@@ -146,14 +148,16 @@ func (m *model) replay() error {
 			if op.Outcome == linearize.Acked && op.Reply != reply {
 				return fmt.Errorf("want the reply %s from %+v to %+v", reply, m.versions[i][n], *op)
 			}
-			m.position[op], m.versions[i] = n, append(m.versions[i], next)
+			m.position[op] = n
+			m.versions[i] = append(m.versions[i], next)
 		}
 	}
 	return nil
 }
 
 func (m *model) step(before, input, _ any) (bool, any) {
-	at, op := before.(positions), input.(*operation)
+	at := before.(positions)
+	op := input.(*operation)
 	if op.Type != write {
 		return op.Reply == m.reply(at, op), at
 	}

@@ -72,9 +72,11 @@ type Workload struct {
 func (w *Workload) Burst(r *rand.Rand, caller func(*rand.Rand) rpc.Caller) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	g, i := w.activeGroup(r.IntN(activeGroups)), r.IntN(groupSize)
+	g := w.activeGroup(r.IntN(activeGroups))
+	i := r.IntN(groupSize)
 	for range 1 + r.IntN(2)*r.IntN(5) {
-		op, c := randomOperation(r, g, i), caller(r)
+		op := randomOperation(r, g, i)
+		c := caller(r)
 		timeout := pick(r, 10*time.Millisecond, 300*time.Millisecond, time.Second, time.Second, 4*time.Second)
 		calls.Go(func() {
 			defer g.inFlight.Add(-1)

@@ -116,7 +116,8 @@ func (a *account) save(amount int, cover []account) {
 	if cash < amount {
 		amount = -amount
 	}
-	a.Cash, a.Savings = a.Cash-amount, a.Savings+amount
+	a.Cash = a.Cash - amount
+	a.Savings = a.Savings + amount
 }
 
 func handleRead(ctx *entity.Context, a *account, req *request) (r *result, err error) {
@@ -134,7 +135,8 @@ func handleRead(ctx *entity.Context, a *account, req *request) (r *result, err e
 		if err != nil {
 			return nil, err
 		}
-		r.Seen, r.Journal = append(r.Seen, other.Seen...), append(r.Journal, other.Journal...)
+		r.Seen = append(r.Seen, other.Seen...)
+		r.Journal = append(r.Journal, other.Journal...)
 	}
 	return r, nil
 }

@@ -62,14 +62,17 @@ func model(history []porcupine.Operation) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return state{} },
 		Step: func(before, input, _ any) (bool, any) {
-			s, op := before.(state), input.(*operation)
+			s := before.(state)
+			op := input.(*operation)
 			after, refused := op.effect()
 			for n, i := range op.Accounts {
-				a, writes := &s[i], after[n] != op.Seen[n]
+				a := &s[i]
+				writes := after[n] != op.Seen[n]
 				if a.observers++; a.account != op.Seen[n] || writes && a.observers < observers[version{i, a.account}] {
 					return false, nil
 				} else if writes {
-					a.account, a.observers = after[n], 0
+					a.account = after[n]
+					a.observers = 0
 				}
 			}
 			return refused == op.Refused, s
@@ -138,7 +141,8 @@ func unordered(history []porcupine.Operation, info porcupine.LinearizationInfo) 
 	longest := slices.MaxFunc(append(slices.Concat(info.PartialLinearizations()...), nil), func(a, b []int) int { return len(a) - len(b) })
 	for i, listed := 0, 0; i < len(history) && listed < 5; i++ {
 		if !slices.Contains(longest, i) {
-			list, listed = fmt.Sprintf("%s\n  %+v", list, history[i].Input), listed+1
+			list = fmt.Sprintf("%s\n  %+v", list, history[i].Input)
+			listed = listed + 1
 		}
 	}
 	return list

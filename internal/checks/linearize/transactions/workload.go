@@ -76,7 +76,8 @@ func (w *Workload) Burst(r *rand.Rand, caller func(*rand.Rand) rpc.Caller) {
 	defer calls.Wait()
 	g, hot := w.activeGroup(r.IntN(activeGroups)), r.IntN(groupSize) // calls to one key form batches
 	for range 1 + r.IntN(2)*r.IntN(9) {
-		op, c := randomOperation(r, pick(r, hot, r.IntN(groupSize))), caller(r)
+		op := randomOperation(r, pick(r, hot, r.IntN(groupSize)))
+		c := caller(r)
 		timeout := pick(r, 10*time.Millisecond, 300*time.Millisecond, time.Second, 2*time.Second, 4*time.Second)
 		calls.Go(func() {
 			defer g.inFlight.Add(-1)
@@ -111,7 +112,8 @@ func randomOperation(r *rand.Rand, called int) *operation {
 	others := slices.DeleteFunc(r.Perm(groupSize), func(i int) bool { return i == called })
 	switch op.Type {
 	case sentTransfer: // a refusal would make it a dead letter
-		op.Request.Catch, op.Request.Overdraw = true, true
+		op.Request.Catch = true
+		op.Request.Overdraw = true
 		fallthrough
 	case transfer, jointSave:
 		others = others[:1+r.IntN(2)]
@@ -130,8 +132,10 @@ func (w *Workload) call(c rpc.Caller, g *group, op *operation, timeout time.Dura
 	for _, i := range op.Accounts {
 		keys = append(keys, fmt.Sprint(g.prefix, i))
 	}
-	op.Call, op.Return = w.clock.Add(1), math.MaxInt64
-	op.Request.ID, op.Request.Others = op.Call, keys[1:]
+	op.Call = w.clock.Add(1)
+	op.Return = math.MaxInt64
+	op.Request.ID = op.Call
+	op.Request.Others = keys[1:]
 	r, err := resultOf(op.invoke(ctx, c, keys[0]))
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -139,7 +143,10 @@ func (w *Workload) call(c rpc.Caller, g *group, op *operation, timeout time.Dura
 	case err == nil && op.Type == sentTransfer:
 		op.Outcome = linearize.Accepted
 	case err == nil:
-		op.Return, op.Seen, op.Refused, entries = w.clock.Add(1), r.Seen, r.Refused, r.Journal
+		op.Return = w.clock.Add(1)
+		op.Seen = r.Seen
+		op.Refused = r.Refused
+		entries = r.Journal
 	case rpc.CodeOf(err) == rpc.Internal || rpc.CodeOf(err) == rpc.InvalidArgument:
 		w.problems = append(w.problems, fmt.Errorf("no fault explains the error of %+v: %w", *op, err))
 	}

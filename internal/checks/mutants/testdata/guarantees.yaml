@@ -320,7 +320,10 @@
   reports: '(kept|week|delay|rate) has'
   edits:
     - file: internal/storage/monitor/timekeeper.go
-      old: next.Offset, next.Changed, k.wrongSince = offset, now, time.Time{}
+      old: |-
+        next.Offset = offset
+        next.Changed = now
+        k.wrongSince = time.Time{}
       new: _ = k.client.Advance(ctx, now.Add(offset))
 
 - name: full-disk-rejects-deletes

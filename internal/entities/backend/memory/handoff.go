@@ -108,7 +108,9 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 			sh.removeLocked(old)
 		}
 		e := sh.addLocked(r.key)
-		e.state, e.rows, e.history = r.state, r.rows, history{r.written, r.base, r.baseCollections, true}
+		e.state = r.state
+		e.rows = r.rows
+		e.history = history{r.written, r.base, r.baseCollections, true}
 		for _, t := range r.ticks {
 			e.armLocked(t)
 		}
@@ -174,9 +176,12 @@ func readRecords(export io.Reader) (records []record, err error) {
 			in.err = rpc.Decode(encoded, &ticks)
 			r.ticks = ticks
 		}
-		r.state.Schema, r.written, r.base = uint32(in.number()), stamp(in.number()), stamp(in.number())
+		r.state.Schema = uint32(in.number())
+		r.written = stamp(in.number())
+		r.base = stamp(in.number())
 		r.state.Position = entityrpc.Position{Epoch: in.number(), Seq: in.number()}
-		r.baseCollections, r.state.Collections = rows.ParseDirectory(in.bytes()), rows.ParseDirectory(in.bytes())
+		r.baseCollections = rows.ParseDirectory(in.bytes())
+		r.state.Collections = rows.ParseDirectory(in.bytes())
 		for key := in.bytes(); key != nil; key = in.bytes() {
 			r.rows.Set(store.Row{Key: string(key), Value: in.bytes()})
 		}

@@ -213,7 +213,9 @@ func (e *entity) Begin(c *backend.Call) (s backend.Snapshot, err error) {
 			return s, backend.ErrTimerGone
 		}
 	}
-	s.State, s.Cache, e.cache = e.state, e.cache, nil
+	s.State = e.state
+	s.Cache = e.cache
+	e.cache = nil
 	if s.Collections != nil {
 		s.Rows = e.rows.Read
 	}
@@ -235,7 +237,8 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 }
 
 func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
-	sh, canceled := e.shard, c.Err()
+	sh := e.shard
+	canceled := c.Err()
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if e.exported {
@@ -269,7 +272,8 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 
 func (e *entity) deleteLocked() {
 	e.cancelTimersLocked()
-	e.state, e.rows = backend.State{}, nil
+	e.state = backend.State{}
+	e.rows = nil
 	e.shard.cfg.Feeds.Advance(e.key, entityrpc.Position{})
 }
 

@@ -32,7 +32,9 @@ type history struct {
 // recordWrite records a write to an entity that had these collections.
 func (h *history) recordWrite(s stamp, before *rows.Directory) {
 	if h.shared {
-		h.base, h.baseCollections, h.shared = h.written, before, false
+		h.base = h.written
+		h.baseCollections = before
+		h.shared = false
 	}
 	h.written = s
 }
@@ -53,7 +55,8 @@ func (sh *shard) mergeLocked(a *node.Arrival, theirs []record) (install []record
 		case own.written == 0 || own.written == other.base: // this copy is absent or an ancestor
 			install = append(install, other)
 		default:
-			install, conflicts = append(install, sh.resolve(own, other)), append(conflicts, other.key)
+			install = append(install, sh.resolve(own, other))
+			conflicts = append(conflicts, other.key)
 		}
 	}
 	for _, key := range conflicts {
@@ -86,7 +89,8 @@ func (b *Backend) resolve(own, other record) (merged record) {
 		if state, err := b.opts.Merge(own.key, newer.state, older.state); err == nil {
 			union := rows.Union(newer.collections(), older.collections())
 			state.Collections = union.Directory
-			merged.state, merged.rows = state, union.Table
+			merged.state = state
+			merged.rows = union.Table
 		} else {
 			b.log.Error().Str("kind", b.cfg.Kind).Str("key", own.key).Str("error", "the state "+err.Message).Msg("cannot merge two copies of an entity; the newer one wins")
 		}

@@ -116,7 +116,8 @@ func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) 
 
 // fire makes the timer's call. After a failure, it retries the tick or skips it.
 func (t *timer) fire() {
-	e, sh := t.entity, t.entity.shard
+	e := t.entity
+	sh := t.entity.shard
 	spec, err := dispatch.Untyped(t.Method)
 	if err == nil {
 		err = dispatch.IsolatedCaller{Caller: sh.cfg.Node}.Invoke(context.Background(), &rpc.Call{

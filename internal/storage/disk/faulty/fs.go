@@ -139,7 +139,8 @@ func (s *FS) Open(name string, flag int) (disk.File, error) {
 // Rename renames a file as a single change. After a power failure both names are as before, or both
 // are as now.
 func (s *FS) Rename(from, to string) error {
-	from, to = filepath.Clean(from), filepath.Clean(to)
+	from = filepath.Clean(from)
+	to = filepath.Clean(to)
 	if err := s.ask(Op{Kind: Rename, Name: to}); err != nil {
 		return err
 	}
@@ -276,7 +277,8 @@ func (s *FS) Put(name string, b []byte) {
 	delete(s.durable, name)
 	if b != nil {
 		node := newInode(slices.Clone(b))
-		s.names[name], s.durable[name] = node, node
+		s.names[name] = node
+		s.durable[name] = node
 	}
 }
 

@@ -182,7 +182,9 @@ func (s *FS) Crash(seed uint64) *FS {
 		}
 	}
 	after := New()
-	after.capacity, after.reserved, after.dirs = s.capacity, maps.Clone(s.reserved), maps.Clone(s.dirs)
+	after.capacity = s.capacity
+	after.reserved = maps.Clone(s.reserved)
+	after.dirs = maps.Clone(s.dirs)
 	// An inode may have two names. A single rename is never half done, but of two renames each may
 	// take effect or not.
 	made := make(map[*inode]*inode)
@@ -192,7 +194,8 @@ func (s *FS) Crash(seed uint64) *FS {
 			made[old] = newInode(old.crash(random))
 			made[old].id = old.id
 		}
-		after.names[name], after.durable[name] = made[old], made[old]
+		after.names[name] = made[old]
+		after.durable[name] = made[old]
 	}
 	return after
 }
@@ -203,7 +206,9 @@ func (s *FS) Kill() *FS {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	after := New()
-	after.capacity, after.reserved, after.dirs = s.capacity, maps.Clone(s.reserved), maps.Clone(s.dirs)
+	after.capacity = s.capacity
+	after.reserved = maps.Clone(s.reserved)
+	after.dirs = maps.Clone(s.dirs)
 	made := make(map[*inode]*inode)
 	move := func(n *inode) *inode {
 		if n != nil && made[n] == nil {
