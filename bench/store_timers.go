@@ -67,8 +67,8 @@ func (c *storeCluster) runTimers(ctx context.Context, o options, pending int, ou
 		return err
 	})
 	pending = perKey * len(c.keys) // rounded down
-	b.names = b.names + perKey
-	b.set = b.set + pending
+	b.names += perKey
+	b.set += pending
 	fmt.Fprintf(out, "\n%d timers are pending, set in %.1f s:\n", pending, time.Since(began).Seconds())
 	fmt.Fprintln(out, c.idle(ctx, "idle-pending", window, 1))
 	b.steady(ctx, "steady-pending", window, func(time.Duration) {})
@@ -97,8 +97,8 @@ func (b *timerBench) steady(ctx context.Context, phase string, d time.Duration, 
 	count := int(d.Seconds() * timerRate)
 	first := b.names
 	began := time.Now()
-	b.names = b.names + count
-	b.set = b.set + count
+	b.names += count
+	b.set += count
 	calls, loading := errgroup.WithContext(ctx)
 	calls.Go(func() error {
 		for i := 0; i < count && loading.Err() == nil; i++ {

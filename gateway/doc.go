@@ -30,11 +30,11 @@
 // This package only wires its internal packages, through which a request passes in this order:
 //
 //   - httpserver limits connections.
-//   - route finds the endpoint, and refuses a client outside its audience. The public listener has only the users' routes.
-//   - auth refuses missing and invalid credentials, and the pages of other origins.
+//   - route finds the endpoint, and runs the checks of auth and quota. The public listener has only the users' routes.
+//   - auth refuses the pages of other origins, and missing or invalid credentials. route then checks the endpoint's audience.
 //   - quota refuses a client over its share of connections, memory, streams or calls.
 //   - rest and socket parse a call into an invoke.Request. operator and openapi serve the other endpoints.
-//   - invoke refuses a user whom the access policy does not allow the call, and makes it.
+//   - invoke checks a user's rate and the access policy, and then makes the call.
 //   - problem writes the error, without the text that a user must not see.
 //
 // # Concurrency

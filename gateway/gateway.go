@@ -36,6 +36,7 @@ func newGateway(n *node.Node, cfg Config, users *usertoken.Verifier) *Gateway {
 		policy:  ext.Policy,
 		budget:  ext.Budget,
 		timeout: ext.Timeout,
+		// A node has one of each, which its gateways share with its entity hosts.
 		catalog: extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 		sinks:   extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) }),
 	}

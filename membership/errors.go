@@ -2,11 +2,11 @@ package membership
 
 import "github.com/meshnode/meshnode/membership/member"
 
-// A node that cannot start or join, and ParseKey, wrap these errors. Compare them with errors.Is.
+// The errors of Join, ParseKey and a node's Start wrap these. Compare them with errors.Is.
 var (
 	// ErrConfig means that the configuration is invalid.
 	ErrConfig = member.ErrConfig
-	// ErrNameTaken means that another live process in the cluster has this node's name.
+	// ErrNameTaken means that another live process in the cluster has this member's name.
 	ErrNameTaken = member.ErrNameTaken
 	// ErrClusterMismatch means that a peer belongs to another cluster.
 	ErrClusterMismatch = member.ErrClusterMismatch
@@ -16,7 +16,7 @@ var (
 	ErrParamsMismatch = member.ErrParamsMismatch
 	// ErrProtocolMismatch means that a peer has another protocol version.
 	ErrProtocolMismatch = member.ErrProtocolMismatch
-	// ErrUnreachable means that this node and its seed, or too many other members, cannot reach
+	// ErrUnreachable means that this member and its seed, or too many other members, cannot reach
 	// each other at their advertised addresses. Joining is retried.
 	ErrUnreachable = member.ErrUnreachable
 	// ErrKey means that a text is not a gossip key.

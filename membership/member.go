@@ -2,13 +2,13 @@ package membership
 
 import "github.com/meshnode/meshnode/membership/member"
 
-// Member is one process of the cluster as this node knows it.
+// Member is one process of the cluster as this member knows it.
 type Member = member.Info
 
 // Snapshot is the set of live members at one moment. It is shared and must not be modified.
 type Snapshot = member.Snapshot
 
-// KnownPeer is a member saved by a previous run of this node.
+// KnownPeer is a member saved by a previous run of this member.
 type KnownPeer = member.KnownPeer
 
 // State is a member's role in serving calls, as published by the member itself.

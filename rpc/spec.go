@@ -90,9 +90,9 @@ type Codec struct {
 	raw      bool
 }
 
-// NewCodec returns the MessagePack codec of T, for values that are neither requests nor replies.
-// Like Encode, it encodes a []byte too. It panics if T cannot be encoded, and names the owner of the
-// type and the type's role in the message.
+// NewCodec returns the MessagePack codec of T, for values that are neither requests nor replies. A []byte is
+// encoded too, instead of being sent unchanged. It panics if T cannot be encoded; owner and role describe T in the
+// panic's text.
 //
 // Unstable: it serves package entity.
 func NewCodec[T any](owner, role string) *Codec {

@@ -20,8 +20,8 @@ import (
 // Unstable: it serves package runner, and any minor version may change it.
 type Control struct{ cluster *Cluster }
 
-// NewControl returns the controls of c. Each node that starts afterwards calls onView with its
-// index before it uses a new view, and passes the cluster-wide tables, which may be the same.
+// NewControl returns the controls of c. Each node that starts afterwards calls onView before it uses a new view. i
+// is its index; old and next are its cluster-wide tables, which may be equal.
 //
 // Unstable: it serves package runner.
 func NewControl(c *Cluster, onView func(i int, old, next *router.Table)) Control {
@@ -87,13 +87,13 @@ func (c *Cluster) runExtra(host *simnet.Host, salt uint64, cfg node.Config, run 
 	c.mu.Lock()
 	cfg.Seeds = c.seedsLocked(extra)
 	c.mu.Unlock()
-	cfg.Bind, cfg.Network = hostPort(host.Addr()), host.Boot()
+	cfg.Bind = hostPort(host.Addr())
 	cfg.Profile = c.cfg.Profile
 	cfg.Table = c.cfg.Table
 	cfg.Logger = c.cfg.Logger
 	hooks := c.hooks(extra)
 	hooks.Published = nil
-	cfg.Network = simhook.Network{Network: cfg.Network, Seed: c.cfg.Seed*1_000_003 + salt, Hooks: hooks}
+	cfg.Network = simhook.Network{Network: host.Boot(), Seed: c.cfg.Seed*1_000_003 + salt, Hooks: hooks}
 	n, err := node.New(cfg)
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ func (f HandlerFunc) ServeCall(in *Incoming) { f(in) }
 
 // Inliner is a Handler that knows which calls never block. Unless the write queue is congested,
 // such single-frame calls run on the connection's reader, which reads no other frame meanwhile.
-// It recovers the panics of application code itself.
+// An Inliner must recover the panics of application code itself.
 //
 // Unstable: it serves package node.
 type Inliner interface {
@@ -46,9 +46,13 @@ type Incoming struct {
 	Deadline time.Time  // the caller's deadline; zero: none
 	// Arrived is when the call's first frame was read.
 	Arrived time.Time
-	Found   any // Unstable: an Inliner's cache; may be left over from an earlier call
-	// Unstable: Scratch lets an Inliner reuse a value across the inline calls of a connection. It may be
-	// reset to nil between calls.
+
+	// Unstable: the next two fields serve an Inliner.
+
+	// Found caches its method lookup, and may be left over from an earlier call.
+	Found any
+	// Scratch lets it reuse a value across the inline calls of a connection. It may be reset to nil
+	// between calls.
 	Scratch any
 
 	conn *Conn

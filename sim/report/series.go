@@ -39,7 +39,7 @@ func loadPlot(f frame, load map[string][]int) *plot {
 		for i := range copy(rates, numbers(load[name])) {
 			rates[i] /= scenario.LoadStep
 			busiest[i] = max(busiest[i], rates[i])
-			mean[i] = mean[i] + rates[i]/float64(len(load))
+			mean[i] += rates[i] / float64(len(load))
 		}
 		if len(load) <= maxLoadCurves {
 			g.curves = append(g.curves, curve{name, "c1 thin", rates})

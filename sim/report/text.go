@@ -228,11 +228,11 @@ func wrap(text string, columns int) []string {
 			line, width = "", 0
 		}
 		if width > 0 {
-			line = line + " "
-			width = width + 1
+			line += " "
+			width++
 		}
-		line = line + word
-		width = width + long
+		line += word
+		width += long
 	}
 	return append(lines, line)
 }

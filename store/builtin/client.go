@@ -204,8 +204,8 @@ func (s *Store) send(ctx context.Context, to target, request []byte) ([]byte, er
 	if to.Leader == s.node.Name() {
 		return s.execute(ctx, to.Group, request)
 	}
-	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
 	frame := s.newFrame(to, request)
+	// A read is repeated on a stream if its reply is too large. A claim cannot be, so it starts on one.
 	useStream := state.OpOf(request) == state.Claim
 	reply, err := decodeReply(s.mesh.call(ctx, to.node(), frame, useStream))
 	if errors.Is(err, errTooLarge) {

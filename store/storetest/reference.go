@@ -127,7 +127,7 @@ func (ref reference) claim() (ids []string) {
 	for _, e := range ref {
 		for i := range e.messages {
 			if m := &e.messages[i]; m.Status == store.Pending && m.Delay == 0 && !e.blocked(i) {
-				m.Attempts = m.Attempts + 1
+				m.Attempts++
 				m.Claimed = true
 				m.Delay = 1
 				ids = append(ids, m.ID)

@@ -137,13 +137,13 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number := func(key byte, v uint64) {
 		if v != 0 {
 			dst = AppendUint(append(dst, key), v)
-			n = n + 1
+			n++
 		}
 	}
 	text := func(key byte, b []byte) {
 		if len(b) > 0 {
 			dst = appendBytes(append(dst, key), b)
-			n = n + 1
+			n++
 		}
 	}
 	if timeout > 0 { // rounded up, so that a short remaining time does not arrive as no deadline

@@ -33,11 +33,11 @@ type Config struct {
 	Tokens       []Token
 	Certificates bool                // a verified TLS certificate is a credential
 	Users        *usertoken.Verifier // nil if no users are accepted
-	// RefuseProxies requires a token of the requests that come through a proxy, even if Required is false.
+	// RefuseProxies rejects a proxied request without a token, even if Required is false.
 	RefuseProxies bool
 
 	Origins         []string // of the pages that may make cross-origin requests
-	LoopbackOrigins bool     // so may all pages on localhost
+	LoopbackOrigins bool     // also allows every page on localhost
 	// TrustOrigins lets the pages of Origins do without a user's token, for development without sign-in.
 	TrustOrigins bool
 
@@ -116,13 +116,13 @@ func (a *Authenticator) Authenticate(ctx context.Context, c Credentials) (Princi
 	return who, err
 }
 
-// identify lets a JWT alone decide. Of another token and a certificate, the higher role applies, and on a tie the
-// certificate.
+// identify returns the sender. A user's JWT takes precedence over a certificate. If there is both an API token and
+// a certificate, the one with the higher role applies, and on a tie the certificate.
 func (a *Authenticator) identify(ctx context.Context, c *Credentials) (Principal, error) {
 	token := a.tokens.find(c.Token)
 	fromUsersPage := a.isUsersPage(c)
 	switch {
-	case token != nil:
+	case token != nil: // a known token, which is compared with the certificate below
 	case a.isJWT(c.Token):
 		return a.identifyUser(ctx, c.Token)
 	case fromUsersPage:

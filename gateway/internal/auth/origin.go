@@ -71,8 +71,8 @@ func (a *Authenticator) isSafeHost(host string) bool {
 		return true
 	}
 	suffix, icann := publicsuffix.PublicSuffix(name)
-	publicSuffix := icann || strings.Contains(suffix, ".")
-	registrable := publicSuffix && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
+	hasPublicSuffix := icann || strings.Contains(suffix, ".")
+	registrable := hasPublicSuffix && strings.Contains(name, ".") && !strings.HasSuffix(name, ".home.arpa")
 	if !registrable {
 		return true
 	}

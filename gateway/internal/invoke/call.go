@@ -19,11 +19,11 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Result is what a call yields. All but Reply is also valid if the call has failed.
+// Result is the outcome of a call. Only Reply is invalid if the call has failed.
 type Result struct {
 	Reply []byte // empty if it is absent
-	// StoreTime is the store's time in Unix seconds if the client's call id had to be replaced, or "". Without it,
-	// the retries of the client's next calls could not be deduplicated.
+	// StoreTime is the store's time in Unix seconds if the node had to replace the client's call id, or "". The
+	// client needs it to give later ids a valid expiry.
 	StoreTime string
 
 	call *rpc.Call // nil if no call was made

@@ -31,6 +31,7 @@ func checkEntity(kind, key string) error {
 
 // requireKind fails if no node hosts the kind. It lets users pass, who must not learn which kinds exist.
 func (v *Invoker) requireKind(ctx context.Context, who *auth.Principal, kind string) error {
+	// The catalog finds a kind by the name of a method, and any method name will do.
 	if who.IsUser() || v.Catalog.KindOf(ctx, kind+".X") != nil {
 		return nil
 	}

@@ -1,7 +1,7 @@
 // Package invoke makes calls and subscriptions on behalf of clients, whichever protocol they speak.
 //
-// Packages rest and socket fill in a Request. Invoker.Admit refuses a user who is over their rate, or whom the
-// access policy does not allow the method and key. Only what it has admitted can be called.
+// Packages rest and socket fill in a Request. Invoker.Admit refuses a user's call if it exceeds their rate, or if
+// the access policy denies it. Only an admitted Request can be called.
 package invoke
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Subscription is a client's wish to follow the events of an entity.
+// Subscription is an admitted request for the events of an entity.
 //
 // Invariant: only AdmitSubscription creates one.
 type Subscription struct {
@@ -28,6 +28,7 @@ func (v *Invoker) AdmitSubscription(who *auth.Principal, kind, key string) (*Sub
 	if err := checkEntity(kind, key); err != nil {
 		return nil, err
 	}
+	// Not entityrpc.Of(kind), which would declare methods for a request that may be refused.
 	if err := v.admit(who, kind+".WatchEvents", key); err != nil {
 		return nil, err
 	}
@@ -55,7 +56,8 @@ func (v *Invoker) Subscribe(ctx context.Context, who *auth.Principal, sub *Subsc
 	return nil
 }
 
-// Notice is what a subscriber receives: an event, a gap, a change of the presence set, or that it is open.
+// Notice is what a subscriber receives: an event, a gap, a change of the presence set, or the confirmation that
+// the subscription is open.
 type Notice struct {
 	Type      string          `json:"type,omitempty"`
 	ID        string          `json:"id,omitempty"`

@@ -18,6 +18,7 @@ import (
 const (
 	helloTimeout = 5 * time.Second
 	maxHello     = 16 << 10 // bytes in the first line
+	maxEnvelope  = maxHello // bytes of a call's line outside its request
 )
 
 // hello reads the first line, authenticates the client, and charges the socket to it.

@@ -34,8 +34,8 @@ func (s *socket) leaveLaneLocked(op *operation) {
 	}
 }
 
-// awaitTurn waits for the earlier methods of the lane. Queries join it too, and leave it here, because the
-// reader must not wait for the catalog.
+// awaitTurn waits for the earlier methods of the lane. A query leaves the lane here without waiting. It joined
+// only because the reader cannot tell queries from methods without waiting for the catalog.
 func (s *socket) awaitTurn(op *operation, method string) error {
 	switch {
 	case s.Invoker.IsQuery(op.ctx, method):

@@ -43,7 +43,7 @@ type clientLine struct {
 // read handles the lines after the hello, and returns the reason to close the socket.
 func (s *socket) read() error {
 	for {
-		limit := s.Quotas.MaxRequest(s.who.Load().Owner) + maxHello // with room for the rest of a call
+		limit := s.Quotas.MaxRequest(s.who.Load().Owner) + maxEnvelope
 		text, err := s.readLine(limit)
 		if err := cmp.Or(err, s.ctx.Err()); err != nil {
 			return err

@@ -1,5 +1,5 @@
-// Package inbound lets the handlers of this module tell the node what an application's handlers
-// cannot: that they queue calls by key or deduplicate them, and how a call is progressing.
+// Package inbound lets this module's handlers declare that they queue or deduplicate calls, and report a call's
+// progress to the node.
 package inbound
 
 import (
@@ -44,39 +44,39 @@ func (c Call) Refused() bool { return c.state.Refused() }
 // Relayed reports whether this node serves the call for its key's owner; see outbound.Relay.
 func (c Call) Relayed() bool { return c.state.Relayed }
 
-// Waiting reports that the call waits behind others. The sender's next call may proceed, and this
+// MarkWaiting records that the call waits behind others. The sender's next call may proceed, and this
 // one no longer counts for adaptive admission.
-func (c Call) Waiting() {
+func (c Call) MarkWaiting() {
 	if q := c.state.Queued; q != nil {
 		q.Waiting()
 	}
 }
 
-// Running reports that the call has acquired its key, with or without waiting. The sender's next
+// MarkRunning records that the call has acquired its key, with or without waiting. The sender's next
 // call may proceed.
-func (c Call) Running() {
+func (c Call) MarkRunning() {
 	if q := c.state.Queued; q != nil {
 		q.Running()
 	}
 }
 
-// Executed reports that the call has an outcome. A one-way call that fails without one counts as
+// MarkExecuted records that the call has an outcome. A one-way call that fails without one counts as
 // dropped.
-func (c Call) Executed() {
+func (c Call) MarkExecuted() {
 	if q := c.state.Queued; q != nil {
 		q.Executed()
 	}
 }
 
-// AddWaited reports that the handler has been idle for d, which is therefore not load on the node.
+// AddWaited records that the handler has been idle for d, which is therefore not load on the node.
 func (c Call) AddWaited(d time.Duration) { c.state.Waited += d }
 
-// SetWaited is AddWaited for the whole of the call's idle time. It replaces earlier reports.
+// SetWaited is AddWaited for the whole of the call's idle time. It replaces earlier values.
 func (c Call) SetWaited(d time.Duration) { c.state.Waited = d }
 
-// Counted reports that the handler itself adds the call to the hot keys.
-func (c Call) Counted() { c.state.Counted = true }
+// MarkCounted records that the handler itself adds the call to the hot keys.
+func (c Call) MarkCounted() { c.state.Counted = true }
 
-// SetConsumed reports whether the handler has completed the stored message that the call delivers.
+// SetConsumed records whether the handler has completed the stored message that the call delivers.
 // The sender reads it with outbound.Consumed.
 func (c Call) SetConsumed(consumed bool) { c.state.Consumed = consumed }

@@ -1,5 +1,5 @@
-// Package outbound lets the callers in this module ask for what an application's callers cannot: to
-// choose a call's id, to observe its attempts, and to learn more about its outcome.
+// Package outbound has the call options that only this module may use: choose a call's id, observe its attempts,
+// and inspect its outcome.
 package outbound
 
 import (
@@ -48,7 +48,8 @@ func Reached(call *rpc.Call) bool { return rpcstate.OfCall(call).Reached() }
 // the call delivers.
 func Consumed(call *rpc.Call) bool { return rpcstate.OfCall(call).Consumed }
 
-// IsDeadLetter reports whether Await has returned the error of its message, and not its own.
+// IsDeadLetter reports whether e, which Await returned, is the error of the message rather than a failure of
+// Await.
 func IsDeadLetter(e *rpc.Error) bool { return rpcstate.OfError(e).DeadLetter }
 
 // IsUnanswered reports whether e forbids a retry only because the call's outcome is unknown.

@@ -61,7 +61,8 @@ func IsPublic(e *rpc.Error) bool {
 // IsHidden reports whether e has been hidden, as opposed to being public or undecided.
 func IsHidden(e *rpc.Error) bool { return rpcstate.OfError(e).Visibility == rpcstate.Hidden }
 
-// Restore sets what IsPublic has reported on a new e, which was decoded from the wire or the store.
+// Restore marks e as public or hidden. e must not be shared yet: it is new, or was just decoded from the wire or
+// the store.
 func Restore(e *rpc.Error, public bool) {
 	rpcstate.OfError(e).Visibility = rpcstate.Hidden
 	if public {
@@ -69,8 +70,8 @@ func Restore(e *rpc.Error, public bool) {
 	}
 }
 
-// Hiding returns a registrar for the mesh's own handlers, which hides their errors. The server takes the errors of
-// other handlers for the application's, except in the namespace mesh.
+// Hiding returns a registrar that hides the errors of its handlers. Use it for the mesh's own handlers outside the
+// namespace mesh, whose errors the server would otherwise treat as the application's.
 func Hiding(r rpc.Registrar) rpc.Registrar { return hiding{r} }
 
 type hiding struct{ rpc.Registrar }

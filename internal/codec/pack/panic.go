@@ -72,7 +72,7 @@ func (n *node) locate(b []byte, err error) error {
 		}
 		last = b[:size]
 		b = b[size:]
-		count = count + 1
+		count++
 	}
 	switch {
 	case isMap && count%2 == 0:

@@ -16,6 +16,7 @@ const (
 	// A handler retains its unfinished replies until they are idle for retainFor, or exceed retainBytes.
 	retainFor   = 30 * time.Second
 	retainBytes = 64 << 20
+	// maxRestarts is how often Call starts again because the key has moved between two parts.
 	maxRestarts = 3
 )
 
@@ -50,7 +51,7 @@ func (m Large[Req, Reply]) Call(ctx context.Context, c rpc.Caller, req *Req, opt
 		}
 		if id, data = p.ID, append(data, p.Data...); len(p.Data) == 0 {
 			data = nil
-			restarts = restarts + 1
+			restarts++
 		} else if id == "" {
 			reply := new(Reply)
 			return reply, rpc.Decode(data, reply)
@@ -104,7 +105,7 @@ func (r *replies) cut(id string, data []byte, offset uint) *part {
 		r.removeLocked(0)
 	}
 	r.all = append(r.all, retained{id, data, time.AfterFunc(retainFor, func() { r.take(id) })})
-	r.size = r.size + len(data)
+	r.size += len(data)
 	return &part{rest[:r.partSize], id}
 }
 
@@ -122,6 +123,6 @@ func (r *replies) removeLocked(i int) []byte {
 	x := r.all[i]
 	x.expiry.Stop()
 	r.all = slices.Delete(r.all, i, i+1)
-	r.size = r.size - len(x.data)
+	r.size -= len(x.data)
 	return x.data
 }

@@ -33,9 +33,9 @@ type batch struct {
 	// queued is nil in the batch of a Read. Only the batch's goroutine changes its txns.
 	queued *queuedBatch
 
-	// locked guards the fields below, and those of the running Txn. It is not a mutex, because it is held during
+	// semaphore guards the fields below, and those of the running Txn. It is not a mutex, because it is held during
 	// commits, and virtual time cannot advance while a goroutine waits for a mutex.
-	locked    chan struct{}
+	semaphore chan struct{}
 	workspace *durable.Workspace
 	// loans are those that still have entities.
 	loans []*loan
@@ -51,13 +51,13 @@ func (s *Service) newBatch(queued *queuedBatch) *batch {
 	return &batch{
 		Service:   s,
 		queued:    queued,
-		locked:    make(chan struct{}, 1),
+		semaphore: make(chan struct{}, 1),
 		workspace: durable.NewWorkspace(s.store),
 	}
 }
 
-func (b *batch) lock()   { b.locked <- struct{}{} }
-func (b *batch) unlock() { <-b.locked }
+func (b *batch) lock()   { b.semaphore <- struct{}{} }
+func (b *batch) unlock() { <-b.semaphore }
 
 // start runs each batch on a goroutine of its own.
 func (s *Service) start(batches []*queuedBatch) {
@@ -102,7 +102,7 @@ func (b *batch) run() {
 
 func failAll(txns []*Txn, err error) {
 	for _, t := range txns {
-		t.begin(err)
+		t.wake(err)
 	}
 }
 
@@ -194,7 +194,7 @@ func (b *batch) runAll() (rest []*Txn) {
 		rest = rest[1:]
 
 		t.batch = b
-		running := t.begin(nil)
+		running := t.wake(nil)
 		for running {
 			select {
 			case <-t.ended:

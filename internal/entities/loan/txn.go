@@ -86,7 +86,8 @@ func awaitRetry(c *backend.Call, cause error, retries int) bool {
 	return durable.BackOff(c, retries)
 }
 
-// enqueue starts a transaction, or makes it wait for a batch. It returns false if maxQueued wait for that already.
+// enqueue starts a transaction, or makes it wait for a batch. It returns false if maxQueued transactions already
+// wait for that batch.
 func (s *Service) enqueue(t *Txn, maxQueued int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,8 +143,9 @@ func (s *Service) Read(c *backend.Call, entities []store.EntityID, use func(*Txn
 // abandoned reports whether the call has timed out or was canceled.
 func (t *Txn) abandoned() bool { return t.call.Err() != nil }
 
-// begin lets Begin return, and reports whether it was still waiting.
-func (t *Txn) begin(err error) bool {
+// wake passes err to the waiting Begin, and reports whether it was still waiting. nil gives the transaction its
+// turn.
+func (t *Txn) wake(err error) bool {
 	select {
 	case t.begun <- err:
 		return true
@@ -152,8 +154,8 @@ func (t *Txn) begin(err error) bool {
 	}
 }
 
-// locked runs f under the batch's lock, unless the transaction cannot commit any more.
-func (t *Txn) locked(f func(*durable.Workspace) error) error {
+// withLock runs f under the batch's lock, unless the transaction cannot commit any more.
+func (t *Txn) withLock(f func(*durable.Workspace) error) error {
 	t.batch.lock()
 	defer t.batch.unlock()
 	if t.closed || t.batch.failed {
@@ -164,7 +166,7 @@ func (t *Txn) locked(f func(*durable.Workspace) error) error {
 
 // Snapshot returns the input for the run c of one of the entities. It includes what is staged.
 func (t *Txn) Snapshot(id store.EntityID, c *backend.Call) (s backend.Snapshot, err error) {
-	err = t.locked(func(w *durable.Workspace) error {
+	err = t.withLock(func(w *durable.Workspace) error {
 		s = w.Snapshot(&t.draft, id, c)
 		return nil
 	})
@@ -177,7 +179,7 @@ func (t *Txn) Snapshot(id store.EntityID, c *backend.Call) (s backend.Snapshot, 
 // lockedRows makes a source of rows take the batch's lock, because it reads the workspace.
 func (t *Txn) lockedRows(source rows.Source) rows.Source {
 	return func(q store.RowQuery) (page rows.Page, err error) {
-		err = t.locked(func(*durable.Workspace) (err error) {
+		err = t.withLock(func(*durable.Workspace) (err error) {
 			page, err = source(q)
 			return err
 		})
@@ -187,7 +189,7 @@ func (t *Txn) lockedRows(source rows.Source) rows.Source {
 
 // AwaitCommits commits the earlier transactions of the batch, and returns an entity's version.
 func (t *Txn) AwaitCommits(id store.EntityID) (version store.Version, err error) {
-	err = t.locked(func(w *durable.Workspace) error {
+	err = t.withLock(func(w *durable.Workspace) error {
 		err := t.batch.flushEarly()
 		version = w.Version(id)
 		return err
@@ -197,12 +199,12 @@ func (t *Txn) AwaitCommits(id store.EntityID) (version store.Version, err error)
 
 // Stage adds the effects and the transient events of a participant's run, or fails with backend.InvalidEffects.
 func (t *Txn) Stage(id store.EntityID, c *backend.Call, effects *backend.Effects, emitted [][]byte) error {
-	return t.locked(func(w *durable.Workspace) error { return w.Stage(&t.draft, id, c, effects, emitted) })
+	return t.withLock(func(w *durable.Workspace) error { return w.Stage(&t.draft, id, c, effects, emitted) })
 }
 
 // EachSchema reports the schemas of the participants, unless the transaction has ended.
 func (t *Txn) EachSchema(visit func(kind string, schema uint32)) {
-	_ = t.locked(func(w *durable.Workspace) error {
+	_ = t.withLock(func(w *durable.Workspace) error {
 		for _, id := range t.entities[1:] {
 			visit(id.Kind, w.Schema(id))
 		}
@@ -212,7 +214,7 @@ func (t *Txn) EachSchema(visit func(kind string, schema uint32)) {
 
 // Emit sends a transient event of the called entity to its lender at once.
 func (t *Txn) Emit(event []byte) error {
-	return t.locked(func(w *durable.Workspace) error {
+	return t.withLock(func(w *durable.Workspace) error {
 		w.Emit(t.entities[0], event)
 		t.batch.settle(t.batch.borrowed())
 		return nil
@@ -221,7 +223,7 @@ func (t *Txn) Emit(event []byte) error {
 
 // Discard drops what is staged.
 func (t *Txn) Discard() {
-	_ = t.locked(func(*durable.Workspace) error {
+	_ = t.withLock(func(*durable.Workspace) error {
 		t.draft.Discard()
 		return nil
 	})
@@ -229,14 +231,15 @@ func (t *Txn) Discard() {
 
 // Verify proves that the copies of all entities are current, for a handler that cannot run again.
 func (t *Txn) Verify() error {
-	return t.locked(func(w *durable.Workspace) error {
+	return t.withLock(func(w *durable.Workspace) error {
 		w.Check(t.entities)
 		t.batch.nextCommit()
 		return t.batch.flushEarly()
 	})
 }
 
-// CommitReadOnly is Commit for a query. Like a failed run, that checks what it has read, and consumes no message.
+// CommitReadOnly is Commit for a query. It commits as a failed run does: it checks the versions that were read,
+// and consumes no message.
 func (t *Txn) CommitReadOnly() (*backend.Pending, error) {
 	return t.Commit(&backend.Effects{Outcome: backend.Outcome{Err: new(rpc.Error)}})
 }
@@ -251,7 +254,7 @@ func (t *Txn) Commit(effects *backend.Effects) (pending *backend.Pending, err er
 		t.Discard()
 	}
 
-	err = t.locked(func(w *durable.Workspace) error {
+	err = t.withLock(func(w *durable.Workspace) error {
 		if err := w.Stage(&t.draft, t.entities[0], t.call, effects, nil); err != nil {
 			return err
 		}

@@ -68,7 +68,10 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	if !ok || !info.Keyed {
 		return rpc.Errorf(rpc.InvalidArgument, "a call of %s needs the key of the entity", k.cfg.Name)
 	}
-	c.Context, c.Info, c.Key, c.Streamed = ctx, info, info.Key(), chunks.Wanted(info)
+	c.Context = ctx
+	c.Info = info
+	c.Key = info.Key()
+	c.Streamed = chunks.Wanted(info)
 	if k.cfg.Durable {
 		c.Trace = txntrace.From(ctx)
 	}
@@ -135,7 +138,7 @@ func (c *call) transact() (_ any, err error) {
 	if err != nil {
 		return nil, c.failure(err)
 	}
-	inbound.Of(c.Info).Executed()
+	inbound.Of(c.Info).MarkExecuted()
 	if out.Err != nil {
 		return nil, out.Err
 	}
@@ -246,7 +249,7 @@ func (c *call) begin() (err error) {
 		return err
 	}
 	if c.reportsProgress() {
-		inbound.Of(c.Info).Running()
+		inbound.Of(c.Info).MarkRunning()
 	}
 	if r := c.run; r.txn != nil {
 		r.input, err = r.txn.Snapshot(c.entityID(), &c.Call)
@@ -303,7 +306,7 @@ func (c *call) reportsProgress() bool { return !c.machine.oneWay || !c.borrows()
 
 func (c *call) reportWaiting() {
 	if c.reportsProgress() {
-		inbound.Of(c.Info).Waiting()
+		inbound.Of(c.Info).MarkWaiting()
 	}
 }
 

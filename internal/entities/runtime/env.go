@@ -13,8 +13,7 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Env is what a Host needs from its node beyond the public API. entity.NewHost fills it, and the
-// Host passes each of its parts the fields that it uses.
+// Env is what a Host needs from its node beyond the public API. entity.NewHost fills it in.
 type Env struct {
 	Lifetime    context.Context // done when the node closes
 	MaxBody     int             // of a request or reply, in bytes

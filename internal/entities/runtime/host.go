@@ -46,7 +46,7 @@ type Host struct {
 	loans     *loan.Service       // nil without a store
 	relays    *relay.Service      // nil without a store
 	retention time.Duration
-	byName    sync.Map // of the kinds
+	byName    sync.Map // kind name → *Kind
 	methods   sync.Map // full name → *Method, from Kind.Handle
 
 	mu    sync.Mutex
@@ -116,9 +116,19 @@ func (h *Host) durableBackend(kind string) (b *durable.Backend) {
 // stats counts the calls of one kind.
 type stats struct {
 	backend.Stats
-	queries, emitted, rejected, shed, rollbacks, deduplicated, relayed, stateErrors, rowsWritten, rowErrors atomic.Uint64
 
-	subscriptionsDenied, presenceRejected atomic.Uint64
+	queries             atomic.Uint64
+	emitted             atomic.Uint64
+	rejected            atomic.Uint64
+	shed                atomic.Uint64
+	rollbacks           atomic.Uint64
+	deduplicated        atomic.Uint64
+	relayed             atomic.Uint64
+	stateErrors         atomic.Uint64
+	rowsWritten         atomic.Uint64
+	rowErrors           atomic.Uint64
+	subscriptionsDenied atomic.Uint64
+	presenceRejected    atomic.Uint64
 }
 
 func (h *Host) collect(s *metrics.Sink) {

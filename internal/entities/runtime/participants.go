@@ -21,9 +21,10 @@ import (
 const (
 	maxParticipants = 100
 	maxListed       = 1000 // keys in one field, with repetitions
-	// How often a query with participants tries to do without loans: usually, and if a handler has made it.
+	// optimisticReads is how often a query with participants tries without loans, before it borrows them.
 	optimisticReads = 2
-	handlerReads    = 5
+	// handlerReads replaces it for a query that a handler makes, which fails instead of borrowing.
+	handlerReads = 5
 )
 
 // transaction is a run's share in a transaction with participants.

@@ -122,7 +122,8 @@ func (s *Steps) Add(step Step) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if step.Ended = time.Now(); len(s.all) < maxSteps {
+	step.Ended = time.Now()
+	if len(s.all) < maxSteps {
 		s.all = append(s.all, step)
 	}
 }

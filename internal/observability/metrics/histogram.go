@@ -27,10 +27,9 @@ const (
 	// Buckets is the number of buckets in a histogram. The last one counts all durations above
 	// about 215 s.
 	Buckets = 1 + octaves*perOctave
-	// firstClassic and lastClassic are log2 of the lowest and highest upper bound of a classic
-	// bucket in seconds: 15 µs and 64 s.
-	firstClassic = -16
-	lastClassic  = 6
+	// The lowest and the highest upper bound of a classic bucket, as log2 of seconds.
+	firstClassic = -16 // 15 µs
+	lastClassic  = 6   // 64 s
 )
 
 // The float64 mantissas of 2^(1/4), 2^(2/4) and 2^(3/4).

@@ -66,7 +66,7 @@ func (p *Poller) rolloutOf(want admin.Rollout, shares []adminrpc.ShareInfo, serv
 		}
 		if s.Canary { // known from gossip, even if the member is silent
 			name = want.Version
-			canaries = canaries + s.Weight
+			canaries += s.Weight
 		} else {
 			others += s.Weight
 		}

@@ -29,7 +29,7 @@ func (re *restorer) add(ctx context.Context, item store.Item) (err error) {
 		err = re.flush(ctx)
 	}
 	re.batch = append(re.batch, item)
-	re.size = re.size + size
+	re.size += size
 	return err
 }
 

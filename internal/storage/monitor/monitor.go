@@ -23,9 +23,8 @@ import (
 )
 
 const (
-	// The pauses between checks, once the store has answered, and before.
-	checkInterval = time.Second
-	firstInterval = 200 * time.Millisecond
+	checkInterval = time.Second            // between checks, once the store has answered
+	firstInterval = 200 * time.Millisecond // between checks, until the store first answers
 	// A node gives up its keys after its checks have failed for downAfter, which outlasts a failover. It
 	// takes them back after they have passed for upAfter.
 	downAfter = 3 * time.Second

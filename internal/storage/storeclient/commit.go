@@ -40,7 +40,7 @@ func (c *Client) prepare(from *batcher[Job], queued []Job) ([]Job, []store.Txn) 
 		} else {
 			jobs = append(jobs, job)
 			txns = append(txns, txn)
-			total = total + size
+			total += size
 		}
 	}
 	return jobs, txns

@@ -12,9 +12,10 @@ const (
 	// A transaction or a read is large from largeBytes on. Large ones have their own batches, because all
 	// members of a batch wait for the slowest.
 	largeBytes = 256 << 10
-	// These are the numbers of bytes that take a store about as long as one more row or message.
+	// writeCost is the number of bytes that take a store about as long to write as one more row or message.
 	writeCost = 2 << 10
-	readCost  = 256
+	// readCost is the same for reading.
+	readCost = 256
 
 	// largeTTL is how long after a large read similar ones are expected to be large.
 	largeTTL      = time.Minute

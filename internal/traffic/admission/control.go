@@ -136,8 +136,8 @@ func (l *Limiter) collectLocked(light bool) (ratio float64, typical time.Duratio
 			c.known = true
 			l.trusted = l.trusted && light
 		case c.known:
-			excess = excess + (mean-c.baseline)*n
-			known = known + n
+			excess += (mean - c.baseline) * n
+			known += n
 			if n >= minClassCalls && light || n >= minWindowCalls && mean < c.baseline-noiseMargin {
 				c.baseline += learningRate * (mean - c.baseline)
 			}
@@ -212,7 +212,9 @@ func (l *Limiter) probeBoundLocked() int { return max(int(l.limit)/lightDivisor,
 
 // beginProbeLocked restricts all but critical calls to a part of the limit.
 func (l *Limiter) beginProbeLocked(now time.Duration) {
-	l.stage, l.probed, l.probeTimeout = draining, now, l.probeTimeoutLocked()
+	l.probeTimeout = l.probeTimeoutLocked()
+	l.stage = draining
+	l.probed = now
 	l.probes++
 	bound := int64(l.probeBoundLocked())
 	l.bounds[Default].Store(bound)

@@ -111,9 +111,9 @@ func (s *Sketch) Add(now time.Duration, key string, call Call) {
 		c.keys[k.Key] = k
 	}
 	weight := uint64(1) << shift
-	c.calls = c.calls + weight
-	k.Calls = k.Calls + float64(weight)
-	k.Busy = k.Busy + float64(weight)*call.Took.Seconds()
+	c.calls += weight
+	k.Calls += float64(weight)
+	k.Busy += float64(weight) * call.Took.Seconds()
 	for _, meter := range s.meters {
 		if meter != nil {
 			meter.Add(now, call.Partition, call.Load, float64(weight))
@@ -214,8 +214,8 @@ func Merge(entries []Key) []Key {
 			if sum.Calls > e.Calls {
 				e.Node = sum.Node
 			}
-			e.Calls = e.Calls + sum.Calls
-			e.Busy = e.Busy + sum.Busy
+			e.Calls += sum.Calls
+			e.Busy += sum.Busy
 		}
 		services[e.Service][e.Key] = &e
 	}

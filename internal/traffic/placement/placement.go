@@ -173,7 +173,7 @@ func (s Set) Merge(records ...Record) (Set, error) {
 		e := entry{r, xxhash.Sum64(text)}
 		if old := next.entries[at]; cmp.Or(cmp.Compare(e.Counter, old.Counter), cmp.Compare(e.Author, old.Author), cmp.Compare(e.hash, old.hash)) > 0 {
 			next.entries[at] = e
-			next.digest = next.digest ^ old.hash ^ e.hash
+			next.digest ^= old.hash ^ e.hash
 		}
 		if len(next.entries) > MaxRecords {
 			return s, fmt.Errorf("placement: more than %d plans and rollouts", MaxRecords)

@@ -58,8 +58,8 @@ func (r *Report) busy() bool {
 	calls := r.Rest.Calls
 	nanos := r.Rest.Calls * math.Exp(r.LogTime)
 	for _, u := range r.Listed {
-		calls = calls + u.Calls
-		nanos = nanos + u.Calls*math.Exp(u.LogTime)
+		calls += u.Calls
+		nanos += u.Calls * math.Exp(u.LogTime)
 	}
 	return calls >= 10 || nanos >= 1e8
 }
@@ -91,8 +91,8 @@ func (m *Meter) Add(now time.Duration, partition uint32, took time.Duration, wei
 	c.calls[(now-m.began)*3/m.window] += weight
 	c.samples++
 	if took >= 0 {
-		c.timed = c.timed + 1
-		c.logTimes = c.logTimes + math.Log(float64(took+callOverhead))
+		c.timed++
+		c.logTimes += math.Log(float64(took + callOverhead))
 	}
 	m.cells[partition] = c
 }
@@ -130,8 +130,8 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 		default:
 			r.Rest.Bytes += u.Bytes
 			if u.Calls > 0 {
-				r.Rest.Calls = r.Rest.Calls + u.Calls
-				r.Rest.Samples = r.Rest.Samples + u.Samples
+				r.Rest.Calls += u.Calls
+				r.Rest.Samples += u.Samples
 			}
 			continue
 		}

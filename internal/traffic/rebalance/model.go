@@ -108,15 +108,15 @@ func (m *model) divide(canary bool) {
 	slices.SortStableFunc(side, func(a, b *member) int { return cmp.Compare(b.Weight, a.Weight) })
 	var load, weight float64
 	for _, one := range side {
-		load = load + one.load
-		weight = weight + one.Weight
+		load += one.load
+		weight += one.Weight
 	}
 	free := side
 	for _, p := range m.listed {
 		if p.owner.canary == canary && len(free) > 1 && p.samples >= minMoveSamples && p.load > load/weight*free[0].Weight {
 			p.hot = true
-			load = load - p.load
-			weight = weight - free[0].Weight
+			load -= p.load
+			weight -= free[0].Weight
 			free = free[1:]
 		}
 	}
@@ -152,8 +152,8 @@ func (m *model) relativeLoads() map[string]float64 {
 	total := 0.0
 	for _, one := range m.members {
 		if one.reported {
-			weight = weight + one.Weight
-			total = total + one.load
+			weight += one.Weight
+			total += one.load
 		}
 	}
 	for _, one := range m.members {

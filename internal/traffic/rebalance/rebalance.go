@@ -162,8 +162,8 @@ func (r *round) affords(partitions int, bytes float64) bool {
 func (r *round) move(p *partition, to *member) {
 	if to != p.owner {
 		p.owner.load, to.load, p.owner = p.owner.load-p.load, to.load+p.load, to
-		r.out.Moved = r.out.Moved + 1
-		r.out.Bytes = r.out.Bytes + int64(p.bytes)
+		r.out.Moved++
+		r.out.Bytes += int64(p.bytes)
 	}
 }
 
@@ -246,7 +246,7 @@ func (r *round) lowerWeight(m *member) {
 	for _, p := range r.listedOf(m) {
 		if _, stays := r.overrides[p.id]; stays || p.load > pinAbove*m.share || p.bytes > maxPartitionBytes {
 			r.overrides[p.id] = r.overrideOf(p)
-			quiet = quiet - p.load
+			quiet -= p.load
 		}
 	}
 	for _, o := range r.members {
@@ -276,7 +276,7 @@ func (r *round) shiftWeight(m *member, step int) bool {
 		for i := range r.partitions {
 			if p := &r.partitions[i]; table.Owner(p.id) != p.owner.Name {
 				moved = append(moved, p)
-				bytes = bytes + p.bytes
+				bytes += p.bytes
 			}
 		}
 		if r.affords(reserve+len(moved), bytes) {

@@ -68,7 +68,7 @@ type Hooks struct {
 	ResolveDepartures func(context.Context)
 
 	OnJoined func(contact member.Identity) // called after each join through a peer
-	OnRejoin func()                        // see gossip.Events.OnRejoin
+	OnRejoin func()                        // see membership.Events.OnRejoin
 }
 
 // Controller runs discovery for one node. Its methods are safe for concurrent use.

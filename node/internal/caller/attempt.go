@@ -97,7 +97,9 @@ func (cc *clientCall) exchange(ctx context.Context, t *attempt) (*transport.Repl
 	req.Method = cc.call.Spec.Name()
 	req.Body = cc.body
 	req.Into = cc.call.Into
-	req.Deadline, req.Left, req.Watch = cc.deadline, cc.remaining, cc.watch(t)
+	req.Deadline = cc.deadline
+	req.Left = cc.remaining
+	req.Watch = cc.watch(t)
 	cc.remaining = 0
 	cc.limit = conn.MaxBody()
 	cc.writeMeta(&req.Meta, t)

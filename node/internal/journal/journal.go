@@ -74,8 +74,8 @@ func (j *Journal) count(kind, name string, conflicts int) bool {
 	defer j.mu.Unlock()
 	for i := len(j.list) - 1; i >= max(len(j.list)-coalesceDepth, 0); i-- {
 		if e := j.list[i]; e.Kind == kind && e.Member == name && now.Sub(e.At) < coalesceSpan {
-			e.Count = e.Count + 1
-			e.Conflicts = e.Conflicts + conflicts
+			e.Count++
+			e.Conflicts += conflicts
 			j.list = slices.Delete(j.list, i, i+1)
 			j.appendLocked(e)
 			return false

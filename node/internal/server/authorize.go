@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/node/internal/join"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
@@ -38,8 +39,8 @@ const maxLoggedKey = 1024
 // sendMethod is exempt from the policy check in authorize: its handler checks the call that it
 // sends. Users may also call awaitMethod, whose handler finds only their own messages.
 const (
-	sendMethod  = "mesh.queue.Add"
-	awaitMethod = "mesh.queue.Show"
+	sendMethod  = messages.Service + ".Add"
+	awaitMethod = messages.Service + ".Show"
 )
 
 func denialMessage(method string, required rpc.Role, caller rpc.Identity) string {

@@ -13,9 +13,10 @@
 -- Applies transactions that do not depend on each other; see splitRounds. migrations/3.sql describes the types of the
 -- lists. An empty list is null, and its step is skipped, because starting a statement is much of the cost.
 --
--- A transaction that writes locks all that it checks, and one that only checks reads one snapshot. Locks are taken in a
--- fixed order: names, entities, messages, the version floor. Unless wait is set, a transaction that finds one taken is
--- busy. It still waits for the version floor, an index entry, or the message that it unblocks.
+-- A transaction that writes locks everything that it checks. A read-only transaction reads a single snapshot.
+-- Locks are taken in a fixed order: names, entities, messages, the version floor. Unless wait is set, a
+-- transaction that finds a lock taken is reported as busy. It still waits for the version floor, an index entry,
+-- or the message that it unblocks.
 --
 -- Invariant: only the check phase changes a verdict. The later phases apply all of a transaction whose verdict is still
 -- verdict_applied, and nothing of any other.

@@ -37,7 +37,7 @@ func newKeys(a *cli.App) *cobra.Command {
 func keysCommand(a *cli.App, op keyring.Op, short, exampleArg string) *cobra.Command {
 	cmd := &cobra.Command{Use: string(op), Short: short, Long: short + ".", Example: "  meshnode keys " + string(op) + exampleArg, Args: cli.NoArgs}
 	if op != keyring.List {
-		cmd.Use = cmd.Use + " KEY"
+		cmd.Use += " KEY"
 		cmd.Args = cli.ArgCount(1, 1, "want one key: base64, @FILE or -")
 	}
 	return clientCommand(a, cmd, func(ctx context.Context, c rpc.Caller, args []string) error {

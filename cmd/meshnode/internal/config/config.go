@@ -134,7 +134,9 @@ func settingsOf(n ast.Node) (all []Setting, err error) {
 		s := Setting{Name: entry.Key.GetToken().Value, Line: lineOf(entry.Key)}
 		items := []ast.Node{entry.Value}
 		if list, ok := entry.Value.(*ast.SequenceNode); ok {
-			s.IsList, s.Values, items = true, []string{}, list.Values
+			items = list.Values
+			s.IsList = true
+			s.Values = []string{}
 		}
 		for _, item := range items {
 			switch item := item.(type) {

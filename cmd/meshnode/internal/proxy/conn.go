@@ -143,7 +143,8 @@ func (c *clientConn) serveRequest() connAction {
 	closing := x.req.Close || x.req.Upgrade != ""
 	http10 := x.req.HTTP10
 	upgrade := x.req.Upgrade != ""
-	if x.req.Close = false; !http10 {
+	x.req.Close = false
+	if !http10 {
 		x.interim = c.writeInterim
 	}
 	if err != nil {

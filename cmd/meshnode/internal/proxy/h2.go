@@ -294,7 +294,7 @@ func h2Request(m *http1.Message) *http.Request {
 	for name := range m.Fields.List("Trailer") { // net/http sends only declared trailers
 		r.Trailer[http.CanonicalHeaderKey(name)] = nil
 	}
-	// The transport may read after the exchange has been recycled.
+	// The transport may read data and trailer after the exchange has been recycled.
 	data := bytes.Clone(m.Data)
 	trailer := &m.Trailer
 	if m.Body == nil {

@@ -169,7 +169,7 @@ func (p *Proxy) callAppForPeer(ctx context.Context, x *exchange, connected func(
 	self := p.cfg.Node.Name()
 	err := sidecar.ErrNotRunning
 	if info, _ := rpc.InfoFrom(ctx); info.Keyed {
-		inbound.Of(info).Counted()
+		inbound.Of(info).MarkCounted()
 		err = p.callAppForKey(ctx, x, info.Partition, connected)
 	} else if key := unescape(x.req.Fields.Get("Mesh-Key")); key != "" { // a retry
 		if partition, owner := table.Lookup(key); owner == self {

@@ -122,7 +122,7 @@ func (p *Proxy) retry(ctx context.Context, x *exchange) error {
 			return nil
 		}
 		if errors.Is(err, errDropped) {
-			a.executed = a.executed + 1
+			a.executed++
 			a.droppedBy = x.node
 		} else if a.executed == before && !notExecuted(err) {
 			a.executed++

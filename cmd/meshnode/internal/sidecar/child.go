@@ -159,11 +159,14 @@ func (c *Child) run(ctx context.Context, n *node.Node) error {
 			if replaced {
 				continue
 			}
-			s.running, s.reloading, s.crashLoop, s.reason = false, false, s.crashed && !stable && !c.blamesCall(failures), "the app "+exit
+			s.crashLoop = s.crashed && !stable && !c.blamesCall(failures)
+			s.running = false
+			s.reloading = false
+			s.reason = "the app " + exit
 			if stopping(n) {
 				c.Logger.Info().Str("status", exit).Msg("the app exited during shutdown; not restarting it")
 			} else {
-				s.exits = s.exits + 1
+				s.exits++
 				s.crashed = true
 				c.Logger.Warn().Str("status", exit).Dur("retry_in_ms", c.backoff(failures)).Msg("the app exited; restarting it")
 			}

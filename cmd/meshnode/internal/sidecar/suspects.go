@@ -26,7 +26,8 @@ const (
 	// A rejection lasts minQuarantine at first, and doubles with each further crash.
 	minQuarantine = 5 * time.Second
 	maxQuarantine = 10 * time.Minute
-	maxSuspects   = 10_000
+	// maxSuspects is the most calls that are remembered as suspects.
+	maxSuspects = 10_000
 )
 
 // callKey identifies the calls of one method to one entity, or the attempts of one step of a run.

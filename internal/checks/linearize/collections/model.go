@@ -74,7 +74,7 @@ func (c *contents) execute(s step, id uint64) any {
 		clear(c.table)
 	case "push":
 		c.list = append(c.list, entity.Row[int64, uint64]{Key: c.next, Value: id})
-		c.next = c.next + 1
+		c.next++
 		return c.next - 1
 	case "trim":
 		c.list = last

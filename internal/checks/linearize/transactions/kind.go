@@ -116,8 +116,8 @@ func (a *account) save(amount int, cover []account) {
 	if cash < amount {
 		amount = -amount
 	}
-	a.Cash = a.Cash - amount
-	a.Savings = a.Savings + amount
+	a.Cash -= amount
+	a.Savings += amount
 }
 
 func handleRead(ctx *entity.Context, a *account, req *request) (r *result, err error) {

@@ -142,7 +142,7 @@ func unordered(history []porcupine.Operation, info porcupine.LinearizationInfo) 
 	for i, listed := 0, 0; i < len(history) && listed < 5; i++ {
 		if !slices.Contains(longest, i) {
 			list = fmt.Sprintf("%s\n  %+v", list, history[i].Input)
-			listed = listed + 1
+			listed++
 		}
 	}
 	return list
