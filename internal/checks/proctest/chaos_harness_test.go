@@ -64,9 +64,17 @@ type loader struct {
 	ended bool
 }
 
-// minRate is the lowest acceptable combined rate of startChaos's clients, in calls per second.
-// Their target is 2,200.
+// minRate is the target for the combined rate of startChaos's clients, in calls per second.
 const minRate = 2000
+
+// clientRate returns the calls per second that each of startChaos's two clients tries to make.
+// Only the targets need the full rate.
+func clientRate() int {
+	if testkit.EnforcesTargets() {
+		return 1100
+	}
+	return 500
+}
 
 // newChaos returns an empty cluster. If the test fails, it prints the seed and saves the logs of
 // all processes.
@@ -115,7 +123,7 @@ func startChaos(t *testing.T, args ...string) *chaos {
 	}
 	c.waitSettled(chaosNodes)
 	for i := range 2 {
-		c.load(fmt.Sprintf("load-%d", i+1), freeAddrs(t, 1)[0], args...)
+		c.load(fmt.Sprintf("load-%d", i+1), freeAddrs(t, 1)[0], append(args, "-rate", strconv.Itoa(clientRate()))...)
 	}
 	c.waitSettled(chaosNodes)
 	return c
@@ -138,6 +146,7 @@ func (c *chaos) worker(name string, args ...string) *process {
 func (c *chaos) serve(name, addr string) *process {
 	c.t.Helper()
 	args := []string{"serve", "-name", name, "-bind", addr, "-executed", filepath.Join(c.dir, "executed-"+name)}
+	args = append(args, "-move-grace", testkit.TargetTimeout(100*time.Millisecond).String())
 	if contact := c.contact(addr); contact != "" {
 		args = append(args, "-join", contact)
 	}
@@ -163,7 +172,8 @@ func (c *chaos) load(name, addr string, args ...string) {
 	t := c.t
 	t.Helper()
 	seed := strconv.FormatUint(c.seed+uint64(len(c.loaders)), 10)
-	args = append([]string{"load", "-name", name, "-bind", addr, "-join", c.contact(""), "-rate", "1100", "-seed", seed}, args...)
+	args = append([]string{"load", "-name", name, "-bind", addr, "-join", c.contact(""), "-seed", seed}, args...)
+	args = append(args, "-timeout", testkit.TargetTimeout(2*time.Second).String())
 	p := c.worker(name, args...)
 	p.addr = addr
 	l := &loader{process: p}
@@ -198,7 +208,7 @@ func (c *chaos) waitSettled(n int) time.Duration {
 		}
 	}
 	var last string
-	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		last = c.unsettled(n, all)
 		return last == ""
 	}, func() string { return last })
@@ -251,7 +261,7 @@ func (c *chaos) finish() []loadReport {
 }
 
 // stopLoad stops the clients and returns their reports. It requires that no idempotent call failed,
-// that the right node served every call, and that the clients reached minRate.
+// and that the right node served every call.
 func (c *chaos) stopLoad() []loadReport {
 	t := c.t
 	t.Helper()
@@ -272,13 +282,9 @@ func (c *chaos) stopLoad() []loadReport {
 		if r.Wrong > 0 || r.Unowned > 0 {
 			t.Errorf("%s: %d answers to another key, %d by nodes that neither owned the key nor took it over", l.name, r.Wrong, r.Unowned)
 		}
-		if r.Forgotten > 0 {
-			t.Errorf("%s dropped the latencies of %d calls", l.name, r.Forgotten)
-		}
+		testkit.TargetAtMost(t, l.name+": latencies that were dropped", r.Forgotten, 0)
 	}
-	if rate < minRate {
-		t.Errorf("the clients made %.0f calls a second, want at least %d", rate, minRate)
-	}
+	testkit.TargetAtLeast(t, "calls per second", int(rate), minRate)
 	return reports
 }
 

@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // chatRetryTime is how long a client retries a turn.
-const chatRetryTime = time.Minute
+const chatRetryTime = testkit.Timeout
 
 // callProblem is the error of an HTTP call. A broken connection has no Code.
 type callProblem struct {

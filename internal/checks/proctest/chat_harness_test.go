@@ -106,7 +106,7 @@ func (c *chatCluster) startNodes() {
 	}
 	c.awaitMembers()
 	if c.durable {
-		mustExecute(c.t, time.Minute, daemon, "store", "init", "--addr", c.nodes[0].addr)
+		mustExecute(c.t, daemon, "store", "init", "--addr", c.nodes[0].addr)
 	}
 	c.settle()
 }
@@ -230,7 +230,7 @@ func (c *chatCluster) awaitMembers() {
 		all.members = append(all.members, n.process)
 	}
 	c.awaitOwners(c.kind, len(c.nodes))
-	all.waitConverged(len(all.members), time.Minute)
+	all.waitConverged(len(all.members))
 }
 
 // settle waits until the members agree and the store has all its copies.

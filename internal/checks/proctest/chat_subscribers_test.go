@@ -147,7 +147,7 @@ func (a *audience) step(name string, change func()) {
 	for _, key := range a.keys {
 		var turns []chatTurn
 		var err error
-		testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
+		testkit.EventuallyWithReason(a.t, testkit.Timeout, func() bool {
 			turns, err = a.history(key)
 			return err == nil
 		}, func() string { return err.Error() })
@@ -164,7 +164,7 @@ func (a *audience) awaitSubscribers(after, key string, reached func(entityrpc.Po
 	a.t.Helper()
 	for _, s := range a.subscribers {
 		if s.key == key && (a.frozen.Load() == nil || s.node.Load() != a.frozen.Load()) {
-			testkit.EventuallyWithReason(a.t, time.Minute, func() bool { return s.last.Load() != nil && reached(*s.last.Load()) },
+			testkit.EventuallyWithReason(a.t, testkit.Timeout, func() bool { return s.last.Load() != nil && reached(*s.last.Load()) },
 				func() string { return fmt.Sprintf("after %s: %v has not caught up", after, s) })
 		}
 	}

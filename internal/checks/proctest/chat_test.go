@@ -143,7 +143,7 @@ func (a *chatAudit) run(calls map[string][]*chatCall) {
 	for key := range calls {
 		var turns []chatTurn
 		var err error
-		testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
+		testkit.EventuallyWithReason(a.t, testkit.Timeout, func() bool {
 			turns, err = a.history(key)
 			return err == nil && len(turns) == 0
 		}, func() string { return fmt.Sprintf("the session %s does not expire: %v, %v", key, turns, err) })
@@ -151,7 +151,7 @@ func (a *chatAudit) run(calls map[string][]*chatCall) {
 	if a.durable {
 		a.awaitDeliveries()
 	}
-	deadline := time.Now().Add(20 * time.Second) // for messages to an in-memory archive
+	deadline := time.Now().Add(testkit.TargetTimeout(20 * time.Second)) // for messages to an in-memory archive
 	for key, calls := range calls {
 		a.checkSession(calls, a.transcripts(key, calls, deadline))
 	}
@@ -168,7 +168,7 @@ func (a *chatAudit) run(calls map[string][]*chatCall) {
 // awaitDeliveries waits until the store holds no timer or message, whether pending or dead.
 func (a *chatAudit) awaitDeliveries() {
 	var left any
-	testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(a.t, testkit.Timeout, func() bool {
 		for _, status := range []store.Status{store.Pending, store.Dead} {
 			if messages, err := a.messages(status); err != nil || len(messages) > 0 {
 				left = fmt.Sprintf("%v: %+v, %v", status, messages, err)
@@ -187,7 +187,7 @@ func (a *chatAudit) transcripts(key string, calls []*chatCall, deadline time.Tim
 		})
 	}
 	var err error
-	testkit.EventuallyWithReason(a.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(a.t, testkit.Timeout, func() bool {
 		var reply *[]transcript
 		if reply, err = readArchive.Call(a.t.Context(), a.n, nil, rpc.Key(key)); err != nil {
 			return false

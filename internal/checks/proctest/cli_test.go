@@ -23,10 +23,13 @@ type commandResult struct {
 	status         int
 }
 
-// execute runs a command. The test fails if the command cannot start or exceeds the timeout.
-func execute(t *testing.T, timeout time.Duration, name string, args ...string) commandResult {
+// commandTimeout is longer than other timeouts, because a simulation computes for minutes on a slow machine.
+const commandTimeout = 5 * testkit.Timeout
+
+// execute runs a command. The test fails if the command cannot start or hangs.
+func execute(t *testing.T, name string, args ...string) commandResult {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), commandTimeout)
 	defer cancel()
 	var stdout, stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, args...)
@@ -39,9 +42,9 @@ func execute(t *testing.T, timeout time.Duration, name string, args ...string) c
 }
 
 // mustExecute is like execute, but requires exit status 0. It returns standard output.
-func mustExecute(t *testing.T, timeout time.Duration, name string, args ...string) string {
+func mustExecute(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	r := execute(t, timeout, name, args...)
+	r := execute(t, name, args...)
 	if r.status != 0 {
 		t.Fatalf("%s %q: exit status %d\n%s%s", name, args, r.status, r.stdout, r.stderr)
 	}
@@ -68,8 +71,8 @@ func startDev(t *testing.T, n int) *process {
 	t.Cleanup(func() { p.terminate(t) }) // SIGKILL would not let it stop its children
 
 	var last commandResult
-	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
-		if last = execute(t, time.Minute, daemon, "members", "--addr", addr, "-o", "json"); last.status != 0 {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
+		if last = execute(t, daemon, "members", "--addr", addr, "-o", "json"); last.status != 0 {
 			time.Sleep(100 * time.Millisecond) // each attempt starts a process
 			return false
 		}
@@ -101,7 +104,7 @@ func consecutiveFreeAddrs(t *testing.T, n int) []string {
 
 // TestDevOnce runs the first command of the README.
 func TestDevOnce(t *testing.T) {
-	mustExecute(t, 2*time.Minute, daemon, "dev", "--once")
+	mustExecute(t, daemon, "dev", "--once")
 }
 
 // A large cluster converges and serves every key; otherwise meshnode dev --once exits with an error.
@@ -111,7 +114,7 @@ func TestDevConvergesWithManyNodes(t *testing.T) {
 	report := decodeJSON[struct {
 		AgreedMS int `json:"agreed_ms"`
 		Members  []struct{}
-	}](t, mustExecute(t, 4*time.Minute, daemon, "dev", "--once", "--nodes", strconv.Itoa(nodes), "-o", "json"))
+	}](t, mustExecute(t, daemon, "dev", "--once", "--nodes", strconv.Itoa(nodes), "-o", "json"))
 	t.Logf("%d processes converged in %d ms", nodes, report.AgreedMS)
 	if len(report.Members) != nodes {
 		t.Errorf("they agree on %d members, want %d", len(report.Members), nodes)
@@ -131,7 +134,7 @@ func TestWordList(t *testing.T) {
 	report := decodeJSON[struct {
 		Total, Failed int
 		PerNode       map[string]int `json:"per_node"`
-	}](t, mustExecute(t, 5*time.Minute, daemon, "route", "--keys", path, "--addr", dev.addr, "-o", "json"))
+	}](t, mustExecute(t, daemon, "route", "--keys", path, "--addr", dev.addr, "-o", "json"))
 
 	t.Logf("%d keys, %d failed", report.Total, report.Failed)
 	if want := strings.Count(string(words), "\n"); report.Total != want || report.Failed != 0 || len(report.PerNode) != nodes {

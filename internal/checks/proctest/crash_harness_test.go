@@ -167,7 +167,7 @@ func (c *crash) wait(limit time.Duration) {
 func (c *crash) await(event string, nodes ...*bankNode) {
 	c.t.Helper()
 	for _, p := range nodes {
-		testkit.EventuallyWithReason(c.t, 2*time.Minute, func() bool {
+		testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 			select {
 			case <-p.done:
 				c.t.Fatalf("%s exited unexpectedly: %v", p.name, p.err)
@@ -195,11 +195,11 @@ func (c *crash) audit() (*check.Report, map[check.Status]int) {
 			counts[r.Status]++
 		}
 	}
-	ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(c.t.Context(), 2*testkit.Timeout)
 	defer cancel()
 	// The observer may not have noticed the latest restarts yet.
 	var err error
-	testkit.EventuallyWithReason(c.t, 2*time.Minute, func() bool { err = c.observer.undelivered(); return err == nil }, func() string { return err.Error() })
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { err = c.observer.undelivered(); return err == nil }, func() string { return err.Error() })
 	report, err := check.Audit(ctx, c.observer.store, clients...)
 	if err != nil {
 		c.t.Fatal(err)

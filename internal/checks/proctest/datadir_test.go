@@ -28,7 +28,7 @@ func startDataDirCluster(t *testing.T, n int) *dataDirCluster {
 		k.dirs = append(k.dirs, filepath.Join(t.TempDir(), "data"))
 		k.add(fmt.Sprintf("node-%d", i+1), addr, "--data-dir", k.dirs[i])
 	}
-	k.waitConverged(n, 30*time.Second)
+	k.waitConverged(n)
 	k.written()
 	return k
 }
@@ -37,7 +37,7 @@ func startDataDirCluster(t *testing.T, n int) *dataDirCluster {
 func (k *dataDirCluster) written() {
 	k.t.Helper()
 	var last string
-	testkit.EventuallyWithReason(k.t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(k.t, testkit.Timeout, func() bool {
 		last = ""
 		for i, dir := range k.dirs {
 			text, err := os.ReadFile(filepath.Join(dir, "peers.json"))
@@ -67,7 +67,7 @@ func TestDataDirRejoins(t *testing.T) {
 	before := owners(t, k.client(k.members[1]), keys)
 	k.members[0].kill()
 	k.startAgain(0)
-	took := k.waitConverged(3, 10*time.Second)
+	took := k.waitConverged(3)
 	after, served := owners(t, k.client(k.members[1]), keys), 0
 	cl := k.client(k.members[2])
 	for _, key := range keys {
@@ -97,7 +97,7 @@ func TestDataDirWholeCluster(t *testing.T) {
 		p.kill()
 	}
 	first := k.startAgain(0)
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		return strings.Contains(first.log.String(), "failed to join any known peer")
 	},
 		func() string { return "the first does not say that it looks for the others:\n" + first.log.String() })
@@ -106,7 +106,7 @@ func TestDataDirWholeCluster(t *testing.T) {
 	}
 	k.startAgain(1)
 	k.startAgain(2)
-	took := k.waitConverged(3, 10*time.Second)
+	took := k.waitConverged(3)
 	t.Logf("kill -9 of all three, restart without --join: one cluster after %v", took.Round(time.Millisecond))
 
 	for _, p := range k.members {
@@ -115,7 +115,7 @@ func TestDataDirWholeCluster(t *testing.T) {
 	for i := range k.members {
 		k.startAgain(i)
 	}
-	took = k.waitConverged(3, 10*time.Second)
+	took = k.waitConverged(3)
 	t.Logf("the same, all three at once: one cluster after %v", took.Round(time.Millisecond))
 }
 
@@ -134,7 +134,7 @@ func TestDataDirStoppedTogether(t *testing.T) {
 		}
 		k.startAgain(i)
 	}
-	k.waitConverged(3, 10*time.Second)
+	k.waitConverged(3)
 }
 
 // TestDataDirRefuses starts a second process in a directory that is in use, and one with another
@@ -149,7 +149,7 @@ func TestDataDirRefuses(t *testing.T) {
 	if log := second.log.String(); !strings.Contains(log, inUse) {
 		t.Errorf("the second process does not say %q:\n%s", inUse, log)
 	}
-	k.waitConverged(2, time.Second)
+	testkit.TargetAtMost(t, "the members still agree", k.waitConverged(2), time.Second)
 
 	k.members[1].kill()
 	other := start(t, "other", k.addrs[1], "--data-dir", k.dirs[1])
@@ -160,5 +160,5 @@ func TestDataDirRefuses(t *testing.T) {
 		t.Errorf("another name is refused without saying what to do:\n%s", log)
 	}
 	k.startAgain(1)
-	k.waitConverged(2, 10*time.Second)
+	k.waitConverged(2)
 }

@@ -29,7 +29,7 @@ func TestEntityGoodputWithBalancing(t *testing.T) {
 	for range members {
 		c.addWorker()
 	}
-	c.waitConverged(members, 30*time.Second)
+	c.waitConverged(members)
 	c.first = c.client(c.members[0])
 	c.rebalance("pause")
 	load := &skewedLoad{counts: make([]atomic.Int64, keys)}
@@ -80,7 +80,7 @@ func (l *skewedLoad) start(t *testing.T, from rpc.Caller, callers int) (stop fun
 		wg.Go(func() {
 			for running.Err() == nil {
 				i, _ := slices.BinarySearch(cumulative, rand.Float64()*total)
-				if _, err := bump.Call(t.Context(), from, new(1), rpc.Key(counterKey(i)), rpc.Timeout(20*time.Second)); err == nil { // all callers may queue at one key
+				if _, err := bump.Call(t.Context(), from, new(1), rpc.Key(counterKey(i)), rpc.Timeout(testkit.Timeout)); err == nil { // all callers may queue at one key
 					l.counts[i].Add(1)
 					l.succeeded.Add(1)
 				} else if l.failed.Add(1) == 1 {

@@ -38,7 +38,7 @@ func startHandoffCluster(t *testing.T, members int, args ...string) *handoffClus
 	for range members {
 		c.addWorker()
 	}
-	c.waitConverged(members, 30*time.Second)
+	c.waitConverged(members)
 	c.first = c.client(c.members[0])
 	if wrong := c.bumpAll(func(i int) int { return i + 1 }); wrong > 0 {
 		t.Fatalf("%d counters could not be set", wrong)
@@ -71,7 +71,7 @@ func (c *handoffCluster) bumpAll(by func(i int) int) int64 {
 	var calls sync.WaitGroup
 	for i := range handoffCounters {
 		calls.Go(func() {
-			got, err := bump.Call(c.t.Context(), c.first, new(by(i)), rpc.Key(counterKey(i)), rpc.Timeout(20*time.Second))
+			got, err := bump.Call(c.t.Context(), c.first, new(by(i)), rpc.Key(counterKey(i)), rpc.Timeout(testkit.Timeout))
 			if (err != nil || *got != i+1) && wrong.Add(1) == 1 && err != nil {
 				c.t.Logf("%s: %v", counterKey(i), err)
 			}
@@ -91,7 +91,7 @@ func (c *handoffCluster) wantCounters(when string) {
 // awaitOwners waits until the table of the first member has that many owners.
 func (c *handoffCluster) awaitOwners(want int) {
 	c.t.Helper()
-	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		reply, err := adminrpc.Ping.Call(c.t.Context(), c.first, &adminrpc.PingRequest{})
 		return err == nil && reply.Owners == want
 	}, func() string { return fmt.Sprintf("the first member does not have %d owners", want) })
@@ -105,7 +105,7 @@ func TestEntityLeaveAfterFalseDeath(t *testing.T) {
 	c.awaitOwners(2)
 	<-resume
 	c.signal(frozen, syscall.SIGCONT)
-	c.waitConverged(3, 30*time.Second)
+	c.waitConverged(3)
 	c.signal(frozen, syscall.SIGTERM)
 	if status := frozen.waitExit(t); status != 0 {
 		t.Errorf("%s exited with status %d", frozen.name, status)
@@ -122,7 +122,7 @@ func TestEntityJoinWithFrozenOwner(t *testing.T) {
 	c.addWorker()
 	c.awaitOwners(4)
 	c.wantCounters("during the join")
-	c.waitConverged(4, 30*time.Second)
+	c.waitConverged(4)
 	c.wantCounters("after the join")
 }
 

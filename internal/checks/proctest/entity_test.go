@@ -60,7 +60,7 @@ func startCounterCluster(t *testing.T, args ...string) *counterCluster {
 	}
 	c.n = n
 	t.Cleanup(n.Close)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
 	defer cancel()
 	if err := n.Start(ctx); err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func (c *counterCluster) add(name, addr, join string) *process {
 // waitSettled waits until the given number of members own counters.
 func (c *counterCluster) waitSettled(members int) {
 	c.t.Helper()
-	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool { return c.n.TableOf("counter").Len() == members },
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return c.n.TableOf("counter").Len() == members },
 		func() string {
 			return fmt.Sprintf("%d members own counters; want %d", c.n.TableOf("counter").Len(), members)
 		})
@@ -202,7 +202,7 @@ func counterKey(i int) string { return fmt.Sprint("counter-", i) }
 // bump adds to counter i and checks the reply against the expected value.
 func (c *counterCluster) bump(i, by int) {
 	key, began := counterKey(i), time.Now()
-	got, err := bump.Call(context.Background(), c.n, &by, rpc.Key(key), rpc.Timeout(20*time.Second))
+	got, err := bump.Call(context.Background(), c.n, &by, rpc.Key(key), rpc.Timeout(testkit.Timeout))
 	c.calls.Add(1)
 	if err != nil {
 		c.failed.Add(1)
@@ -240,9 +240,7 @@ func (c *counterCluster) report(what string) {
 	at := func(share float64) time.Duration { return c.pauses[int(float64(len(c.pauses)-1)*share)] }
 	c.t.Logf("%s: %d calls, %d failed, %d lost or doubled; pauses of %d keys that moved: p50 %v, p99 %v, at most %v",
 		what, calls, c.failed.Load(), c.wrong.Load(), len(c.pauses), at(0.5), at(0.99), at(1))
-	if at(0.99) > 5*time.Second {
-		c.t.Error("keys pause for too long when they move")
-	}
+	testkit.TargetAtMost(c.t, "p99 of the pauses", at(0.99), 5*time.Second)
 }
 
 // Members join and leave while their entities are called. No change is lost, and no call fails.
@@ -290,7 +288,7 @@ func TestEntityKills(t *testing.T) {
 	kills := int(envUint("ENTITY_KILLS", 6))
 	for range kills {
 		want := c.calls.Load() + entityRate/2
-		testkit.EventuallyWithReason(t, time.Minute, func() bool { return c.calls.Load() >= want },
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return c.calls.Load() >= want },
 			func() string { return fmt.Sprintf("%d calls have completed; want %d", c.calls.Load(), want) })
 		victim := c.members[1]
 		c.members = slices.Delete(c.members, 1, 2)

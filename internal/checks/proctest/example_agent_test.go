@@ -69,12 +69,12 @@ func TestExampleAgentSessions(t *testing.T) {
 	asked := time.Now()
 	callApp[agentTurn](t, c.urls[0], "session.Ask", "idle", object{"prompt": "bye", "idle_seconds": idle.Seconds()})
 	c.leader.kill()
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { return len(history("idle")) == 0 }, func() string { return "the idle session did not expire" })
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return len(history("idle")) == 0 }, func() string { return "the idle session did not expire" })
 	if elapsed := time.Since(asked); elapsed < idle {
 		t.Errorf("the idle session expired after %v, want at least %v", elapsed, idle)
 	}
 	awaitMatch(t, `word \[restarted\]`, chats[resumed].log.String)
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { return history(abandoned)[0].Answer != "" }, func() string { return "no answer without a client" })
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return history(abandoned)[0].Answer != "" }, func() string { return "no answer without a client" })
 	chat(abandoned, c.urls)
 	for session, p := range chats {
 		want := agentHistory(prompts[session])

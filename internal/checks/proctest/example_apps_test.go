@@ -46,7 +46,7 @@ func startAppCluster(t *testing.T, kind string, app ...string) *appCluster {
 	}
 	c.nodes = nodes
 	nodes.waitAppsHealthy()
-	nodes.waitConverged(3, time.Minute)
+	nodes.waitConverged(3)
 	c.storeObserver = startObserver(t, node.Config{Bind: addrs[6], Seeds: addrs[:3], Profile: membership.Local}, storeLocation{}, kind, 3)
 	leader := c.awaitVoters()[0].Node
 	i := slices.IndexFunc(nodes.members, func(p *process) bool { return p.name == leader })
@@ -148,7 +148,7 @@ func TestExampleShop(t *testing.T) {
 		awaitMatch(t, "^404 $", statusAndBody(web+path))
 	}
 	// Forwarded, the first header would send a message, and the second would crash the web server.
-	if out := mustExecute(t, time.Minute, "curl", "-si", "-d", "null", "-H", "Mesh-Durable: x", "-H", "Trailer: x", web+"/v1/call/cart.Get?key=a"); strings.HasPrefix(out, "HTTP/1.1 202") {
+	if out := mustExecute(t, "curl", "-si", "-d", "null", "-H", "Mesh-Durable: x", "-H", "Trailer: x", web+"/v1/call/cart.Get?key=a"); strings.HasPrefix(out, "HTTP/1.1 202") {
 		t.Errorf("a visitor sent a message:\n%s", out)
 	}
 
@@ -174,7 +174,7 @@ func TestExampleShop(t *testing.T) {
 	want := map[string]int{"mug": 25, "kettle": 20, "teapot": 5}
 	checkShopOrders(t, c.urls[1], web, want)
 	var board map[string]int
-	testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		pending, err := c.messages(store.Pending)
 		if err != nil || slices.ContainsFunc(pending, func(m store.Message) bool { return m.Timer == "" }) { // timers expire the runs
 			return false
@@ -210,7 +210,7 @@ func checkShopOrders(t *testing.T, url, web string, stock map[string]int) {
 		}
 	}
 	// The provider would repeat a late webhook forever if it failed.
-	mustExecute(t, time.Minute, "curl", "-sSf", "-d", `{"order":"0-1","paid":true}`, "-H", "Authorization: for local use only", web+"/webhook")
+	mustExecute(t, "curl", "-sSf", "-d", `{"order":"0-1","paid":true}`, "-H", "Authorization: for local use only", web+"/webhook")
 	if want := map[string]int{"confirmed": 25, "out of stock": 15, "declined": 20}; !maps.Equal(statuses, want) {
 		t.Errorf("orders: %v, want %v", statuses, want)
 	}

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestForeignClients runs third-party HTTP and MessagePack-RPC clients against a cluster.
@@ -36,7 +35,7 @@ func TestForeignClients(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := execute(t, 2*time.Minute, command[0], command[1:]...)
+			r := execute(t, command[0], command[1:]...)
 			out := r.stdout + "\n" + r.stderr
 			cases := len(passed.FindAllString(out, -1))
 			t.Logf("%s: %d cases passed", name, cases)
@@ -60,7 +59,7 @@ func testCurl(t *testing.T, url, peer string) {
 		{"owners", "/v1/owner?key=alice", `"owners":`, nil},
 		{"events", "/v1/events", "event: ", []string{"-N", "-m", "1"}}, // never ends, so curl times out
 	} {
-		r := execute(t, time.Minute, "curl", append([]string{"-sS", "-m", "20", url + tc.path}, tc.flags...)...)
+		r := execute(t, "curl", append([]string{"-sS", "-m", "20", url + tc.path}, tc.flags...)...)
 		if !strings.Contains(r.stdout, tc.want) {
 			t.Errorf("%s: want %s in:\n%s%s", tc.name, tc.want, r.stdout, r.stderr)
 		}

@@ -106,14 +106,10 @@ func (p *process) kill() {
 	<-p.done
 }
 
-// waitExit waits up to 20 s for the process to exit and returns its exit status.
+// waitExit waits for the process to exit and returns its exit status.
 func (p *process) waitExit(t *testing.T) int {
 	t.Helper()
-	select {
-	case <-p.done:
-	case <-time.After(20 * time.Second):
-		t.Fatalf("%s (pid %d) did not exit within 20 s", p.name, p.cmd.Process.Pid)
-	}
+	testkit.Await(t, testkit.TargetTimeout(20*time.Second), fmt.Sprintf("the exit of %s (pid %d)", p.name, p.cmd.Process.Pid), p.done)
 	return p.cmd.ProcessState.ExitCode()
 }
 
@@ -154,7 +150,7 @@ func startCluster(t *testing.T, n int, args ...string) *cluster {
 	for i, addr := range freeAddrs(t, n) {
 		c.add(fmt.Sprintf("node-%d", i+1), addr, args...)
 	}
-	c.waitConverged(n, 30*time.Second)
+	c.waitConverged(n)
 	return c
 }
 
@@ -188,11 +184,11 @@ func (c *cluster) drop(p *process) {
 
 // waitConverged waits until every member is ready, sees n owners and has the same table and member
 // list. It returns the elapsed time.
-func (c *cluster) waitConverged(n int, timeout time.Duration) time.Duration {
+func (c *cluster) waitConverged(n int) time.Duration {
 	c.t.Helper()
 	began := time.Now()
 	var last string
-	testkit.EventuallyWithReason(c.t, timeout, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		last = c.divergence(n)
 		return last == ""
 	}, func() string { return fmt.Sprintf("%d members do not agree: %s", n, last) })
@@ -220,10 +216,18 @@ func (c *cluster) divergence(n int) string {
 	return strings.Join(said, "; ")
 }
 
+// patientProbeTimeout replaces the default probe timeout, with which a caller on a busy machine would
+// bypass a live owner. It does not delay the failover from a killed process, whose connections are reset.
+const patientProbeTimeout = 10 * time.Second
+
+func (p *process) clientConfig() client.Config {
+	return client.Config{TLS: p.tls, Timeout: testkit.Timeout, ProbeTimeout: patientProbeTimeout}
+}
+
 func (p *process) ping() (*adminrpc.PingReply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
-	c, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
+	c, err := client.Dial(ctx, p.addr, p.clientConfig())
 	if err != nil {
 		return nil, err
 	}
@@ -234,9 +238,9 @@ func (p *process) ping() (*adminrpc.PingReply, error) {
 // client returns a connection to p that is closed when the test finishes.
 func (c *cluster) client(p *process) *client.Client {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
-	cl, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
+	cl, err := client.Dial(ctx, p.addr, p.clientConfig())
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -14,17 +14,13 @@ import (
 // TestConvergence measures how soon all fingerprints are equal after a join in a cluster of twenty
 // processes.
 func TestConvergence(t *testing.T) {
-	const size, bound = 20, 2 * time.Second
+	const size = 20
 	c := startCluster(t, size-1)
 	p := c.add(fmt.Sprintf("node-%d", size), freeAddrs(t, 1)[0])
 	// The clock starts when the new process accepts connections.
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return strings.Contains(p.log.String(), "listening") },
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return strings.Contains(p.log.String(), "listening") },
 		func() string { return "the new process does not listen" })
-	took := c.waitConverged(size, 10*time.Second)
-	t.Logf("%d processes: all fingerprints equal %v after the last one joined (bound %v)", size, took.Round(time.Millisecond), bound)
-	if took > bound {
-		t.Errorf("all fingerprints equal only after %v, want %v", took, bound)
-	}
+	testkit.TargetAtMost(t, "all fingerprints are equal after the last join", c.waitConverged(size), 2*time.Second)
 }
 
 // TestDuplicateNameIsRejected starts a second node with a name that is in use. It must be refused, and the first
@@ -42,7 +38,7 @@ func TestDuplicateNameIsRejected(t *testing.T) {
 	if log := second.log.String(); !strings.Contains(log, "name") || !strings.Contains(log, c.members[1].addr) {
 		t.Errorf("the second node-2 does not say whose name it took:\n%s", log)
 	}
-	c.waitConverged(3, time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(3), time.Second)
 	now, err := c.members[1].ping()
 	if err != nil || now.Fingerprint != first.Fingerprint {
 		t.Errorf("the first node-2 was disturbed: %+v, %v", now, err)
@@ -56,7 +52,7 @@ func TestRestartAtNewAddress(t *testing.T) {
 	victim.kill()
 	c.drop(victim)
 	c.add(victim.name, freeAddrs(t, 1)[0])
-	took := c.waitConverged(3, 20*time.Second)
+	took := c.waitConverged(3)
 	t.Logf("crash, and restart under the same name at another address: agreed after %v", took.Round(time.Millisecond))
 }
 
@@ -82,10 +78,10 @@ func TestWrongClusterOrKeyIsRejected(t *testing.T) {
 		if !strings.Contains(p.log.String(), refused.says) {
 			t.Errorf("%s: the refused node does not say %q:\n%s", name, refused.says, p.log)
 		}
-		testkit.EventuallyWithReason(t, 5*time.Second, func() bool { return strings.Contains(seed.log.String(), refused.logged) },
+		testkit.EventuallyWithReason(t, testkit.TargetTimeout(5*time.Second), func() bool { return strings.Contains(seed.log.String(), refused.logged) },
 			func() string { return "the seed does not log " + refused.logged + ":\n" + seed.log.String() })
 	}
-	c.waitConverged(2, time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(2), time.Second)
 }
 
 // TestWaitsForSeed starts a node whose seed does not exist yet. The node must report that it is not ready,
@@ -93,12 +89,12 @@ func TestWrongClusterOrKeyIsRejected(t *testing.T) {
 func TestWaitsForSeed(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	lone := start(t, "lone", addrs[0], "--join", addrs[1])
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		r, err := lone.ping()
 		return err == nil && !r.Ready && strings.Contains(r.Why, "seed")
 	}, func() string { return "the lone node does not say that it is not ready" })
 	seed := start(t, "seed", addrs[1])
 	c := &cluster{t: t, members: []*process{seed, lone}}
-	took := c.waitConverged(2, 20*time.Second)
+	took := c.waitConverged(2)
 	t.Logf("seed appeared: the waiting node was ready after %v", took.Round(time.Millisecond))
 }

@@ -18,7 +18,7 @@ func (l *netCluster) firstAndOthers(args ...string) (first *process, others []*p
 	for i, h := range l.hosts[1:] {
 		others = append(others, l.daemon(h, fmt.Sprintf("node-%d", i+2), "--join", l.hosts[0].addr()))
 	}
-	l.waitConverged(20*time.Second, append(others, first)...)
+	l.waitConverged(append(others, first)...)
 	return first, others
 }
 
@@ -51,12 +51,12 @@ func TestJoiningFirstRestarts(t *testing.T) {
 			}
 			began := time.Now()
 			first = l.daemon(l.hosts[0], "node-1", args...)
-			l.waitConverged(20*time.Second, append(others, first)...)
+			l.waitConverged(append(others, first)...)
 			took := time.Since(began)
 			if log := first.log.String(); strings.Contains(log, "bootstrapping a new cluster") || !strings.Contains(log, fmt.Sprintf(`"members":%d`, tt.size)) {
 				t.Errorf("it was ready before it had found the others:\n%s", log)
 			}
-			checkDuration(t, tt.situation, took, 5*time.Second)
+			testkit.TargetAtMost(t, tt.situation, took, 5*time.Second)
 		})
 	}
 }
@@ -71,8 +71,8 @@ func TestJoiningOneName(t *testing.T) {
 	for i, h := range l.hosts {
 		members = append(members, l.daemon(h, fmt.Sprintf("node-%d", i+1), "--join", "mesh.test:7101"))
 	}
-	l.waitConverged(20*time.Second, members...)
-	checkDuration(t, "three nodes by one name, own addresses included", time.Since(began), 3*time.Second)
+	l.waitConverged(members...)
+	testkit.TargetAtMost(t, "three nodes by one name, own addresses included", time.Since(began), 3*time.Second)
 	for _, p := range members {
 		if strings.Contains(p.log.String(), "bootstrapping a new cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
@@ -100,8 +100,8 @@ func TestJoiningVirtualAddress(t *testing.T) {
 	for i, h := range l.hosts {
 		members = append(members, l.daemon(h, fmt.Sprintf("node-%d", i+1), "--join", virtual+":7101"))
 	}
-	l.waitConverged(20*time.Second, members...)
-	checkDuration(t, "three nodes by a virtual address that leads to themselves", time.Since(began), 5*time.Second)
+	l.waitConverged(members...)
+	testkit.TargetAtMost(t, "three nodes by a virtual address that leads to themselves", time.Since(began), 5*time.Second)
 	for _, p := range members {
 		if strings.Contains(p.log.String(), "bootstrapping a new cluster") {
 			t.Errorf("%s founded a cluster:\n%s", p.name, p.log)
@@ -117,13 +117,13 @@ func TestJoiningSeedsRestart(t *testing.T) {
 		return l.daemon(l.hosts[i], fmt.Sprint("node-", i+1), "--join", l.hosts[0].addr()+","+l.hosts[1].addr())
 	}
 	members := []*process{start(0), start(1), start(2), start(3)}
-	l.waitConverged(20*time.Second, members...)
+	l.waitConverged(members...)
 	members[0].terminate(t)
 	members[1].terminate(t)
 	began := time.Now()
 	members[0], members[1] = start(0), start(1)
-	l.waitConverged(20*time.Second, members...)
-	checkDuration(t, "both seeds restart together", time.Since(began), 5*time.Second)
+	l.waitConverged(members...)
+	testkit.TargetAtMost(t, "both seeds restart together", time.Since(began), 5*time.Second)
 	for _, p := range members[:2] {
 		for line := range strings.Lines(p.log.String()) {
 			if strings.Contains(line, `"message":"ready"`) && strings.Contains(line, `"members":2`) {
@@ -141,12 +141,12 @@ func TestJoiningAddressReused(t *testing.T) {
 		l.daemon(l.hosts[0], "ours-1", "--bootstrap"),
 		l.daemon(l.hosts[1], "ours-2", "--join", l.hosts[0].addr(), "--data-dir", dir),
 	}
-	l.waitConverged(20*time.Second, ours...)
+	l.waitConverged(ours...)
 	ours[1].terminate(t)
 	ours[0].kill()
 	theirs := []*process{l.daemon(l.hosts[0], "theirs-1", "--bootstrap"), l.daemon(l.hosts[2], "theirs-2", "--join", l.hosts[0].addr())}
-	l.waitConverged(20*time.Second, theirs...)
+	l.waitConverged(theirs...)
 	back := l.daemon(l.hosts[1], "ours-2", "--data-dir", dir)
-	testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
-	l.waitConverged(5*time.Second, theirs...)
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return strings.Contains(back.log.String(), "if it is another cluster") }, back.log.String)
+	testkit.TargetAtMost(t, "the members still agree", l.waitConverged(theirs...), 5*time.Second)
 }

@@ -65,7 +65,7 @@ func (c *cluster) backlogAt(p *process) (pile func() (served func() int64)) {
 				}
 			})
 		}
-		testkit.Eventually(t, 5*time.Second, "the calls are sent", func() bool { return ep.Stats()["calls_sent"] == sent })
+		testkit.Eventually(t, testkit.TargetTimeout(5*time.Second), "the calls are sent", func() bool { return ep.Stats()["calls_sent"] == sent })
 		return func() int64 { calls.Wait(); return served.Load() }
 	}
 	if n := pile()(); n != int64(len(conns)) {
@@ -84,23 +84,23 @@ func TestJoiningReplaced(t *testing.T) {
 	pile := c.backlogAt(old)
 	old.signal(t, syscall.SIGSTOP)
 	c.drop(old)
-	c.waitConverged(2, 30*time.Second)
+	c.waitConverged(2)
 	c.add(old.name, freeAddrs(t, 1)[0], "--profile", "lan")
-	c.waitConverged(3, 20*time.Second)
+	c.waitConverged(3)
 	served := pile()
 	began := time.Now()
 	old.signal(t, syscall.SIGCONT)
 	if status := old.waitExit(t); status != 1 {
 		t.Errorf("it ended with %d; want 1", status)
 	}
-	checkDuration(t, "a process that was frozen and replaced ends", time.Since(began), 2*time.Second)
+	testkit.TargetAtMost(t, "a process that was frozen and replaced ends", time.Since(began), 2*time.Second)
 	if n := served(); n > 0 {
 		t.Errorf("it has served %d calls for a key of its successor", n)
 	}
 	if log := old.log.String(); !strings.Contains(log, "process was paused") || !strings.Contains(log, "node name is taken") {
 		t.Errorf("it does not say why:\n%s", log)
 	}
-	c.waitConverged(3, 5*time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(3), 5*time.Second)
 }
 
 // A process is frozen until the others consider it dead. When it resumes, it must rejoin them.
@@ -109,10 +109,10 @@ func TestJoiningAfterFreeze(t *testing.T) {
 	frozen := c.members[2]
 	frozen.signal(t, syscall.SIGSTOP)
 	c.drop(frozen)
-	c.waitConverged(2, 30*time.Second)
+	c.waitConverged(2)
 	began := time.Now()
 	frozen.signal(t, syscall.SIGCONT)
 	c.members = append(c.members, frozen)
-	c.waitConverged(3, 30*time.Second)
-	checkDuration(t, "a process that was frozen until it was dropped is back", time.Since(began), 5*time.Second)
+	c.waitConverged(3)
+	testkit.TargetAtMost(t, "a process that was frozen until it was dropped is back", time.Since(began), 5*time.Second)
 }

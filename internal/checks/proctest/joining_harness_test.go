@@ -66,17 +66,17 @@ func (l *netCluster) ping(p *process) (*adminrpc.PingReply, error) {
 	var said struct {
 		Reply adminrpc.PingReply `json:"reply"`
 	}
-	err := l.query(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
+	err := l.query(p, &said, "call", "mesh.Ping", "--any", "--timeout", testkit.TargetTimeout(2*time.Second).String())
 	return &said.Reply, err
 }
 
 // waitConverged waits until all members are ready and share one table that contains all of them. It
 // returns the elapsed time.
-func (l *netCluster) waitConverged(timeout time.Duration, members ...*process) time.Duration {
+func (l *netCluster) waitConverged(members ...*process) time.Duration {
 	l.t.Helper()
 	began := time.Now()
 	var last string
-	testkit.EventuallyWithReason(l.t, timeout, func() bool {
+	testkit.EventuallyWithReason(l.t, testkit.Timeout, func() bool {
 		last = disagreement(l.ping, members)
 		return last == ""
 	}, func() string { return last })
@@ -130,14 +130,5 @@ func (p *process) terminate(t *testing.T) {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	if status := p.waitExit(t); status != 0 {
 		t.Errorf("%s exited with status %d", p.name, status)
-	}
-}
-
-// checkDuration logs how long a situation took, and fails the test if that exceeds the limit.
-func checkDuration(t *testing.T, situation string, took, limit time.Duration) {
-	t.Helper()
-	t.Logf("%-60s %5.1f s, limit %4.0f s", situation, took.Seconds(), limit.Seconds())
-	if took > limit {
-		t.Errorf("%s: %.1f s, want at most %v", situation, took.Seconds(), limit)
 	}
 }

@@ -12,11 +12,11 @@ import (
 )
 
 // waitForLog waits until a process has logged all of the given texts, and returns how long that took.
-func waitForLog(t *testing.T, timeout time.Duration, p *process, texts ...string) time.Duration {
+func waitForLog(t *testing.T, p *process, texts ...string) time.Duration {
 	t.Helper()
 	began := time.Now()
 	for _, text := range texts {
-		testkit.EventuallyWithReason(t, timeout, func() bool { return strings.Contains(p.log.String(), text) },
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return strings.Contains(p.log.String(), text) },
 			func() string { return fmt.Sprintf("%s does not log %q", p.name, text) })
 	}
 	return time.Since(began)
@@ -27,7 +27,7 @@ func (l *netCluster) pair() []*process {
 	l.t.Helper()
 	first := l.daemon(l.hosts[0], "node-1")
 	second := l.daemon(l.hosts[1], "node-2", "--join", l.hosts[0].addr())
-	l.waitConverged(20*time.Second, first, second)
+	l.waitConverged(first, second)
 	return []*process{first, second}
 }
 
@@ -59,9 +59,9 @@ func TestJoiningUnreachable(t *testing.T) {
 		}
 		began := time.Now()
 		p := l.daemon(h, fmt.Sprintf("late-%d", i), append(c.args, "--join", l.hosts[0].addr())...)
-		waitForLog(t, 15*time.Second, p, "seed rejected", c.outcome)
-		waitForLog(t, 15*time.Second, members[0], "rejected a process", p.name, c.outcome)
-		checkDuration(t, c.situation, time.Since(began), 5*time.Second)
+		waitForLog(t, p, "seed rejected", c.outcome)
+		waitForLog(t, members[0], "rejected a process", p.name, c.outcome)
+		testkit.TargetAtMost(t, c.situation, time.Since(began), 5*time.Second)
 		if c.ends {
 			if status := p.waitExit(t); status != 1 {
 				t.Errorf("%s: exited with status %d", p.name, status)
@@ -87,9 +87,9 @@ func TestJoiningByTCPAlone(t *testing.T) {
 	h := l.hosts[2]
 	l.virtualNetwork.run("ip", "netns", "exec", h.ns, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
 	p := l.daemon(h, "node-3", "--join", l.hosts[0].addr())
-	checkDuration(t, "a node whose UDP is shut is let in", l.waitConverged(20*time.Second, append(members, p)...), 10*time.Second)
-	waitForLog(t, 5*time.Second, p, "UDP is blocked between this node and a member")
-	waitForLog(t, 5*time.Second, members[0], "is reachable only by TCP")
+	testkit.TargetAtMost(t, "a node whose UDP is shut is let in", l.waitConverged(append(members, p)...), 10*time.Second)
+	testkit.TargetAtMost(t, "the log says why", waitForLog(t, p, "UDP is blocked between this node and a member"), 5*time.Second)
+	testkit.TargetAtMost(t, "the log says why", waitForLog(t, members[0], "is reachable only by TCP"), 5*time.Second)
 }
 
 // The nodes are bound to all addresses, on hosts that have the same address on one interface. They
@@ -106,11 +106,11 @@ func TestJoiningBoundToAll(t *testing.T) {
 		l.virtualNetwork.run("ip", "-n", h.ns, "link", "set", "eth0", "up")
 		l.virtualNetwork.run("ip", "-n", h.ns, "addr", "replace", h.ip+"/24", "dev", "eth0")
 		p := l.daemon(h, fmt.Sprintf("node-%d", i+1), "--bind", "0.0.0.0:7101", "--join", l.hosts[0].addr())
-		waitForLog(t, 10*time.Second, p, "route to the seed "+l.hosts[0].addr())
+		waitForLog(t, p, "route to the seed "+l.hosts[0].addr())
 		members = append(members, p)
 	}
-	l.waitConverged(20*time.Second, members...)
-	checkDuration(t, "three nodes bound to 0.0.0.0, with a shared first address", time.Since(began), 10*time.Second)
+	l.waitConverged(members...)
+	testkit.TargetAtMost(t, "three nodes bound to 0.0.0.0, with a shared first address", time.Since(began), 10*time.Second)
 }
 
 // A crash-looping process must be admitted, but from its second restart on it must own nothing for
@@ -121,17 +121,17 @@ func TestJoiningCrashLoop(t *testing.T) {
 	h := l.hosts[2]
 	args := []string{"--join", l.hosts[0].addr()}
 	p := l.daemon(h, "node-3", args...)
-	l.waitConverged(20*time.Second, append(members, p)...)
+	l.waitConverged(append(members, p)...)
 	for i := range 2 {
 		p.kill()
 		p = l.daemon(h, "node-3", args...)
 		if i == 0 {
-			checkDuration(t, "a node crashes once, and owns its share again", l.waitConverged(20*time.Second, append(members, p)...), 5*time.Second)
+			testkit.TargetAtMost(t, "a node crashes once, and owns its share again", l.waitConverged(append(members, p)...), 5*time.Second)
 		}
 	}
-	waitForLog(t, 5*time.Second, p, "this node is flapping")
-	took := l.waitConverged(30*time.Second, append(members, p)...)
-	checkDuration(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
+	testkit.TargetAtMost(t, "the log says why", waitForLog(t, p, "this node is flapping"), 5*time.Second)
+	took := l.waitConverged(append(members, p)...)
+	testkit.TargetAtMost(t, "a node crashes twice, and owns its share again", took, 15*time.Second)
 	if took < 5*time.Second {
 		t.Errorf("it owned its share again after %v; want about 10 s", took)
 	}
@@ -152,17 +152,17 @@ func TestJoiningOnlyBySeed(t *testing.T) {
 	addIPv6(0)
 	members := []*process{start(0, "--advertise", l.hosts[0].addr(), "--bootstrap")}
 	members = append(members, start(1, "--advertise", addIPv6(1)), start(2, "--advertise", addIPv6(2)))
-	l.waitConverged(20*time.Second, members...)
+	l.waitConverged(members...)
 
 	p := start(3, "--advertise", l.hosts[3].addr())
 	const unreachable = "node-2 at [fd77::2]:7101, node-3 at [fd77::3]:7101"
-	checkDuration(t, "a node without IPv6 among members with it says why it waits",
-		waitForLog(t, 15*time.Second, p, "not joining until this node reaches most members", unreachable), 5*time.Second)
+	testkit.TargetAtMost(t, "a node without IPv6 among members with it says why it waits",
+		waitForLog(t, p, "not joining until this node reaches most members", unreachable), 5*time.Second)
 	if r, err := l.ping(p); err != nil || r.Ready || !strings.Contains(r.Why, unreachable) {
 		t.Errorf("%s: %+v, %v", p.name, r, err)
 	}
-	l.waitConverged(5*time.Second, members...)
+	testkit.TargetAtMost(t, "the members still agree", l.waitConverged(members...), 5*time.Second)
 
 	addIPv6(3)
-	checkDuration(t, "it joins once it has an IPv6 address", l.waitConverged(20*time.Second, append(members, p)...), 10*time.Second)
+	testkit.TargetAtMost(t, "it joins once it has an IPv6 address", l.waitConverged(append(members, p)...), 10*time.Second)
 }

@@ -42,7 +42,7 @@ func (l *netCluster) cluster(count int, args ...string) []*process {
 		}
 		members = append(members, l.daemon(l.hosts[i], fmt.Sprintf("node-%d", i+1), some...))
 	}
-	l.waitConverged(30*time.Second, members...)
+	l.waitConverged(members...)
 	return members
 }
 
@@ -99,28 +99,28 @@ func TestJoiningWithManyDeadMembers(t *testing.T) {
 		groups = append(groups, l.observers(fmt.Sprintf("observer-%d", i+1), 7200+100*i, 20))
 	}
 	for _, p := range groups {
-		testkit.EventuallyWithReason(t, 2*time.Minute, func() bool { return strings.Contains(p.log.String(), "joined") }, p.log.String)
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return strings.Contains(p.log.String(), "joined") }, p.log.String)
 	}
 	for i, p := range groups {
 		p.kill()
 		left := len(all) + 20*(len(groups)-1-i)
-		testkit.EventuallyWithReason(t, 3*time.Minute, func() bool {
+		testkit.EventuallyWithReason(t, 2*testkit.Timeout, func() bool {
 			return !slices.ContainsFunc(all, func(p *process) bool { return l.alive(p) > left })
 		}, func() string { return "the dead are not noticed" })
 	}
-	l.waitConverged(time.Minute, all...)
+	l.waitConverged(all...)
 	for _, a := range l.hosts[:2] {
 		for _, b := range l.hosts[2:4] {
 			l.cut(a, b)
 		}
 	}
-	l.waitConverged(2*time.Minute, all[:2]...)
-	l.waitConverged(2*time.Minute, all[2:]...)
-	testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
+	l.waitConverged(all[:2]...)
+	l.waitConverged(all[2:]...)
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		return !slices.ContainsFunc(all, func(p *process) bool { return len(l.members(p)) > 2 })
 	}, func() string { return "gossip has not forgotten the dead" })
 	l.heal(l.hosts)
-	checkDuration(t, "a cut heals, with 120 members that have crashed", l.waitConverged(2*time.Minute, all...), 20*time.Second)
+	testkit.TargetAtMost(t, "a cut heals, with 120 members that have crashed", l.waitConverged(all...), 20*time.Second)
 }
 
 // Where UDP is blocked, all members must still learn of a join and a leave soon. The members
@@ -130,16 +130,16 @@ func TestJoiningTCPOnly(t *testing.T) {
 	all := l.cluster(4)
 	l.block("udp", nil, l.hosts...)
 	began := time.Now()
-	testkit.EventuallyWithReason(t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		return l.members(all[1])["node-1"].Reach == adminrpc.ReachTCP
 	}, func() string { return fmt.Sprint(l.members(all[1])) })
-	checkDuration(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
+	testkit.TargetAtMost(t, "UDP blocked: members says so", time.Since(began), 10*time.Second)
 	last := l.daemon(l.hosts[4], "node-5", "--join", l.hosts[0].addr())
-	checkDuration(t, "UDP blocked: a join is known to all", l.waitConverged(time.Minute, append(all, last)...), 10*time.Second)
+	testkit.TargetAtMost(t, "UDP blocked: a join is known to all", l.waitConverged(append(all, last)...), 10*time.Second)
 	if err := last.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	checkDuration(t, "UDP blocked: a leave is known to all", l.waitConverged(time.Minute, all...), 10*time.Second)
+	testkit.TargetAtMost(t, "UDP blocked: a leave is known to all", l.waitConverged(all...), 10*time.Second)
 	for _, p := range all {
 		if n := strings.Count(p.log.String(), "members are reachable by TCP but not UDP"); n > 3 {
 			t.Errorf("%s said %d times that UDP is blocked", p.name, n)
@@ -158,14 +158,14 @@ func TestJoiningUDPOnly(t *testing.T) {
 	reach := func() bool {
 		return l.members(all[0])["node-2"].Reach == adminrpc.ReachUDP && l.members(all[1])["node-1"].Reach == adminrpc.ReachUDP
 	}
-	testkit.EventuallyWithReason(t, time.Minute, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
-	checkDuration(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
+	testkit.EventuallyWithReason(t, testkit.Timeout, reach, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
+	testkit.TargetAtMost(t, "TCP blocked between two: members says so", time.Since(began), 5*time.Second)
 	if r := l.members(all[2])["node-1"].Reach; r != adminrpc.ReachOK {
 		t.Errorf("the third reaches the first: %q", r)
 	}
 	l.heal(l.hosts)
-	l.waitConverged(time.Minute, all...)
-	testkit.EventuallyWithReason(t, time.Minute, func() bool {
+	l.waitConverged(all...)
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		return l.members(all[0])["node-2"].Reach == adminrpc.ReachOK && l.members(all[1])["node-1"].Reach == adminrpc.ReachOK
 	}, func() string { return fmt.Sprint(l.members(all[0]), l.members(all[1])) })
 }
@@ -179,9 +179,9 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 	if err := frozen.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	l.waitConverged(time.Minute, all[:3]...)
+	l.waitConverged(all[:3]...)
 	gone := func(name string) {
-		testkit.EventuallyWithReason(t, 2*time.Minute, func() bool {
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 			_, a := l.members(all[0])[name]
 			_, b := l.members(all[1])[name]
 			return !a && !b
@@ -194,7 +194,7 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 	if err := leaver.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	l.waitConverged(time.Minute, all[:2]...)
+	l.waitConverged(all[:2]...)
 	gone(leaver.name)
 	l.heal(l.hosts[3:])
 	if err := frozen.cmd.Process.Signal(syscall.SIGCONT); err != nil {
@@ -207,6 +207,8 @@ func TestJoiningFrozenLeaver(t *testing.T) {
 			listed += time.Since(last)
 		}
 	}
-	checkDuration(t, "a member that left is an owner after another one thaws", listed, 0)
-	l.waitConverged(20*time.Second, all[0], all[1], frozen)
+	if listed > 0 {
+		t.Errorf("after the thaw, the member that left was an owner for %v", listed)
+	}
+	l.waitConverged(all[0], all[1], frozen)
 }

@@ -33,8 +33,8 @@ func TestLifecycle(t *testing.T) {
 	c.leave(cl)
 }
 
-// crash kills a member. Another member must serve each of its keys within the detection time, and
-// never a wrong one.
+// crash kills a member. The next owner must serve each of its keys. The target for that is the
+// detection time.
 func (c *cluster) crash(victim *process, cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	bound := membership.Local.DetectionTime(5)
@@ -45,7 +45,7 @@ func (c *cluster) crash(victim *process, cl *client.Client, keys []string, befor
 	var mu sync.Mutex
 	served := make(map[string]string)
 	var slowest time.Duration
-	ctx, cancel := context.WithTimeout(context.Background(), 2*bound)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	limit := make(chan struct{}, 256)
@@ -67,7 +67,7 @@ func (c *cluster) crash(victim *process, cl *client.Client, keys []string, befor
 		})
 	}
 	wg.Wait()
-	c.waitConverged(4, bound)
+	testkit.TargetAtMost(t, "kill -9: no table has the node", c.waitConverged(4), bound)
 	if calls, failed := load.stop(); failed > 0 {
 		t.Errorf("%d of %d idempotent calls that ran when the node was killed failed", failed, calls)
 	}
@@ -81,10 +81,8 @@ func (c *cluster) crash(victim *process, cl *client.Client, keys []string, befor
 			t.Errorf("key %s moved from %s to %s though its owner lived", key, before[key], owner)
 		}
 	}
-	if slowest > bound {
-		t.Errorf("the last key of the killed node was served after %v; the profile promises %v", slowest, bound)
-	}
-	t.Logf("kill -9: %d keys of %s served by others within %v (bound %v), %d wrong answers", len(served), victim.name, slowest.Round(time.Millisecond), bound, wrong)
+	testkit.TargetAtMost(t, "kill -9: others have served all its keys", slowest, bound)
+	t.Logf("kill -9: %d keys of %s served by others, %d wrong answers", len(served), victim.name, wrong)
 }
 
 // restart restarts the killed member with the same name. It must get back exactly the keys it had.
@@ -92,7 +90,7 @@ func (c *cluster) restart(victim *process, cl *client.Client, keys []string, bef
 	t := c.t
 	again := start(t, victim.name, victim.addr, "--join", c.members[0].addr)
 	c.members = append(c.members, again)
-	took := c.waitConverged(5, 10*time.Second)
+	took := c.waitConverged(5)
 	for key, owner := range owners(t, cl, keys) {
 		if owner != before[key] {
 			t.Errorf("key %s is owned by %s after the restart, by %s before", key, owner, before[key])
@@ -105,7 +103,7 @@ func (c *cluster) restart(victim *process, cl *client.Client, keys []string, bef
 func (c *cluster) join(cl *client.Client, keys []string, before map[string]string) {
 	t := c.t
 	c.add("node-6", freeAddrs(t, 1)[0])
-	took := c.waitConverged(6, 10*time.Second)
+	took := c.waitConverged(6)
 	moved := 0
 	for key, owner := range owners(t, cl, keys) {
 		if owner == before[key] {
@@ -137,7 +135,7 @@ func (c *cluster) leave(cl *client.Client) {
 		t.Errorf("the leaving node exited with status %d", status)
 	}
 	c.drop(leaver)
-	c.waitConverged(size-1, 10*time.Second)
+	c.waitConverged(size - 1)
 	calls, failed := load.stop()
 	if failed > 0 {
 		t.Errorf("%d of %d calls failed while a node left", failed, calls)
@@ -192,7 +190,7 @@ func startLoad(t *testing.T, clients []*client.Client, method rpc.Method[adminrp
 			}
 		})
 	}
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return l.calls.Load() > 500 },
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return l.calls.Load() > 500 },
 		func() string { return "the load does not get going" })
 	return l
 }

@@ -43,14 +43,14 @@ func TestMalformedInput(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = nc.(*net.TCPConn).CloseWrite()
-		_ = nc.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_ = nc.SetReadDeadline(time.Now().Add(testkit.TargetTimeout(10 * time.Second)))
 		if _, err := io.Copy(io.Discard, nc); err != nil && isTimeout(err) {
 			t.Errorf("%s: the connection was not ended", what)
 		}
 		_ = nc.Close()
 		before[attack.counter]++
 	}
-	testkit.EventuallyWithReason(t, 5*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.TargetTimeout(5*time.Second), func() bool {
 		now := counters(t, cl)
 		for _, name := range []string{"streams_refused", "conns_refused", "mprpc_malformed"} {
 			if now[name] < before[name] {
@@ -62,7 +62,7 @@ func TestMalformedInput(t *testing.T) {
 	if calls, failed := load.stop(); failed > 0 {
 		t.Errorf("%d of %d calls of others failed meanwhile", failed, calls)
 	}
-	c.waitConverged(2, time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(2), time.Second)
 }
 
 func isTimeout(err error) bool {

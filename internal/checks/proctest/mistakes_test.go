@@ -42,14 +42,14 @@ func (c *boxCluster) start(name, addr string, enter []string, flags ...string) *
 }
 
 func (c *boxCluster) run(p *process, command string) (output string, status int) {
-	r := execute(c.t, 3*time.Minute, daemon, append(strings.Fields(command), "--addr", p.addr)...)
+	r := execute(c.t, daemon, append(strings.Fields(command), "--addr", p.addr)...)
 	return r.stdout + r.stderr, r.status
 }
 
 // await repeats a command until it has the given status, and its output has all texts.
 func (c *boxCluster) await(p *process, command string, status int, texts ...string) (output string) {
 	c.t.Helper()
-	testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		var got int
 		output, got = c.run(p, command)
 		return got == status && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(output, text) })
@@ -193,7 +193,7 @@ func TestMistakeFullDisks(t *testing.T) {
 		return
 	}
 	c := &boxCluster{t: t}
-	execute(t, time.Minute, "ip", "link", "set", "lo", "up")
+	execute(t, "ip", "link", "set", "lo", "up")
 	var nodes []*process
 	var dirs []string
 	for i, addr := range freeAddrs(t, 3) {
@@ -215,7 +215,7 @@ func TestMistakeFullDisks(t *testing.T) {
 	}
 	t.Log(c.await(node, "store status", 1, "3 of 3", "nearly full"))
 	for _, dir := range dirs { // another program takes the rest
-		execute(t, time.Minute, "dd", "if=/dev/zero", "of="+dir+"/other", "bs=100M", "count=1")
+		execute(t, "dd", "if=/dev/zero", "of="+dir+"/other", "bs=100M", "count=1")
 	}
 	c.await(node, `call box.Add {"n":0} --key 0`, 0, "1\n")
 	c.await(node, "store backup "+filepath.Join(t.TempDir(), "backup"), 0, fmt.Sprint(keys, " entities"))
@@ -234,7 +234,7 @@ func TestMistakeFullDisks(t *testing.T) {
 		must(t, os.RemoveAll(dir+"/store"))
 	}
 	for _, dir := range dirs {
-		testkit.EventuallyWithReason(t, time.Minute, func() bool { _, err := os.Stat(dir + "/store/state.db"); return err == nil }, func() string { return "the file is not written again" })
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { _, err := os.Stat(dir + "/store/state.db"); return err == nil }, func() string { return "the file is not written again" })
 	}
 	c.add(node, 1, request, 2)
 }

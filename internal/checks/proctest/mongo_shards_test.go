@@ -48,7 +48,7 @@ func TestMongoFaults(t *testing.T) {
 			c.awaitCommits()
 			return round{victims: c.rng.Perm(len(c.members))}
 		})
-		testkit.EventuallyWithReason(t, 3*time.Minute, func() bool { return moves.Load() >= 2 }, func() string { return "chunks do not move" })
+		testkit.EventuallyWithReason(t, 2*testkit.Timeout, func() bool { return moves.Load() >= 2 }, func() string { return "chunks do not move" })
 		c.counts["chunk move"] += int(moves.Load())
 	})
 }
@@ -58,7 +58,7 @@ func TestMongoFaults(t *testing.T) {
 func (c *faultCluster) awaitCommits() {
 	var last error
 	streak := 0
-	testkit.EventuallyWithReason(c.t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		streak++
 		if _, err := bump.Call(c.t.Context(), c.n, new(1), rpc.Key(counterKey(streak)), rpc.Timeout(5*time.Second)); err != nil {
 			streak, last = 0, err
@@ -127,13 +127,13 @@ func TestMongoAddedShardTakesItsShare(t *testing.T) {
 	load.Go(func() { counters.run(ctx.Done()) })
 	awaitCalls := func(n int64) {
 		want := counters.calls.Load() + n
-		testkit.EventuallyWithReason(t, 2*time.Minute, func() bool { return counters.calls.Load() >= want }, func() string { return "the calls do not complete" })
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return counters.calls.Load() >= want }, func() string { return "the calls do not complete" })
 	}
 	awaitCalls(500)
 
 	db.AddShard(1)
 	added := time.Now()
-	testkit.EventuallyWithReason(t, 5*time.Minute, func() bool { awaitCalls(100); return db.Balanced(mongoDatabase, mongoRecords) },
+	testkit.EventuallyWithReason(t, 3*testkit.Timeout, func() bool { awaitCalls(100); return db.Balanced(mongoDatabase, mongoRecords) },
 		func() string { return "the balancer does not finish" })
 	t.Logf("the shards were balanced after %.0f s", time.Since(added).Seconds())
 	before := db.Writes()

@@ -148,17 +148,17 @@ func (is *partitionCluster) ping(p *process) (*adminrpc.PingReply, error) {
 	var said struct {
 		Reply adminrpc.PingReply `json:"reply"`
 	}
-	err := is.queryMember(p, &said, "call", "mesh.Ping", "--any", "--timeout", "2s")
+	err := is.queryMember(p, &said, "call", "mesh.Ping", "--any", "--timeout", testkit.TargetTimeout(2*time.Second).String())
 	return &said.Reply, err
 }
 
 // waitSide waits until the members on one side of a partition share a table that contains only
 // them.
-func (is *partitionCluster) waitSide(members []*process, timeout time.Duration) {
+func (is *partitionCluster) waitSide(members []*process) {
 	is.chaos.t.Helper()
 	began := time.Now()
 	var last string
-	testkit.EventuallyWithReason(is.chaos.t, timeout, func() bool {
+	testkit.EventuallyWithReason(is.chaos.t, testkit.Timeout, func() bool {
 		last = is.unsettled(len(members), members)
 		return last == ""
 	}, func() string { return last })

@@ -73,7 +73,7 @@ func TestOperateWithoutDowntime(t *testing.T) {
 		o.cli("drain", p.name)
 		awaitMatch(t, p.name+` .* cordoned .* 0\.0 ?%`, func() string { return o.cli("members") })
 		o.cli("uncordon", p.name)
-		o.waitConverged(operatedNodes, time.Minute)
+		o.waitConverged(operatedNodes)
 	}
 	o.reloadFiles()
 	o.roll(previous, "v1", previous != daemon)
@@ -84,7 +84,7 @@ func TestOperateWithoutDowntime(t *testing.T) {
 		t.Errorf("%d plain calls ran %d times", o.plainCalls.Load(), o.plainRuns.Load())
 	}
 	var sum int64
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { // messages may be pending
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { // messages may be pending
 		sum = 0
 		for _, key := range keysOf(operatedKeys) {
 			count, err := countMethod.Call(t.Context(), o.shop, new(0), rpc.Key(key))
@@ -100,9 +100,9 @@ func startOperated(t *testing.T, binary string) *operated {
 	app := httptest.NewServer(o)
 	t.Cleanup(app.Close)
 	for _, args := range []string{"ca", "issue n0 n1 n2 n3 n4", "issue --client shop", "issue --client ops --role admin"} {
-		mustExecute(t, time.Minute, daemon, append(strings.Fields("cert "+args), "--dir", o.dir)...)
+		mustExecute(t, daemon, append(strings.Fields("cert "+args), "--dir", o.dir)...)
 	}
-	mustExecute(t, time.Minute, daemon, "keygen", "--out", o.path("0.key"))
+	mustExecute(t, daemon, "keygen", "--out", o.path("0.key"))
 	seeds := strings.Join(o.addrs[:operatedNodes], ",")
 	o.config = fmt.Sprintf(operatedConfig, o.dir, seeds, app.URL)
 	o.write("config.yaml", o.config)
@@ -111,10 +111,10 @@ func startOperated(t *testing.T, binary string) *operated {
 	for i := range operatedNodes {
 		o.members = append(o.members, o.run(i, binary, "v1"))
 	}
-	o.waitConverged(operatedNodes, time.Minute)
+	o.waitConverged(operatedNodes)
 	o.cli("store", "init")
 	var err error
-	o.shop, err = client.Dial(t.Context(), seeds, client.Config{TLS: o.tlsOf("shop"), Timeout: 20 * time.Second})
+	o.shop, err = client.Dial(t.Context(), seeds, client.Config{TLS: o.tlsOf("shop"), Timeout: testkit.TargetTimeout(20 * time.Second)})
 	must(t, err)
 	t.Cleanup(o.shop.Close)
 	return o
@@ -161,7 +161,7 @@ func (o *operated) asOperator(args ...string) []string {
 
 func (o *operated) cli(args ...string) string {
 	o.t.Helper()
-	return mustExecute(o.t, 2*time.Minute, daemon, o.asOperator(args...)...)
+	return mustExecute(o.t, daemon, o.asOperator(args...)...)
 }
 
 // load makes up to rate calls per second. Of 40, 8 go to a plain method that is not idempotent, 3 to a
@@ -199,7 +199,7 @@ func (o *operated) load(rate int) (stop func()) {
 
 func (o *operated) rotateKey(n int) {
 	next := o.path(fmt.Sprint(n, ".key"))
-	mustExecute(o.t, time.Minute, daemon, "keygen", "--out", next)
+	mustExecute(o.t, daemon, "keygen", "--out", next)
 	o.cli("keys", "add", "@"+next)
 	o.cli("keys", "use", "@"+next)
 	awaitMatch(o.t, `PRIMARY\n\w+ +5/5 +5/5\n$`, func() string { return o.cli("keys", "remove", "@"+o.path(fmt.Sprint(n-1, ".key"))) })
@@ -213,7 +213,7 @@ func (o *operated) roll(binary, appVersion string, all bool) {
 			o.t.Fatalf("%s exited with status %d", p.name, status)
 		}
 		o.members[i] = o.run(i, binary, appVersion)
-		o.waitConverged(operatedNodes, time.Minute)
+		o.waitConverged(operatedNodes)
 		awaitMatch(o.t, "3 of 3 are healthy", cliOutput(o.asOperator("store", "status")...))
 		if awaitMatch(o.t, p.name+" .* "+appVersion, cliOutput(o.asOperator("members")...)); !all {
 			break
@@ -222,7 +222,7 @@ func (o *operated) roll(binary, appVersion string, all bool) {
 }
 
 func (o *operated) reloadFiles() {
-	mustExecute(o.t, time.Minute, daemon, "cert", "issue", "n0", "n1", "n2", "n3", "n4", "--force", "--dir", o.dir)
+	mustExecute(o.t, daemon, "cert", "issue", "n0", "n1", "n2", "n3", "n4", "--force", "--dir", o.dir)
 	o.write("tokens", "call web second-0123456789abcdef")
 	o.write("policy.yaml", shopPolicy+"- {callers: web, methods: counter.ListStates}")
 	o.write("config.yaml", o.config+"weight: 2")
@@ -263,7 +263,7 @@ func TestOperateWithFewFiles(t *testing.T) {
 		"--join", c.members[0].addr, "--http", web, "--proxy", front, "--route", "host", "--app", app.URL)
 	c.members = append(c.members, p)
 	awaitMatch(t, "^200", statusAndBody("http://"+web+"/readyz"))
-	c.waitConverged(2, time.Minute)
+	c.waitConverged(2)
 	const request = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"
 	const stalled = "POST /livez HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n"
 	for _, flood := range [][2]string{{web, ""}, {web, request}, {web, stalled}, {front, ""}, {mesh, ""}, {mesh, "\x94\x00\x01\xa9mesh.Ping\x90"}, {mesh, "client"}} {
@@ -292,7 +292,7 @@ func TestOperateWithFewFiles(t *testing.T) {
 		t.Fatalf("/livez after the event streams: %s", got)
 	}
 	c.add("late", addrs[3], "--join", mesh, "--profile", "lan")
-	c.waitConverged(3, time.Minute)
+	c.waitConverged(3)
 	if log := p.log.String(); strings.Contains(log, "too many open files") || strings.Count(log, "the app is healthy") != 1 {
 		t.Error("the node ran out of files, or gave up its app's keys")
 	}
@@ -304,7 +304,7 @@ func TestOperateUnderSystemd(t *testing.T) {
 	conn, err := net.ListenPacket("unixgram", socket)
 	must(t, err)
 	defer conn.Close()
-	must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+	must(t, conn.SetDeadline(time.Now().Add(testkit.Timeout)))
 	next := func() string {
 		buf := make([]byte, 1024)
 		n, _, err := conn.ReadFrom(buf)

@@ -5,6 +5,8 @@ package proctest
 import (
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // report stops the given clients and returns their results. No node may have served a key that it
@@ -47,8 +49,8 @@ func TestPartitionSplit(t *testing.T) {
 			is.cut(is.hosts[i], is.hosts[j])
 		}
 	}
-	is.waitSide(is.members[:3], 30*time.Second)
-	is.waitSide(is.members[3:], 30*time.Second)
+	is.waitSide(is.members[:3])
+	is.waitSide(is.members[3:])
 	// Until both sides have noticed the cut, keys whose owners are all on the other side must wait.
 	is.report(during...)
 	settled := []*loader{is.client("load-3", 0), is.client("load-4", 3)}
@@ -103,7 +105,7 @@ func TestPartitionSingleLink(t *testing.T) {
 			var said struct {
 				Node string `json:"node"`
 			}
-			err := is.queryMember(first, &said, "call", "mesh.Echo", `{"data":"x"}`, "--key", key, "--idempotent", "--hedge", "50ms", "--timeout", "2s")
+			err := is.queryMember(first, &said, "call", "mesh.Echo", `{"data":"x"}`, "--key", key, "--idempotent", "--hedge", "50ms", "--timeout", testkit.TargetTimeout(2*time.Second).String())
 			if err != nil {
 				t.Fatalf("key %s through %s: %v", key, first.name, err)
 			}

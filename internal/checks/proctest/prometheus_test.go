@@ -17,7 +17,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -67,7 +66,7 @@ func startPrometheus(t *testing.T, targets []string, args ...string) *prometheus
 
 // get calls the Prometheus API and returns the data field of the response.
 func (p *prometheus) get(path string, query url.Values) (json.RawMessage, error) {
-	ctx, cancel := context.WithTimeout(p.t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(p.t.Context(), testkit.Timeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+path+"?"+query.Encode(), nil)
 	if err != nil {
@@ -112,7 +111,7 @@ func (p *prometheus) series(query string) (n int, err error) {
 func (p *prometheus) await(query string, n int) {
 	p.t.Helper()
 	var last string
-	testkit.EventuallyWithReason(p.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(p.t, testkit.Timeout, func() bool {
 		got, err := p.series(query)
 		last = fmt.Sprintf("%d series, %v", got, err)
 		return err == nil && got >= n
@@ -187,7 +186,7 @@ func TestPrometheus(t *testing.T) {
 		}
 		c.cluster.add(name, addrs[i], args...)
 	}
-	c.waitConverged(n, 30*time.Second)
+	c.waitConverged(n)
 	c.waitAppsHealthy()
 	if _, err := admin.StoreInit.Call(t.Context(), c.cluster.client(c.members[0]), nil); err != nil && !errors.Is(err, rpc.AlreadyExists) {
 		t.Fatal(err)

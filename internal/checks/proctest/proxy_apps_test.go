@@ -15,7 +15,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
@@ -40,7 +39,7 @@ func startProxied(t *testing.T, scheme string, args ...string) *proxied {
 	for i := range 3 {
 		c.startNode(i)
 	}
-	c.waitConverged(3, 30*time.Second)
+	c.waitConverged(3)
 	return c
 }
 
@@ -54,12 +53,12 @@ func (c *proxied) startNode(i int) *process {
 	}
 	p := start(c.t, fmt.Sprint("node-", i+1), at.mesh, append(args, c.args...)...)
 	c.members = append(c.members, p)
-	testkit.EventuallyWithReason(c.t, 30*time.Second, func() bool { return c.ready(i) }, func() string { return p.name + " is not ready" })
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return c.ready(i) }, func() string { return p.name + " is not ready" })
 	return p
 }
 
 func (c *proxied) ready(i int) bool {
-	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := http.Client{Timeout: testkit.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + c.addrs[i].http + "/readyz")
 	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }
@@ -139,11 +138,11 @@ func (c *proxied) useThroughJoin(kind string) {
 	rounds := func() int { return strings.Count(client.log.String(), "round\n") }
 	awaitRounds := func() {
 		want := rounds() + 3
-		testkit.EventuallyWithReason(t, 30*time.Second, func() bool { return rounds() >= want }, func() string { return "the client is stuck or has failed" })
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return rounds() >= want }, func() string { return "the client is stuck or has failed" })
 	}
 	awaitRounds()
 	c.startNode(3)
-	c.waitConverged(4, 30*time.Second)
+	c.waitConverged(4)
 	awaitRounds()
 	_ = stdin.Close()
 	if status := client.waitExit(t); status != 0 {

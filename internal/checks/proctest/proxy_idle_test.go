@@ -74,7 +74,7 @@ func TestProxyIdle(t *testing.T) {
 		args := append(join, "--app", program, "--proxy", at[2+i], "--route", "header:X-User")
 		c.members = append(c.members, start(t, fmt.Sprint("node-", i+1), at[i], args...))
 	}
-	c.waitConverged(2, 30*time.Second)
+	c.waitConverged(2)
 	c.waitAppsHealthy()
 	open := func(i int) (net.Conn, string) {
 		conn, err := net.Dial("tcp", at[2])
@@ -91,7 +91,7 @@ func TestProxyIdle(t *testing.T) {
 		return conn, resp.Header.Get("Mesh-Node")
 	}
 	by := make(map[string]int)
-	testkit.EventuallyWithReason(t, 20*time.Second, func() bool { // wait until both serve
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { // wait until both serve
 		conn, node := open(len(by) + int(time.Now().UnixNano()%1000))
 		if conn != nil {
 			by[node]++

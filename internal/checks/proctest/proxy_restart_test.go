@@ -31,7 +31,7 @@ const slowApp = `require('http').createServer((req, res) => req.resume().on('end
 // was 200 at its last check, as a load balancer does.
 func TestProxyRollingRestart(t *testing.T) {
 	c := startProxied(t, "http", "--route", "header:X-User", "--shutdown-delay", "1s", "--", "node", "-e", slowApp)
-	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, stop := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer stop()
@@ -47,7 +47,7 @@ func TestProxyRollingRestart(t *testing.T) {
 	}
 	var ready [3]atomic.Bool
 	var completed [4]atomic.Int64
-	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
+	client := &http.Client{Timeout: testkit.Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
 	defer client.CloseIdleConnections()
 	for i := range ready {
 		every(100*time.Millisecond, func(int) { ready[i].Store(c.ready(i)) })
@@ -66,7 +66,7 @@ func TestProxyRollingRestart(t *testing.T) {
 	}
 	for i, p := range slices.Clone(c.members) {
 		streams := completed[2].Load()
-		testkit.EventuallyWithReason(t, 30*time.Second, func() bool { return completed[2].Load() > streams+3 }, func() string { return "no stream completes" })
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return completed[2].Load() > streams+3 }, func() string { return "no stream completes" })
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}

@@ -67,10 +67,10 @@ func (c *chats) startNode(name, addr string) {
 // share waits until all proxies route the chat rooms consistently to n nodes.
 func (c *chats) share(n int) {
 	c.t.Helper()
-	c.waitConverged(n, 30*time.Second)
+	c.waitConverged(n)
 	c.waitAppsHealthy()
 	var last string
-	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		last = c.checkRouting(n)
 		return last == ""
 	}, func() string { return last })
@@ -130,7 +130,7 @@ func (c *chats) load(through ...string) func() (requests int64, failed map[strin
 			}
 		})
 	}
-	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool { return requests.Load() > 200 }, func() string { return "the load does not get going" })
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return requests.Load() > 200 }, func() string { return "the load does not get going" })
 	return func() (int64, map[string]int) {
 		close(quit)
 		wg.Wait()
@@ -165,7 +165,7 @@ func (c *chats) hold(method, through, owner string) <-chan string {
 	c.t.Helper()
 	var room string
 	rooms := 0
-	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		rooms++
 		room = fmt.Sprintf("http://%s/rooms/%d", c.proxies[through], rooms)
 		resp, err := c.client.Head(room)
@@ -173,7 +173,7 @@ func (c *chats) hold(method, through, owner string) <-chan string {
 	}, func() string { return owner + " has no room" })
 	file, result := filepath.Join(c.t.TempDir(), "received"), make(chan string, 1)
 	go func() { result <- c.request(method, room+"?hold="+url.QueryEscape(file)) }()
-	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		_, err := os.Stat(file)
 		return err == nil
 	}, func() string { return "no app has received the " + method })
@@ -213,7 +213,7 @@ func TestProxyUnderLoad(t *testing.T) {
 			c.drop(p)
 		}
 	}
-	c.waitConverged(2, 10*time.Second)
+	c.waitConverged(2)
 	requests, failed := stop()
 	if problem := <-get; problem != "" {
 		t.Errorf("the GET in flight was not retried: %s", problem)
@@ -251,7 +251,7 @@ func (c *chats) enter(ctx context.Context, through, room string) (*websocket.Con
 // its rooms must reconnect to the same new node.
 func TestProxyRooms(t *testing.T) {
 	c := startChats(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
 	defer cancel()
 	const people, rooms = 50, 10
 	var leaving atomic.Int64 // when the node began to leave, in Unix nanoseconds

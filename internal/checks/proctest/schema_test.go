@@ -43,8 +43,8 @@ func startTallies(t *testing.T) *tallyCluster {
 		c.members = append(c.members, c.run(i, "1", "--join", c.addrs[0]))
 	}
 	c.waitAppsHealthy()
-	c.waitConverged(tallyNodes, time.Minute)
-	mustExecute(t, time.Minute, daemon, "store", "init", "--addr", c.addrs[0])
+	c.waitConverged(tallyNodes)
+	mustExecute(t, daemon, "store", "init", "--addr", c.addrs[0])
 	c.awaitReady()
 	return c
 }
@@ -58,7 +58,7 @@ func (c *tallyCluster) run(i int, version string, flags ...string) *process {
 
 func (c *tallyCluster) awaitReady() {
 	c.waitAppsHealthy()
-	c.waitConverged(tallyNodes, time.Minute)
+	c.waitConverged(tallyNodes)
 	cli := &boxCluster{t: c.t}
 	for _, p := range c.members {
 		cli.await(p, "health --ready", 0)
@@ -142,7 +142,7 @@ func (c *tallyCluster) awaitRound() {
 		want[i] = c.rounds[i].Load() + 2
 	}
 	for i := range want {
-		testkit.EventuallyWithReason(c.t, time.Minute, func() bool { return c.rounds[i].Load() >= want[i] || c.t.Failed() }, func() string { return "the load has stalled" })
+		testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return c.rounds[i].Load() >= want[i] || c.t.Failed() }, func() string { return "the load has stalled" })
 	}
 	if c.t.Failed() {
 		c.t.FailNow()
@@ -167,7 +167,7 @@ func TestUpgradeKeepsKeysOnTheNewVersionInARollout(t *testing.T) {
 	defer c.load("Add", "Get")()
 	var moved [tallyKeys]bool
 	setRollout := func(percent int) {
-		mustExecute(t, time.Minute, daemon, "rollout", "set", "tally", "2", "--percent", fmt.Sprint(percent), "--addr", c.addrs[0])
+		mustExecute(t, daemon, "rollout", "set", "tally", "2", "--percent", fmt.Sprint(percent), "--addr", c.addrs[0])
 	}
 	wantShare := func(percent int, tolerance float64) {
 		c.awaitRound()

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 // scriptedNode plays the node's side of the transcripts in sdk/conformance.
@@ -130,10 +132,10 @@ func (n *scriptedNode) read(t *testing.T, want string) object {
 
 // accept waits for a connection, and checks its hello.
 func (n *scriptedNode) accept(t *testing.T) {
-	defer time.AfterFunc(20*time.Second, func() { _ = n.listener.Close() }).Stop()
+	defer time.AfterFunc(testkit.Timeout, func() { _ = n.listener.Close() }).Stop()
 	conn, err := n.listener.Accept()
 	must(t, err)
-	must(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+	must(t, conn.SetDeadline(time.Now().Add(testkit.Timeout)))
 	n.conn, n.in = conn, bufio.NewReader(conn)
 	hello := string(encodeJSON(n.read(t, "a hello"))) // sorts the members
 	for _, want := range []string{

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
@@ -39,7 +38,7 @@ func TestSDKFixtureCleansUp(t *testing.T) {
 					must(t, err)
 					awaitGone(t, []int{pid})
 				}
-				testkit.EventuallyWithReason(t, 30*time.Second, func() bool { left, _ := os.ReadDir(temp); return len(left) == 0 },
+				testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { left, _ := os.ReadDir(temp); return len(left) == 0 },
 					func() string { return "the temporary store remains" })
 				if _, err := os.Stat(filepath.Join(dir, "kept")); err == nil {
 					t.Error("the test used the project's data directory")

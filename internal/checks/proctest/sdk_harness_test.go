@@ -134,7 +134,7 @@ func startDriver(t *testing.T, s sdk) *sdkDriver {
 
 func (d *sdkDriver) do(t *testing.T, step object) (result object) {
 	t.Helper()
-	defer time.AfterFunc(30*time.Second, d.kill).Stop()
+	defer time.AfterFunc(testkit.Timeout, d.kill).Stop()
 	if err := cmp.Or(d.in.Encode(step), d.out.Decode(&result)); err != nil {
 		t.Fatalf("the driver hung or exited at %s: %v", encodeJSON(step), err)
 	}
@@ -160,7 +160,7 @@ func (d *sdkDriver) run(t *testing.T, client object, steps []object) {
 		}
 		why := func() string { return fmt.Sprintf("step %d: %s\ngot %s", i+1, encodeJSON(given), encodeJSON(got)) }
 		if step["eventually"] == true {
-			testkit.EventuallyWithReason(t, 20*time.Second, passes, why)
+			testkit.EventuallyWithReason(t, testkit.Timeout, passes, why)
 		} else if !passes() {
 			t.Fatal(why())
 		}
@@ -207,7 +207,7 @@ func (n *sdkNode) start(t *testing.T) {
 	n.process = start(t, "node-1", n.bind, n.args...)
 	c := &cluster{t: t, members: []*process{n.process}}
 	c.waitAppsHealthy()
-	c.waitConverged(1, 30*time.Second)
+	c.waitConverged(1)
 }
 
 func (n *sdkNode) client() object { return object{"addresses": []string{n.url}} }

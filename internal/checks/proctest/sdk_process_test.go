@@ -28,7 +28,7 @@ func postJSON(url, body string, header ...string) (*http.Response, error) {
 	for i := 0; i < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	return (&http.Client{Timeout: time.Minute}).Do(req)
+	return (&http.Client{Timeout: testkit.Timeout}).Do(req)
 }
 
 // responseText returns the status and the body, or the error.
@@ -72,7 +72,7 @@ func (n *sdkNode) workerOf(t *testing.T, key string) appWorker {
 // served them twice in a row.
 func (n *sdkNode) awaitWorkers(t *testing.T) (keys map[string][]string) {
 	t.Helper()
-	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		previous := fmt.Sprint(keys)
 		keys = map[string][]string{}
 		for _, key := range keysOf(41) { // an odd number, or round robin would pass
@@ -133,7 +133,7 @@ func TestSDKWorkerRestartFailsNoCall(t *testing.T) {
 
 		second, finish := n.hold(t, keys["2"][0])
 		sendSignal(t, second, syscall.SIGTERM)
-		testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return n.workerOf(t, keys["2"][3]).Pid != second },
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return n.workerOf(t, keys["2"][3]).Pid != second },
 			func() string { return "a draining worker still gets calls" })
 		finish()
 		awaitGone(t, []int{second})
@@ -175,7 +175,7 @@ func TestSDKSeparatelyStartedApp(t *testing.T) {
 		}}
 		must(t, os.WriteFile(filepath.Join(dir, "secret"), []byte(appSecret), 0o600))
 		early := connectApp(t, socket, "@"+filepath.Join(dir, "secret"), command)
-		waitForLog(t, 20*time.Second, early, socket) // it says that the node is absent
+		waitForLog(t, early, socket) // it says that the node is absent
 		n.start(t)
 		n.expectCount(t, "a", 1)
 		n.kill()
@@ -228,7 +228,7 @@ func TestSDKBlockedEventLoop(t *testing.T) {
 		awaitMatch(t, `^200 .*"worker":"2"`, func() string { return n.job("Where", key, "", "Mesh-Timeout", "500ms") })
 		n.expectCount(t, key, 1)
 		if testkit.Size(false, true) { // takes over 10 seconds
-			waitForLog(t, 30*time.Second, n.process, "unresponsive")
+			waitForLog(t, n.process, "unresponsive")
 			awaitGone(t, []int{blocked.Pid})
 			n.awaitWorkers(t)
 		}

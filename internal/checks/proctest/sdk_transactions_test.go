@@ -10,7 +10,6 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
@@ -24,7 +23,7 @@ func TestSDKTransactionIsAppliedOnceIfItsAppStops(t *testing.T) {
 			go func() { reply <- responseText(postJSON(n.url+"/v1/call/deal.Deal?key=a", request)) }()
 			paused := func(times int) (pid int) {
 				var found [][]string
-				testkit.EventuallyWithReason(t, 20*time.Second, func() bool {
+				testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 					found = regexp.MustCompile(`paused (\d+)\.`).FindAllStringSubmatch(n.log.String()[logged:], -1)
 					return len(found) == times
 				}, func() string {

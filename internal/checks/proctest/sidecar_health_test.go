@@ -22,7 +22,7 @@ func awaitMatch(t *testing.T, pattern string, get func() string) (match []string
 	t.Helper()
 	var text string
 	re := regexp.MustCompile(pattern)
-	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.TargetTimeout(30*time.Second), func() bool {
 		text = get()
 		match = re.FindStringSubmatch(text)
 		return match != nil
@@ -33,7 +33,7 @@ func awaitMatch(t *testing.T, pattern string, get func() string) (match []string
 // statusAndBody returns a function that GETs a URL and returns the status code and the body.
 func statusAndBody(url string) func() string {
 	return func() string {
-		client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+		client := http.Client{Timeout: testkit.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 		resp, err := client.Get(url) //nolint:noctx // the client has a timeout
 		if err != nil {
 			return err.Error()
@@ -47,7 +47,7 @@ func statusAndBody(url string) func() string {
 // cliOutput returns a function that runs meshnode and returns its output followed by its error.
 func cliOutput(args ...string) func() string {
 	return func() string {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 		defer cancel()
 		out, err := exec.CommandContext(ctx, daemon, args...).CombinedOutput()
 		return fmt.Sprint(string(out), err)
@@ -145,9 +145,7 @@ func TestSidecarExamplesAvoidDelayedACK(t *testing.T) {
 					fastest = min(fastest, time.Since(began))
 				}
 			}
-			if t.Logf("the fastest call took %v", fastest); fastest > 25*time.Millisecond {
-				t.Error("want at most 25 ms")
-			}
+			testkit.TargetAtMost(t, "the fastest call", fastest, 25*time.Millisecond)
 		})
 	}
 }

@@ -67,7 +67,7 @@ func (a *npmNode) pids(t *testing.T) (pids []int) {
 func awaitGone(t *testing.T, pids []int) {
 	t.Helper()
 	for _, pid := range pids {
-		testkit.EventuallyWithReason(t, 20*time.Second, func() bool { return syscall.Kill(pid, 0) != nil },
+		testkit.EventuallyWithReason(t, testkit.TargetTimeout(20*time.Second), func() bool { return syscall.Kill(pid, 0) != nil },
 			func() string { return fmt.Sprintf("process %d of %v still exists", pid, pids) })
 	}
 }
@@ -133,7 +133,7 @@ func TestSidecarIgnoresStaleServer(t *testing.T) {
 
 // An SDK app may never bind PORT. If another process took it, a restart would wait for the app to release it.
 func TestSidecarKeepsAnUnusedPortReserved(t *testing.T) {
-	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--", "sh", "-c", "echo got $PORT.; exec sleep 60")
+	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--", "sh", "-c", "echo got $PORT.; exec sleep 600")
 	port, _ := strconv.Atoi(awaitMatch(t, `got (\d+)\.`, p.log.String)[1])
 	if lock := fmt.Sprint("127.0.0.1:", port+1); port >= 32768 || freeport.Check(t.Context(), lock) == nil {
 		t.Errorf("port %d is ephemeral, or its lock is not held", port)

@@ -50,7 +50,7 @@ func startSidecars(t *testing.T, n int, python, program, ready, request string, 
 		c.http[name] = "http://" + addrs[n+i]
 		c.add(name, addrs[i], c.args(name)...)
 	}
-	c.waitConverged(n, 30*time.Second)
+	c.waitConverged(n)
 	for _, p := range c.members {
 		c.serves(p.name)
 	}
@@ -80,7 +80,7 @@ func (c *sidecars) add(name, addr string, args ...string) *process {
 func (c *cluster) waitAppsHealthy() {
 	c.t.Helper()
 	for _, p := range c.members {
-		testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
+		testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return strings.Contains(p.log.String(), "the app is healthy") },
 			func() string { return "the app of " + p.name + " is not healthy" })
 	}
 }
@@ -90,7 +90,7 @@ func (c *sidecars) serves(name string) {
 	c.t.Helper()
 	c.waitAppsHealthy()
 	var last string
-	testkit.EventuallyWithReason(c.t, 20*time.Second, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		status, text, err := c.call(c.http[name], c.ready+"?peer="+name)
 		last = fmt.Sprint(status, text, err)
 		return status == 200
@@ -99,7 +99,7 @@ func (c *sidecars) serves(name string) {
 
 // call makes a call over HTTP.
 func (c *sidecars) call(url, what string) (status int, text string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v1/call/"+what, strings.NewReader(c.request))
 	if err != nil {
@@ -140,7 +140,7 @@ func (c *sidecars) put(what string, through ...string) func() (calls int64, long
 			}
 		})
 	}
-	testkit.EventuallyWithReason(c.t, 10*time.Second, func() bool { return calls.Load() > 200 }, func() string { return "the load does not get going" })
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return calls.Load() > 200 }, func() string { return "the load does not get going" })
 	return func() (int64, time.Duration) {
 		close(quit)
 		wg.Wait()
@@ -180,7 +180,7 @@ func (c *sidecars) checkRouting() string {
 func TestSidecar(t *testing.T) {
 	c := startSidecars(t, 3, "python3", "cart/cart.py", "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 	var last string
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { // wait until all nodes see all apps as healthy
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { // wait until all nodes see all apps as healthy
 		last = c.checkRouting()
 		return last == ""
 	}, func() string { return last })
@@ -189,11 +189,11 @@ func TestSidecar(t *testing.T) {
 	killed := c.members[2]
 	killed.kill()
 	c.drop(killed)
-	c.waitConverged(2, 10*time.Second)
+	c.waitConverged(2)
 	calls, longest := stop()
 	t.Logf("kill -9 of a node and its program: %d idempotent calls, none failed, the longest took %v", calls, longest.Round(time.Millisecond))
 	c.add(killed.name, killed.addr, c.args(killed.name)...)
-	c.waitConverged(3, 20*time.Second)
+	c.waitConverged(3)
 	c.serves(killed.name)
 
 	for _, p := range []*process{c.members[2], c.members[1]} {
@@ -201,7 +201,7 @@ func TestSidecar(t *testing.T) {
 		if p.name == "node-2" {
 			others = []string{"node-1", "node-3"}
 		}
-		stop := c.put("cart.Add?timeout=9s", others...)
+		stop := c.put("cart.Add?timeout="+testkit.TargetTimeout(9*time.Second).String(), others...)
 		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +210,7 @@ func TestSidecar(t *testing.T) {
 		}
 		c.drop(p)
 		c.add(p.name, p.addr, c.args(p.name)...)
-		c.waitConverged(3, 20*time.Second)
+		c.waitConverged(3)
 		c.serves(p.name)
 		calls, longest := stop()
 		t.Logf("restart of %s and its program: %d calls of a method that must not be repeated, none failed, the longest took %v", p.name, calls, longest.Round(time.Millisecond))
@@ -225,7 +225,7 @@ func TestSidecarLanguages(t *testing.T) {
 		t.Run(one.program, func(t *testing.T) {
 			c := startSidecars(t, 2, one.runs, one.program, "cart.Show", `{"item":"tea"}`, "--serve", "cart.*")
 			var last string
-			testkit.EventuallyWithReason(t, 10*time.Second, func() bool {
+			testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 				last = c.checkRouting()
 				return last == ""
 			}, func() string { return last })

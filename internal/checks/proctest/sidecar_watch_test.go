@@ -52,7 +52,7 @@ func TestSidecarWatchKeepsState(t *testing.T) {
 	dev.launch(t)
 	await := func(pattern string) (match []string) {
 		t.Helper()
-		testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 			match = regexp.MustCompile(pattern).FindStringSubmatch(dev.log.String())
 			return match != nil
 		}, func() string { return "dev did not print " + pattern })
@@ -64,7 +64,7 @@ func TestSidecarWatchKeepsState(t *testing.T) {
 	call := func(url, id, want string) {
 		t.Helper()
 		var got []byte
-		testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("{}"))
 			if id != "" {
 				r.Header.Set("Idempotency-Key", id)
@@ -101,7 +101,7 @@ func TestSidecarWatchSeesTwoPythonEditsInOneSecond(t *testing.T) {
 		must(t, os.Rename(temp, filepath.Join(dir, "lib.py")))
 	}
 	save(1)
-	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--watch", dir, "--", "env", "PYTHONPATH="+dir, "python3", "-c", "import lib, time; time.sleep(60)")
+	p := start(t, "a", freeAddrs(t, 1)[0], "--bootstrap", "--watch", dir, "--", "env", "PYTHONPATH="+dir, "python3", "-c", "import lib, time; time.sleep(600)")
 	awaitMatch(t, "version 1", p.log.String)
 	save(2)
 	awaitMatch(t, "version 2", p.log.String)

@@ -8,18 +8,15 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
-
-const simTimeout = 10 * time.Minute
 
 // runScenario runs meshnode sim, logs the result and returns the trace hash. The test fails if an
 // invariant is violated.
 func runScenario(t *testing.T, name string, flags ...string) (traceHash string) {
 	t.Helper()
-	r := execute(t, simTimeout, daemon, append([]string{"sim", name, "-o", "json"}, flags...)...)
+	r := execute(t, daemon, append([]string{"sim", name, "-o", "json"}, flags...)...)
 	if r.status != 0 && r.stdout == "" {
 		t.Fatalf("exit status %d: %s", r.status, r.stderr)
 	}
@@ -46,7 +43,7 @@ func runScenario(t *testing.T, name string, flags ...string) (traceHash string) 
 }
 
 func TestSimShippedScenarios(t *testing.T) {
-	scenarios := decodeJSON[[]struct{ Name string }](t, mustExecute(t, time.Minute, daemon, "sim", "list", "-o", "json"))
+	scenarios := decodeJSON[[]struct{ Name string }](t, mustExecute(t, daemon, "sim", "list", "-o", "json"))
 	if len(scenarios) == 0 {
 		t.Fatal("sim list is empty")
 	}
@@ -79,7 +76,7 @@ func TestSimExactTraceDependsOnlyOnSeed(t *testing.T) {
 // it to at most five faults.
 func TestSimFuzzShrinksAFailure(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "found.yaml")
-	r := execute(t, simTimeout, daemon, "sim", "fuzz", "--set", "expect.detect=1ms", "--out", file, "-o", "json")
+	r := execute(t, daemon, "sim", "fuzz", "--set", "expect.detect=1ms", "--out", file, "-o", "json")
 	found := decodeJSON[struct{ Runs, Faults, Again int }](t, r.stdout)
 	t.Logf("found after %d scenarios, shrunk to %d faults, reproduced in %d of 5 runs", found.Runs, found.Faults, found.Again)
 	scenario, err := os.ReadFile(file)
@@ -88,7 +85,7 @@ func TestSimFuzzShrinksAFailure(t *testing.T) {
 	}
 	// Simultaneous events can be reordered between runs, so one run may pass.
 	for range 5 {
-		if execute(t, simTimeout, daemon, "sim", file).status != 0 {
+		if execute(t, daemon, "sim", file).status != 0 {
 			return
 		}
 	}
@@ -99,7 +96,7 @@ func TestSimFuzzShrinksAFailure(t *testing.T) {
 func TestSimFuzzFindsNoBugs(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "found.yaml")
 	runs := cmp.Or(os.Getenv("SIM_FUZZ"), strconv.Itoa(testkit.Size(10, 60)))
-	r := execute(t, simTimeout, daemon, "sim", "fuzz", "--runs", runs, "--minutes", "5", "--out", file)
+	r := execute(t, daemon, "sim", "fuzz", "--runs", runs, "--minutes", "5", "--out", file)
 	t.Log(r.stdout)
 	if r.status != 0 {
 		scenario, _ := os.ReadFile(file)

@@ -67,7 +67,7 @@ func startObserver(t *testing.T, cfg node.Config, where storeLocation, service s
 	cfg.Name, cfg.Observer, cfg.Limits.Damping = "load", true, -1
 	n, err := node.New(cfg)
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
 	defer cancel()
 	o := &storeObserver{t: t, n: n}
 	switch {
@@ -108,7 +108,7 @@ func must(t *testing.T, err error) {
 
 func (o *storeObserver) awaitOwners(service string, want int) {
 	o.t.Helper()
-	testkit.EventuallyWithReason(o.t, time.Minute, func() bool { return o.n.TableOf(service).Len() == want },
+	testkit.EventuallyWithReason(o.t, testkit.Timeout, func() bool { return o.n.TableOf(service).Len() == want },
 		func() string {
 			return fmt.Sprintf("%d members serve %s; want %d", o.n.TableOf(service).Len(), service, want)
 		})
@@ -119,7 +119,7 @@ func (o *storeObserver) awaitOwners(service string, want int) {
 func (o *storeObserver) awaitVoters(removed ...string) (voters []admin.StoreNode) {
 	o.t.Helper()
 	var why string
-	testkit.EventuallyWithReason(o.t, 2*time.Minute, func() bool {
+	testkit.EventuallyWithReason(o.t, testkit.Timeout, func() bool {
 		status, err := admin.StoreStatus.Call(o.t.Context(), o.n, nil, rpc.Timeout(2*time.Second))
 		if err != nil {
 			why = err.Error()
@@ -153,7 +153,7 @@ func (o *storeObserver) messages(status store.Status) ([]store.Message, error) {
 func (o *storeObserver) deadLetters() (dead []store.Message) {
 	o.t.Helper()
 	var err error
-	testkit.EventuallyWithReason(o.t, time.Minute, func() bool { dead, err = o.messages(store.Dead); return err == nil }, func() string { return err.Error() })
+	testkit.EventuallyWithReason(o.t, testkit.Timeout, func() bool { dead, err = o.messages(store.Dead); return err == nil }, func() string { return err.Error() })
 	return dead
 }
 

@@ -173,7 +173,7 @@ func (c *builtinFaults) fillDisk(i int) (repair func()) {
 	if !errors.Is(err, syscall.ENOSPC) {
 		c.t.Fatal(err)
 	}
-	testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		_, _ = filler.Write(make([]byte, 64<<10)) // takes any space that the member has freed
 		return failures() > before
 	}, func() string { return c.names[i] + " does not notice that its disk is full" })

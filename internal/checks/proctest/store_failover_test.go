@@ -37,7 +37,7 @@ func (c *failoverCluster) awaitStatus(warnings bool) (status *admin.StoreStatusR
 	c.t.Helper()
 	for _, name := range slices.Concat(c.names, c.names) { // after the first pass, each has inspected the store
 		var err error
-		testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
+		testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 			status, err = admin.StoreStatus.Call(c.t.Context(), c.n, nil, rpc.Peer(name))
 			return err == nil && status.Problem == "" && (len(status.Warnings) > 0) == warnings
 		}, func() string {
@@ -52,7 +52,7 @@ func (c *failoverCluster) write(key string, id uint64) store.Version {
 	c.t.Helper()
 	var err error
 	var values []store.Value
-	testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Second)
 		defer cancel()
 		if _, err = appendLog.Call(ctx, c.n, &logEntry{ID: id}, rpc.Key(key), rpc.IdempotencyKey(fmt.Sprint(id))); err == nil {
@@ -136,7 +136,7 @@ func TestFailoverToAsynchronousStandby(t *testing.T) {
 	c.standby.Query(`CREATE OR REPLACE FUNCTION meshnode.server_time() RETURNS bigint LANGUAGE sql
 		AS 'SELECT (extract(epoch FROM clock_timestamp()) * 1e6 - 3600e6)::bigint'`)
 
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { // although nobody calls the entity
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { // although nobody calls the entity
 		return slices.ContainsFunc(c.members, func(p *process) bool { return strings.Contains(p.log.String(), "lost acknowledged commits") })
 	}, func() string { return "no member logs the loss" })
 	t.Log(c.awaitStatus(true).Warnings)

@@ -221,7 +221,7 @@ func (c *faultCluster) finalLogs(keys int) (logs map[string][]uint64) {
 		return nil
 	}
 	var err error
-	testkit.EventuallyWithReason(c.t, 2*time.Minute, func() bool { c.restartExited(); err = read(); return err == nil }, func() string { return err.Error() })
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { c.restartExited(); err = read(); return err == nil }, func() string { return err.Error() })
 	return logs
 }
 
@@ -260,7 +260,7 @@ func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.D
 	for _, addr := range c.addrs {
 		callers.Go(func() { load.runThrough(ctx, addr) })
 	}
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
 	for passes, enough := 0, false; passes < 3 && !enough; passes++ { // only an overloaded machine needs a second
 		faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second)
 		_, enough = load.transactions.Count()
@@ -277,7 +277,7 @@ func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.D
 		outcomes[op.Outcome]++
 	}
 	timers, messages := load.addChildren(logs)
-	report := linearize.Check(load.history.Ops(), logs, time.Minute)
+	report := linearize.Check(load.history.Ops(), logs, testkit.Timeout)
 	t.Logf("%d calls acknowledged, %d rejected, %d unknown; %d messages from clients, %d timers, %d from entities: %d lost, %d doubled, %d violations",
 		outcomes[linearize.Acked], outcomes[linearize.Rejected], outcomes[linearize.Unknown], outcomes[linearize.Accepted],
 		timers, messages, len(report.Lost), len(report.Doubled), len(report.Violations))

@@ -42,7 +42,7 @@ func (p *commitProbe) measure(t *testing.T, f func()) (longest time.Duration) {
 	t.Helper()
 	await := func() {
 		since := time.Now()
-		testkit.EventuallyWithReason(t, time.Minute, func() (done bool) {
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() (done bool) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if done = p.began.After(since); done {
@@ -70,7 +70,7 @@ func (c *storeCluster) settle() (leader int) {
 	c.t.Helper()
 	for _, p := range c.members {
 		var err error
-		testkit.EventuallyWithReason(c.t, time.Minute, func() bool { r, e := p.ping(); err = e; return e == nil && r.Ready },
+		testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { r, e := p.ping(); err = e; return e == nil && r.Ready },
 			func() string { return fmt.Sprintf("%s is not ready: %v", p.name, err) })
 	}
 	c.awaitOwners("counter", len(c.members))
@@ -99,7 +99,7 @@ func TestLeaderKills(t *testing.T) {
 	var pauses []time.Duration
 	for kill := range envUint("LEADER_KILLS", 3) {
 		want := counters.calls.Load() + int64(counters.rate/2)
-		testkit.EventuallyWithReason(t, time.Minute, func() bool { return counters.calls.Load() >= want }, func() string { return "the calls do not complete" })
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return counters.calls.Load() >= want }, func() string { return "the calls do not complete" })
 		leader := c.settle()
 		pauses = append(pauses, probe.measure(t, c.members[leader].kill))
 		t.Logf("%5.1f s: commits resumed %v after the kill of %s", time.Since(began).Seconds(), pauses[kill].Round(time.Millisecond), c.names[leader])

@@ -24,7 +24,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 	t.Parallel()
 	c := newStoreCluster(t, where, addrs[1:])
 	c.start(addrs[0])
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testkit.Timeout)
 	defer cancel()
 	began := time.Now()
 	poison, err := poisonLog.Send(ctx, c.n, nil, rpc.Key("log-0"), rpc.IdempotencyKey("poison"))
@@ -48,7 +48,7 @@ func checkPoisonCall(t *testing.T, where storeLocation, addrs []string) {
 		}
 	}
 	t.Logf("a dead letter after %d crashes and %.1f s", crashes, time.Since(began).Seconds())
-	testkit.EventuallyWithReason(t, time.Minute, func() bool { crashes += c.restartExited(poisonStatus); err = c.undelivered(); return err == nil },
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { crashes += c.restartExited(poisonStatus); err = c.undelivered(); return err == nil },
 		func() string { return err.Error() })
 	if _, err := poisonLog.Await(ctx, c.n, poison); rpc.CodeOf(err) != rpc.Internal || !strings.Contains(err.Error(), "a process exited") {
 		t.Errorf("the poison call's outcome is %v", err)

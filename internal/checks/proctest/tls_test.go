@@ -115,7 +115,7 @@ func TestTLS(t *testing.T) {
 	for i, addr := range freeAddrs(t, size) {
 		c.add(fmt.Sprintf("node-%d", i+1), addr, "--expect", fmt.Sprint(size))
 	}
-	c.waitConverged(size, 30*time.Second)
+	c.waitConverged(size)
 	first := c.members[0]
 	out := meshnode(t, append([]string{"call", "mesh.Echo", `{"data":"hi"}`, "--key", "k", "--addr", first.addr}, c.pki.files("client")...)...)
 	if !strings.Contains(out, `"data": "hi"`) {
@@ -146,7 +146,7 @@ func (c *cluster) checkUnauthenticatedClients(p *process) {
 		t.Errorf("a client of another CA: %v, %s", err, said)
 	}
 	failed := func() uint64 { return counters(t, cl)["tls_handshakes_failed"] - before["tls_handshakes_failed"] }
-	testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return failed() == 3 }, // a client may exit before the node has counted the failure
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return failed() == 3 }, // a client may exit before the node has counted the failure
 		func() string { return fmt.Sprintf("%d failed handshakes are counted, want 3", failed()) })
 }
 
@@ -175,7 +175,7 @@ func (c *cluster) rotate() {
 		}
 		mine := p.client.Stats()["tls_reloads"]
 		change()
-		testkit.EventuallyWithReason(t, 15*time.Second, func() bool {
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 			for _, m := range c.members { // each check is also a handshake
 				if c.reloads(m) == before[m.name] {
 					return false
@@ -188,15 +188,15 @@ func (c *cluster) rotate() {
 	if failed > 0 {
 		t.Errorf("%d of %d calls failed while certificates were replaced", failed, calls)
 	}
-	c.waitConverged(len(c.members), 5*time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(len(c.members)), 5*time.Second)
 	t.Logf("certificates and CA replaced: %d calls of a non-idempotent method, %d failed", calls, failed)
 }
 
 // reloads asks a member, over a separate connection, how often it has loaded new files.
 func (c *cluster) reloads(p *process) uint64 {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Timeout)
 	defer cancel()
-	cl, err := client.Dial(ctx, p.addr, client.Config{TLS: p.tls})
+	cl, err := client.Dial(ctx, p.addr, p.clientConfig())
 	if err != nil {
 		c.t.Errorf("%s: %v", p.name, err)
 		return 0
@@ -227,8 +227,8 @@ func (c *cluster) checkUntrustedNodes() {
 		*process
 		why string
 	}{{plain, "TLS is required"}, {foreign, "no CA that is trusted"}} {
-		testkit.EventuallyWithReason(t, 10*time.Second, func() bool { return strings.Contains(one.log.String(), one.why) },
+		testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return strings.Contains(one.log.String(), one.why) },
 			func() string { return one.name + " does not say why it is refused: " + one.log.String() })
 	}
-	c.waitConverged(len(c.members), time.Second)
+	testkit.TargetAtMost(t, "the members still agree", c.waitConverged(len(c.members)), time.Second)
 }

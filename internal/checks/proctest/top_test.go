@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -50,14 +49,14 @@ var sequence = regexp.MustCompile("^\x1b\\[([0-9]*)([AJm])")
 
 // firstOverflow returns the first line that does not fit on a screen of this size, or "".
 func firstOverflow(text string, rows, columns int) string {
-	checkDuration := 0
+	row := 0
 	for line := range strings.Lines(text) {
 		column := 0
 		for rest := line; rest != ""; {
 			if s := sequence.FindStringSubmatch(rest); s != nil {
 				if s[2] == "A" {
 					up, _ := strconv.Atoi(s[1])
-					checkDuration -= up
+					row -= up
 				}
 				rest = rest[len(s[0]):]
 				continue
@@ -68,11 +67,11 @@ func firstOverflow(text string, rows, columns int) string {
 			case '\r':
 				column = 0
 			case '\n':
-				checkDuration++
+				row++
 			default:
 				column++
 			}
-			if checkDuration < 0 || checkDuration >= rows || column > columns {
+			if row < 0 || row >= rows || column > columns {
 				return line
 			}
 		}
@@ -96,7 +95,7 @@ func TestTopOnATerminal(t *testing.T) {
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	go func() { _, _ = io.Copy(p.log, screen) }()
 	p.launch(t)
-	testkit.EventuallyWithReason(t, 30*time.Second, func() bool {
+	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool {
 		_, latest, _ := strings.Cut(p.log.String(), "3 members")
 		return strings.Contains(latest, "3 members")
 	}, func() string { return "two views of three members, not " + p.log.String() })

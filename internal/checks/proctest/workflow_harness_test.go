@@ -129,7 +129,7 @@ func (c *workflowCluster) startRun(run string, input any) {
 
 // startTrouble starts a run of the workflow "trouble" on n.
 func (c *workflowCluster) startTrouble(n *chatNode, step string) (run string) {
-	testkit.EventuallyWithReason(c.t, time.Minute, func() bool {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool {
 		c.lastRun++
 		run = fmt.Sprint("trouble-", c.lastRun)
 		_, owner := c.n.TableOf("trouble").Lookup(run)
@@ -152,7 +152,7 @@ func (c *workflowCluster) hold(n *chatNode) stepRequest {
 
 func (c *workflowCluster) awaitRequest(run, step string, index int) stepRequest {
 	c.t.Helper()
-	testkit.EventuallyWithReason(c.t, time.Minute, func() bool { return len(c.service.stepsOf(run)[step]) > index }, func() string {
+	testkit.EventuallyWithReason(c.t, testkit.Timeout, func() bool { return len(c.service.stepsOf(run)[step]) > index }, func() string {
 		return fmt.Sprintf("%s has not sent request %d of %s: %+v", run, index+1, step, callRun(c, methodsOf(run).Status, run, nil))
 	})
 	return c.service.stepsOf(run)[step][index]

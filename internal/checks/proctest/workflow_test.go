@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -82,14 +83,13 @@ func (c *workflowCluster) loadOrders() (finish func()) {
 	}
 }
 
-// interrupt sends a signal to a process, and checks that a step which depends on it starts again within the limit.
-func (c *workflowCluster) interrupt(fault string, held stepRequest, pid int, signal syscall.Signal, limit time.Duration) {
+// interrupt sends a signal to a process, and measures how soon a step that depends on it starts again.
+func (c *workflowCluster) interrupt(fault string, held stepRequest, pid int, signal syscall.Signal, target time.Duration) {
 	began := time.Now()
 	sendSignal(c.t, pid, signal)
 	took := c.awaitRequest(held.Run, "hold", 1).arrived.Sub(began).Round(10 * time.Millisecond)
-	if c.resumed[fault] = append(c.resumed[fault], took); took > limit {
-		c.t.Errorf("%s: %s has resumed after %v, want at most %v", fault, held.Run, took, limit)
-	}
+	c.resumed[fault] = append(c.resumed[fault], took)
+	testkit.TargetAtMost(c.t, fault+": the run has resumed", took, target)
 	c.finishHeld(held)
 }
 

@@ -87,7 +87,7 @@ func (w *worker) run(cfg node.Config, location string) error {
 	w.load(ctx, working)
 	fmt.Println("quiet")
 	<-ctx.Done()
-	leaving, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	leaving, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	return w.n.Stop(leaving)
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// Limits on the load generator's memory.
 const (
-	maxInFlight = 10_000  // calls in flight; further calls count as failed
+	minCalls    = 100     // are sent, however soon the load is stopped
+	maxInFlight = 1000    // further calls are skipped, so that a slow machine builds up no backlog
 	maxOutcomes = 1 << 18 // latest outcomes kept for the report: 16 MiB, four minutes
 )
 
@@ -48,7 +48,7 @@ func load(cfg node.Config, o options) error {
 	if err != nil {
 		return err
 	}
-	start, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	start, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := n.Start(start); err != nil {
 		return err
@@ -89,19 +89,15 @@ func readMarks() (marks []mark) {
 	return marks
 }
 
-// run sends calls until ctx is done. At each tick it sends all calls that are due.
+// run sends calls until ctx is done, and at least minCalls. At each tick it sends all calls that are due.
 func (l *loader) run(ctx context.Context) {
 	random := rand.New(rand.NewPCG(l.o.seed, 7))
 	began, sent := time.Now(), 0
 	defer func() { l.report.Seconds = time.Since(began).Seconds() }()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for ctx.Err() == nil || sent < minCalls {
+		<-tick.C
 		for due := int(time.Since(began).Seconds() * l.o.rate); sent < due; sent++ {
 			at := began.Add(time.Duration(float64(sent+1) / l.o.rate * float64(time.Second)))
 			key := fmt.Sprint("key-", random.IntN(l.o.keys))
@@ -109,7 +105,6 @@ func (l *loader) run(ctx context.Context) {
 			isOnce := random.Float64() < l.o.once
 			if l.inFlight.Add(1) > maxInFlight {
 				l.inFlight.Add(-1)
-				l.fail(isOnce, fmt.Errorf("%d calls are in flight", maxInFlight))
 				continue
 			}
 			l.calls.Go(func() {

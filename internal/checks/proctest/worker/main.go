@@ -61,6 +61,8 @@ func main() {
 	flags.Float64Var(&o.once, "once", 0, "fraction of calls that are not idempotent")
 	flags.DurationVar(&o.hedge, "hedge", 30*time.Millisecond, "hedge delay for idempotent calls; 0 disables hedging")
 	flags.DurationVar(&o.timeout, "timeout", 2*time.Second, "timeout of each call")
+	flags.DurationVar(&o.moveGrace, "move-grace", 100*time.Millisecond, "how long after losing a partition a member may start one of its calls")
+	flags.DurationVar(&cfg.Limits.ProbeTimeout, "probe-timeout", 0, "how long an owner may be unresponsive; 0: the default")
 	flags.DurationVar(&o.work, "work", 0, "how long a handler takes")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		fail(err.Error())
@@ -96,6 +98,7 @@ type options struct {
 	seed          uint64
 	hedge         time.Duration
 	timeout, work time.Duration
+	moveGrace     time.Duration
 }
 
 // methods returns the two methods. The first is idempotent, the second is not.

@@ -31,7 +31,7 @@ func serve(cfg node.Config, o options) error {
 	if err != nil {
 		return err
 	}
-	s := &server{n: n, work: o.work, lost: &losses{changed: make(chan struct{})}}
+	s := &server{n: n, work: o.work, lost: &losses{grace: o.moveGrace, changed: make(chan struct{})}}
 	n.OnOwnership("chaos", s.lost.update)
 	if o.executed != "" {
 		if s.out, err = os.OpenFile(o.executed, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
@@ -74,7 +74,7 @@ func (s *server) handle(ctx context.Context, req *Request) (*Reply, error) {
 // owns reports whether this member owns a partition by its own table. It also returns true if the
 // member lost the partition so recently that the call may have been admitted before.
 func (s *server) owns(ctx context.Context, partition uint32) bool {
-	ctx, cancel := context.WithTimeout(ctx, moveGrace)
+	ctx, cancel := context.WithTimeout(ctx, s.lost.grace)
 	defer cancel()
 	for {
 		if s.n.ClusterTable().Owner(partition) == s.n.Name() {
@@ -92,14 +92,14 @@ func (s *server) owns(ctx context.Context, partition uint32) bool {
 	}
 }
 
-// moveGrace is how long after losing a partition a member may still start a call that it admitted
-// under the previous table.
-const moveGrace = 100 * time.Millisecond
-
 // losses records when this member lost each partition.
 //
 // Invariant: each change of the table closes and replaces changed.
 type losses struct {
+	// grace is how long after losing a partition a member may still start a call that it admitted
+	// under the previous table.
+	grace time.Duration
+
 	mu      sync.Mutex
 	at      map[uint32]time.Time
 	changed chan struct{}
@@ -111,7 +111,7 @@ func (l *losses) update(c node.OwnershipChange) {
 	defer l.mu.Unlock()
 	now := time.Now()
 	for partition, at := range l.at {
-		if now.Sub(at) > moveGrace {
+		if now.Sub(at) > l.grace {
 			delete(l.at, partition)
 		}
 	}
@@ -125,11 +125,11 @@ func (l *losses) update(c node.OwnershipChange) {
 	l.changed = make(chan struct{})
 }
 
-// recently reports whether the partition was lost within moveGrace. It also returns a channel that
+// recently reports whether the partition was lost within the grace period. It also returns a channel that
 // is closed at the next table change.
 func (l *losses) recently(partition uint32) (bool, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at, ok := l.at[partition]
-	return ok && time.Since(at) < moveGrace, l.changed
+	return ok && time.Since(at) < l.grace, l.changed
 }
