@@ -52,6 +52,8 @@ type chaos struct {
 	started []*process
 	loaders []*loader
 
+	memberFlags []string // further flags of each member
+
 	enter func(name string) []string                  // command prefix that enters the process's network namespace; may be nil
 	ask   func(*process) (*adminrpc.PingReply, error) // pings a member; nil uses process.ping
 }
@@ -67,13 +69,13 @@ type loader struct {
 // minRate is the target for the combined rate of startChaos's clients, in calls per second.
 const minRate = 2000
 
-// clientRate returns the calls per second that each of startChaos's two clients tries to make.
-// Only the targets need the full rate.
-func clientRate() int {
+// clientFlags returns the flags of a client that makes all the calls that minRate needs, or else of one
+// that adapts to a slow machine. There, early hedges and failovers would use up its retry budget.
+func clientFlags() []string {
 	if testkit.EnforcesTargets() {
-		return 1100
+		return []string{"-rate", "1100", "-timeout", "2s"}
 	}
-	return 500
+	return []string{"-rate", "500", "-timeout", testkit.Timeout.String(), "-max-in-flight", "32", "-hedge", "300ms", "-probe-timeout", "500ms"}
 }
 
 // newChaos returns an empty cluster. If the test fails, it prints the seed and saves the logs of
@@ -123,7 +125,7 @@ func startChaos(t *testing.T, args ...string) *chaos {
 	}
 	c.waitSettled(chaosNodes)
 	for i := range 2 {
-		c.load(fmt.Sprintf("load-%d", i+1), freeAddrs(t, 1)[0], append(args, "-rate", strconv.Itoa(clientRate()))...)
+		c.load(fmt.Sprintf("load-%d", i+1), freeAddrs(t, 1)[0], args...)
 	}
 	c.waitSettled(chaosNodes)
 	return c
@@ -147,6 +149,7 @@ func (c *chaos) serve(name, addr string) *process {
 	c.t.Helper()
 	args := []string{"serve", "-name", name, "-bind", addr, "-executed", filepath.Join(c.dir, "executed-"+name)}
 	args = append(args, "-move-grace", testkit.TargetTimeout(100*time.Millisecond).String())
+	args = append(args, c.memberFlags...)
 	if contact := c.contact(addr); contact != "" {
 		args = append(args, "-join", contact)
 	}
@@ -172,8 +175,7 @@ func (c *chaos) load(name, addr string, args ...string) {
 	t := c.t
 	t.Helper()
 	seed := strconv.FormatUint(c.seed+uint64(len(c.loaders)), 10)
-	args = append([]string{"load", "-name", name, "-bind", addr, "-join", c.contact(""), "-seed", seed}, args...)
-	args = append(args, "-timeout", testkit.TargetTimeout(2*time.Second).String())
+	args = slices.Concat([]string{"load", "-name", name, "-bind", addr, "-join", c.contact(""), "-seed", seed}, clientFlags(), args)
 	p := c.worker(name, args...)
 	p.addr = addr
 	l := &loader{process: p}

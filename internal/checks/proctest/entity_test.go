@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -39,6 +40,7 @@ type counterCluster struct {
 	args    []string
 	members []*process
 	rate    float64 // calls per second of run
+	backlog int64   // replaces entityBacklog, unless it is 0
 
 	counts  [entityCount]atomic.Int64 // last value returned to a caller
 	unknown [entityCount]atomic.Int64 // later calls whose outcome is unknown
@@ -110,7 +112,7 @@ func (c *counterCluster) run(stop <-chan struct{}) {
 		}
 		for due := int(time.Since(began).Seconds() * c.rate); sent < due; sent++ {
 			i := rand.IntN(entityCount)
-			if len(c.args) > 0 && underWay.Load() >= entityBacklog || !c.busy[i].TryLock() {
+			if len(c.args) > 0 && underWay.Load() >= cmp.Or(c.backlog, entityBacklog) || !c.busy[i].TryLock() {
 				continue
 			}
 			underWay.Add(1)

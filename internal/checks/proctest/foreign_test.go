@@ -57,11 +57,12 @@ func testCurl(t *testing.T, url, peer string) {
 		{"key in a header", "/v1/call/mesh.Echo", "Mesh-Partition", []string{"-i", "-H", "Mesh-Key: alice", "-d", "1"}},
 		{"HTTP/2", "/livez", "HTTP/2 200", []string{"-i", "--http2-prior-knowledge"}},
 		{"owners", "/v1/owner?key=alice", `"owners":`, nil},
-		{"events", "/v1/events", "event: ", []string{"-N", "-m", "1"}}, // never ends, so curl times out
 	} {
-		r := execute(t, "curl", append([]string{"-sS", "-m", "20", url + tc.path}, tc.flags...)...)
+		r := execute(t, "curl", append([]string{"-sS", url + tc.path}, tc.flags...)...)
 		if !strings.Contains(r.stdout, tc.want) {
 			t.Errorf("%s: want %s in:\n%s%s", tc.name, tc.want, r.stdout, r.stderr)
 		}
 	}
+	// The stream never ends, so curl times out.
+	awaitMatch(t, "event: ", func() string { return execute(t, "curl", "-sSN", "-m", "1", url+"/v1/events").stdout })
 }

@@ -96,13 +96,14 @@ type partitionCluster struct {
 	hosts []*host // of the members, then of the clients
 }
 
-func startPartitionCluster(t *testing.T) *partitionCluster {
+func startPartitionCluster(t *testing.T, memberFlags ...string) *partitionCluster {
 	t.Helper()
 	is := &partitionCluster{virtualNetwork: newVirtualNetwork(t), chaos: newChaos(t)}
 	is.chaos.enter = func(name string) []string {
 		return []string{"ip", "netns", "exec", is.hosts[is.index(name)].ns}
 	}
 	is.chaos.ask = is.ping
+	is.memberFlags = memberFlags
 	for i := range chaosNodes {
 		is.hosts = append(is.hosts, is.host())
 		is.serve(fmt.Sprintf("node-%d", i+1), is.hosts[i].ip+":7101")

@@ -167,12 +167,17 @@ func (o *operated) cli(args ...string) string {
 // load makes up to rate calls per second. Of 40, 8 go to a plain method that is not idempotent, 3 to a
 // durable entity, 1 is a message, and the rest are echoes.
 func (o *operated) load(rate int) (stop func()) {
-	const callers = 100
+	callers := 16 // each has one call in flight, so the rate adapts to a slow machine
+	if testkit.EnforcesTargets() {
+		callers = 100
+	}
 	running, wg, stop := background(o.t)
-	ctx, keys, interval := context.Background(), keysOf(operatedKeys), callers*time.Second/time.Duration(rate)
-	for i := range time.Duration(callers) {
+	ctx, keys := context.Background(), keysOf(operatedKeys)
+	spacing := time.Second / time.Duration(rate)
+	interval := time.Duration(callers) * spacing // between the calls of one caller
+	for i := range callers {
 		wg.Go(func() {
-			for next := time.Now().Add(i * interval / callers); pause.For(running, time.Until(next)) && running.Err() == nil; next = next.Add(interval) {
+			for next := time.Now().Add(time.Duration(i) * spacing); pause.For(running, time.Until(next)) && running.Err() == nil; next = next.Add(interval) {
 				var err error
 				n := o.calls.Add(1)
 				switch key := rpc.Key(keys[n%(operatedKeys-1)]); {

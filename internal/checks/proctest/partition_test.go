@@ -66,7 +66,7 @@ func TestPartitionSplit(t *testing.T) {
 // One client's packets do not reach one owner, which all others can reach. Its calls must get there
 // through the next owner, and no node may take over the keys.
 func TestPartitionAsymmetric(t *testing.T) {
-	is := startPartitionCluster(t)
+	is := startPartitionCluster(t, "-probe-timeout", patientProbeTimeout.String())
 	before, err := is.ping(is.members[0])
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,9 @@ func TestPartitionAsymmetric(t *testing.T) {
 // Calls from one of them for the other's keys must go through a third member.
 func TestPartitionSingleLink(t *testing.T) {
 	is := startPartitionCluster(t)
-	clients := []*loader{is.client("load-1", 0), is.client("load-2", 0)}
+	// If a client bypassed one of the two because it is slow, the other would take over the key.
+	patient := []string{"-probe-timeout", patientProbeTimeout.String(), "-hedge", "0"}
+	clients := []*loader{is.client("load-1", 0, patient...), is.client("load-2", 0, patient...)}
 	is.runFor(time.Second)
 	is.cut(is.hosts[0], is.hosts[1])
 	first, second := is.members[0], is.members[1]

@@ -20,6 +20,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -181,6 +182,7 @@ func TestPrometheus(t *testing.T) {
 		name := fmt.Sprintf("node-%d", i+1)
 		c.http[name] = "http://" + addrs[n+i]
 		args := []string{"--http", addrs[n+i], "--adaptive-admission", "--app", app, "--serve", "shop.*", "--bootstrap-expect", fmt.Sprint(n)}
+		args = append(args, "--profile", "lan") // with local, a node that waits for a CPU could be declared dead
 		if i == 0 {
 			args = append(args, "--entity", "cart", "--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
 		}
@@ -195,7 +197,7 @@ func TestPrometheus(t *testing.T) {
 	p.await(`up{job="meshnode"} == 1`, n)
 
 	through := []string{"node-1", "node-2", "node-3", "node-4"}
-	stop := c.put("shop.Buy?idempotent", through...)
+	stop := c.put("shop.Buy?idempotent&timeout="+testkit.TargetTimeout(node.DefaultCallTimeout).String(), through...)
 	defer stop()
 	for i, name := range through {
 		for _, what := range []string{"shop.Fail?", "cart.Merge?", fmt.Sprintf("shop.Buy?durable=order-%d&", i)} {

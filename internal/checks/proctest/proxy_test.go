@@ -253,6 +253,8 @@ func TestProxyRooms(t *testing.T) {
 	c := startChats(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
 	defer cancel()
+	untilExit, exited := context.WithCancel(ctx)
+	defer exited()
 	const people, rooms = 50, 10
 	var leaving atomic.Int64 // when the node began to leave, in Unix nanoseconds
 	var mu sync.Mutex
@@ -265,11 +267,9 @@ func TestProxyRooms(t *testing.T) {
 			through, room := fmt.Sprint("node-", i%3+1), fmt.Sprint(i%rooms)
 			conn, first := c.enter(ctx, through, room)
 			inside.Done()
-			for gone := false; conn != nil && !gone; { // until the room moves or the test finishes
-				wait, done := context.WithTimeout(ctx, 4*time.Second)
-				_, _, err := conn.Read(wait)
-				gone = err != nil
-				done()
+			for open := conn != nil; open; { // until the room moves or the node has exited
+				_, _, err := conn.Read(untilExit)
+				open = err == nil
 			}
 			_ = conn.CloseNow()
 			next, now := c.enter(ctx, "node-1", room)
@@ -296,10 +296,11 @@ func TestProxyRooms(t *testing.T) {
 	if err := leaver.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	all.Wait()
 	if status := leaver.waitExit(t); status != 0 {
 		t.Errorf("%s exited with status %d", leaver.name, status)
 	}
+	exited()
+	all.Wait()
 	for room, processes := range at {
 		if len(processes) != 1 {
 			t.Errorf("room %s is divided: %v", room, processes)

@@ -144,7 +144,7 @@ func (d *sdkDriver) do(t *testing.T, step object) (result object) {
 // run runs steps with a new client, and checks their results.
 func (d *sdkDriver) run(t *testing.T, client object, steps []object) {
 	t.Helper()
-	connect := object{"op": "connect", "retry_ms": 15000}
+	connect := object{"op": "connect", "retry_ms": testkit.TargetTimeout(15 * time.Second).Milliseconds()}
 	maps.Copy(connect, client)
 	d.do(t, connect)
 	for i, given := range steps {

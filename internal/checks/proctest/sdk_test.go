@@ -239,16 +239,18 @@ func TestSDKCounterExampleSurvivesKill(t *testing.T) {
 }
 
 func TestSDKAssistantExample(t *testing.T) {
-	for _, s := range sdks {
-		t.Run(s.name, func(t *testing.T) {
-			t.Parallel()
-			n := startSDKNode(t, "builtin", append([]string{"env", "IDLE=2s"}, s.command(t, "assistant/assistant")...))
-			startDriver(t, s).run(t, n.client(), steps(t, `[
-				{"op": "subscribe", "kind": "chat", "take": 1, "want": {}},
-				{"op": "stream", "method": "chat.Say", "request": {"text": "hi"}, "want": {"chunks": ["Turn ", "1: ", "you ", "said ", "hi "], "reply": 1}},
-				{"method": "chat.History", "want": {"reply": [{"text": "hi", "answer": "Turn 1: you said hi "}]}},
-				{"op": "next", "take": 2, "want": {"notices": [["event", 1, {"text": "hi", "answer": "~hi"}], ["event", 2, {"expired": true}]]}},
-				{"method": "chat.History", "want": {"reply": []}}]`))
-		})
-	}
+	forEachSDK(t, func(t *testing.T, s sdk) {
+		d := startDriver(t, s)
+		startWithIdleTime := func(idle string) object {
+			return startSDKNode(t, "builtin", append([]string{"env", "IDLE=" + idle}, s.command(t, "assistant/assistant")...)).client()
+		}
+		d.run(t, startWithIdleTime("1h"), steps(t, `[
+			{"op": "stream", "method": "chat.Say", "request": {"text": "hi"}, "want": {"chunks": ["Turn ", "1: ", "you ", "said ", "hi "], "reply": 1}},
+			{"method": "chat.History", "want": {"reply": [{"text": "hi", "answer": "Turn 1: you said hi "}]}}]`))
+		d.run(t, startWithIdleTime("100ms"), steps(t, `[
+			{"op": "subscribe", "kind": "chat", "take": 1, "want": {}},
+			{"op": "stream", "method": "chat.Say", "request": {"text": "hi"}, "want": {"reply": 1}},
+			{"op": "next", "take": 2, "want": {"notices": [["event", 1, {"text": "hi", "answer": "~hi"}], ["event", 2, {"expired": true}]]}},
+			{"method": "chat.History", "want": {"reply": []}}]`))
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/node"
 )
 
 // sidecars is a cluster in which each node runs a copy of an app.
@@ -185,7 +186,7 @@ func TestSidecar(t *testing.T) {
 		return last == ""
 	}, func() string { return last })
 
-	stop := c.put("cart.Show?idempotent", "node-1", "node-2")
+	stop := c.put("cart.Show?idempotent&timeout="+testkit.TargetTimeout(node.DefaultCallTimeout).String(), "node-1", "node-2")
 	killed := c.members[2]
 	killed.kill()
 	c.drop(killed)

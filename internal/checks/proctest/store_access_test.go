@@ -120,7 +120,7 @@ func (o *storeObserver) awaitVoters(removed ...string) (voters []admin.StoreNode
 	o.t.Helper()
 	var why string
 	testkit.EventuallyWithReason(o.t, testkit.Timeout, func() bool {
-		status, err := admin.StoreStatus.Call(o.t.Context(), o.n, nil, rpc.Timeout(2*time.Second))
+		status, err := admin.StoreStatus.Call(o.t.Context(), o.n, nil, rpc.Timeout(10*time.Second))
 		if err != nil {
 			why = err.Error()
 			return false

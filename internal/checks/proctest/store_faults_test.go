@@ -257,15 +257,20 @@ func (c *faultCluster) checkLinearizableAt(observer string, faults func(d time.D
 	defer callers.Wait()
 	defer cancel()
 	callers.Go(func() { load.run(ctx, c.n) })
+	if !testkit.EnforcesTargets() {
+		callers.Go(func() { load.backOffWhileFailing(ctx) })
+	}
 	for _, addr := range c.addrs {
 		callers.Go(func() { load.runThrough(ctx, addr) })
 	}
 	testkit.EventuallyWithReason(t, testkit.Timeout, func() bool { return load.ids.Load() > 300 }, func() string { return "the load does not start" })
-	for passes, enough := 0, false; passes < 3 && !enough; passes++ { // only an overloaded machine needs a second
-		faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second)
-		_, enough = load.transactions.Count()
+	injectFaults := func() { faults(time.Duration(envUint("FAULT_SECONDS", 60)) * time.Second) }
+	injectFaults()
+	// On a slow machine few calls succeed, so the faults go on for longer.
+	for giveUp := time.Now().Add(2 * testkit.Timeout); !load.hasEnoughAnswers() && time.Now().Before(giveUp); {
+		injectFaults()
 	}
-	t.Logf("faults in %.0f s: %v", time.Since(load.began).Seconds(), c.counts)
+	t.Logf("faults in %.0f s, finally with a call every %v per route: %v", time.Since(load.began).Seconds(), load.currentPeriod(), c.counts)
 	cancel()
 	callers.Wait()
 	stopped := time.Now()

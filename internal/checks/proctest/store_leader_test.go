@@ -87,6 +87,9 @@ func TestLeaderKills(t *testing.T) {
 	c.probeTimeout = time.Second
 	c.start(addrs[0])
 	counters := &counterCluster{t: t, n: c.n, args: []string{"-store"}, rate: float64(envUint("LEADER_RATE", entityRate))}
+	if !testkit.EnforcesTargets() {
+		counters.backlog = 64 // so that the rate adapts to a slow machine
+	}
 	probe := new(commitProbe)
 	ctx, cancel := context.WithCancel(t.Context())
 	var load sync.WaitGroup

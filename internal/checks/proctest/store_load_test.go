@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/linearize"
 	"github.com/meshnode/meshnode/internal/checks/linearize/collections"
 	"github.com/meshnode/meshnode/internal/checks/linearize/transactions"
@@ -33,6 +34,9 @@ type logLoad struct {
 	ids     atomic.Uint64
 	history linearize.History
 
+	calls, acked atomic.Int64 // completed calls to logs, and the successful ones
+	backOffs     atomic.Int64 // how often the period has doubled
+
 	collections  collections.Workload
 	transactions transactions.Workload
 
@@ -52,17 +56,50 @@ func (l *logLoad) now() int64 { return int64(time.Since(l.began)) }
 // keys returns the number of logs that may have been called.
 func (l *logLoad) keys() int { return int(l.ids.Load()/idsPerKeySet+1) * activeLogs }
 
+// hasEnoughAnswers reports whether so many calls have succeeded that the checks can show something.
+func (l *logLoad) hasEnoughAnswers() bool {
+	const minAcked = 300 // so that dozens of them have set a timer, or sent a message
+	_, enoughCollections := l.collections.Count()
+	_, enoughTransactions := l.transactions.Count()
+	return l.acked.Load() >= minAcked && enoughCollections && enoughTransactions
+}
+
 func logKey(i int) string { return fmt.Sprint("log-", i) }
 
 func (l *logLoad) pickKey() string { return logKey(l.keys() - 1 - rand.IntN(activeLogs)) }
 
-// run makes calls through c at a fixed rate until ctx is done, and then waits for them.
+func (l *logLoad) currentPeriod() time.Duration {
+	return cmp.Or(l.period, logCallPeriod) << l.backOffs.Load()
+}
+
+// backOffWhileFailing halves the rate whenever most calls have failed for longer than a round of faults
+// lasts, until ctx is done. Otherwise a slow machine would never recover from its backlog.
+func (l *logLoad) backOffWhileFailing(ctx context.Context) {
+	const (
+		window    = 8 * time.Second
+		maxPeriod = 160 * time.Millisecond
+	)
+	for l.currentPeriod() < maxPeriod {
+		calls, acked := l.calls.Load(), l.acked.Load()
+		if !pause.For(ctx, window) {
+			return
+		}
+		if l.acked.Load()-acked < (l.calls.Load()-calls)/4 {
+			l.backOffs.Add(1)
+		}
+	}
+}
+
+// run makes calls through c at a steady rate until ctx is done, and then waits for them.
 func (l *logLoad) run(ctx context.Context, c rpc.Caller) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	slots := make(chan struct{}, logCallLimit)
 	caller := func(*rand.Rand) rpc.Caller { return c }
-	for tick := time.Tick(cmp.Or(l.period, logCallPeriod)); ctx.Err() == nil; <-tick {
+	tick := time.NewTicker(l.currentPeriod())
+	defer tick.Stop()
+	for ; ctx.Err() == nil; <-tick.C {
+		tick.Reset(l.currentPeriod())
 		if rand.IntN(5) == 0 {
 			calls.Go(func() { l.collections.Burst(rand.New(rand.NewPCG(rand.Uint64(), 0)), caller) })
 		}
@@ -114,6 +151,10 @@ func (l *logLoad) call(c rpc.Caller) {
 		}
 	}
 	op.Return = l.now()
+	l.calls.Add(1)
+	if op.Outcome == linearize.Acked {
+		l.acked.Add(1)
+	}
 	l.history.Add(op)
 }
 

@@ -198,11 +198,11 @@ func (w *Workload) collect(ctx context.Context, c rpc.Caller, g *group, i int) e
 	})
 }
 
-// Check counts the answered operations by type. It fails if they are too few or not linearizable, or if
-// the search times out. Call it in real time.
-func (w *Workload) Check() (counts map[string]int, err error) {
-	const maxProblems = 5
-	counts, problems := map[string]int{}, slices.Clone(w.problems[:min(len(w.problems), maxProblems)])
+// Count counts the answered operations so far by type, and reports whether they are enough for Check.
+func (w *Workload) Count() (counts map[string]int, enough bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	counts = map[string]int{}
 	for _, g := range w.groups {
 		for _, op := range g.ops {
 			if op.Outcome == linearize.Acked {
@@ -211,13 +211,24 @@ func (w *Workload) Check() (counts map[string]int, err error) {
 				counts["unanswered"]++
 			}
 		}
+	}
+	return counts, min(counts[write], counts[failure]+counts[read], counts[peek], counts[find]) >= minAnswered
+}
+
+// Check counts the answered operations by type. It fails if they are too few or not linearizable, or if
+// the search times out. Call it in real time.
+func (w *Workload) Check() (counts map[string]int, err error) {
+	const maxProblems = 5
+	problems := slices.Clone(w.problems[:min(len(w.problems), maxProblems)])
+	for _, g := range w.groups {
 		if len(problems) < maxProblems {
 			if err := g.check(); err != nil {
 				problems = append(problems, fmt.Errorf("the collections of %s* are not linearizable: %w", g.prefix, err))
 			}
 		}
 	}
-	if min(counts[write], counts[failure]+counts[read], counts[peek], counts[find]) < minAnswered {
+	counts, enough := w.Count()
+	if !enough {
 		problems = append(problems, fmt.Errorf("too few calls to collections have succeeded: %v", counts))
 	}
 	return counts, errors.Join(problems...)

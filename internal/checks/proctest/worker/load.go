@@ -18,7 +18,6 @@ import (
 
 const (
 	minCalls    = 100     // are sent, however soon the load is stopped
-	maxInFlight = 1000    // further calls are skipped, so that a slow machine builds up no backlog
 	maxOutcomes = 1 << 18 // latest outcomes kept for the report: 16 MiB, four minutes
 )
 
@@ -92,21 +91,23 @@ func readMarks() (marks []mark) {
 // run sends calls until ctx is done, and at least minCalls. At each tick it sends all calls that are due.
 func (l *loader) run(ctx context.Context) {
 	random := rand.New(rand.NewPCG(l.o.seed, 7))
-	began, sent := time.Now(), 0
+	began := time.Now()
+	var sent, started int // sent includes the skipped calls
 	defer func() { l.report.Seconds = time.Since(began).Seconds() }()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for ctx.Err() == nil || sent < minCalls {
+	for ctx.Err() == nil || started < minCalls {
 		<-tick.C
 		for due := int(time.Since(began).Seconds() * l.o.rate); sent < due; sent++ {
 			at := began.Add(time.Duration(float64(sent+1) / l.o.rate * float64(time.Second)))
 			key := fmt.Sprint("key-", random.IntN(l.o.keys))
 			id := fmt.Sprint(l.n.Name(), "-", sent)
 			isOnce := random.Float64() < l.o.once
-			if l.inFlight.Add(1) > maxInFlight {
+			if l.inFlight.Add(1) > l.o.maxInFlight {
 				l.inFlight.Add(-1)
 				continue
 			}
+			started++
 			l.calls.Go(func() {
 				defer l.inFlight.Add(-1)
 				l.call(at, key, id, isOnce)

@@ -57,6 +57,7 @@ func main() {
 	flags.StringVar(&o.executed, "executed", "", "file that records executed calls")
 	flags.Float64Var(&o.rate, "rate", 1100, "calls per second")
 	flags.Uint64Var(&o.seed, "seed", 1, "random seed for keys and methods")
+	flags.Int64Var(&o.maxInFlight, "max-in-flight", 10_000, "calls in flight at which further calls are skipped")
 	flags.IntVar(&o.keys, "keys", 5000, "number of keys")
 	flags.Float64Var(&o.once, "once", 0, "fraction of calls that are not idempotent")
 	flags.DurationVar(&o.hedge, "hedge", 30*time.Millisecond, "hedge delay for idempotent calls; 0 disables hedging")
@@ -95,6 +96,7 @@ type options struct {
 	executed      string
 	rate, once    float64
 	keys          int
+	maxInFlight   int64
 	seed          uint64
 	hedge         time.Duration
 	timeout, work time.Duration
