@@ -50,6 +50,7 @@ type harness struct {
 	pause      time.Duration     // duration of an Add
 	retention  time.Duration     // 0: the default
 	partitions uint32
+	profile    membership.Profile
 	extra      func(*node.Node)      // registers additional handlers
 	log        testkit.Log           // of all nodes
 	client     rpc.ClientInterceptor // of each node; may be nil
@@ -66,7 +67,7 @@ func newHarness(t testing.TB, opts ...entity.Option) *harness {
 }
 
 func harnessWith(t testing.TB, opts []entity.Option) *harness {
-	h := &harness{t: t, partitions: 1 << 10, kind: entity.New[Account]("account", opts...), actions: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
+	h := &harness{t: t, partitions: 1 << 10, profile: membership.Local, kind: entity.New[Account]("account", opts...), actions: map[string]func(*entity.Context, *node.Node, *Account) (string, error){}}
 	h.Cluster = testcluster.New(t, node.New, h.defaults)
 	h.Setup = func(n *node.Node) {
 		h.host = h.serve(n)
@@ -130,7 +131,7 @@ func (h *harness) serve(n *node.Node) *entity.Host {
 func (h *harness) defaults(host testcluster.Host) node.Config {
 	cfg := node.Config{
 		Name: host.Name, Cluster: host.Cluster, Bind: host.Bind, Seeds: host.Seeds, Network: host.Network,
-		Logger: host.Logger.Output(io.MultiWriter(&h.log, h.Log(host.Name))), Profile: membership.Local,
+		Logger: host.Logger.Output(io.MultiWriter(&h.log, h.Log(host.Name))), Profile: h.profile,
 		Limits: node.Limits{ProbeTimeout: timeout}, Table: router.Params{Partitions: h.partitions},
 	}
 	if h.client != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -70,11 +71,11 @@ func testTimers(t *testing.T) {
 // Entities move with their keys while members join and leave, and no change is lost.
 //
 // Callers that never wait for the network can keep one processor from reading it for a second.
-// Members then count as crashed. So the test runs alone, and half of its calls are remote from the
-// start.
+// With the profile Local, members would then count as crashed.
 func TestEntitiesMove(t *testing.T) {
 	h := newHarness(t)
-	first := h.start("a")
+	h.profile = membership.LAN
+	first := h.Start("a", func(cfg *node.Config) { cfg.Join.Bootstrap = true })
 	h.start("b")
 	testkit.Eventually(t, timeout, "both serve", func() bool { return first.TableOf("account").Len() == 2 })
 	t.Cleanup(func() {
@@ -92,7 +93,7 @@ func TestEntitiesMove(t *testing.T) {
 				default:
 				}
 				one := 1
-				got, err := h.add.Call(context.Background(), first, fmt.Sprintf("%d/%d", i, at%200), &one)
+				got, err := h.add.Call(context.Background(), first, fmt.Sprintf("%d/%d", i, at%200), &one, rpc.Timeout(testkit.Timeout))
 				if err != nil || got.Balance != at/200+1 {
 					t.Errorf("%v, %v; want %d", got, err, at/200+1)
 					return
@@ -104,12 +105,11 @@ func TestEntitiesMove(t *testing.T) {
 	for _, name := range []string{"c", "d", "e"} {
 		n := h.start(name)
 		before := calls.Load()
-		testkit.Eventually(t, timeout, "calls go on", func() bool { return calls.Load() > before+1000 })
+		testkit.Eventually(t, testkit.Timeout, "calls go on", func() bool { return calls.Load() > before+1000 || t.Failed() })
 		if name != "d" {
 			if err := n.Stop(t.Context()); err != nil {
 				t.Error(err)
 			}
-			h.nodes = h.nodes[:len(h.nodes)-1]
 		}
 	}
 	close(stop)
@@ -164,6 +164,11 @@ func TestNewRejectsLossyStateTypes(t *testing.T) {
 // An entity may call another one while both move, also one that shares its partition, and a call
 // that takes long holds up no other entity.
 func TestIndependentCallsWhileMoving(t *testing.T) {
+	t.Parallel()
+	testcluster.Run(t, testIndependentCallsWhileMoving)
+}
+
+func testIndependentCallsWhileMoving(t *testing.T) {
 	h := newHarness(t)
 	h.partitions = 16 // so that many share one
 	began := make(chan struct{}, 100)

@@ -28,7 +28,7 @@ func TestNodesAgree(t *testing.T) {
 		name := fmt.Sprintf("n%d", i)
 		nodes, names = append(nodes, h.start(name, first.seed())), append(names, name)
 	}
-	took := waitMembers(t, 5*time.Second, nodes, names...)
+	took := waitMembers(t, testkit.TargetTimeout(5*time.Second), nodes, names...)
 	t.Logf("5 nodes agree %v after the last Join", took)
 	for _, n := range nodes {
 		s := n.Snapshot()
@@ -275,7 +275,7 @@ func TestPacketSocketStaysUsable(t *testing.T) {
 	h := newHarness(t)
 	n := h.start("a")
 	n.Stop()
-	if err := n.cfg.Packets.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {
+	if err := n.cfg.Packets.SetReadDeadline(time.Now().Add(testkit.Timeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.cfg.Packets.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(n.addr)); err != nil {
@@ -295,11 +295,11 @@ func TestForeignPacketsAreDropped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	testkit.Eventually(t, 3*time.Second, "the log names the other cluster", func() bool {
+	testkit.Eventually(t, testkit.TargetTimeout(3*time.Second), "the log names the other cluster", func() bool {
 		return strings.Contains(a.logs.String(), `"their_cluster":"other"`)
 	})
 	c := h.start("c", a.seed())
-	waitMembers(t, 3*time.Second, []*testNode{a, c}, "a", "c")
+	waitMembers(t, testkit.TargetTimeout(3*time.Second), []*testNode{a, c}, "a", "c")
 }
 
 func TestConcurrentJoins(t *testing.T) {

@@ -60,6 +60,15 @@ func overAllParallel(t *testing.T, test func(*harness)) {
 	overSockets(t, test)
 }
 
+// overAllTimed is like overAllVirtual, for a test that must reach some point before a short deadline.
+// With sockets that is a race in real time, so it uses them only if targets are enforced.
+func overAllTimed(t *testing.T, test func(*harness)) {
+	overVirtual(t, test)
+	if testkit.EnforcesTargets() {
+		overSockets(t, test)
+	}
+}
+
 // overPlain is like overAllVirtual, without the TLS networks.
 func overPlain(t *testing.T, test func(*harness)) {
 	overAllVirtual(t, func(l *harness) {

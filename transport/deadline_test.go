@@ -34,7 +34,7 @@ func (e *ctxRecorder) ServeCall(in *Incoming) {
 }
 
 func TestDeadlinePropagation(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllTimed(t, func(l *harness) {
 		e := newCtxRecorder()
 		c, h := l.pair(e)
 		deadline := time.Now().Add(50 * time.Millisecond)
@@ -154,17 +154,18 @@ func TestCancel(t *testing.T) {
 // TestContextDeadline checks that a deadline in ctx alone fails the call, and that the peer is
 // notified.
 func TestContextDeadline(t *testing.T) {
-	l := &harness{t, System()}
-	e := newCtxRecorder()
-	c, _ := l.pair(e)
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-	defer cancel()
-	_, err := c.Call(ctx, &Request{Method: "m"})
-	is(t, "caller", err, context.DeadlineExceeded, false)
-	same(t, "handler's context", receive(t, "end", e.ended), context.DeadlineExceeded)
-	close(e.release)
-	in := receive(t, "call", e.started)
-	same(t, "deadline on the wire", in.Deadline.IsZero(), true)
+	overAllTimed(t, func(l *harness) {
+		e := newCtxRecorder()
+		c, _ := l.pair(e)
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
+		defer cancel()
+		_, err := c.Call(ctx, &Request{Method: "m"})
+		is(l, "caller", err, context.DeadlineExceeded, false)
+		same(l, "handler's context", receive(l, "end", e.ended), context.DeadlineExceeded)
+		close(e.release)
+		in := receive(l, "call", e.started)
+		same(l, "deadline on the wire", in.Deadline.IsZero(), true)
+	})
 }
 
 // TestExpiredCallIsNotStarted checks that a call that arrives after its deadline is not started.

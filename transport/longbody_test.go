@@ -136,7 +136,7 @@ func TestCallFailsDuringRequestBody(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			overAllParallel(t, func(l *harness) {
+			overAllOrTimed(name)(t, func(l *harness) {
 				l.bulk()
 				limits := Limits{StallTimeout: time.Minute}
 				if name == "stall" {
@@ -199,7 +199,7 @@ func TestCallFailsDuringReplyBody(t *testing.T) {
 	} {
 		for _, method := range []string{"worker", "inline"} {
 			t.Run(name+" of "+method, func(t *testing.T) {
-				overAllParallel(t, func(l *harness) {
+				overAllOrTimed(name)(t, func(l *harness) {
 					l.bulk()
 					long := func(in *Incoming) { _ = in.Reply(CodeOK, nil, make([]byte, length)) }
 					h := l.host(Config{
@@ -290,4 +290,12 @@ func TestDrainWithBodiesInParts(t *testing.T) {
 		receive(l, "end of Drain", drained)
 		isNot(l, "cause", far.Err(), connerr.ErrProtocol)
 	})
+}
+
+// overAllOrTimed returns the function that runs a case: the body must be under way before its deadline.
+func overAllOrTimed(name string) func(*testing.T, func(*harness)) {
+	if name == "deadline" {
+		return overAllTimed
+	}
+	return overAllParallel
 }

@@ -65,7 +65,11 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 		"broken":    {func(_ *Stream, _ func(), far *Conn) { _ = far.nc.Close() }, ends{ErrClosed, ErrClosed, ErrClosed}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			overAll(t, func(l *harness) {
+			over, pause := overAll, time.Duration(0)
+			if name == "deadline" {
+				over, pause = overAllTimed, time.Millisecond // without a pause, virtual time would stand still
+			}
+			over(t, func(l *harness) {
 				p := newDrainingStream()
 				p.release = make(chan struct{})
 				c, h := l.pair(p)
@@ -83,7 +87,7 @@ func TestStreamFailureReachesBothSides(t *testing.T) {
 				receive(l, "acceptance", p.accepted)
 				sent := make(chan error, 1)
 				go func() { // until it fails
-					for {
+					for ; ; time.Sleep(pause) {
 						if err := s.Send(make([]byte, 100)); err != nil {
 							sent <- err
 							return
@@ -127,7 +131,7 @@ func TestCloseCancels(t *testing.T) {
 // TestStreamDeadlineWithIdleCaller checks that the deadline fails a stream whose caller sends
 // nothing at all.
 func TestStreamDeadlineWithIdleCaller(t *testing.T) {
-	overAllVirtual(t, func(l *harness) {
+	overAllTimed(t, func(l *harness) {
 		p := newDrainingStream()
 		p.code = codeDeadlineExceeded
 		h := l.host(Config{Name: "b", Handler: p})

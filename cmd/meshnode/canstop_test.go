@@ -33,7 +33,7 @@ func TestCanStop(t *testing.T) {
 		return meshnode.Run(t, "", "store", "can-stop", "b", "--addr", a.Addr(t)).Status == cli.ExitFailure
 	})
 	expect("store can-stop c d", 0, "yes")
-	expect("store can-stop b --timeout 300ms", cli.ExitFailure, "unhealthy voters: c")
+	expectTimeout(t, a, "store can-stop b", "unhealthy voters: c")
 	waiting := meshnode.Start(t, "store", "can-stop", "--self", "--timeout", "1m", "--addr", a.Addr(t))
 	select {
 	case status := <-waiting.Exited:

@@ -6,9 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/queue"
 )
 
@@ -31,16 +33,31 @@ func startWithStore(t *testing.T, flags ...string) (node *clitest.Process, expec
 	}
 }
 
+// expectTimeout runs a command that waits for something that never happens, and must then say want. It
+// doubles the command's timeout until that is long enough for a first answer from the node.
+func expectTimeout(t *testing.T, node *clitest.Process, command, want string) {
+	t.Helper()
+	for timeout := 50 * time.Millisecond; ; timeout *= 2 {
+		r := meshnode.Run(t, "", append(strings.Fields(command), "--timeout", timeout.String(), "--addr", node.Addr(t))...)
+		if r.Status == cli.ExitFailure && strings.Contains(r.Stdout+r.Stderr, want) {
+			return
+		}
+		if r.Status != cli.ExitFailure || timeout > testkit.Timeout {
+			t.Fatalf("%s: %+v; want status %d and %q", command, r, cli.ExitFailure, want)
+		}
+	}
+}
+
 func TestQueue(t *testing.T) {
 	t.Parallel()
-	_, expect := startSingle(t, t.TempDir())
+	node, expect := startSingle(t, t.TempDir())
 	expect(`call mesh.Echo {"data":"hi"} --key k --send --id one`, 0, `"data":"hi"`)
 	expect(`call mesh.Echo {"data":"other"} --key k --send --id one`, cli.ExitFailure, "another")
 	expect("queue show one", 0, `"data": "hi"`)
 	expect(`call mesh.Explain {"service":"unknown"} --key k --send --id bad`, cli.ExitFailure, "bad is a dead letter")
 	expect("call mesh.Echo --key k --send --after 1h --id later", 0, "later")
 	expect("call mesh.Echo --key k --send --after 1h --id never -o json", 0, `"id": "never"`)
-	expect("call mesh.Echo --key k --send --id later --timeout 50ms", cli.ExitFailure, "queue show later")
+	expectTimeout(t, node, "call mesh.Echo --key k --send --id later", "queue show later")
 	expect("queue list --state pending --service mesh --key k", 0, "due at")
 	expect("queue list --key k", cli.ExitUsage, "requires --service")
 	expect("queue list -n 1", 0, "continue with --after")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -27,7 +28,8 @@ func skewServer(db *pgtest.Server, skew time.Duration) {
 
 func testClockJumps(t *testing.T, db *pgtest.Server) {
 	a, b := open(t, db.URL(), ""), open(t, db.URL(), "")
-	start, began := info(t, a).Now, time.Now()
+	began := time.Now()
+	start := info(t, a).Now
 	info(t, b)
 	txn, later := put("a", 0, "1", "call"), send("m", nil)
 	later.Send[0].Delay = time.Minute
@@ -37,9 +39,11 @@ func testClockJumps(t *testing.T, db *pgtest.Server) {
 		claims, err := a.Claim(t.Context(), 1, time.Second)
 		wantError(t, cmp.Or(err, b.prune()), nil)
 		wantConflict(t, b, txn) // the result is still there
-		if off := claims.Now.Sub(start) - time.Since(began); len(claims.Messages) > 0 || off > time.Second || off < -testTimeout/10 {
-			t.Fatalf("with a skew of %v, store time is off by %v, and has made %d messages due", skew, off, len(claims.Messages))
+		ahead := claims.Now.Sub(start) - time.Since(began)
+		if len(claims.Messages) > 0 || ahead > time.Second || claims.Now.Before(start) {
+			t.Fatalf("with a skew of %v, store time is off by %v, and has made %d messages due", skew, ahead, len(claims.Messages))
 		}
+		testkit.TargetAtMost(t, "the lag of store time", -ahead, 3*time.Second)
 	}
 }
 

@@ -22,8 +22,10 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// testTimeout limits what must happen; shortTimeout limits calls that must hang.
-const testTimeout, shortTimeout = 30 * time.Second, 200 * time.Millisecond
+const (
+	testTimeout  = testkit.Timeout        // limits what must happen
+	shortTimeout = 200 * time.Millisecond // limits calls that must hang
+)
 
 func within(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)

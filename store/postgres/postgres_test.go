@@ -80,10 +80,10 @@ func TestPasswordFromEnvironmentIsSentButNotReported(t *testing.T) {
 	}
 	defer s.Close()
 	err = s.Ping(t.Context())
-	if got := testkit.Await(t, time.Minute, "the password", received); !strings.Contains(got, "hunter2") {
+	if got := testkit.Await(t, testkit.Timeout, "the password", received); !strings.Contains(got, "hunter2") {
 		t.Errorf("the server received %s", got)
 	}
-	testkit.Eventually(t, time.Minute, "the pruner's warning", func() bool { return strings.Contains(log.String(), "cannot prune") })
+	testkit.Eventually(t, testkit.Timeout, "the pruner's warning", func() bool { return strings.Contains(log.String(), "cannot prune") })
 	if !errors.Is(err, store.ErrUnavailable) || strings.Contains(err.Error()+log.String(), "hunter2") {
 		t.Errorf("error %v, log %s", err, log.String())
 	}

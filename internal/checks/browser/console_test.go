@@ -20,7 +20,6 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/meshnode/meshnode/internal/checks/testkit"
-	"github.com/meshnode/meshnode/membership"
 )
 
 // maxPage is the limit on the transfer size of the page and its assets, in bytes.
@@ -171,7 +170,7 @@ func messages(t *testing.T, c *cluster, b *tab) {
 		t.Errorf("%d orders after the question was answered with no", n)
 	}
 	b.do(chromedp.Click(retry), chromedp.WaitVisible("dialog"), chromedp.Click("dialog .primary"))
-	testkit.Eventually(t, waitTimeout, "the order", func() bool { return c.orders.Load() == 1 })
+	testkit.Eventually(t, testkit.Timeout, "the order", func() bool { return c.orders.Load() == 1 })
 	b.until("one dead letter", `document.querySelectorAll('[data-call]').length == 1`)
 	b.tabTo("Retry")
 	for _, answer := range []string{"Cancel", "Retry"} { // Cancel must restore the focus
@@ -179,7 +178,7 @@ func messages(t *testing.T, c *cluster, b *tab) {
 		b.tabTo(answer)
 		b.do(chromedp.KeyEvent(kb.Enter), chromedp.WaitNotPresent("dialog"))
 	}
-	testkit.Eventually(t, waitTimeout, "the other order", func() bool { return c.orders.Load() == 2 })
+	testkit.Eventually(t, testkit.Timeout, "the other order", func() bool { return c.orders.Load() == 2 })
 	b.until("no dead letter", `!document.querySelector('[data-call]')`)
 }
 
@@ -221,11 +220,8 @@ func crashed(t *testing.T, c *cluster, b *tab) {
 	if err := c.procs[4].Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	most := membership.Local.DetectionTime(members) + 2*time.Second
 	took := b.until("the crash", `document.querySelector('[data-member="node-5"] .state')?.innerText == 'dead'`)
-	if t.Logf("the row said so after %v", took.Round(time.Millisecond)); took > most {
-		t.Errorf("the row said so after %v; want at most %v", took, most)
-	}
+	testkit.TargetAtMost(t, "the row shows the crash", took, profile().DetectionTime(members)+2*time.Second)
 	b.show("events", 1280, 860, "dark")
 	b.until("the event", `document.querySelector('[data-kind="crashed"][data-member="node-5"]')`)
 }

@@ -59,7 +59,7 @@ func startNotes(t *testing.T) *cluster {
 	c.urls = []string{"http://" + c.addrs[1]}
 	c.start("node-1", "west", c.addrs[0], "--bootstrap", "--http", c.addrs[1], "--http-token", "@"+tokens, "--app", app.URL, "--entity", "note",
 		"--store", "builtin", "--store-replicas", "1", "--data-dir", t.TempDir())
-	testkit.Eventually(t, waitTimeout, "/readyz", func() bool { return c.status("GET", c.urls[0]+"/readyz", "") == 200 })
+	testkit.Eventually(t, testkit.Timeout, "/readyz", func() bool { return c.status("GET", c.urls[0]+"/readyz", "") == 200 })
 	if out, err := exec.Command(c.program, "store", "init", "--addr", c.addrs[0]).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 const (
@@ -65,23 +67,20 @@ func TestManyMembers(t *testing.T) {
 	b.checkRequests()
 }
 
-// best repeats a measurement until it is within the limit, and returns the smallest value. The
-// limit applies to an idle machine and is scaled by the current slowdown.
-func best(t *testing.T, what string, bound time.Duration, measure func() float64) float64 {
+// best repeats a measurement until it meets its target, and returns the smallest value. The target
+// applies to an idle machine and is scaled by the current slowdown.
+func best(t *testing.T, what string, target time.Duration, measure func() float64) float64 {
 	t.Helper()
-	least, most := 0.0, 0.0
-	for i := range tries {
-		got, slower := measure(), slowdown()
-		if i == 0 || got < least {
-			least = got
-		}
-		if most = max(most, slower*float64(bound.Milliseconds())); least <= most {
-			break
-		}
+	least := measure()
+	if !testkit.EnforcesTargets() {
+		return least
 	}
-	if least > most {
-		t.Errorf("%.0f %s; want at most %.0f on this machine now, and %d if it has nothing else to do", least, what, most, bound.Milliseconds())
+	most := slowdown() * float64(target.Milliseconds())
+	for try := 1; try < tries && least > most; try++ {
+		least = min(least, measure())
+		most = max(most, slowdown()*float64(target.Milliseconds()))
 	}
+	testkit.TargetAtMost(t, what, least, most)
 	return least
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/freeport"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/membership"
 )
 
 const members = 5
@@ -65,7 +66,7 @@ func startCluster(t *testing.T) *cluster {
 		c.start(fmt.Sprintf("node-%d", i+1), []string{"west", "east", "north"}[i%3], c.addrs[i], args...)
 	}
 	for _, url := range c.urls {
-		testkit.Eventually(t, waitTimeout, url+"/readyz", func() bool { return c.status("GET", url+"/readyz", "") == 200 })
+		testkit.Eventually(t, testkit.Timeout, url+"/readyz", func() bool { return c.status("GET", url+"/readyz", "") == 200 })
 	}
 	if out, err := exec.Command(c.program, "store", "init", "--addr", c.addrs[0]).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -73,9 +74,18 @@ func startCluster(t *testing.T) *cluster {
 	return c
 }
 
+// profile returns the members' profile. With Local, a busy browser could miss a frozen member before
+// the others declare it dead.
+func profile() membership.Profile {
+	if testkit.EnforcesTargets() {
+		return membership.Local
+	}
+	return membership.LAN
+}
+
 // start starts a member.
 func (c *cluster) start(name, zone, addr string, more ...string) {
-	args := []string{"run", "--name", name, "--cluster", "shop", "--bind", addr, "--join", c.addrs[0], "--profile", "local", "--log-level", "warn", "--zone", zone}
+	args := []string{"run", "--name", name, "--cluster", "shop", "--bind", addr, "--join", c.addrs[0], "--profile", profile().String(), "--log-level", "warn", "--zone", zone}
 	var log bytes.Buffer
 	p := exec.Command(c.program, append(args, more...)...)
 	p.Stderr = &log

@@ -23,9 +23,6 @@ import (
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
-// waitTimeout limits every wait for a condition.
-const waitTimeout = 20 * time.Second
-
 // tab is a tab of Chromium that shows the console.
 type tab struct {
 	t      *testing.T
@@ -89,7 +86,7 @@ func (b *tab) note(event any) {
 
 func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
+	ctx, cancel := context.WithTimeout(b.ctx, testkit.Timeout)
 	defer cancel()
 	if err := chromedp.Do(ctx, steps...); err != nil {
 		b.t.Fatalf("%v; the page shows:\n%s", err, b.text("body"))
@@ -128,7 +125,7 @@ func eval[T any](b *tab, script string) T {
 // until waits until an expression is true, and returns how long that took.
 func (b *tab) until(what, script string) time.Duration {
 	b.t.Helper()
-	return testkit.Eventually(b.t, waitTimeout, what, func() bool { return eval[bool](b, "!!("+script+")") })
+	return testkit.Eventually(b.t, testkit.Timeout, what, func() bool { return eval[bool](b, "!!("+script+")") })
 }
 
 // text returns the text of the first element that a selector finds.

@@ -3,6 +3,8 @@ package linearize
 import (
 	"testing"
 	"time"
+
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 )
 
 func TestCheck(t *testing.T) {
@@ -45,7 +47,7 @@ func TestManyConcurrentReads(t *testing.T) {
 		ops = append(ops, Op{Key: "k", Outcome: Acked, Length: 1, Call: 2 + i, Return: 100})
 	}
 	ops = append(ops, Op{Key: "k", Outcome: Acked, Length: 0, Call: 99, Return: 100})
-	report := Check(ops, map[string][]uint64{"k": {1}}, 5*time.Second)
+	report := Check(ops, map[string][]uint64{"k": {1}}, testkit.Timeout)
 	if err := report.Err(); err != nil {
 		t.Error(err)
 	}

@@ -84,8 +84,8 @@ func (b *Process) Wait(t *testing.T) int {
 	select {
 	case status := <-b.Exited:
 		return status
-	case <-time.After(time.Minute):
-		t.Fatalf("did not exit within a minute\n%s%s", b.Stdout.String(), b.Stderr.String())
+	case <-time.After(testkit.Timeout):
+		t.Fatalf("did not exit\n%s%s", b.Stdout.String(), b.Stderr.String())
 		return -1
 	}
 }
@@ -112,10 +112,10 @@ func (b *Process) WaitReady(t *testing.T) {
 	WaitFor(t, func() bool { return LogField(b.Stderr.String(), "ready", "time") != "" })
 }
 
-// WaitFor polls until cond is true. It fails the test after 30 s.
+// WaitFor polls until cond is true. It fails the test if that never happens.
 func WaitFor(t *testing.T, cond func() bool) {
 	t.Helper()
-	testkit.Eventually(t, 30*time.Second, "the condition", cond)
+	testkit.Eventually(t, testkit.Timeout, "the condition", cond)
 }
 
 // LogField returns a string field of the first line with this message in a JSON log, or "".

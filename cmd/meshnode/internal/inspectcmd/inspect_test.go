@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/cli"
 	"github.com/meshnode/meshnode/cmd/meshnode/internal/clitest"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -194,7 +195,7 @@ func testLeave(t *testing.T, meshnode clitest.Program, nodes []*node.Node) {
 	}
 	select {
 	case <-nodes[0].Done():
-	case <-time.After(time.Second): // its port is closed a moment before it has stopped
+	case <-time.After(testkit.TargetTimeout(time.Second)): // its port is closed a moment before it has stopped
 		t.Error("leave --wait returned before the node had stopped")
 	}
 }
