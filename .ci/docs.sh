@@ -13,7 +13,7 @@ run_examples() {
   npm --prefix "$dir/examples/yjs" run prestart
   cp internal/checks/proctest/testdata/typist.mjs "$dir/examples/yjs"
   MYPYPATH=sdk/python "$python" -m mypy --strict --cache-dir "$bin/mypy-cache-examples" examples/agent-sessions/*.py
-  PROCTEST_SHOP=$dir/examples/shop PROCTEST_YJS=$dir/examples/yjs proctest examples 10m '^TestExample'
+  PROCTEST_SHOP=$dir/examples/shop PROCTEST_YJS=$dir/examples/yjs proctest examples '^TestExample'
 }
 
 # BOARD_OUTPUT=DIRECTORY keeps the screenshots and logs.
@@ -87,5 +87,5 @@ run_quickstart() {
 # Needs the default ports of meshnode dev, and 8080 to 8084.
 run_tutorials() {
   build_packages
-  go_test tutorials -timeout 20m -tags process ./internal/checks/doctest
+  go_test tutorials -tags process ./internal/checks/doctest
 }

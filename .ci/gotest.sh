@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Runs Go tests and summarizes their output. The full output of a run is in $work/test-TITLE.log.
 
+# Limits each test binary. It only ends a hang, so it allows for a slow and busy machine.
+test_timeout=30m
+
 # failures LOG PART: prints a part of each failed test's output from go test -v. PART "logs" is the last
 # 80 lines of its nodes' logs. "messages" is the first 10 and the last 20 other lines, and the first 30 of a
 # panic or a data race. Tests left unfinished by a panic or a timeout count as failed.
@@ -54,7 +57,7 @@ summarize() {
 go_test() {
   local title=$1 status=0
   shift
-  go test -v -count=1 "$@" >"$work/test-$title.log" 2>&1 || status=$?
+  go test -v -count=1 -timeout "$test_timeout" "$@" >"$work/test-$title.log" 2>&1 || status=$?
   summarize "$title" "$status"
 }
 
@@ -63,13 +66,13 @@ test_logs() {
   sed -nE '/: log of /d; s/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 60
 }
 
-# proctest TITLE TIMEOUT PATTERN [FLAGS...]: runs the matching tests of internal/checks/proctest.
+# proctest TITLE PATTERN [FLAGS...]: runs the matching tests of internal/checks/proctest.
 # All steps share one test binary, which saves linking it for each.
 proctest() {
-  local title=$1 timeout=$2 pattern=$3 dir=./internal/checks/proctest log=$work/test-$1.log status=0 result=ok
-  shift 3
+  local title=$1 pattern=$2 dir=./internal/checks/proctest log=$work/test-$1.log status=0 result=ok
+  shift 2
   [[ -x $work/proctest.test ]] || go test -c -tags "$(size process process,long)" -o "$work/proctest.test" "$dir" || return
-  (cd "$dir" && PROCTEST_PROGRAMS=$work "$work/proctest.test" -test.v -test.paniconexit0 -test.timeout "$timeout" -test.run "$pattern" "$@") \
+  (cd "$dir" && PROCTEST_PROGRAMS=$work "$work/proctest.test" -test.v -test.paniconexit0 -test.timeout "$test_timeout" -test.run "$pattern" "$@") \
     >"$log" 2>&1 </dev/null || status=$?
   if ! grep -q '^=== RUN' "$log"; then # the programs did not build, or the pattern matches nothing
     cat "$log"

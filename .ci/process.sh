@@ -31,23 +31,23 @@ fi
 
 # Runs every test that no other step selects.
 run_process() {
-  proctest process 15m . -test.count="${PROC_COUNT:-$(size 1 10)}" \
+  proctest process . -test.count="${PROC_COUNT:-$(size 1 10)}" \
     -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Failover|Foreign|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
 }
 
-run_dev() { DEV_NODES=${DEV_NODES:-$(size 30 60)} proctest dev 5m '^TestDev'; }
-run_chaos() { proctest chaos 20m '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
-run_sim() { proctest sim 30m '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
+run_dev() { DEV_NODES=${DEV_NODES:-$(size 30 60)} proctest dev '^TestDev'; }
+run_chaos() { proctest chaos '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
+run_sim() { proctest sim '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
 
 # Only a full run repeats on PostgreSQL what the gate shows on the built-in store.
 skip_on_postgres() { size 'OnPostgres$' '^$'; }
 
 run_durable() {
   require_postgres
-  proctest durable 10m '^TestCrash' -test.skip "$(skip_on_postgres)"
+  proctest durable '^TestCrash' -test.skip "$(skip_on_postgres)"
 }
 
-run_leader() { proctest leader 15m '^TestLeader'; }
+run_leader() { proctest leader '^TestLeader'; }
 
 # build_commit COMMIT DIRECTORY: builds DIRECTORY/meshnode from an earlier commit.
 build_commit() {
@@ -62,14 +62,14 @@ run_operate() {
     build_commit "$(<.ci/previous)" "$work/previous"
     export PROCTEST_PREVIOUS=$work/previous/meshnode
   fi
-  proctest operate 10m '^TestOperate'
+  proctest operate '^TestOperate'
 }
 
 run_upgrade() {
   require_postgres
   require python3 has python3
   build_commit 6b56148f "$work/first" # version 0.1
-  PROCTEST_FIRST_RELEASE=$work/first/meshnode proctest upgrade 10m '^TestUpgradeKeeps'
+  PROCTEST_FIRST_RELEASE=$work/first/meshnode proctest upgrade '^TestUpgradeKeeps'
 }
 
 require_netns() {
@@ -79,37 +79,37 @@ require_netns() {
 
 run_entities() {
   require_postgres
-  proctest entities 15m '^TestEntity'
+  proctest entities '^TestEntity'
 }
 
 run_faults() {
   require_netns
   ((!full)) || require_postgres
-  proctest faults 20m '^TestStore' -test.skip "$(skip_on_postgres)"
+  proctest faults '^TestStore' -test.skip "$(skip_on_postgres)"
 }
 
 run_mistakes() {
   require_netns
   require_postgres
   require 'python3 libfaketime' compgen -G '/usr/lib/*/faketime/libfaketime.so.1'
-  proctest mistakes 15m '^TestMistake'
+  proctest mistakes '^TestMistake'
 }
 
 run_failover() {
   require_postgres
   require procps has pgrep
-  FAULT_SECONDS=${FAULT_SECONDS:-20} proctest failover 15m '^TestFailover'
+  FAULT_SECONDS=${FAULT_SECONDS:-20} proctest failover '^TestFailover'
 }
 
 run_partition() {
   require_netns
-  proctest partition 15m '^TestPartition'
+  proctest partition '^TestPartition'
 }
 
 # The gate skips two tests that wait over three minutes for dead members to be forgotten.
 run_joining() {
   require_netns
-  proctest joining 15m '^TestJoining' -test.count="${JOINING_COUNT:-1}" -test.skip "$(size 'ManyDeadMembers|FrozenLeaver' '^$')"
+  proctest joining '^TestJoining' -test.count="${JOINING_COUNT:-1}" -test.skip "$(size 'ManyDeadMembers|FrozenLeaver' '^$')"
 }
 
 require_postgres() {
@@ -119,9 +119,9 @@ require_postgres() {
 
 run_postgres() {
   require_postgres
-  go_test postgres -timeout 10m -tags "$(size process process,long)" -coverprofile "$work/postgres.out" ./store/postgres
-  COVER_PROFILE=$work/postgres.out proctest postgres-coverage 1m '^TestCoverage'
-  go_test postgres-migration -timeout 5m -tags process -run '^TestMigrate' ./cmd/meshnode
+  go_test postgres -tags "$(size process process,long)" -coverprofile "$work/postgres.out" ./store/postgres
+  COVER_PROFILE=$work/postgres.out proctest postgres-coverage '^TestCoverage'
+  go_test postgres-migration -tags process -run '^TestMigrate' ./cmd/meshnode
 }
 
 # Debian has no MongoDB.
@@ -136,15 +136,15 @@ run_mongodb() {
   require_postgres
   require_netns
   require_mongodb
-  go_test mongodb -timeout 20m -tags "$(size process process,long)" -coverprofile "$work/mongodb.out" ./store/mongodb
-  COVER_PROFILE=$work/mongodb.out proctest mongodb-coverage 1m '^TestCoverage'
-  go_test mongodb-commands -timeout 10m -tags process -run '^TestMongo' ./cmd/meshnode
-  proctest mongodb-cluster 30m '^TestMongo'
+  go_test mongodb -tags "$(size process process,long)" -coverprofile "$work/mongodb.out" ./store/mongodb
+  COVER_PROFILE=$work/mongodb.out proctest mongodb-coverage '^TestCoverage'
+  go_test mongodb-commands -tags process -run '^TestMongo' ./cmd/meshnode
+  proctest mongodb-cluster '^TestMongo'
 }
 
 run_words() {
   require wamerican test -r "${WORDS:-/usr/share/dict/american-english}"
-  proctest words 10m '^TestWordList'
+  proctest words '^TestWordList'
 }
 
 # npm_install SOURCE COPY: copies a directory and installs its locked npm packages in the copy.
@@ -159,13 +159,13 @@ run_foreign() {
   require 'perl curl neovim' has perl curl nvim
   require python3-pynvim /usr/bin/python3 -c 'import pynvim'
   npm_install internal/checks/proctest/mprpc "$work/mprpc"
-  PROCTEST_MPRPC=$work/mprpc proctest foreign 15m '^TestForeign'
+  PROCTEST_MPRPC=$work/mprpc proctest foreign '^TestForeign'
 }
 
 run_sidecar() {
   require python3 has python3
   require 'nodejs ruby' has node ruby
-  proctest sidecar 5m '^Test(Sidecar|Proxy)'
+  proctest sidecar '^Test(Sidecar|Proxy)'
 }
 
 # require_pydantic PREFIX: installs the oldest supported Python with pydantic 2, which Debian 12 lacks.
@@ -193,7 +193,7 @@ run_sdk() {
   ln -s "$work/typescript/node_modules/zod" "$dir/node_modules"
   cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,jobs} "$dir"
   node "$dir/conformance/harness.mjs"
-  PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk 5m '^TestSDK' -test.parallel 4
+  PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk '^TestSDK' -test.parallel 4
 }
 
 # install_app NAME: puts an app of the process tests beside both SDKs.
@@ -208,25 +208,25 @@ install_app() {
 
 run_runs() {
   install_app orders
-  proctest runs 20m '^TestWorkflows' -test.parallel 2
+  proctest runs '^TestWorkflows' -test.parallel 2
 }
 
 # The gate runs each test with one SDK on the built-in store and the other in memory.
 run_chat() {
   install_app assistant
-  proctest chat 15m '^Test(Chat|Subscribers)' -test.parallel 4
+  proctest chat '^Test(Chat|Subscribers)' -test.parallel 4
 }
 
 run_apps() {
   npm_install internal/checks/proctest/apps "$work/apps"
-  PROCTEST_APPS=$work/apps proctest apps 5m '^TestApps'
+  PROCTEST_APPS=$work/apps proctest apps '^TestApps'
 }
 
 run_metrics() {
   require prometheus has prometheus promtool
   promtool check config deploy/prometheus/prometheus.yml
   promtool test rules deploy/prometheus/alerts_test.yml
-  proctest metrics 5m '^TestPrometheus'
+  proctest metrics '^TestPrometheus'
   ((full)) || return 0
   go test -timeout 5m -run='^$' -bench='Metrics/.*/c=64' -benchtime="${METRICS_CALLS:-160000}x" ./node
 }
@@ -234,7 +234,7 @@ run_metrics() {
 run_traces() {
   local dir=internal/checks/tracetest
   go -C "$dir" mod download || unavailable "the modules of $dir/go.mod"
-  (cd "$dir" && go_test traces -timeout 5m -tags process ./...)
+  (cd "$dir" && go_test traces -tags process ./...)
   ((full)) || return 0
   go test -timeout 5m -run='^$' -bench=Tracing -benchtime="${TRACE_CALLS:-320000}x" ./telemetry
 }
@@ -249,7 +249,7 @@ run_browser() {
     return 1
   fi
   export AXE=$dir/node_modules/axe-core/axe.min.js
-  (cd internal/checks/browser && go_test browser -timeout 8m -tags "$(size process process,long)" ./...) || status=$?
+  (cd internal/checks/browser && go_test browser -tags "$(size process process,long)" ./...) || status=$?
   test_logs browser
   return "$status"
 }
