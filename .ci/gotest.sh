@@ -66,15 +66,22 @@ test_logs() {
   sed -nE '/: log of /d; s/^[[:space:]]+[a-z0-9_]+_test\.go:[0-9]+: /  /p' "$work/test-$1.log" | tail -n 60
 }
 
+# build_programs: builds the programs that the process tests start, once for all steps.
+build_programs() {
+  export PROCTEST_PROGRAMS=$work
+  [[ -x $work/meshnode ]] || go build -o "$work/" ./cmd/meshnode ./internal/checks/proctest/{worker,entityworker,bankworker}
+}
+
 # proctest TITLE PATTERN [FLAGS...]: runs the matching tests of internal/checks/proctest.
 # All steps share one test binary, which saves linking it for each.
 proctest() {
   local title=$1 pattern=$2 dir=./internal/checks/proctest log=$work/test-$1.log status=0 result=ok
   shift 2
   [[ -x $work/proctest.test ]] || go test -c -tags "$(size process process,long)" -o "$work/proctest.test" "$dir" || return
-  (cd "$dir" && PROCTEST_PROGRAMS=$work "$work/proctest.test" -test.v -test.paniconexit0 -test.timeout "$test_timeout" -test.run "$pattern" "$@") \
+  build_programs || return
+  (cd "$dir" && "$work/proctest.test" -test.v -test.paniconexit0 -test.timeout "$test_timeout" -test.run "$pattern" "$@") \
     >"$log" 2>&1 </dev/null || status=$?
-  if ! grep -q '^=== RUN' "$log"; then # the programs did not build, or the pattern matches nothing
+  if ! grep -q '^=== RUN' "$log"; then # the pattern matches nothing
     cat "$log"
     return 1
   fi

@@ -6,7 +6,7 @@ work=$(mktemp -d "${TMPDIR:-/tmp}/meshnode-ci.XXXXXX")
 : >"$work/missing"
 : >"$work/summary"
 : >"$work/failures"
-idle_pid=
+declare -A lane_pids=() # by name; see start_lane
 
 # note_missing WHAT: reports a missing prerequisite or a skipped test, now and in the summary.
 note_missing() {
@@ -60,10 +60,10 @@ stop_background() {
 }
 
 cleanup() {
-  local status=$?
+  local status=$? pid
   trap - EXIT INT TERM
   stop_background
-  [[ -z $idle_pid ]] || kill -TERM -- "-$idle_pid" 2>/dev/null || true
+  for pid in "${lane_pids[@]}"; do kill -TERM -- "-$pid" 2>/dev/null || true; done
   rm -rf "$work"
   exit "$status"
 }
@@ -77,8 +77,10 @@ apt_install() {
     return 1
   fi
   printf 'installing %s\n' "$*"
-  DEBIAN_FRONTEND=noninteractive apt-get update >"$work/apt.log" 2>&1 &&
-    DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@" >>"$work/apt.log" 2>&1 && return 0
+  # The lanes take turns, because apt-get fails if another one runs.
+  local apt=(flock --close "$work/apt.lock" env DEBIAN_FRONTEND=noninteractive apt-get)
+  "${apt[@]}" update >"$work/apt.log" 2>&1 &&
+    "${apt[@]}" install -y --no-install-recommends "$@" >>"$work/apt.log" 2>&1 && return 0
   tail -n 5 "$work/apt.log"
   return 1
 }
@@ -94,6 +96,7 @@ unavailable() {
 
 # require PACKAGES CHECK...: installs the space-separated Debian packages unless CHECK succeeds.
 require() {
+  flock "$work/apt.lock" true # another lane may have unpacked the packages, but not configured them yet
   # shellcheck disable=SC2086 # $1 is a list
   "${@:2}" >/dev/null 2>&1 || apt_install $1 || unavailable "the Debian packages $1"
 }
@@ -154,27 +157,33 @@ run_steps() {
   done
 }
 
-# start_idle_steps NAME...: runs the steps in the background at idle CPU priority. They must not be
-# sensitive to timing, install packages or call background.
-start_idle_steps() {
-  local name
+# start_lane LANE NAME...: runs the steps sequentially in the background. They must not call background.
+# The lane "idle" has idle CPU priority, so its steps must not be sensitive to timing.
+start_lane() {
+  local lane=$1 name
+  shift
   set -m # a separate process group, so that cleanup can kill it
   (
     set +m
-    export GOGC=400 GOMEMLIMIT=2GiB # compilers and analysers spend much of their time collecting garbage
-    { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
-    for name in "$@"; do step "run_$name" "$(title "$name") (idle priority)"; done
-  ) >"$work/idle.log" 2>&1 </dev/null &
-  idle_pid=$!
+    if [[ $lane == idle ]]; then
+      export GOGC=400 GOMEMLIMIT=2GiB # compilers and analysers spend much of their time collecting garbage
+      { chrt --idle -p 0 "$BASHPID" || renice -n 19 -p "$BASHPID" || true; } >/dev/null 2>&1
+    fi
+    for name in "$@"; do step "run_$name" "$(title "$name") ($lane lane)"; done
+  ) >"$work/lane-$lane.log" 2>&1 </dev/null &
+  lane_pids[$lane]=$!
   set +m
 }
 
-# wait_idle_steps: waits for those steps and prints their output.
-wait_idle_steps() {
-  printf '\nwaiting for the idle-priority steps\n'
-  wait "$idle_pid" || printf 'FAILED   the idle-priority steps were aborted\n' >>"$work/summary"
-  idle_pid=
-  cat "$work/idle.log"
+# wait_lanes: waits for the lanes and prints their output.
+wait_lanes() {
+  local lane
+  for lane in "${!lane_pids[@]}"; do
+    printf '\nwaiting for the %s lane\n' "$lane"
+    wait "${lane_pids[$lane]}" || printf 'FAILED   the %s lane was aborted\n' "$lane" >>"$work/summary"
+    unset "lane_pids[$lane]"
+    cat "$work/lane-$lane.log"
+  done
 }
 
 # finish START: prints the failures, the table of steps, the missing prerequisites and the totals.

@@ -24,7 +24,7 @@
 
 if ((!full)); then
   export ENTITY_MOVES=${ENTITY_MOVES:-2} ENTITY_KILLS=${ENTITY_KILLS:-2} CHAOS_KILLS=${CHAOS_KILLS:-6}
-  export FAULT_SECONDS=${FAULT_SECONDS:-8} OPERATE_RATE=${OPERATE_RATE:-500}
+  export FAULT_SECONDS=${FAULT_SECONDS:-8} OPERATE_RATE=${OPERATE_RATE:-500} LEADER_RATE=${LEADER_RATE:-1000}
 else
   export LEADER_KILLS=${LEADER_KILLS:-30}
 fi
@@ -37,7 +37,12 @@ run_process() {
 
 run_dev() { DEV_NODES=${DEV_NODES:-$(size 30 60)} proctest dev '^TestDev'; }
 run_chaos() { proctest chaos '^TestChaos' -test.count="${CHAOS_COUNT:-$(size 1 2)}"; }
-run_sim() { proctest sim '^TestSim' -test.skip "$(size '^TestSim(LargeCluster|Exact)' '^$')"; }
+
+run_sim() {
+  local skip='^TestSim(LargeCluster|Exact)'
+  [[ ${ENFORCE_TARGETS:-} == 1 ]] || skip+='|^TestSimulator$' # it has only targets
+  proctest sim '^TestSim' -test.skip "$(size "$skip" '^$')"
+}
 
 # Only a full run repeats on PostgreSQL what the gate shows on the built-in store.
 skip_on_postgres() { size 'OnPostgres$' '^$'; }
@@ -248,6 +253,7 @@ run_browser() {
     echo 'internal/observability/console/dist is out of date: run npm run build in internal/observability/console and commit the result'
     return 1
   fi
+  build_programs
   export AXE=$dir/node_modules/axe-core/axe.min.js
   (cd internal/checks/browser && go_test browser -tags "$(size process process,long)" ./...) || status=$?
   test_logs browser

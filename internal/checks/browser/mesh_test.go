@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -38,9 +39,13 @@ type cluster struct {
 	orders  atomic.Int64 // number of accepted orders
 }
 
-// newCluster builds meshnode, and returns a cluster without members.
+// newCluster returns a cluster without members. It builds meshnode, unless PROCTEST_PROGRAMS names a
+// directory that has it.
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
+	if dir := os.Getenv("PROCTEST_PROGRAMS"); dir != "" {
+		return &cluster{t: t, program: filepath.Join(dir, "meshnode")}
+	}
 	c := &cluster{t: t, program: filepath.Join(t.TempDir(), "meshnode")}
 	if out, err := exec.Command("go", "-C", "../../..", "build", "-o", c.program, "./cmd/meshnode").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

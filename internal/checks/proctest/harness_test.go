@@ -22,11 +22,12 @@ import (
 	"github.com/meshnode/meshnode/transport"
 )
 
-// Paths of the programs under test, which TestMain builds once.
+// Paths of the programs under test.
 var daemon, worker, entityWorker, bankWorker string
 
+// TestMain builds the programs, unless PROCTEST_PROGRAMS names a directory that has them.
 func TestMain(m *testing.M) {
-	dir := os.Getenv("PROCTEST_PROGRAMS") // shared between runs, to avoid relinking
+	dir := os.Getenv("PROCTEST_PROGRAMS")
 	if dir == "" {
 		var err error
 		if dir, err = os.MkdirTemp("", "meshnode-proctest-"); err != nil {
@@ -34,23 +35,16 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 		defer os.RemoveAll(dir)
+		build := exec.Command("go", "build", "-o", dir+"/", "../../../cmd/meshnode", "./worker", "./entityworker", "./bankworker")
+		if out, err := build.CombinedOutput(); err != nil {
+			fmt.Fprintf(os.Stderr, "building the programs: %v\n%s", err, out)
+			os.Exit(1)
+		}
 	}
-	build := exec.Command("go", "build", "-o", dir+"/")
-	for program, source := range map[*string]string{
-		&daemon: "../../../cmd/meshnode",
-		&worker: "./worker", &entityWorker: "./entityworker", &bankWorker: "./bankworker",
-	} {
-		*program = filepath.Join(dir, filepath.Base(source))
-		build.Args = append(build.Args, source)
-	}
-	if os.Getenv("PROCTEST_NETNS") != "" { // the parent has built them; see inPrivateNetwork
-		m.Run()
-		return
-	}
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "building the programs: %v\n%s", err, out)
-		os.Exit(1)
-	}
+	daemon = filepath.Join(dir, "meshnode")
+	worker = filepath.Join(dir, "worker")
+	entityWorker = filepath.Join(dir, "entityworker")
+	bankWorker = filepath.Join(dir, "bankworker")
 	m.Run()
 }
 
@@ -113,9 +107,17 @@ func (p *process) waitExit(t *testing.T) int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// nextPort is the next port that freeAddrs tries. Some tests need consecutive ports, so it has its own range,
-// below the ephemeral ports and those that nodes and databases reserve.
-var nextPort = 10000 + os.Getpid()%(freeport.First-10000)
+// portCount is the size of the range of freeAddrs.
+const portCount = 5000
+
+var (
+	// firstPort starts that range. Some tests need consecutive ports, so it is below the ephemeral ports
+	// and those that nodes and databases reserve. Two runs at once need a range each, because a test
+	// expects the port of a killed process to stay free.
+	firstPort = int(envUint("PROCTEST_FIRST_PORT", freeport.First-portCount))
+	// nextPort is the next port that freeAddrs tries.
+	nextPort = firstPort + os.Getpid()%portCount
+)
 
 // freeAddrs returns loopback addresses whose ports are free for both TCP and UDP.
 func freeAddrs(t *testing.T, n int) []string {
@@ -126,8 +128,8 @@ func freeAddrs(t *testing.T, n int) []string {
 			t.Fatalf("no %d free ports below %d", n, nextPort)
 		}
 		addr := fmt.Sprintf("127.0.0.1:%d", nextPort)
-		if nextPort++; nextPort == freeport.First {
-			nextPort = 10000
+		if nextPort++; nextPort == firstPort+portCount {
+			nextPort = firstPort
 		}
 		if freeport.Check(t.Context(), addr) == nil {
 			addrs = append(addrs, addr)

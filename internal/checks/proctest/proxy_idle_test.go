@@ -123,7 +123,7 @@ func TestProxyIdle(t *testing.T) {
 	}
 	least, tick := 1<<30, time.NewTicker(time.Second) // keep the minimum, because GC timing varies
 	defer tick.Stop()
-	for range 15 {
+	for range testkit.Size(2, 15) {
 		<-tick.C
 		least = min(least, c.members[0].resident(t)+c.members[1].resident(t))
 		for i := range 50 { // the connections still work
