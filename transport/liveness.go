@@ -30,8 +30,9 @@ type Liveness struct {
 // Unstable: it serves package node.
 type Watch uint8
 
+// The reactions.
 const (
-	Unwatched Watch = iota
+	Unwatched Watch = iota // the call keeps waiting
 	Watched         // the peer is probed, but the call keeps waiting
 	Yielding        // the call fails with ErrUnresponsive, if Liveness.Yield allows it
 	Abortable       // the call fails with ErrUnresponsive

@@ -39,6 +39,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Close closes the connection.
 func (c *Conn) Close() error {
 	timer := time.AfterFunc(closeTimeout, func() { _ = c.NetConn().Close() })
 	defer timer.Stop()

@@ -226,6 +226,7 @@ func (t *TLS) rejectLocked(err error) {
 		Msg("failed to reload TLS credentials; keeping the previous ones")
 }
 
+// Stats returns the counters of handshakes and reloads, by name.
 func (t *TLS) Stats() map[string]uint64 {
 	return map[string]uint64{
 		"tls_handshakes":        t.handshakes.Load(),
