@@ -10,13 +10,15 @@
 //	})
 //	...
 //	defer c.Stop()
-//	defer c.Leave(ctx)
+//	defer c.Leave(context.WithoutCancel(ctx))
 //
 // A process is one run of a member: a restart keeps the name but gets a new boot id. A member that
 // fails a probe is suspect, and is declared dead unless it refutes that in time. It is live, and in
 // each [Snapshot], while it is alive or suspect. [Profile.DetectionTime] says how long that takes.
 //
-// Names whose comment says "Unstable" serve package node, and any minor version may change them.
+// You need only [Join], [Config], and these methods of [Cluster]: Snapshot, Addr, Endpoint, Failed, Leave
+// and Stop. Of a [Member], read Name, Addr, Zone and Boot. Names whose comment says "Unstable" serve
+// package node, and any minor version may change them.
 //
 // # Where things are
 //

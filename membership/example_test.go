@@ -6,6 +6,7 @@ import (
 	"log"
 
 	"github.com/meshnode/meshnode/membership"
+	"github.com/meshnode/meshnode/transport"
 )
 
 // Three members find each other, and notice that one has crashed. They run in one process here.
@@ -50,4 +51,35 @@ func Example() {
 	// Output:
 	// alice sees [alice bob carol]
 	// alice sees [alice bob]
+}
+
+// A member calls another one, on the port that they use for gossip.
+func ExampleCluster_Endpoint() {
+	ctx := context.Background()
+	greet := transport.HandlerFunc(func(in *transport.Incoming) {
+		_ = in.Reply(transport.CodeOK, nil, []byte("hello, "+in.Peer().Name))
+	})
+	alice, err := membership.Join(ctx, membership.Config{Name: "alice", Profile: membership.Local, Handler: greet})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer alice.Stop()
+	bob, err := membership.Join(ctx, membership.Config{Name: "bob", Profile: membership.Local, Seeds: []string{alice.Addr().String()}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer bob.Stop()
+
+	other, _ := bob.Snapshot().Find("alice")
+	conn, err := bob.Endpoint().Dial(ctx, other.Addr.String(), other.Name)
+	if err != nil {
+		log.Fatal(err)
+	}
+	reply, err := conn.Call(ctx, &transport.Request{Method: "greet"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer reply.Release()
+	fmt.Printf("%s\n", reply.Body)
+	// Output: hello, bob
 }

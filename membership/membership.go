@@ -9,12 +9,15 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/portmux"
@@ -37,23 +40,50 @@ type Config struct {
 	// address, so it is required if Bind is on all interfaces, as "0.0.0.0:7946" is.
 	Advertise netip.AddrPort
 	// Seeds are the "ip:port" or "host:port" of some members. All members can have the same list,
-	// because each skips its own address. A member without other seeds starts a new cluster.
+	// because each skips its own address. Join waits until another of them is up. A member that
+	// lists no other seed starts a new cluster.
 	Seeds []string
+	// Bootstrap starts a new cluster if no seed answers at once. Use it only for the first start of
+	// the first member: one that restarts with it during a network partition forms a second cluster.
+	Bootstrap bool
 
 	// Profile selects the timings. All members should have the same one. The default is LAN.
 	Profile Profile
 	// GossipKey encrypts and authenticates gossip; see GenerateKey. All members must have the same
 	// one. Without it, anyone who can reach the port can join.
 	GossipKey []byte
+	// TLS requires mutual TLS on all connections. Its certificate must contain Name. It needs a
+	// GossipKey, because TLS does not protect the packets of gossip.
+	TLS *transport.TLS
 
-	// OnChange is called with each new snapshot, serially and in order, and already before Join
-	// returns. Intermediate snapshots may be skipped, but never the latest. It must not call Leave
-	// or Stop, and may be nil.
+	// OnChange is called with each new snapshot, in order and on one goroutine, possibly before Join
+	// returns. While it blocks, snapshots are skipped, but never the latest. Stop does not wait for
+	// it, and a panic is logged. It may be nil.
 	OnChange func(*Snapshot)
+	// Handler serves the calls and streams that others make to this member's address; see
+	// Cluster.Endpoint. If it is nil, they are rejected.
+	Handler transport.Handler
+
 	// Network opens the sockets. The default is transport.System.
 	Network transport.Network
 	// Logger reports joins, failures and rejected peers. The zero value logs nothing.
 	Logger zerolog.Logger
+}
+
+// setDefaults also validates what it can without the network. Its errors wrap ErrConfig.
+func (cfg *Config) setDefaults() error {
+	cfg.Cluster = cmp.Or(cfg.Cluster, "meshnode")
+	cfg.Bind = cmp.Or(cfg.Bind, "127.0.0.1:0")
+	if cfg.Network == nil {
+		cfg.Network = transport.System()
+	}
+	if host, _, err := net.SplitHostPort(cfg.Bind); err != nil || host == "" {
+		return fmt.Errorf("%w: Bind is %q; want ip:port, such as 127.0.0.1:7946", ErrConfig, cfg.Bind)
+	}
+	if cfg.TLS != nil && len(cfg.GossipKey) == 0 {
+		return fmt.Errorf("%w: TLS without a GossipKey would leave gossip over UDP open to anyone", ErrConfig)
+	}
+	return errors.Join(member.CheckNames(cfg.Name, cfg.Cluster), member.CheckZone(cfg.Zone))
 }
 
 // Join listens, and returns once a seed has admitted this member or it has started a new cluster.
@@ -64,12 +94,7 @@ type Config struct {
 // ErrGossipKeyMismatch if the cluster rejects this member, and ErrProtocolMismatch if the seeds are
 // nodes of package node, which admit only other nodes.
 func Join(ctx context.Context, cfg Config) (*Cluster, error) {
-	cfg.Cluster = cmp.Or(cfg.Cluster, "meshnode")
-	cfg.Bind = cmp.Or(cfg.Bind, "127.0.0.1:0")
-	if cfg.Network == nil {
-		cfg.Network = transport.System()
-	}
-	if err := errors.Join(member.CheckNames(cfg.Name, cfg.Cluster), member.CheckZone(cfg.Zone)); err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
 
@@ -103,33 +128,80 @@ func embedIn(l *listener, cfg *Config, boot, seed uint64) (*Cluster, error) {
 	if advertise.Addr().IsUnspecified() {
 		return nil, fmt.Errorf("%w: other members cannot reach %v; set Advertise to an address of this host", ErrConfig, advertise)
 	}
+	network := cfg.Network
+	if cfg.TLS != nil {
+		network = portmux.GossipNetwork(cfg.TLS, network)
+	}
+	changed := make(chan struct{}, 1)
 	freePort := strings.HasSuffix(cfg.Bind, ":0") && !cfg.Advertise.IsValid()
 	c, err := Embed(EmbedConfig{
 		Name:      cfg.Name,
 		Cluster:   cfg.Cluster,
 		Meta:      member.Meta{Boot: boot, Zone: cfg.Zone},
-		Network:   cfg.Network,
+		Network:   network,
 		Packets:   l.port.Packets(),
 		Advertise: advertise,
-		Join:      member.JoinConfig{Seeds: cfg.Seeds, FreePort: freePort},
+		Join:      member.JoinConfig{Seeds: cfg.Seeds, Bootstrap: cfg.Bootstrap, FreePort: freePort},
 		Identify:  IdentifyThrough(l.endpoint),
 		Profile:   cfg.Profile,
 		GossipKey: bytes.Clone(cfg.GossipKey),
-		Events:    Events{OnChange: cfg.OnChange},
+		Events:    Events{OnChange: func(*Snapshot) { pause.Wake(changed) }},
 		Logger:    cfg.Logger,
 		RandSeed:  seed,
 	})
-	if err != nil && !errors.Is(err, ErrConfig) {
-		err = fmt.Errorf("%w: %w", ErrConfig, err)
+	if errors.Is(err, ErrConfig) {
+		return nil, err
+	} else if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	return c, err
+	if cfg.OnChange != nil {
+		go c.notify(changed, cfg.OnChange)
+	}
+	return c, nil
+}
+
+// notify calls onChange with the latest snapshot after each signal, until Stop. It has its own
+// goroutine, so that the application cannot stall gossip.
+func (c *Cluster) notify(changed <-chan struct{}, onChange func(*Snapshot)) {
+	var last *Snapshot
+	for {
+		select {
+		case <-changed:
+		case <-c.ctx.Done():
+			return
+		}
+		if latest := c.Snapshot(); latest != last && c.ctx.Err() == nil {
+			last = latest
+			c.callOnChange(onChange, latest)
+		}
+	}
+}
+
+func (c *Cluster) callOnChange(onChange func(*Snapshot), s *Snapshot) {
+	defer func() {
+		if value := recover(); value != nil {
+			cause := panics.Error{Value: value}
+			c.cfg.Logger.Error().Str("panic", cause.Text()).Bytes("stack", debug.Stack()).Msg("OnChange panicked")
+		}
+	}()
+	onChange(s)
 }
 
 // Addr returns the address that this member advertises. Others can use it as a seed.
 func (c *Cluster) Addr() netip.AddrPort { return c.cfg.Advertise }
 
-// listener is the port of a member that runs without a node. Its endpoint serves no methods: it
-// only performs the handshakes by which members identify each other.
+// Endpoint returns the endpoint that shares this member's port. Use it to call the Config.Handler of
+// another member, at its Member.Addr. Stop closes it, and waits for its handlers. It is nil for a
+// Cluster from Embed.
+func (c *Cluster) Endpoint() *transport.Endpoint {
+	if c.listener == nil {
+		return nil
+	}
+	return c.listener.endpoint
+}
+
+// listener is the port of a member that runs without a node. Its endpoint serves Config.Handler, and
+// performs the handshakes by which members identify each other.
 //
 // Invariant: after close, no socket is open and none of its goroutines runs.
 type listener struct {
@@ -147,6 +219,8 @@ func openListener(ctx context.Context, cfg *Config, boot uint64) (*listener, err
 	endpoint, err := transport.NewEndpoint(transport.Config{
 		Name:    cfg.Name,
 		Cluster: cfg.Cluster,
+		Handler: cfg.Handler,
+		TLS:     cfg.TLS,
 		Network: cfg.Network,
 		Logger:  cfg.Logger,
 		Boot:    boot,

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/checks/testca"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node"
@@ -53,11 +54,13 @@ func awaitNames(t *testing.T, timeout time.Duration, c *membership.Cluster, name
 func TestMembersWithoutNodeNoticeCrashAndLeave(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Net) {
 		key := membership.GenerateKey()
+		ca := testca.New(t)
 		var members []*membership.Cluster
 		var hosts []*simnet.Host
 		for i, name := range []string{"a", "b", "c"} {
 			cfg, host := onHost(network, byte(i+1), name)
 			cfg.GossipKey = key
+			cfg.TLS = testca.TLS(t, ca.Credentials(t, name))
 			members = append(members, mustJoin(t, cfg))
 			hosts = append(hosts, host)
 		}
@@ -100,6 +103,8 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 		}{
 			{"no name", func(c *membership.Config) { c.Name = "" }, membership.ErrConfig},
 			{"seed without port", func(c *membership.Config) { c.Seeds = []string{"10.0.0.1"} }, membership.ErrConfig},
+			{"bind without host", func(c *membership.Config) { c.Bind = ":7946" }, membership.ErrConfig},
+			{"TLS without key", func(c *membership.Config) { c.TLS = testca.TLS(t, testca.New(t).Credentials(t, "b")) }, membership.ErrConfig},
 			{"short key", func(c *membership.Config) { c.GossipKey = []byte("short") }, membership.ErrConfig},
 			{"all interfaces", func(c *membership.Config) { c.Advertise = netip.MustParseAddrPort("0.0.0.0:7946") }, membership.ErrConfig},
 			{"name taken", func(c *membership.Config) { c.Name = "a" }, membership.ErrNameTaken},
@@ -121,5 +126,24 @@ func TestJoinSaysWhyItFailed(t *testing.T) {
 			}
 		}
 		awaitNames(t, time.Second, mustJoin(t, valid), "a", "b")
+	})
+}
+
+func TestOnChangeMayBlockOrPanic(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Net) {
+		first, _ := onHost(network, 1, "a")
+		first.Seeds = append(first.Seeds, "10.0.0.2:7946")
+		first.Bootstrap = true
+		snapshots := make(chan *membership.Snapshot) // nobody reads it until both have joined
+		first.OnChange = func(s *membership.Snapshot) {
+			snapshots <- s
+			panic("out of tea")
+		}
+		mustJoin(t, first)
+		second, _ := onHost(network, 2, "b")
+		mustJoin(t, second)
+		for count := 0; count != 2; {
+			count = len(testkit.Await(t, time.Minute, "a snapshot with both members", snapshots).Members)
+		}
 	})
 }
