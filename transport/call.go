@@ -35,7 +35,7 @@ const (
 )
 
 // Call sends req and waits for the reply. If req.Deadline passes or ctx is done first, it sends the
-// peer a cancel frame.
+// peer a cancel frame. The handler sees only req.Deadline in advance, not the deadline of ctx.
 //
 // A reply with a non-zero code is not an error. The error is a *CallError, context.DeadlineExceeded
 // or ctx.Err(). The last two are wrapped in an unsent *CallError if req was not fully queued.

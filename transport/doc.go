@@ -13,7 +13,13 @@
 // [Conn] makes calls and opens a [Stream]. A [Peer] keeps one Conn to another process, and dials
 // again when it breaks.
 //
+// A reply has a code: [CodeOK], or any other number for an error of yours. The transport's own errors
+// use the numbers of package rpc's codes. In a Meta, Message holds the text of an error and User your
+// own pairs; leave its other fields to package node.
+//
 // Names whose comment says "Unstable" serve package node, and any minor version may change them.
+//
+// To call the members of a cluster, let package membership create the Endpoint.
 //
 // # TLS
 //

@@ -311,6 +311,7 @@ func (ep *Endpoint) Serving() int { return int(ep.served.Load()) }
 
 // Drain rejects new connections, sends a goaway on each open one, and waits until the peers have
 // closed them after their in-flight calls. If ctx is done first, Drain aborts the remaining calls.
+// It does not interrupt handlers, so end your long-lived streams before you call it.
 func (ep *Endpoint) Drain(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, c := range ep.advance(stateDraining) {
@@ -328,7 +329,7 @@ func (ep *Endpoint) advance(to endpointState) []*Conn {
 }
 
 // Close closes all connections immediately and waits for every goroutine, including handlers. It is
-// idempotent.
+// idempotent. A handler that closes its own endpoint must do so on a new goroutine.
 func (ep *Endpoint) Close() {
 	ep.closeOnce.Do(func() {
 		for _, c := range ep.advance(stateClosed) {

@@ -71,6 +71,7 @@ var (
 	ErrUnresponsive = errors.New("transport: peer is unresponsive")
 	// ErrKeepalive means that the peer did not answer a ping within KeepaliveTimeout.
 	ErrKeepalive = errors.New("transport: no answer to a keepalive ping")
+	errNoStatus  = errors.New("transport: a stream has a status only on the caller's side, after Recv has returned io.EOF")
 	// errDuplicateID means that a call's ID is not greater than that of the previous call.
 	errDuplicateID = fmt.Errorf("%w: duplicate call id", connerr.ErrProtocol)
 	// errWrongSide means that a call's ID has the parity that its receiver uses.

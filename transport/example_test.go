@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"log"
 
 	"github.com/meshnode/meshnode/transport"
@@ -16,7 +17,7 @@ func serve(in *transport.Incoming) {
 		_ = in.Reply(transport.CodeOK, nil, fmt.Appendf(nil, "hello, %s", in.Body))
 		return
 	}
-	stream.Accept()
+	stream.Accept() // or reject it, with a Reply
 	for {
 		message, err := stream.Recv()
 		if err != nil { // io.EOF after the caller's last message
@@ -63,11 +64,18 @@ func Example() {
 		fmt.Printf("%s\n", answer)
 	}
 	check(stream.CloseSend())
+	if _, err := stream.Recv(); err != io.EOF {
+		log.Fatalf("want the end of the stream, got %v", err)
+	}
+	status, err := stream.Status()
+	check(err)
+	fmt.Println("ended with code", status.Code)
 
 	// Output:
 	// hello, alice
 	// ONE
 	// TWO
+	// ended with code 0
 }
 
 func check(err error) {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -94,6 +95,38 @@ func TestPanicOfHandlerFailsOnlyItsCall(t *testing.T) {
 		}
 		if n := server.Stats()["handlers_panicked"]; n != 2 || !strings.Contains(logged.String(), "out of tea") {
 			t.Errorf("%d panics counted, want 2 and their value in the log: %s", n, &logged)
+		}
+	})
+}
+
+func TestStreamToleratesCallsInTheWrongOrder(t *testing.T) {
+	simtime.Test(t, func(t *testing.T) {
+		network := memnet.New(4096)
+		echoWithoutAccept := transport.HandlerFunc(func(in *transport.Incoming) {
+			message, _ := in.Stream().Recv()
+			_ = in.Stream().Send(message)
+			_ = in.Reply(transport.CodeOK, nil, nil)
+		})
+		addr := listen(t, newEndpoint(t, transport.Config{Network: network, Handler: echoWithoutAccept}), "127.0.0.1:0")
+		conn, err := newEndpoint(t, transport.Config{Network: network}).Dial(t.Context(), addr.String(), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		stream, _, err := conn.Open(t.Context(), &transport.Request{Method: "echo", AcceptTimeout: time.Minute})
+		if stream == nil {
+			t.Fatalf("Recv has not accepted the stream: %v", err)
+		}
+		defer stream.Close()
+
+		stream.Accept()
+		if _, err := stream.Status(); err == nil {
+			t.Error("an open stream has a status")
+		}
+		if err := stream.Send([]byte("tea")); err != nil {
+			t.Fatal(err)
+		}
+		if message, err := stream.Recv(); string(message) != "tea" {
+			t.Errorf("got %q, %v; want the echo", message, err)
 		}
 	})
 }

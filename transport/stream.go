@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,9 +31,11 @@ type Stream struct {
 	// On the caller's side only.
 	reply    *Reply
 	accepted chan struct{} // capacity 1
+	recvDone bool          // Recv has returned io.EOF or the stream's failure; used only by the receiving half
 
 	// On the server's side only.
-	call *Incoming
+	call      *Incoming
+	accepting sync.Once
 }
 
 func newStream(c *Conn, id uint64) *Stream {
@@ -107,8 +110,15 @@ func (c *Conn) startStream(ctx context.Context, r *Reply, s *Stream, req *Reques
 	return err
 }
 
-// Accept acknowledges the stream to the caller. The server must call it once, before Send or Recv.
+// Accept acknowledges the stream, so that the caller's Open returns. The server's first Send or Recv
+// does that too, and a Reply before it rejects the stream. On the caller's side, Accept does nothing.
 func (s *Stream) Accept() {
+	if s.call != nil {
+		s.accepting.Do(s.accept)
+	}
+}
+
+func (s *Stream) accept() {
 	c := s.conn
 	s.ctx = s.call.Context()
 	s.watcher.start(s.ctx, func() { s.fail(s.ctx.Err()) })
@@ -121,6 +131,7 @@ func (s *Stream) Accept() {
 // include ErrStreamEnded (Recv returns the reason), ErrSendClosed, ErrBodyTooLarge, ErrStalled,
 // ErrClosed and context errors. After a partly sent message, every Send fails.
 func (s *Stream) Send(msg []byte) error {
+	s.Accept()
 	c := s.conn
 	if len(msg) > c.maxBody {
 		c.ep.stats.add(bodiesTooLarge, 1)
@@ -166,6 +177,7 @@ func (s *Stream) Recv() ([]byte, error) {
 	if !s.receiving.CompareAndSwap(recvIdle, recvBusy) {
 		return nil, ErrStreamEnded // closed
 	}
+	s.Accept()
 	defer func() {
 		if !s.receiving.CompareAndSwap(recvBusy, recvIdle) {
 			s.in.discard() // a concurrent Close left the cleanup to this goroutine
@@ -177,11 +189,13 @@ func (s *Stream) Recv() ([]byte, error) {
 		case recvReady:
 			return msg, nil
 		case recvEnded:
+			s.recvDone = true
 			if s.in.partial && s.call != nil {
 				return nil, io.ErrUnexpectedEOF
 			}
 			return nil, io.EOF
 		case recvFailed:
+			s.recvDone = true
 			if err == ErrBodyTooLarge {
 				s.conn.ep.stats.add(bodiesTooLarge, 1)
 				s.abort(err)
@@ -192,9 +206,12 @@ func (s *Stream) Recv() ([]byte, error) {
 	}
 }
 
-// Status returns the stream's final reply, which is valid until Close. Call it on the caller's
-// side, after Recv has returned io.EOF.
+// Status returns the stream's final reply, which is valid until Close. It fails unless this is
+// the caller's side, and Recv has returned io.EOF.
 func (s *Stream) Status() (*Reply, error) {
+	if s.call != nil || !s.recvDone {
+		return nil, errNoStatus
+	}
 	if s.reply.err != nil {
 		return nil, s.reply.err
 	}

@@ -92,7 +92,7 @@ type Meta struct {
 	Hops        uint8
 	Attempt     uint8
 	Owner       []byte
-	Message     []byte
+	Message     []byte // the text of a failed reply
 	Length      uint64 // length of a body that follows in data frames, in bytes; 0 if the body is in this frame
 	Encoding    uint8  // of the body; 0 for none
 	Priority    uint8
