@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/workflow"
 )
 
 // secret is the text of the errors in these tests. Like many errors of the mesh, it names a node.
@@ -75,14 +76,18 @@ func newFailingHarness(t *testing.T) (l *harness, private, public string) {
 	shared := store.NewMemory()
 	l.Setup = func(n *node.Node) {
 		failPlain.Handle(n, func(ctx context.Context, name *string) (*int, error) { return nil, failAs(ctx, n, *name) })
-		failEntity.Handle(entity.NewHost(n, entity.WithStore(shared)), func(ctx *entity.Context, _ *int, name *string) (*int, error) {
+		host := entity.NewHost(n, entity.WithStore(shared))
+		workflow.New[string, int]("job").Handle(host, func(run *workflow.Run, name string) (int, error) {
+			return workflow.Step(run, "fail", func(ctx *workflow.Attempt) (int, error) { return 0, failAs(ctx, n, name) })
+		})
+		failEntity.Handle(host, func(ctx *entity.Context, _ *int, name *string) (*int, error) {
 			return nil, failAs(ctx, n, *name)
 		})
 	}
 	l.add(Config{})
 	l.add(Config{})
 	time.Sleep(2 * time.Second)
-	private, public = l.listenForUsers(Config{}, "x.Fail", "ledger.Fail")
+	private, public = l.listenForUsers(Config{}, "x.Fail", "ledger.Fail", "job.Start", "job.Result")
 	return l, private, public
 }
 
@@ -143,6 +148,20 @@ func TestStoredErrorsKeepTheirVisibility(t *testing.T) {
 		a := l.send("POST", public+"/v1/call/ledger.Fail?key=alice", `"other"`, signedIn("alice", rest.IdempotencyHeader, "deliberate")...)
 		if !strings.Contains(a.body, "was used for a different request") {
 			t.Errorf("a public error of the mesh: %s", a.body)
+		}
+	})
+}
+
+func TestFailureOfAWorkflowKeepsItsVisibility(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l, _, public := newFailingHarness(t)
+		for name, shown := range map[string]bool{"deliberate": true, "passed on from the caller": false} {
+			key := fmt.Sprint("?key=alice/", shown)
+			l.send("POST", public+"/v1/call/job.Start"+key, strconv.Quote(name), signedIn("alice")...)
+			a := l.send("POST", public+"/v1/call/job.Result"+key, "", signedIn("alice")...)
+			if a.StatusCode/100 != 4 || strings.Contains(a.body, "secret") != shown {
+				t.Errorf("%s: %s", name, a.body)
+			}
 		}
 	})
 }

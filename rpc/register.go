@@ -11,6 +11,7 @@ import (
 //
 // You need it only for a type that you cannot give methods. A type with MarshalMsgpack or EncodeMsgpack,
 // which includes any type passed to msgpack.RegisterExt, always goes through the library.
+// The library does not check that a number fits its field, so never register a type without such functions.
 //
 // The registration holds for the whole process, and may be repeated. Make it before you declare a
 // method or kind that uses T. RegisterType panics if T has already been used with its default encoding,

@@ -75,11 +75,11 @@ func (f *failure) update() store.Update {
 	case left <= 0:
 		u.Error = fmt.Sprintf("still failing after %v: %s", timeout, u.Error)
 	default:
-		u.Delay, u.Error = min(max(u.Delay, min(f.err.RetryAfter, maxBackoff)), left), panics.Truncate(u.Error)
+		u.Delay, u.Error = min(max(u.Delay, min(f.err.RetryAfter, maxBackoff)), left), storedText(u.Error)
 		u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
 		return u
 	}
-	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, panics.Truncate(u.Error), f.err.Detail
+	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, storedText(u.Error), f.err.Detail
 	if status := httpstatus.Exact(f.err); status != 0 {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}
@@ -103,6 +103,16 @@ const (
 	statusSuffix = "; mesh-http-status=" // and three digits, if it has an exact HTTP status
 	publicSuffix = "; mesh-public"       // see package visibility
 )
+
+// storedText bounds the length of an error's text, and keeps its end from being read as a mark. The text may quote
+// the request, so its sender could otherwise forge one.
+func storedText(text string) string {
+	text = panics.Truncate(text)
+	if message, _, _ := cutMarks(text); message != text {
+		return text + "."
+	}
+	return text
+}
 
 // cutMarks splits a stored error into its message, its exact HTTP status, which may be 0, and its visibility.
 func cutMarks(stored string) (message string, status int, public bool) {

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -101,6 +102,16 @@ func TestRolloutAfterAnOutage(t *testing.T) {
 		u := f.update()
 		if m.Progress = u.Progress; (u.To == store.Dead) != (minute == 70) {
 			t.Fatalf("minute %d: %+v", minute, u)
+		}
+	}
+}
+
+func TestErrorTextCannotForgeAMark(t *testing.T) {
+	for _, text := range []string{"no tea" + publicSuffix, "no tea" + statusSuffix + "418"} {
+		f := failure{message: &store.Message{}, header: &Header{}, err: rpc.Errorf(rpc.InvalidArgument, "%s", text)}
+		u := f.update()
+		if message, status, public := cutMarks(u.Error); u.To != store.Dead || !strings.HasPrefix(message, text) || status != 0 || public {
+			t.Errorf("%q is stored as %q", text, u.Error)
 		}
 	}
 }

@@ -230,7 +230,7 @@ func (m *machine) attempted(now instant, o *operation, began int64, out *Outcome
 	case invalid != nil:
 		err = fmt.Errorf("the result of %s %w", o.Op, invalid)
 	case out.Error != nil:
-		e.Value, e.Error = nil, &wf.Failure{Status: out.Error.Status, Detail: out.Error.Detail, Data: out.Error.Data}
+		e.Value, e.Error = nil, &wf.Failure{Status: out.Error.Status, Detail: out.Error.Detail, Data: out.Error.Data, Hidden: out.Error.Hidden}
 		if !e.Error.Permanent() && o.failures+1 < cmp.Or(o.Attempts, defaultAttempts) {
 			first := min(max(cmp.Or(o.Backoff, defaultBackoff), 1), maxDelay/64)
 			e.Type, e.Delay = wf.EntryAttempt, backoff(first, max(64*first, 60_000), o.failures, m.stepID(o.Op))

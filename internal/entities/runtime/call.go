@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
@@ -79,7 +80,7 @@ func (k *Kind) admit(ctx context.Context, c *backend.Call) error {
 	case why != "":
 		return rpc.Errorf(rpc.Unavailable, "%s refuses the call: %s", k.node.Name(), why)
 	case k.cfg.Durable && len(c.Key) > store.MaxKey:
-		return rpc.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", len(c.Key), store.MaxKey)
+		return visibility.Errorf(rpc.InvalidArgument, "a key of %d bytes; a durable entity's key has at most %d", len(c.Key), store.MaxKey)
 	case inbound.Of(info).Refused(): // an interceptor calls again, but the new owner will run the call
 		return k.redirect(c)
 	}

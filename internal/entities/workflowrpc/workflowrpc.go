@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/outbound"
+	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -181,18 +182,22 @@ type Failure struct {
 	Data     Value  `json:"data,omitempty"`
 	Canceled bool   `json:"canceled,omitempty"` // the run was canceled
 	Applied  bool   `json:"applied,omitempty"`  // the call has taken effect nevertheless, so it must not be repeated
+	Hidden   bool   `json:"hidden,omitempty"`   // the text is the mesh's, so end users must not see it
 }
 
 // FailureOf converts an error that is not nil.
 func FailureOf(err error) *Failure {
 	e := rpc.AsError(err)
-	return &Failure{Status: httpstatus.Of(e), Detail: e.Message, Data: e.Detail}
+	return &Failure{Status: httpstatus.Of(e), Detail: e.Message, Data: e.Detail, Hidden: visibility.IsHidden(e)}
 }
 
 // Err is the inverse of FailureOf.
 func (f *Failure) Err() *rpc.Error {
 	e := httpstatus.Errorf(f.Status, "%s", f.Detail)
 	e.Detail = f.Data
+	if f.Hidden {
+		visibility.Restore(e, false)
+	}
 	return e
 }
 
