@@ -8,7 +8,10 @@
 #   COMPARE_BASE=HEAD       the commit to compare with
 #   COMPARE_ROUNDS=9        runs per benchmark; the step prints the median, minimum and maximum
 #   COMPARE_CALLS=1000000   calls per run
-#   COMPARE_BENCH='raw/c=64 raw-worker/c=64 typed-keyed/c=64'   cases of BenchmarkMesh in ./node
+#   COMPARE_PACKAGE=node    the package that has the benchmarks
+#   COMPARE_BENCH='Mesh/raw/c=64 Mesh/raw-worker/c=64 Mesh/typed-keyed/c=64'   their names, without "Benchmark"
+#
+# For durable calls: COMPARE_PACKAGE=entity COMPARE_BENCH=Durable/method/c=64 COMPARE_CALLS=200000
 
 # compare_once BENCHMARK: prints the slowdown of the new binary, in percent.
 compare_once() {
@@ -16,7 +19,7 @@ compare_once() {
   local -A pid=() took=([old]=0 [new]=0)
   for side in old new; do
     # Fix GOGC, because the tests' default differs between commits.
-    GOGC=100 "$work/$side.test" -test.run '^$' -test.bench "Mesh/^${1/\//\$/^}\$" -test.benchtime "${COMPARE_CALLS:-1000000}x" >"$work/$side.out" &
+    GOGC=100 "$work/$side.test" -test.run '^$' -test.bench "^Benchmark${1//\//\$/^}\$" -test.benchtime "${COMPARE_CALLS:-1000000}x" >"$work/$side.out" &
     pid[$side]=$!
     printf '%s\n' "$!" >>"$work/pids"
     kill -STOP "${pid[$side]}"
@@ -38,17 +41,17 @@ compare_once() {
 }
 
 run_compare() {
-  local base=${COMPARE_BASE:-HEAD} name round
+  local base=${COMPARE_BASE:-HEAD} package=./${COMPARE_PACKAGE:-node} name round
   mkdir "$work/base"
   mkfifo "$work/never"
   git archive "$base" | tar -x -C "$work/base"
-  go -C "$work/base" test -c -o "$work/old.test" ./node
-  go test -c -o "$work/new.test" ./node
+  go -C "$work/base" test -c -o "$work/old.test" "$package"
+  go test -c -o "$work/new.test" "$package"
   printf 'time per call against %s\n' "$base"
-  for name in ${COMPARE_BENCH:-raw/c=64 raw-worker/c=64 typed-keyed/c=64}; do
+  for name in ${COMPARE_BENCH:-Mesh/raw/c=64 Mesh/raw-worker/c=64 Mesh/typed-keyed/c=64}; do
     for ((round = 0; round < ${COMPARE_ROUNDS:-9}; round++)); do compare_once "$name"; done >"$work/percents"
     sort -g "$work/percents" | awk -v name="$name" '
       { p[NR] = $1 }
-      END { printf "%-18s %+5.1f %%  (%+.1f to %+.1f in %d rounds)\n", name, p[int((NR + 1) / 2)], p[1], p[NR], NR }'
+      END { printf "%-24s %+5.1f %%  (%+.1f to %+.1f in %d rounds)\n", name, p[int((NR + 1) / 2)], p[1], p[NR], NR }'
   done
 }

@@ -33,9 +33,9 @@ type Watch uint8
 // The reactions.
 const (
 	Unwatched Watch = iota // the call keeps waiting
-	Watched         // the peer is probed, but the call keeps waiting
-	Yielding        // the call fails with ErrUnresponsive, if Liveness.Yield allows it
-	Abortable       // the call fails with ErrUnresponsive
+	Watched                // the peer is probed, but the call keeps waiting
+	Yielding               // the call fails with ErrUnresponsive, if Liveness.Yield allows it
+	Abortable              // the call fails with ErrUnresponsive
 )
 
 // maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
