@@ -139,8 +139,8 @@ func TestPick(t *testing.T) {
 	if err != nil || len(got) != 2 || got[0].name != "limit" || got[1].name != "arpc" {
 		t.Errorf("pick: %v, %v", got, err)
 	}
-	if got, err := pick(peerTypes(), nil, name); err != nil || len(got) != len(peerTypes()) {
-		t.Errorf("pick without names: %d peers, %v", len(got), err)
+	if all := selectAll(namesOf(peerTypes(), name)...); len(all.names) != len(peerTypes()) {
+		t.Errorf("without the flag, the selection is %v", all.names)
 	}
 	if _, err := pick(peerTypes(), []string{"corba"}, name); err == nil {
 		t.Error("pick takes an unknown name")
