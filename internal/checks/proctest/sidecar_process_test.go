@@ -146,6 +146,8 @@ func TestSidecarSignals(t *testing.T) {
 		"sh", "-c", `trap '' TERM; trap 'echo got USR$((1))' USR1; echo up $PPID $$; while :; do sleep 0.05; done`)
 	first := awaitMatch(t, `up (\d+) (\d+)`, p.log.String)
 	supervisor, _ := strconv.Atoi(first[1])
+	// The app can print before its supervisor has reported it. A kill in between would be a failure to start.
+	awaitMatch(t, "started the app", p.log.String)
 	sendSignal(t, supervisor, syscall.SIGKILL)
 	app, _ := strconv.Atoi(awaitMatch(t, `(?s)its supervisor exited.*up \d+ (\d+)`, p.log.String)[1])
 	sendSignal(t, p.cmd.Process.Pid, syscall.SIGUSR1)
