@@ -29,6 +29,9 @@ const (
 	subscribedKeys    = 100
 	subscribersPerKey = 10
 	publishers        = 10
+	// longFreeze is when a frozen node may begin to lose its own subscribers. The gateway gives a ping or a write
+	// 20 s, and one may have been pending before the freeze. Only a slow machine takes so long for that step.
+	longFreeze = 15 * time.Second
 )
 
 // Subscribers follow chat sessions while their owners join, leave, crash and freeze. Those whose own
@@ -45,15 +48,20 @@ func TestSubscribersFollowTheirKeys(t *testing.T) {
 			c.add()
 		})
 		frozen := c.nodes[0]
+		var frozenAt time.Time
 		a.step("freeze", func() {
 			c.withdraw(frozen)
 			frozen.sending.Lock() // a publisher that waited for this node would delay the step
 			defer frozen.sending.Unlock()
 			frozen.turns.Wait()
 			a.frozen.Store(frozen)
+			frozenAt = time.Now()
 			sendSignal(t, frozen.cmd.Process.Pid, syscall.SIGSTOP)
 		})
 		a.step("thaw", func() {
+			if time.Since(frozenAt) > longFreeze {
+				a.depart(frozen)
+			}
 			sendSignal(t, frozen.cmd.Process.Pid, syscall.SIGCONT)
 			a.frozen.Store(nil)
 			c.admit(frozen)
