@@ -18,6 +18,7 @@ func envOf(n *node.Node) runtime.Env {
 		Lifetime:           inside.Lifetime,
 		MaxBody:            inside.MaxBody,
 		CallTimeout:        inside.Timeout,
+		Memory:             inside.Memory,
 		Metrics:            inside.Metrics,
 		Policy:             inside.Policy,
 		Storage:            inside.Storage,

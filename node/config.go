@@ -166,6 +166,10 @@ type Limits struct {
 	// (default) to 16. Calls to one key share a connection. One goroutine reads each connection, so
 	// raise it only if small calls to a single peer keep more than about four cores busy.
 	Connections int
+	// Memory is the memory in bytes that the node plans with, at least MinMemory. Its caches, queues, in-memory
+	// entities and built-in store divide it. The node sets no limit on the process. Default: half of the
+	// process's GOMEMLIMIT if it has one, and otherwise DefaultMemory.
+	Memory int64
 	// Admission limits the calls that the node serves at the same time.
 	Admission Admission
 	// Outliers says when calls to rpc.Any avoid failing or slow peers.
@@ -216,6 +220,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if n := c.Limits.Connections; n < 0 || n > maxConnections {
 		return c, bad("%d connections per peer; want 1 to %d", n, maxConnections)
+	}
+	if c.Limits.Memory < MinMemory {
+		return c, bad("a memory limit of %d bytes; want at least %d MiB", c.Limits.Memory, MinMemory>>20)
 	}
 	if c.Limits.DrainTimeout <= 0 {
 		c.Limits.DrainTimeout = DefaultDrainTimeout

@@ -48,6 +48,7 @@ func (n *Node) collect(s *metrics.Sink) {
 	n.server.CollectAdmission(s)
 	n.collectState(s)
 	n.collectApp(s)
+	n.collectMemory(s)
 	n.planner.Collect(s)
 	help := stats.Help()
 	maps.Copy(help, mprpc.Help())

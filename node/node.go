@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/base/version"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/forward"
@@ -72,6 +73,7 @@ type Node struct {
 	stats     *stats.Stats
 	keyring   *builtin.Keyring
 	budget    *connlimit.Budget
+	memory    *membudget.Budget
 
 	peers atomic.Pointer[peerstore.Tracker] // nil before Start, and without a PeerStore
 	port  atomic.Pointer[portmux.Port]      // nil before Start
@@ -85,6 +87,7 @@ type extensible = extension.Holder
 func New(cfg Config) (*Node, error) {
 	var sim simhook.Network
 	sim, cfg.Network = simhook.Unwrap(cfg.Network)
+	cfg.Limits.Memory = cmp.Or(cfg.Limits.Memory, defaultMemory(sim.Hooks != nil))
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -96,6 +99,7 @@ func New(cfg Config) (*Node, error) {
 	n.life.stopped = make(chan struct{})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.keyring = builtin.NewKeyring(cfg.Gossip.keys(), cfg.Gossip.Save)
+	n.memory = membudget.New(cfg.Limits.Memory)
 	n.budget = connlimit.NewBudget(connlimit.MaxFiles())
 	if err := n.wire(sim.Seed, sim.Hooks); err != nil {
 		return nil, bad("%w", err)
@@ -105,7 +109,7 @@ func New(cfg Config) (*Node, error) {
 		ProbeTimeout: cmp.Or(max(cfg.Limits.ProbeTimeout, 0), routing.DefaultProbeTimeout(cfg.Profile)),
 	})
 	*extension.Of(n) = extension.Node{
-		Epochs: n.epochs.Track, Storage: n.announcer, OnStop: n.onStop, OnCordon: n.onCordon,
+		Epochs: n.epochs.Track, Storage: n.announcer, Memory: n.memory, OnStop: n.onStop, OnCordon: n.onCordon,
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,

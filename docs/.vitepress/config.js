@@ -29,7 +29,7 @@ const sections = [
     "How to operate",
     "how-to",
     "three-machines deploy choose-store run-builtin-store use-postgres use-mongodb back-up " +
-      "secure restrict-access rotate-keys upgrade drain balance-load fix-mistakes",
+      "secure restrict-access rotate-keys upgrade drain balance-load overload fix-mistakes",
   ],
   [
     "How to troubleshoot",

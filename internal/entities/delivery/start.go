@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
@@ -20,6 +21,8 @@ type Config struct {
 	Catalog   *entityrpc.Catalog
 	Policy    *policy.Enforcer
 	Metrics   *metrics.Registry
+	// Memory counts the claimed messages.
+	Memory *membudget.Account
 }
 
 // Start serves the methods of package queue on n, and delivers the store's messages until n stops.

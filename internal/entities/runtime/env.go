@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
@@ -18,6 +19,7 @@ type Env struct {
 	Lifetime    context.Context // done when the node closes
 	MaxBody     int             // of a request or reply, in bytes
 	CallTimeout time.Duration   // of a call for which neither the caller nor the method sets one
+	Memory      *membudget.Budget
 	Metrics     *metrics.Registry
 	Policy      *policy.Enforcer
 	Storage     Storage

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
@@ -86,6 +87,7 @@ func (h *Host) useStore(s store.Store, idFile string) {
 		Retention: h.retention,
 		Catalog:   env.Catalog,
 		Policy:    env.Policy,
+		Memory:    env.Memory.Account(membudget.Messages),
 		Metrics:   env.Metrics,
 	})
 	backup.Serve(n, s)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/node/simhook"
@@ -36,6 +37,7 @@ type Node struct {
 	Routing
 	Storage Storage
 	Metrics *metrics.Registry
+	Memory  *membudget.Budget
 	Hooks   *simhook.Hooks // nil outside the simulator
 	MaxBody int            // the limit on a request or reply, in bytes
 	Zone    string         // node.Config.Zone
