@@ -199,8 +199,8 @@ func (s *Memory) conflictsLocked(t *Txn) bool {
 }
 
 // Claim implements Store.
-func (s *Memory) Claim(ctx context.Context, limit int, lease time.Duration) (claims Claims, err error) {
-	err = s.do(ctx, func() { claims = s.messages.claim(limit, lease, s.now) })
+func (s *Memory) Claim(ctx context.Context, r ClaimRequest) (claims Claims, err error) {
+	err = s.do(ctx, func() { claims = s.messages.claim(&r, s.now) })
 	return claims, err
 }
 

@@ -46,7 +46,7 @@ type messageTable struct {
 
 	all, dead                 messageIndex // by Seq
 	targets, timers, sequence messageIndex // by target: all; timers; pending Ordered messages
-	ready                     messageIndex // by NextAttempt: pending and not Blocked
+	ready                     messageIndex // by kind and NextAttempt: pending and not Blocked
 	done                      messageIndex // by expiry
 }
 
@@ -54,7 +54,9 @@ func newMessageTable() *messageTable {
 	always := func(*storedMessage) bool { return true }
 	bySeq := func(_, _ *storedMessage) int { return 0 }
 	byTarget := func(a, b *storedMessage) int { return compareEntities(a.Target, b.Target) }
-	byNextAttempt := func(a, b *storedMessage) int { return a.NextAttempt.Compare(b.NextAttempt) }
+	byKindAndTime := func(a, b *storedMessage) int {
+		return cmp.Or(cmp.Compare(a.Target.Kind, b.Target.Kind), a.NextAttempt.Compare(b.NextAttempt))
+	}
 	byExpiry := func(a, b *storedMessage) int { return a.expires.Compare(b.expires) }
 	return &messageTable{
 		byID:     make(map[string]*storedMessage),
@@ -63,7 +65,7 @@ func newMessageTable() *messageTable {
 		targets:  newMessageIndex(always, byTarget),
 		timers:   newMessageIndex(func(m *storedMessage) bool { return m.Timer != "" }, byTarget),
 		sequence: newMessageIndex(func(m *storedMessage) bool { return m.Status == Pending && m.Ordered }, byTarget),
-		ready:    newMessageIndex(func(m *storedMessage) bool { return m.Status == Pending && !m.Blocked }, byNextAttempt),
+		ready:    newMessageIndex(func(m *storedMessage) bool { return m.Status == Pending && !m.Blocked }, byKindAndTime),
 		done:     newMessageIndex(func(m *storedMessage) bool { return m.Status == Done }, byExpiry),
 	}
 }
@@ -172,27 +174,6 @@ func (t *messageTable) removeTimers(target EntityID) {
 	}
 }
 
-func (t *messageTable) claim(limit int, lease time.Duration, now time.Time) Claims {
-	claims := Claims{Now: now}
-	var claimed []*storedMessage
-	t.ready.Ascend(func(m *storedMessage) bool {
-		if len(claimed) >= limit || m.NextAttempt.After(now) {
-			claims.Next = m.NextAttempt
-			return false
-		}
-		claimed = append(claimed, m)
-		return true
-	})
-	for _, m := range claimed {
-		t.remove(m)
-		m.Attempts++
-		claims.Messages = append(claims.Messages, cloneMessage(m.Message))
-		m.Claimed, m.NextAttempt = true, storedTime(now.Add(lease))
-		t.insert(m)
-	}
-	return claims
-}
-
 func (t *messageTable) list(q MessageQuery) (page []Message) {
 	index := t.all
 	start := &storedMessage{Message: Message{Seq: q.After}}
@@ -219,34 +200,6 @@ func (t *messageTable) list(q MessageQuery) (page []Message) {
 		return len(page) < q.Limit
 	})
 	return page
-}
-
-func (t *messageTable) backlog(now time.Time) Backlog {
-	b := Backlog{Dead: min(t.dead.Len(), MaxBacklog), Now: now}
-	t.ready.Ascend(func(m *storedMessage) bool {
-		if m.NextAttempt.After(now) {
-			return false
-		}
-		if b.Due == 0 {
-			b.Oldest = m.NextAttempt
-		}
-		b.Due++
-		return b.Due < MaxBacklog
-	})
-	t.ready.Descend(func(m *storedMessage) bool {
-		if !m.NextAttempt.After(now) {
-			return false
-		}
-		b.Scheduled++
-		return b.Scheduled < MaxBacklog
-	})
-	t.sequence.Ascend(func(m *storedMessage) bool {
-		if m.Blocked {
-			b.Blocked++
-		}
-		return b.Blocked < MaxBacklog
-	})
-	return b
 }
 
 func cloneMessage(m Message) Message {

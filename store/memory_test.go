@@ -39,7 +39,7 @@ func BenchmarkMemoryClaim(b *testing.B) {
 				}
 			}
 			for b.Loop() {
-				if c, err := s.Claim(b.Context(), 10, 0); err != nil || len(c.Messages) != 1 {
+				if c, err := s.Claim(b.Context(), store.ClaimRequest{Limit: 10, DefaultKindLimit: 10, Lease: 0}); err != nil || len(c.Messages) != 1 {
 					b.Fatal(len(c.Messages), err)
 				}
 			}

@@ -76,15 +76,6 @@ type Update struct {
 	Progress
 }
 
-// Claims is the result of Store.Claim.
-type Claims struct {
-	Messages []Message
-	// Next is the earliest NextAttempt of the pending messages that are not Blocked, except those
-	// in Messages. It is zero if there are none.
-	Next time.Time
-	Now  time.Time
-}
-
 // MessageQuery selects a page of messages. Its zero fields match all messages.
 type MessageQuery struct {
 	Status Status
@@ -104,5 +95,30 @@ type Backlog struct {
 	Blocked   int       // messages that are Blocked
 	Scheduled int       // all other pending messages
 	Dead      int       // dead letters
-	Now       time.Time
+	// Kinds has the kinds with deliverable messages, ordered by name. If more than MaxKinds kinds have pending
+	// messages, some may be missing, also from Due, Oldest and Scheduled.
+	Kinds []KindBacklog
+	Now   time.Time
+}
+
+// KindBacklog describes the deliverable messages of one kind.
+type KindBacklog struct {
+	Kind string
+	// Due saturates at MaxBacklog. If Backlog.Kinds has more than ten kinds, it saturates at an equal share of ten times that.
+	Due    int
+	Oldest time.Time // the earliest NextAttempt
+}
+
+// CountDue helps to implement Store.Backlog. Given the Kind and Oldest of each of b.Kinds, it sets their Due, and
+// b.Due and b.Oldest. count returns the number of a kind's deliverable messages, up to limit.
+func (b *Backlog) CountDue(count func(k KindBacklog, limit int) int) {
+	const fullCounts = 10
+	limit := fullCounts * MaxBacklog / max(len(b.Kinds), fullCounts)
+	for i, k := range b.Kinds {
+		b.Kinds[i].Due = count(k, limit)
+		b.Due = min(b.Due+b.Kinds[i].Due, MaxBacklog)
+		if i == 0 || k.Oldest.Before(b.Oldest) {
+			b.Oldest = k.Oldest
+		}
+	}
 }

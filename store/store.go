@@ -40,14 +40,14 @@ type Store interface {
 	// order. Each succeeds or fails on its own, and is durable if it succeeds. If Commit returns an
 	// error, any of them may have been applied, or may still be.
 	Commit(ctx context.Context, txns []Txn) ([]Outcome, error)
-	// Claim returns up to limit deliverable messages, preferring those with the earliest
-	// NextAttempt. A message is deliverable if it is pending, its NextAttempt has come, and it is
-	// not Blocked. Claim increments the Attempts of each, sets Claimed, and moves NextAttempt to
-	// lease from now, so that other nodes skip it. The returned messages show the new Attempts, but
-	// the earlier Claimed and NextAttempt.
+	// Claim returns the deliverable messages that r selects. A message is deliverable if it is pending,
+	// its NextAttempt has come, and it is not Blocked. Claim increments the Attempts of each, sets
+	// Claimed, and moves NextAttempt to r.Lease from now, so that other nodes skip it. The returned
+	// messages show the new Attempts, but the earlier Claimed and NextAttempt.
 	//
-	// The cost of Claim does not grow with the number of messages that are not deliverable.
-	Claim(ctx context.Context, limit int, lease time.Duration) (Claims, error)
+	// The cost of Claim grows with r.Limit, and with the number of kinds up to MaxKinds. It does not grow
+	// with the number of messages of any kind, whether they are deliverable or not.
+	Claim(ctx context.Context, r ClaimRequest) (Claims, error)
 	// Scan returns the entities that match q, ordered by key, with only Entity, Version and Schema.
 	Scan(ctx context.Context, q ScanQuery) ([]Record, error)
 	// Find returns a page of an index. Its cost does not grow with the number of other entities.
@@ -55,7 +55,7 @@ type Store interface {
 	// Messages returns the messages that match q, ordered by Seq, without their Body and Reply. Messages
 	// to different targets may have the same Seq; a page exceeds q.Limit rather than separate them.
 	Messages(ctx context.Context, q MessageQuery) ([]Message, error)
-	// Backlog counts the pending messages and the dead letters.
+	// Backlog counts the pending messages and the dead letters, and the deliverable messages of each kind.
 	Backlog(ctx context.Context) (Backlog, error)
 	// Export calls yield with every record as of one instant: first the entities, then their rows, grouped
 	// by entity and without the discarded ones, then the results, then the messages, ordered by Status and

@@ -13,11 +13,11 @@ import (
 )
 
 // Claim delivers no messages while the link is held.
-func (l *link) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+func (l *link) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
 	if l.held.Load() {
 		return store.Claims{}, store.ErrUnavailable
 	}
-	return l.Store.Claim(ctx, limit, lease)
+	return l.Store.Claim(ctx, r)
 }
 
 // holdMessages delays all deliveries for a while.

@@ -93,7 +93,8 @@ func writes(t *store.Txn) bool {
 }
 
 // Claim implements store.Store. It returns fewer messages than limit if they exceed 4 MiB.
-func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
+	limit, lease := r.Limit, r.Lease
 	reply, err := s.call(ctx, &state.Request{Op: state.Claim, Limit: limit, Lease: lease})
 	return store.Claims{Messages: reply.Messages, Next: reply.Earliest, Now: reply.Now}, err
 }

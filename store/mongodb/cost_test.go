@@ -59,7 +59,7 @@ func (d deployment) testLargeValues(t *testing.T) {
 	txn.Send = []store.Message{{ID: "m", Target: entity("a"), Method: "M", Body: body, Header: header}}
 	txn = put("a", commit(t, s, txn).Version)
 	wantDocuments(t, s, "map[e:1 m:1 p:7 w:1]")
-	claims, err := s.Claim(t.Context(), 1, time.Hour)
+	claims, err := s.Claim(t.Context(), store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Hour})
 	wantError(t, err, nil)
 	m := claims.Messages[0]
 	if !bytes.Equal(m.Body, body) || !bytes.Equal(m.Header, header) {
@@ -126,7 +126,7 @@ func (d deployment) testNoScans(t *testing.T) {
 			}))
 		},
 		"Claim and complete": func() error {
-			claims, err := s.Claim(ctx, 2, time.Hour)
+			claims, err := s.Claim(ctx, store.ClaimRequest{Limit: 2, DefaultKindLimit: 2, Lease: time.Hour})
 			for _, m := range claims.Messages {
 				commit(t, s, store.Txn{Updates: []store.Update{{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Dead}}})
 			}

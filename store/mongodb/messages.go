@@ -22,7 +22,8 @@ func earliest(limit int) query {
 // Claim implements store.Store. It skips locked messages, and returns fewer than limit if they exceed 4 MiB.
 //
 // It finds its candidates outside a transaction, so that idle polling writes nothing. A stale answer only delays them.
-func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (claims store.Claims, err error) {
+func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (claims store.Claims, err error) {
+	limit, lease := r.Limit, r.Lease
 	limit = min(max(limit, 0), math.MaxInt32-1)
 	err = s.call(ctx, func(ctx context.Context) error {
 		candidates, err := s.list(ctx, earliest(limit+1))

@@ -109,7 +109,7 @@ func deliver(t testing.TB, s *Store, n int) {
 		txns[i].Send[0].Ordered = true
 	}
 	commit(t, s, txns...)
-	claims, err := s.Claim(t.Context(), n, time.Minute)
+	claims, err := s.Claim(t.Context(), store.ClaimRequest{Limit: n, DefaultKindLimit: n, Lease: time.Minute})
 	if err != nil || len(claims.Messages) != n {
 		t.Fatalf("claimed %d of %d messages: %v", len(claims.Messages), n, err)
 	}

@@ -36,7 +36,7 @@ func testClockJumps(t *testing.T, db *pgtest.Server) {
 	txn.Changes[0].Version = commit(t, a, txn, later)
 	for _, skew := range []time.Duration{24 * time.Hour, 0, -10 * 365 * 24 * time.Hour, 0, 2 * time.Minute, -5 * time.Second} {
 		skewServer(db, skew)
-		claims, err := a.Claim(t.Context(), 1, time.Second)
+		claims, err := a.Claim(t.Context(), store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Second})
 		wantError(t, cmp.Or(err, b.prune()), nil)
 		wantConflict(t, b, txn) // the result is still there
 		ahead := claims.Now.Sub(start) - time.Since(began)

@@ -119,7 +119,7 @@ func wantAllFail(t *testing.T, s *Store, timeout time.Duration, want error) {
 	_, errs["Info"] = s.Info(within(t, timeout))
 	_, errs["Load"] = s.Load(within(t, timeout), []store.Read{{Entity: entity("a")}})
 	_, errs["Commit"] = s.Commit(within(t, timeout), []store.Txn{check("a", 0)})
-	_, errs["Claim"] = s.Claim(within(t, timeout), 1, time.Second)
+	_, errs["Claim"] = s.Claim(within(t, timeout), store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Second})
 	_, errs["Scan"] = s.Scan(within(t, timeout), store.ScanQuery{Kind: "kind", Limit: 1})
 	_, errs["Find"] = s.Find(within(t, timeout), store.FindQuery{Kind: "kind", Index: "i", Limit: 1})
 	_, errs["Messages"] = s.Messages(within(t, timeout), store.MessageQuery{Limit: 1})

@@ -16,7 +16,8 @@ import (
 const selectAll = "SELECT * FROM"
 
 // Claim implements store.Store. It returns fewer than limit messages if they exceed 64 MiB.
-func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
+	limit, lease := r.Limit, r.Lease
 	var c store.Claims
 	a := newArgs().int(int64(max(limit, 0))).int(maxBytes).int(lease.Microseconds()).out(3)
 	err := s.call(ctx, "CALL", "claim", a, func(rows pgx.Rows) error {

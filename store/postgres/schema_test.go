@@ -88,7 +88,7 @@ func testTwoSchemas(t *testing.T, db *pgtest.Server) {
 	}
 	for name, s := range stores {
 		wantState(t, s, "a", name)
-		if c, err := s.Claim(t.Context(), 10, time.Minute); err != nil || len(c.Messages) != 1 || string(c.Messages[0].Body) != name {
+		if c, err := s.Claim(t.Context(), store.ClaimRequest{Limit: 10, DefaultKindLimit: 10, Lease: time.Minute}); err != nil || len(c.Messages) != 1 || string(c.Messages[0].Body) != name {
 			t.Errorf("%s: claimed %+v, %v", name, c, err)
 		}
 	}

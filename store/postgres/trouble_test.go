@@ -184,7 +184,7 @@ func testStalledReceiver(t *testing.T, db *pgtest.Server) {
 	s := openWithoutPruner(t, p.url, "")
 	p.deaf.Store(true)
 	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = s.Claim(t.Context(), 1, 0) })
+	wg.Go(func() { _, _ = s.Claim(t.Context(), store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: 0}) })
 	db.Await("SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'ClientWrite'")
 	commit(t, other, store.Txn{Updates: []store.Update{{Target: entity("m"), ID: "m", Seq: 1, From: store.Pending, To: store.Done}}})
 	p.cut()
@@ -197,7 +197,7 @@ func testOneRoundTrip(t *testing.T, db *pgtest.Server) {
 	before := p.requests.Load()
 	commit(t, s, put("a", 0, "1", "call"), put("b", 0, "1"), check("c", 0), check("c", 0), send("m", nil))
 	wantState(t, s, "a", "1")
-	if _, err := s.Claim(t.Context(), 10, time.Minute); err != nil {
+	if _, err := s.Claim(t.Context(), store.ClaimRequest{Limit: 10, DefaultKindLimit: 10, Lease: time.Minute}); err != nil {
 		t.Fatal(err)
 	}
 	if n := p.requests.Load() - before; n != 3 {
@@ -213,7 +213,7 @@ func testReadsWriteNothing(t *testing.T, db *pgtest.Server) {
 	before := db.Query(nextID)
 	commit(t, s, check("a", v), check("b", 0))
 	wantState(t, s, "a", "1")
-	_, err := s.Claim(t.Context(), 10, time.Minute)
+	_, err := s.Claim(t.Context(), store.ClaimRequest{Limit: 10, DefaultKindLimit: 10, Lease: time.Minute})
 	wantError(t, err, nil)
 	wantError(t, s.prune(), nil)
 	if after := db.Query(nextID); after != before {

@@ -193,7 +193,7 @@ func (h *harness) move(id string, to store.Status, delay time.Duration) {
 
 func (h *harness) claim(limit int, lease time.Duration) store.Claims {
 	h.t.Helper()
-	c, err := h.s.Claim(h.ctx, limit, lease)
+	c, err := h.s.Claim(h.ctx, store.ClaimRequest{Limit: limit, DefaultKindLimit: limit, Lease: lease})
 	h.require(err == nil && len(c.Messages) <= limit && !c.Now.IsZero(), "Claim(%d): %d messages at %v, error %v", limit, len(c.Messages), c.Now, err)
 	return c
 }

@@ -192,7 +192,7 @@ func (t *randomTest) compareMessages() {
 		got[m.Target] += describe(m, m.Blocked, !m.NextAttempt.After(backlog.Now))
 		t.seqs[m.ID] = m.Seq
 	}
-	counts := store.Backlog{Oldest: backlog.Oldest, Now: backlog.Now}
+	counts := store.Backlog{Oldest: backlog.Oldest, Kinds: backlog.Kinds, Now: backlog.Now}
 	for id, e := range t.ref {
 		for i, m := range e.messages {
 			want[id] += describe(m, e.blocked(i), m.Delay == 0)

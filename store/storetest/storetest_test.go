@@ -25,7 +25,7 @@ func TestMemoryInVirtualTime(t *testing.T) {
 type broken struct {
 	*store.Memory
 	commit func(s store.Store, txn store.Txn) store.Outcome
-	claim  func(s store.Store, limit int, lease time.Duration) (store.Claims, error)
+	claim  func(store.Store, store.ClaimRequest) (store.Claims, error)
 	scan   func(q *store.ScanQuery)
 	export func(ctx context.Context, s store.Store, yield func(store.Item) error) error
 }
@@ -60,11 +60,11 @@ func (b broken) Commit(ctx context.Context, txns []store.Txn) (outcomes []store.
 	return outcomes, nil
 }
 
-func (b broken) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+func (b broken) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
 	if b.claim == nil {
-		return b.Memory.Claim(ctx, limit, lease)
+		return b.Memory.Claim(ctx, r)
 	}
-	return b.claim(b.Memory, limit, lease)
+	return b.claim(b.Memory, r)
 }
 
 func (b broken) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {
@@ -145,8 +145,9 @@ func ignoreRemove(s store.Store, txn store.Txn) store.Outcome {
 	return commitOne(s, txn)
 }
 
-func claimWithoutLease(s store.Store, limit int, _ time.Duration) (store.Claims, error) {
-	return s.Claim(context.Background(), limit, 0)
+func claimWithoutLease(s store.Store, r store.ClaimRequest) (store.Claims, error) {
+	r.Lease = 0
+	return s.Claim(context.Background(), r)
 }
 
 type failureCounter struct{ atomic.Int64 }
@@ -172,8 +173,9 @@ func TestSuiteFindsBugs(t *testing.T) {
 		{"NoRemove", "MatchesReference", broken{commit: ignoreRemove}},
 		{"TextColumn", "ArbitraryBytes", broken{commit: editMessages(func(m *store.Message) { m.Method = strings.ToValidUTF8(m.Method, "?") })}},
 		{"NoLease", "ConcurrentClaims", broken{claim: claimWithoutLease}},
-		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, _ int, lease time.Duration) (store.Claims, error) {
-			return s.Claim(context.Background(), 0, lease)
+		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, r store.ClaimRequest) (store.Claims, error) {
+			r.Limit = 0
+			return s.Claim(context.Background(), r)
 		}}},
 		{"TwoSnapshots", "ExportIsSnapshot", broken{export: exportInTwoPasses}},
 		{"PrefixOverflow", "Scan", broken{scan: func(q *store.ScanQuery) { q.Prefix = strings.TrimSuffix(strings.TrimSuffix(q.Prefix, "\xff"), "\xff") }}},

@@ -148,8 +148,8 @@ func (s *Store) Load(ctx context.Context, reads []store.Read) ([]store.Value, er
 	return roundTrip(ctx, s, false, func(Faults) ([]store.Value, error) { return s.inner.Load(ctx, reads) })
 }
 
-func (s *Store) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
-	return roundTrip(ctx, s, true, func(Faults) (store.Claims, error) { return s.inner.Claim(ctx, limit, lease) })
+func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
+	return roundTrip(ctx, s, true, func(Faults) (store.Claims, error) { return s.inner.Claim(ctx, r) })
 }
 
 func (s *Store) Scan(ctx context.Context, q store.ScanQuery) ([]store.Record, error) {

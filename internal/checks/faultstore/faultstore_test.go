@@ -61,7 +61,9 @@ func TestFaults(t *testing.T) {
 					}
 				}
 				check("Commit", c.write, func(ctx context.Context) (any, error) { return s.Commit(ctx, batch()) })
-				check("Claim", c.write, func(ctx context.Context) (any, error) { return s.Claim(ctx, 1, time.Second) })
+				check("Claim", c.write, func(ctx context.Context) (any, error) {
+					return s.Claim(ctx, store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Second})
+				})
 				check("Load", c.read, func(ctx context.Context) (any, error) { return s.Load(ctx, nil) })
 				check("Scan", c.read, func(ctx context.Context) (any, error) { return s.Scan(ctx, store.ScanQuery{Limit: 1}) })
 				check("Messages", c.read, func(ctx context.Context) (any, error) { return s.Messages(ctx, store.MessageQuery{Limit: 1}) })
@@ -135,10 +137,10 @@ func TestSkew(t *testing.T) {
 		}})
 		values, _ := s.Load(ctx, []store.Read{{Type: store.ReadResult, Entity: id, ID: "call"}, {Type: store.ReadMessage, ID: "message"}})
 		page, _ := s.Messages(ctx, store.MessageQuery{Limit: 1})
-		early, _ := s.Claim(ctx, 1, time.Second)
+		early, _ := s.Claim(ctx, store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Second})
 		time.Sleep(time.Second)
 		backlog, _ := s.Backlog(ctx)
-		claims, _ := s.Claim(ctx, 1, time.Second)
+		claims, _ := s.Claim(ctx, store.ClaimRequest{Limit: 1, DefaultKindLimit: 1, Lease: time.Second})
 		for want, times := range map[time.Time][]time.Time{
 			start: {outcomes[0].Now, values[0].Now, page[0].Created, early.Now},
 			due:   {values[0].Result.Expires, values[1].Message.Due, early.Next, backlog.Oldest, backlog.Now, claims.Messages[0].NextAttempt},

@@ -52,8 +52,8 @@ func (s skewed) Commit(ctx context.Context, txns []store.Txn) ([]store.Outcome, 
 	return cloneEach(outcomes, func(o *store.Outcome) { shift(s.offset, &o.Now) }), err
 }
 
-func (s skewed) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
-	c, err := s.Store.Claim(ctx, limit, lease)
+func (s skewed) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
+	c, err := s.Store.Claim(ctx, r)
 	shift(s.offset, &c.Next, &c.Now)
 	c.Messages = cloneEach(c.Messages, s.shiftMessage)
 	return c, err
@@ -67,6 +67,7 @@ func (s skewed) Messages(ctx context.Context, q store.MessageQuery) ([]store.Mes
 func (s skewed) Backlog(ctx context.Context) (store.Backlog, error) {
 	b, err := s.Store.Backlog(ctx)
 	shift(s.offset, &b.Oldest, &b.Now)
+	b.Kinds = cloneEach(b.Kinds, func(k *store.KindBacklog) { shift(s.offset, &k.Oldest) })
 	return b, err
 }
 

@@ -78,10 +78,11 @@ func newDispatcher(ctx context.Context, n *node.Node, c *storeclient.Client, cat
 func (d *dispatcher) run() {
 	defer close(d.stopped)
 	var upSince time.Time // see failure.upSince
+	var cursor string
 	for d.awaitCapacity() {
 		d.store.TakeEarliest() // the claim covers all earlier commits
 		limit := d.slots.free()
-		claims, err := d.store.Claim(d.claims, limit, lease)
+		claims, err := d.store.Claim(d.claims, store.ClaimRequest{Limit: limit, DefaultKindLimit: limit, Lease: lease, Cursor: cursor})
 		if err != nil { // the client has logged it
 			upSince = time.Time{}
 			select {
@@ -91,6 +92,7 @@ func (d *dispatcher) run() {
 			}
 			continue
 		}
+		cursor = claims.Cursor
 		if upSince.IsZero() {
 			upSince = claims.Now
 		}

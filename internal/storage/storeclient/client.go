@@ -232,12 +232,12 @@ func (c *Client) flushLoads(loads []*load) (sent bool) {
 }
 
 // Claim calls the store's Claim, unless a restore is in progress. ctx does not abort a claim that
-// has begun, because its messages would stay claimed.
-func (c *Client) Claim(ctx context.Context, limit int, lease time.Duration) (store.Claims, error) {
+// has begun, because its messages would stay claimed. The caller passes the Cursor of each successful claim to the next.
+func (c *Client) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
 	if err := c.checkRestore(ctx, checkInterval); err != nil {
 		return store.Claims{}, err
 	}
-	claims, err := do(c.ctx, c, opClaim, func(ctx context.Context) (store.Claims, error) { return c.store.Claim(ctx, limit, lease) })
+	claims, err := do(c.ctx, c, opClaim, func(ctx context.Context) (store.Claims, error) { return c.store.Claim(ctx, r) })
 	if err == nil {
 		c.observeClock(claims.Now)
 	}
