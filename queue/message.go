@@ -77,6 +77,17 @@ type Status struct {
 	Scheduled int       `json:"scheduled"`       // those that wait for their time or a retry, or are being delivered
 	Dead      int       `json:"dead"`            // dead letters
 	Now       time.Time `json:"now"`             // the store's time
+	// Kinds has the kinds and services with due messages, ordered by name. If more than 256 have pending
+	// messages, some may be missing.
+	Kinds []KindStatus `json:"kinds,omitempty"`
+}
+
+// KindStatus describes the due messages and timers of one kind or service.
+type KindStatus struct {
+	Kind string `json:"kind"`
+	// Due saturates at 10,000. If Status.Kinds has more than ten entries, it saturates at an equal share of 100,000.
+	Due    int       `json:"due"`
+	Oldest time.Time `json:"oldest"` // since when the first of them has been ready
 }
 
 // CallID identifies the message or the tick of a timer that a handler is serving. It returns false for

@@ -103,17 +103,22 @@ type Backlog struct {
 
 // KindBacklog describes the deliverable messages of one kind.
 type KindBacklog struct {
-	Kind string
-	// Due saturates at MaxBacklog. If Backlog.Kinds has more than ten kinds, it saturates at an equal share of ten times that.
-	Due    int
-	Oldest time.Time // the earliest NextAttempt
+	Kind   string
+	Due    int       // up to MaxDuePerKind
+	Oldest time.Time // their earliest NextAttempt
+}
+
+// MaxDuePerKind returns the number at which KindBacklog.Due saturates if Backlog.Kinds has the given length. It is
+// MaxBacklog for up to ten kinds. More kinds share the cost of ten.
+func MaxDuePerKind(kinds int) int {
+	const fullCounts = 10
+	return fullCounts * MaxBacklog / max(kinds, fullCounts)
 }
 
 // CountDue helps to implement Store.Backlog. Given the Kind and Oldest of each of b.Kinds, it sets their Due, and
 // b.Due and b.Oldest. count returns the number of a kind's deliverable messages, up to limit.
 func (b *Backlog) CountDue(count func(k KindBacklog, limit int) int) {
-	const fullCounts = 10
-	limit := fullCounts * MaxBacklog / max(len(b.Kinds), fullCounts)
+	limit := MaxDuePerKind(len(b.Kinds))
 	for i, k := range b.Kinds {
 		b.Kinds[i].Due = count(k, limit)
 		b.Due = min(b.Due+b.Kinds[i].Due, MaxBacklog)

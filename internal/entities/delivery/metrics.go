@@ -2,6 +2,9 @@ package delivery
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,6 +53,10 @@ const (
 	backlogTTL = 5 * time.Second
 	// backlogWait is how long a scrape waits for a query before it reports the previous result.
 	backlogWait = 250 * time.Millisecond
+	// maxKindLabels bounds the series of the backlog, because senders choose the names of kinds.
+	maxKindLabels = 200
+	// otherKinds is the label of all further kinds.
+	otherKinds = "other"
 )
 
 // backlogGauges reports the store's backlog. It queries the store only when it is scraped.
@@ -60,6 +67,8 @@ type backlogGauges struct {
 
 	mu   sync.Mutex
 	next time.Time // the earliest time of the next query
+	// labels has each value of the label kind that was reported. It keeps a series at 0 after its backlog has gone.
+	labels map[string]bool
 }
 
 func (g *backlogGauges) refresh() {
@@ -107,4 +116,40 @@ func (g *backlogGauges) collect(s *metrics.Sink) {
 	}
 	s.Family("meshnode_queue_dead_letters", "Dead letters in the store, up to 10,000. Each stays until you retry or drop it.")
 	s.Gauge(float64(b.Dead))
+
+	labels, kinds := g.byLabel(b)
+	s.Family("meshnode_queue_kind_due_messages", "Messages and timers of one kind or service that are ready and that no node has claimed, up to 10,000. A kind appears with its first backlog, and all beyond the first 200 count as other. Aggregate with max.", "kind")
+	for _, label := range labels {
+		s.Gauge(float64(kinds[label].due), label)
+	}
+	s.Family("meshnode_queue_kind_oldest_due_seconds", "How long the oldest ready message or timer of one kind or service has waited for a node to claim it. Steady growth means that its handlers cannot keep up.", "kind")
+	for _, label := range labels {
+		s.Gauge(kinds[label].age.Seconds(), label)
+	}
+}
+
+// labelBacklog is the backlog of the kinds that share a label.
+type labelBacklog struct {
+	due int
+	age time.Duration
+}
+
+// byLabel returns all values of the label kind in order, and their backlogs.
+func (g *backlogGauges) byLabel(b *store.Backlog) ([]string, map[string]labelBacklog) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.labels == nil {
+		g.labels = map[string]bool{otherKinds: true}
+	}
+	kinds := map[string]labelBacklog{}
+	for _, k := range b.Kinds {
+		label := strings.ToValidUTF8(k.Kind, "\uFFFD") // as the sink does, which would otherwise repeat a series
+		if !g.labels[label] && len(g.labels) > maxKindLabels {
+			label = otherKinds
+		}
+		g.labels[label] = true
+		sum := kinds[label]
+		kinds[label] = labelBacklog{due: sum.due + k.Due, age: max(sum.age, b.Now.Sub(k.Oldest))}
+	}
+	return slices.Sorted(maps.Keys(g.labels)), kinds
 }

@@ -230,7 +230,14 @@ func (s *service) status(ctx context.Context, _ *struct{}) (*queue.Status, error
 	if err != nil {
 		return nil, storeError(err)
 	}
-	return &queue.Status{Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead, Now: s.store.ToWall(b.Now)}, nil
+	status := &queue.Status{
+		Due: b.Due, Oldest: s.store.ToWall(b.Oldest), Blocked: b.Blocked, Scheduled: b.Scheduled, Dead: b.Dead,
+		Now: s.store.ToWall(b.Now),
+	}
+	for _, k := range b.Kinds {
+		status.Kinds = append(status.Kinds, queue.KindStatus{Kind: k.Kind, Due: k.Due, Oldest: s.store.ToWall(k.Oldest)})
+	}
+	return status, nil
 }
 
 // updater returns a handler that applies change to a message, unless it is done or already has the

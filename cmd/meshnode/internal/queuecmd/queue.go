@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,7 +37,9 @@ Documentation: docs/how-to/send-messages.md`
 
 const statusLong = `Counts the messages and timers. Due ones wait for a node to deliver them. Blocked ones wait
 behind an earlier message to their key. Scheduled ones wait for their time or a retry, or are
-being delivered.`
+being delivered.
+
+A second table shows each kind or service with due messages, the longest wait first.`
 
 const queueExample = `  meshnode queue status
   meshnode queue list --state dead --addr 127.0.0.1:7101
@@ -111,21 +114,38 @@ func status(ctx context.Context, a *cli.App, q *queue.Queue) error {
 	if err != nil {
 		return err
 	}
-	count := func(n int) string {
-		if n >= store.MaxBacklog {
-			return render.Thousands(n) + " or more"
-		}
-		return render.Thousands(n)
-	}
 	t := render.NewTable("", "")
-	t.Add("due", count(s.Due))
+	t.Add("due", countUpTo(s.Due, store.MaxBacklog))
 	if !s.Oldest.IsZero() {
 		t.Add("longest wait", render.Duration(s.Now.Sub(s.Oldest)))
 	}
-	t.Add("blocked", count(s.Blocked))
-	t.Add("scheduled", count(s.Scheduled))
-	t.Add("dead letters", count(s.Dead))
-	return a.Print(s, t.Lines()[1:]...) // skip the empty heading
+	t.Add("blocked", countUpTo(s.Blocked, store.MaxBacklog))
+	t.Add("scheduled", countUpTo(s.Scheduled, store.MaxBacklog))
+	t.Add("dead letters", countUpTo(s.Dead, store.MaxBacklog))
+	totals := t.Lines()[1:] // skip the empty heading
+	return a.Print(s, append(totals, kindLines(s)...)...)
+}
+
+// kindLines returns the table of the kinds with due messages, after an empty line.
+func kindLines(s *queue.Status) []string {
+	if len(s.Kinds) == 0 {
+		return nil
+	}
+	byOldest := func(a, b queue.KindStatus) int { return a.Oldest.Compare(b.Oldest) }
+	t := render.NewTable("KIND", "DUE", "LONGEST WAIT")
+	for _, k := range slices.SortedStableFunc(slices.Values(s.Kinds), byOldest) {
+		due := countUpTo(k.Due, store.MaxDuePerKind(len(s.Kinds)))
+		t.Add(render.Printable(k.Kind), due, render.Duration(s.Now.Sub(k.Oldest)))
+	}
+	return append([]string{""}, t.Lines()...)
+}
+
+// countUpTo formats a count that saturates at limit.
+func countUpTo(n, limit int) string {
+	if n >= limit {
+		return render.Thousands(n) + " or more"
+	}
+	return render.Thousands(n)
 }
 
 func list(ctx context.Context, a *cli.App, q *queue.Queue, query queue.Query) error {
