@@ -109,6 +109,13 @@ func checkRange(flag string, value, least, most int) error {
 	return nil
 }
 
+func checkOutput(format string) error {
+	if format != "text" && format != "json" {
+		return fmt.Errorf("--output: %q is neither text nor json", format)
+	}
+	return nil
+}
+
 // selection is a flag that selects some of a list of names, so that a misspelled name fails before
 // anything is built or started.
 //

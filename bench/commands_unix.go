@@ -18,6 +18,7 @@ func unixCommands() []*cobra.Command {
 		growthCommand(),
 		capacityCommand(),
 		timersCommand(),
+		overloadCommand(),
 		workerCommand(),
 	}
 }

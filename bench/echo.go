@@ -78,10 +78,7 @@ func (b *echoBench) checkFlags() error {
 			return err
 		}
 	}
-	if b.output != "text" && b.output != "json" {
-		return fmt.Errorf("--output: %q is neither text nor json", b.output)
-	}
-	return nil
+	return checkOutput(b.output)
 }
 
 func (b *echoBench) run(ctx context.Context, o options, stdout, stderr io.Writer) error {

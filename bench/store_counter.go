@@ -48,12 +48,17 @@ func dialCounter(ctx context.Context, url string) (*counterConn, error) {
 
 // post returns the body of a successful response.
 func (c *counterConn) post(path, body string) (string, error) {
-	_ = c.SetDeadline(time.Now().Add(time.Minute)) // if it fails, so does the write
-	const request = "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
-	if _, err := fmt.Fprintf(c, request, path, c.RemoteAddr(), len(body), body); err != nil {
+	if err := c.writePost(path, body); err != nil {
 		return "", err
 	}
 	return c.response(path)
+}
+
+func (c *counterConn) writePost(path, body string) error {
+	_ = c.SetDeadline(time.Now().Add(time.Minute)) // if it fails, so does the write
+	const request = "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+	_, err := fmt.Fprintf(c, request, path, c.RemoteAddr(), len(body), body)
+	return err
 }
 
 func (c *counterConn) response(path string) (string, error) {

@@ -32,7 +32,11 @@ func addBinaryFlag(cmd *cobra.Command, daemon *string) {
 // buildMeshnode builds the SDKs, and the daemon unless one is given. The working
 // directory must be this package's.
 func (c *storeCluster) buildMeshnode(ctx context.Context, daemon string) build {
-	const tree = ".."
+	return c.buildTree(ctx, "..", daemon)
+}
+
+// buildTree is buildMeshnode for the checkout in the directory tree.
+func (c *storeCluster) buildTree(ctx context.Context, tree, daemon string) build {
 	fmt.Fprintln(c.stderr, "building meshnode")
 	b := build{daemon: daemon, apps: filepath.Join(c.dir, "apps")}
 	c.check(os.CopyFS(b.apps, os.DirFS("apps")))
@@ -89,17 +93,27 @@ func (c *storeCluster) startDaemons(ctx context.Context, b build, app counterApp
 		}
 		s.nodes = append(s.nodes, c.startServer([]string{"STORAGE=" + storage}, b.daemon, append(args, command...)...))
 	}
-	ready, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	for _, url := range s.urls {
-		for download(ready, url+"/readyz", io.Discard) != nil {
-			c.sleep(ready, 100*time.Millisecond)
-		}
-	}
+	c.awaitReady(ctx, s.urls)
 	if !app.inMemory {
-		c.output(exec.CommandContext(ready, b.daemon, "store", "init", "--addr", hostOf(urls[0])))
+		c.initStore(ctx, b, urls[0])
 	}
 	return s
+}
+
+// awaitReady waits until the gateways at urls are ready.
+func (c *storeCluster) awaitReady(ctx context.Context, urls []string) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for _, url := range urls {
+		for download(ctx, url+"/readyz", io.Discard) != nil {
+			c.sleep(ctx, 100*time.Millisecond)
+		}
+	}
+}
+
+// initStore creates the built-in store through the node whose mesh port is at url.
+func (c *storeCluster) initStore(ctx context.Context, b build, url string) {
+	c.output(exec.CommandContext(ctx, b.daemon, "store", "init", "--addr", hostOf(url)))
 }
 
 func (c *storeCluster) copyFile(from, to string) {
