@@ -71,25 +71,29 @@ func indexValue[V cmp.Ordered](v V) (any, error) {
 // entriesOf returns the index entries of a decoded state. Its error continues the sentence "the state of KIND KEY".
 func (k *kind) entriesOf(state any) (entries []store.IndexEntry, _ *rpc.Error) {
 	for _, x := range k.indexes {
-		var err error
-		if entries, err = x.add(entries, state); err != nil {
-			return nil, rpc.Errorf(rpc.Internal, "cannot be indexed: %v", err)
+		var invalid *rpc.Error
+		if entries, invalid = x.add(entries, state); invalid != nil {
+			return nil, invalid
 		}
 	}
 	return entries, nil
 }
 
-func (x indexFunc) add(entries []store.IndexEntry, state any) (_ []store.IndexEntry, err error) {
+// add appends the entry of state. A value that no index can hold forbids retries. A panic allows them, as it does in a handler.
+func (x indexFunc) add(entries []store.IndexEntry, state any) (_ []store.IndexEntry, invalid *rpc.Error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = fmt.Errorf("the function of the index %s panicked: %s", x.name, panics.New(value, nil).Text())
+			invalid = rpc.Errorf(rpc.Internal, "cannot be indexed: the function of the index %s panicked: %s", x.name, panics.New(value, nil).Text())
 		}
 	}()
 	value, err := x.value(state)
 	if err != nil {
-		return nil, fmt.Errorf("the index %s has %w", x.name, err)
+		return nil, rpc.Errorf(rpc.Internal, "cannot be indexed: the index %s has %v", x.name, err).After(rpc.NeverRetry)
 	}
-	return index.Add(entries, x.name, x.version, value)
+	if entries, err = index.Add(entries, x.name, x.version, value); err != nil {
+		return nil, rpc.Errorf(rpc.Internal, "cannot be indexed: %v", err).After(rpc.NeverRetry)
+	}
+	return entries, nil
 }
 
 // indexState implements runtime.KindConfig.IndexState.

@@ -68,7 +68,7 @@ func newSpec(name string, request, reply Codec, opts []MethodOption) *Spec {
 		if code == InvalidArgument { // the handler is at fault, not the caller
 			code = Internal
 		}
-		return Errorf(code, "reply of %s: %s", name, e.Message).After(e.RetryAfter)
+		return Errorf(code, "reply of %s: %s", name, e.Message).After(NeverRetry)
 	}
 	service := wire.ServiceOf(name)
 	s := &Spec{

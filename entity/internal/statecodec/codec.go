@@ -87,7 +87,7 @@ func (c *Codec) Decode(s *backend.State) (value any, invalid *rpc.Error) {
 	if s.Schema < c.Schema {
 		migrated, invalid := c.encode(value, len(s.Data))
 		if invalid != nil {
-			return nil, invalid
+			return nil, invalid.After(0) // the call is not at fault, and a deploy can fix the migration
 		}
 		*s = migrated
 	}
@@ -152,8 +152,9 @@ func (c *Codec) encode(value any, size int) (backend.State, *rpc.Error) {
 	return backend.State{Data: data, Schema: c.Schema, Native: true}, nil
 }
 
+// errLossy forbids retries, because the handler would write the same value again.
 func errLossy(why string) *rpc.Error {
-	return rpc.Errorf(rpc.Internal, "was not changed, because it would not survive its encoding: %s", why)
+	return rpc.Errorf(rpc.Internal, "was not changed, because it would not survive its encoding: %s", why).After(rpc.NeverRetry)
 }
 
 // isExact reports whether t has no pointers, interfaces, custom encodings, recursion or large elements.

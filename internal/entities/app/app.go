@@ -241,5 +241,9 @@ func (k *kind) report(req *appproto.Request, fault *appproto.Fault) error {
 		}
 		return err
 	}
-	return rpc.Errorf(rpc.Internal, "invalid response of the app to %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+	err := rpc.Errorf(rpc.Internal, "invalid response of the app to %s for key %.128q: %s", req.Method, req.Key, fault.Message)
+	if fault.Permanent {
+		err.RetryAfter = rpc.NeverRetry
+	}
+	return err
 }

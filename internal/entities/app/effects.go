@@ -22,7 +22,7 @@ import (
 // apply turns a response into effects. Its error is an *appproto.Fault.
 func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Response) error {
 	if limit := k.host.maxBody; len(resp.Reply) > limit {
-		return appproto.Invalidf("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
+		return appproto.BadValuef("reply", "%d bytes; want at most %d", len(resp.Reply), limit)
 	}
 	for _, name := range resp.CancelTimers {
 		_ = r.SetTimer(backend.Timer{Name: name}) // no timer has an invalid name
@@ -55,8 +55,14 @@ func (k *kind) apply(r *runtime.Run, req *appproto.Request, resp *appproto.Respo
 	return r.SetState(backend.State{Data: appproto.NewDocument(resp.State, schema), Schema: schema}, resp.Indexes)
 }
 
+// invalid returns the fault of an effect. It is permanent if the effect's own content is wrong. A target that is
+// unknown or denied is not, because a rollout or a new policy may provide it.
 func invalid(array string, index int, member string, err error) error {
-	return appproto.Invalidf(strings.TrimSuffix(fmt.Sprintf("%s[%d].%s", array, index, member), "."), "%s", rpc.AsError(err).Message)
+	path := strings.TrimSuffix(fmt.Sprintf("%s[%d].%s", array, index, member), ".")
+	if dispatch.TooLarge(err) || rpc.CodeOf(err) == rpc.InvalidArgument {
+		return appproto.BadValuef(path, "%s", rpc.AsError(err).Message)
+	}
+	return appproto.Invalidf(path, "%s", rpc.AsError(err).Message)
 }
 
 func (k *kind) fullName(method string) string {
@@ -79,7 +85,7 @@ func (k *kind) setTimer(r *runtime.Run, t *appproto.Timer) (member string, err e
 		timer.Schedule = schedule.After(t.Duration)
 	}
 	if err != nil {
-		return member, err
+		return member, rpc.Errorf(rpc.InvalidArgument, "%s", rpc.AsError(err).Message)
 	}
 	if err := runtime.CheckTimerName(t.Name); err != nil {
 		return "name", err

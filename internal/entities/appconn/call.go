@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/httpstatus"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
@@ -40,6 +42,8 @@ type call struct {
 	queries sync.WaitGroup
 	// hidden is the set of HTTP statuses of the hidden errors that the app has been sent.
 	hidden sync.Map
+	// permanent is the latest error that the app has been sent and that forbids retries, or nil.
+	permanent atomic.Pointer[rpc.Error]
 
 	// conn.mu guards the fields below.
 
@@ -139,20 +143,22 @@ func (c *conn) end(call *call) {
 	c.closeIfDrainedLocked()
 }
 
-// receiveLocked adds a line to the inbox. It fails the call instead if invalid is set, or the line exceeds the window.
-func (c *call) receiveLocked(line []byte, final bool, invalid error) {
+// receiveLocked adds a line to the inbox. It fails the call instead if tooLong is set, or the line exceeds the window.
+func (c *call) receiveLocked(line []byte, final bool, tooLong error) {
 	c.finished = final
 	if !final {
 		windowFull := c.requests >= windowRequests || c.bytes >= windowBytes
 		if windowFull {
-			invalid = c.conn.violation(tooManyRequests,
+			violation := c.conn.violation(tooManyRequests,
 				"a request while %d with %d bytes are unanswered", c.requests, c.bytes)
+			c.fail(appproto.Invalidf("a line", "%v", violation))
+			return
 		}
 		c.requests++
 		c.bytes += sizeOf(line)
 	}
-	if invalid != nil {
-		c.fail(appproto.Invalidf("a line", "%v", invalid))
+	if tooLong != nil {
+		c.fail(appproto.BadValuef("a line", "%v", tooLong))
 		return
 	}
 	c.inbox = append(c.inbox, line)
@@ -185,6 +191,9 @@ func (c *call) handle(ctx context.Context, text []byte) (*appproto.Response, err
 		return line.Done, nil
 	case line.Problem != nil:
 		_, line.Problem.Hidden = c.hidden.Load(line.Problem.Status)
+		if sent := c.permanent.Load(); sent != nil {
+			line.Problem.Permanent = line.Problem.Detail() == sent.Message
+		}
 		err = line.Problem
 	case line.Query != nil:
 		c.startQuery(ctx, line.Query, line.Seq, sizeOf(text))
@@ -260,6 +269,7 @@ func (c *call) replyMember(reply []byte, err error) string {
 		if e := rpc.AsError(err); visibility.IsHidden(e) {
 			c.hidden.Store(httpstatus.Of(e), nil)
 		}
+		c.notePermanent(err)
 		return errorMember(err)
 	}
 	if len(reply) == 0 {
@@ -270,6 +280,13 @@ func (c *call) replyMember(reply []byte, err error) string {
 		return errorMember(err)
 	}
 	return `,"reply":` + string(text)
+}
+
+// notePermanent remembers an error that forbids retries, so that it still does if the handler passes it on.
+func (c *call) notePermanent(err error) {
+	if e := rpc.AsError(err); e.RetryAfter == rpc.NeverRetry && !outbound.IsUnanswered(e) {
+		c.permanent.Store(e)
+	}
 }
 
 func presenceMember(set []entityrpc.PresenceEntry, err error) string {
@@ -290,6 +307,7 @@ func (c *call) rows(req *appproto.RowsRequest) (string, error) {
 		if endsCall {
 			return "", err
 		}
+		c.notePermanent(err)
 		return errorMember(err), nil
 	}
 

@@ -49,6 +49,8 @@ const (
 type Fault struct {
 	Cause   Cause
 	Message string
+	// Permanent means that the handler has produced a value that cannot be stored or sent, and would do so again.
+	Permanent bool
 	// Culprit is the id of the call that has crashed the app. It is set for Crash.
 	Culprit string
 	// Left is how long the method and the key of that call stay rejected. It is set for Crash.
@@ -61,4 +63,10 @@ func (f *Fault) Error() string { return f.Message }
 // Invalidf returns the Fault of an invalid member, such as "timers[0].cron".
 func Invalidf(member, format string, args ...any) error {
 	return &Fault{Cause: Invalid, Message: member + ": " + fmt.Sprintf(format, args...)}
+}
+
+// BadValuef is Invalidf for a value that exceeds a limit or cannot be encoded. Its Fault is Permanent, unlike
+// a violation of the protocol, which may only last until a rollout has finished.
+func BadValuef(member, format string, args ...any) error {
+	return &Fault{Cause: Invalid, Message: member + ": " + fmt.Sprintf(format, args...), Permanent: true}
 }

@@ -34,10 +34,21 @@ type Problem struct {
 	Body   json.RawMessage
 	// Hidden means that the app may be passing on an error of the mesh, which users must not see.
 	Hidden bool
+	// Permanent means that the app passes on an error of the mesh that forbids retries.
+	Permanent bool
 }
 
 // Error implements error.
 func (p *Problem) Error() string { return string(p.Body) }
+
+// Detail returns the text of the error, or "" if it has none.
+func (p *Problem) Detail() string {
+	var body struct {
+		Detail string `json:"detail"`
+	}
+	_ = json.Unmarshal(p.Body, &body) // an app may send any other value
+	return body.Detail
+}
 
 // ParseLine parses a line of a streamed HTTP response. Its error is a *Fault.
 func ParseLine(text []byte) (line Line, err error) {

@@ -42,6 +42,13 @@ func (p *parser) failAt(path, format string, args ...any) {
 	}
 }
 
+// rejectValue is failAt for a well-formed value that cannot be stored or sent.
+func (p *parser) rejectValue(path, format string, args ...any) {
+	if p.err == nil {
+		p.err = BadValuef(path, format, args...)
+	}
+}
+
 // decode unmarshals raw into v. want describes a valid value.
 func (p *parser) decode(path string, raw []byte, v any, want string) {
 	err := json.Unmarshal(raw, v)
@@ -56,7 +63,7 @@ func (p *parser) decode(path string, raw []byte, v any, want string) {
 func (p *parser) pack(path string, raw []byte) []byte {
 	packed, err := jsonpack.FromJSON(raw)
 	if err != nil {
-		p.failAt(path, "%.200s", err)
+		p.rejectValue(path, "%.200s", err)
 	}
 	return packed
 }
@@ -258,7 +265,7 @@ func (o *object) elements(name string) iter.Seq2[string, json.RawMessage] {
 		}
 		for i := 0; o.err == nil && in.More(); i++ {
 			if i == maxElements {
-				o.fail(name, "want at most %d elements", maxElements)
+				o.rejectValue(o.pathOf(name), "want at most %d elements", maxElements)
 				return
 			}
 			var element json.RawMessage

@@ -81,7 +81,7 @@ func parseMessage(o *object) Message {
 func parseEffects(o *object) *Response {
 	r := &Response{Reply: o.value("reply"), State: o.take("state")}
 	if len(r.State) > MaxState {
-		o.fail("state", "%d bytes; want at most %d", len(r.State), MaxState)
+		o.rejectValue(o.pathOf("state"), "%d bytes; want at most %d", len(r.State), MaxState)
 	}
 	r.Schema = o.version("schema")
 	for x := range o.objects("indexes") {
@@ -139,7 +139,7 @@ func (p *parser) address(event []byte, path string, audience []byte) []byte {
 
 	event, err := entityrpc.Address(event, append(to, except...)...)
 	if err != nil {
-		p.failAt(path, "an empty user or connection; to reach everyone, omit the audience")
+		p.rejectValue(path, "an empty user or connection; to reach everyone, omit the audience")
 	}
 	return event
 }
@@ -181,7 +181,7 @@ func parseIndexValue(o *object, entries []store.IndexEntry) []store.IndexEntry {
 	version := cmp.Or(o.version("version"), 1)
 	entries, err := index.Add(entries, name, version, value)
 	if err != nil {
-		o.fail("value", "%v", err)
+		o.rejectValue(o.pathOf("value"), "%v", err)
 	}
 	return entries
 }

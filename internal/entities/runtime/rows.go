@@ -123,7 +123,7 @@ func (r *Run) RowError(collection string, key any, err *rpc.Error) error {
 	if key != nil {
 		row = fmt.Sprintf("the row %.128q", fmt.Sprint(key))
 	}
-	err = rpc.Errorf(err.Code, "%s of %q in %s %s", row, collection, r.call, err.Message)
+	err = rpc.Errorf(err.Code, "%s of %q in %s %s", row, collection, r.call, err.Message).After(err.RetryAfter)
 	k.stats.rowErrors.Add(1)
 	k.log.Error().Str("kind", k.cfg.Name).Str("error", err.Message).Msg("row cannot be read or written")
 	return err

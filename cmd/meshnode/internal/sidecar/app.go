@@ -319,6 +319,8 @@ func statusError(resp *http.Response, body []byte) error {
 	}
 	var fields map[string]json.RawMessage
 	_ = json.Unmarshal(body, &fields) // fields stays nil unless body is an object
+	permanent := string(fields["permanent"]) == "true" || resp.StatusCode == http.StatusRequestEntityTooLarge
+	delete(fields, "permanent")
 	for _, text := range []json.RawMessage{fields["detail"], fields["message"], fields["error"], fields["title"]} {
 		if message := ""; json.Unmarshal(text, &message) == nil && message != "" {
 			e.Message = message
@@ -336,6 +338,8 @@ func statusError(resp *http.Response, body []byte) error {
 	}
 	if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil && seconds > 0 {
 		e = e.After(time.Duration(min(seconds, 3600)) * time.Second)
+	} else if permanent {
+		e = e.After(rpc.NeverRetry)
 	}
 	return e
 }

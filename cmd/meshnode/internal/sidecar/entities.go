@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/node"
+	"github.com/meshnode/meshnode/rpc"
 )
 
 // EntityConfig configures ServeEntities.
@@ -203,6 +204,9 @@ func (e *entities) Invoke(ctx context.Context, req *appproto.Request) (resp *app
 	}
 	if p, ok := err.(*appproto.Problem); ok {
 		err = statusError(&http.Response{StatusCode: p.Status, Header: http.Header{"Content-Type": {"application/problem+json"}}}, p.Body)
+		if p.Permanent {
+			err = rpc.AsError(err).After(rpc.NeverRetry)
+		}
 		if p.Hidden {
 			err = visibility.Hide(err)
 		}

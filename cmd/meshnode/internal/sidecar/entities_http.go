@@ -104,7 +104,7 @@ func (e *entities) post(ctx context.Context, req *appproto.Request) (*appproto.R
 }
 
 func errTooLong(part string) error {
-	return appproto.Invalidf(part, "more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
+	return appproto.BadValuef(part, "more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
 }
 
 // readStream passes the chunks of a streamed reply to chunk, and returns the final response.

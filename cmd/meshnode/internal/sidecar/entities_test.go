@@ -149,6 +149,8 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		var response string
 		_ = json.Unmarshal(call.Request, &response)
 		_, _ = io.WriteString(w, response)
+	case "Large":
+		fmt.Fprintf(w, `{"state": %q}`, strings.Repeat("x", appproto.MaxState))
 	case "Where":
 		fmt.Fprintf(w, `{"reply": %s}`, a.node)
 	case "Crash":

@@ -286,7 +286,8 @@ def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     log.error("%s failed for key %r", call.get("method"), call.get("key"), exc_info=error)
     is_ours = isinstance(error, (JsonError, EffectError))
     detail = str(error) if is_ours else "the handler failed; see the app's log"
-    return b'{"status":500,"detail":%b}' % json.dumps(detail).encode()
+    permanent = b',"permanent":true' if isinstance(error, JsonError) and error._permanent else b""
+    return b'{"status":500,"detail":%b%b}' % (json.dumps(detail).encode(), permanent)
 
 
 class _Cache:

@@ -13,7 +13,7 @@ from functools import reduce
 from itertools import repeat
 from typing import Any
 
-from .errors import JsonError
+from .errors import JsonError, retryable
 from .json import Pair, dumps, step
 
 Convert = Callable[[Any], Any]
@@ -71,6 +71,12 @@ def convert(function: Convert, value: Any, root: str) -> Any:
         raise JsonError(error.describe(root)) from None
     except RecursionError:
         raise JsonError(f"{root}: the value is cyclic, or nests too deeply") from None
+
+
+def load_reply(codec: Codec, reply: Any) -> Any:
+    """Convert the reply of another entity, which may be served by another version of the app."""
+    with retryable():
+        return convert(codec.load, reply, "reply")
 
 
 def dump_or_plain(codec: Codec, value: Any, root: str) -> Any:

@@ -1,4 +1,6 @@
 import logging
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Any, Literal
 
 log = logging.getLogger("meshnode")
@@ -33,6 +35,19 @@ class JsonError(TypeError):
 
     The message starts with its path, such as state.items[2].
     """
+
+    # The handler has produced the value, and would do so again, so a message is not retried.
+    _permanent = True
+
+
+@contextmanager
+def retryable() -> Generator[None, None, None]:
+    """Let a JsonError in the block be retried: the call is not at fault, and a deploy can help."""
+    try:
+        yield
+    except JsonError as error:
+        error._permanent = False
+        raise
 
 
 class EffectError(RuntimeError):

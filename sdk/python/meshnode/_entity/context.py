@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
-from .._common.codec import Codec, convert
+from .._common.codec import Codec, load_reply
 from .._common.duration import Duration, duration
 from .._common.errors import EntityError, JsonError
 from .._common.hints import cached_codec_of, export
@@ -267,7 +267,7 @@ class Context(Generic[S]):
         codec = reply_codec(target, returns)
         query = dumps({"method": method, "key": _key(key)}, "query")
         text = with_request(query, encode_request(target, request))
-        return self._run.ask("query", text, lambda reply: convert(codec.load, reply, "reply"))
+        return self._run.ask("query", text, lambda reply: load_reply(codec, reply))
 
     def presence(self) -> Any:
         """Return a list with a PresenceEntry for each connection that is subscribed to this entity

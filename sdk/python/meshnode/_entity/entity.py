@@ -7,7 +7,7 @@ from typing import Any, Generic, Literal, TypeVar, get_args
 
 from .._common.codec import Codec, Invalid, convert, dump_or_plain
 from .._common.duration import Duration, duration
-from .._common.errors import EntityError, JsonError, log
+from .._common.errors import EntityError, JsonError, log, retryable
 from .._common.hints import codec_of, declares_type
 from .._common.json import dumps
 from .index import IndexValue, index_value
@@ -246,7 +246,9 @@ class Entity(Generic[S]):
             try:
                 value = function(state)
             except Exception as error:  # also an EntityError, because the caller is not at fault
-                raise JsonError(f"index {name}: its function failed; see the app's log") from error
+                detail = f"index {name}: its function failed; see the app's log"
+                with retryable():
+                    raise JsonError(detail) from error
             if value is not None:
                 value = index_value(value, f"index {name}")
             entries.append({"name": name, "version": version, "value": value})
@@ -271,8 +273,9 @@ class Entity(Generic[S]):
             migrated = self._migrate(state, schema)
             if migrated is None and state is not None:
                 raise TypeError(f"{self.kind}: migrate returned no state")
-            text = dumps(dump_or_plain(self._codec, migrated, "state"), "state")
-            return convert(self._codec.load, json.loads(text), "state")
+            with retryable():
+                text = dumps(dump_or_plain(self._codec, migrated, "state"), "state")
+                return convert(self._codec.load, json.loads(text), "state")
         try:
             return self._codec.load(state)
         except Invalid as error:

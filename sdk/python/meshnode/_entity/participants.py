@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, get_origin, overload
 
-from .._common.codec import convert
+from .._common.codec import load_reply
 from .._common.errors import CallError, EntityError
 from .._common.json import ABSENT, dumps, python_name
 from .context import encode_request, running_loop, with_request
@@ -60,7 +60,7 @@ class _Handle:
             dumps({"method": f"{self._entity.kind}.{name}", "key": self.key}),
             encode_request(target, request),
         )
-        return self._calls.call(text, lambda reply: convert(target.reply.load, reply, "reply"))
+        return self._calls.call(text, lambda reply: load_reply(target.reply, reply))
 
 
 class AsyncParticipant(_Handle):

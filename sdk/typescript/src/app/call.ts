@@ -1,5 +1,5 @@
 import { problemError } from "../client/transport.js";
-import { EffectError, isDeliberate, problemOf } from "../common/errors.js";
+import { EffectError, isDeliberate, isPermanent, problemOf } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Scope } from "../common/shared.js";
 import type { Envelope, Host } from "../entity/host.js";
@@ -129,7 +129,7 @@ export class Call implements Host {
     }
     const { status, detail, data } = problemOf(error);
     try {
-      this.finish(problem(status, detail, data));
+      this.finish(problem(status, detail, data, isPermanent(error)));
     } catch (invalidData) {
       this.fail(invalidData);
     }
@@ -181,7 +181,8 @@ function nameOf(type: Request["type"]): string {
   return type === "rows" ? "ctx.map or ctx.list" : `ctx.${type}`;
 }
 
-function problem(status: number, detail: string, data?: unknown): string {
+function problem(status: number, detail: string, data: unknown, permanent: boolean): string {
   const dataMember = data === undefined ? "" : `,"data":${stringify(data, "data")}`;
-  return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${dataMember}}`;
+  const optional = permanent ? `${dataMember},"permanent":true` : dataMember;
+  return `"error":{"status":${status},"detail":${JSON.stringify(detail)}${optional}}`;
 }

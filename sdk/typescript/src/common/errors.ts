@@ -2,6 +2,8 @@
 // copy.
 const brand = Symbol.for("meshnode.error");
 
+const permanence = Symbol.for("meshnode.permanent");
+
 type Errors = {
   EntityError: EntityError;
   JsonError: JsonError;
@@ -88,6 +90,21 @@ export function problemOf(error: unknown): { status: number; detail: string; dat
   }
   const isOurs = isError(error, "JsonError") || isError(error, "EffectError");
   return { status: 500, detail: isOurs ? error.message : "the handler failed; see the app's log" };
+}
+
+/**
+ * Marks an error about a value that the handler has produced, and would produce again. The node
+ * then does not retry a message. With `false`, it removes the mark.
+ */
+export function markPermanent<E>(error: E, permanent = true): E {
+  if (permanent || isPermanent(error)) {
+    Object.defineProperty(error, permanence, { value: permanent, configurable: true });
+  }
+  return error;
+}
+
+export function isPermanent(error: any): boolean {
+  return error?.[permanence] === true;
 }
 
 /** Reports whether an error is an answer to the caller, and not a bug to log. */

@@ -1,4 +1,4 @@
-import { JsonError } from "./errors.js";
+import { JsonError, markPermanent } from "./errors.js";
 
 const maxDepth = 64; // the node's limit; it also stops cycles
 const loneSurrogate = /\p{Surrogate}/u;
@@ -21,7 +21,8 @@ export function stringify(value: unknown, root = "value"): string {
     }
     return text;
   } catch (error) {
-    throw error instanceof Refusal ? new JsonError(`${root}${error.path}: ${error.reason}`) : error;
+    if (!(error instanceof Refusal)) throw error;
+    throw markPermanent(new JsonError(`${root}${error.path}: ${error.reason}`));
   }
 }
 

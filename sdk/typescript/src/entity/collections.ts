@@ -1,4 +1,4 @@
-import { EffectError } from "../common/errors.js";
+import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
 import type { ListRange, MapRange, RowList, RowMap } from "./context.js";
 
@@ -90,7 +90,7 @@ class Collection {
   }
 
   protected refuse(reason: string): never {
-    throw new EffectError(`${this.#where}: ${reason}`);
+    throw markPermanent(new EffectError(`${this.#where}: ${reason}`));
   }
 }
 

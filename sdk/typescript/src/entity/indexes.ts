@@ -1,4 +1,4 @@
-import { EffectError } from "../common/errors.js";
+import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
 import type { Index, IndexValue } from "./entity.js";
 
@@ -30,8 +30,8 @@ export function indexValue(index: Index, state: unknown): IndexValue | null {
   if (value instanceof Promise) value.catch(() => {});
   const got =
     typeof value === "number" ? value : `a value of type ${value.constructor?.name ?? "Object"}`;
-  throw new EffectError(
+  const message =
     `index ${index.name}: its function returned ${got}; ` +
-      `want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`,
-  );
+    `want a number, null, or a string of at most ${maxIndexValue} bytes of UTF-8 without NUL`;
+  throw markPermanent(new EffectError(message));
 }

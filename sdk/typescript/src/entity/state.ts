@@ -1,4 +1,4 @@
-import { EntityError } from "../common/errors.js";
+import { EntityError, markPermanent } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Entity } from "./entity.js";
 import type { Envelope, Host } from "./host.js";
@@ -60,8 +60,12 @@ export function loadState(
   if (schema === entity.schema) return state;
   const migrated = entity.migrate!(state, schema);
   if (migrated === undefined) throw new TypeError(`${entity.kind}: migrate returned no state`);
-  // It may hold objects that migrate shares between entities.
-  return parse(stringify(migrated, "state"));
+  try {
+    // It may hold objects that migrate shares between entities.
+    return parse(stringify(migrated, "state"));
+  } catch (error) {
+    throw markPermanent(error, false); // the call is not at fault, and a deploy can fix migrate
+  }
 }
 
 /** Returns the objects and arrays of a decoded value. */
