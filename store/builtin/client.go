@@ -92,11 +92,10 @@ func writes(t *store.Txn) bool {
 		slices.ContainsFunc(t.Changes, func(c store.Change) bool { return c.Op != store.Check || len(c.Results) > 0 })
 }
 
-// Claim implements store.Store. It returns fewer messages than limit if they exceed 4 MiB.
+// Claim implements store.Store. It lowers r.MaxBytes to 4 MiB.
 func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
-	limit, lease := r.Limit, r.Lease
-	reply, err := s.call(ctx, &state.Request{Op: state.Claim, Limit: limit, Lease: lease})
-	return store.Claims{Messages: reply.Messages, Next: reply.Earliest, Now: reply.Now}, err
+	reply, err := s.call(ctx, &state.Request{Op: state.Claim, Claim: r})
+	return store.Claims{Messages: reply.Messages, Next: reply.Earliest, Cursor: reply.Cursor, Now: reply.Now}, err
 }
 
 // Scan implements store.Store.
@@ -131,7 +130,8 @@ func limitError(limit int) error { return fmt.Errorf("store: a limit of %d; want
 // Backlog implements store.Store.
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	reply, err := s.call(ctx, &state.Request{Op: state.Backlog})
-	return store.Backlog{Due: reply.Due, Oldest: reply.Earliest, Blocked: reply.Blocked, Scheduled: reply.Scheduled, Dead: reply.Dead, Now: reply.Now}, err
+	reply.Backlog.Now = reply.Now
+	return reply.Backlog, err
 }
 
 // Info implements store.Store. The store is degraded for a node until its replica has caught up after a start.

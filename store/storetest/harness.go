@@ -193,8 +193,15 @@ func (h *harness) move(id string, to store.Status, delay time.Duration) {
 
 func (h *harness) claim(limit int, lease time.Duration) store.Claims {
 	h.t.Helper()
-	c, err := h.s.Claim(h.ctx, store.ClaimRequest{Limit: limit, DefaultKindLimit: limit, Lease: lease})
-	h.require(err == nil && len(c.Messages) <= limit && !c.Now.IsZero(), "Claim(%d): %d messages at %v, error %v", limit, len(c.Messages), c.Now, err)
+	return h.claimBy(store.ClaimRequest{Limit: limit, DefaultKindLimit: limit, Lease: lease})
+}
+
+// claimBy claims for an hour unless r has a lease.
+func (h *harness) claimBy(r store.ClaimRequest) store.Claims {
+	h.t.Helper()
+	r.Lease = cmp.Or(r.Lease, time.Hour)
+	c, err := h.s.Claim(h.ctx, r)
+	h.require(err == nil && len(c.Messages) <= r.Limit && !c.Now.IsZero(), "Claim(%+v): %d messages at %v, error %v", r, len(c.Messages), c.Now, err)
 	return c
 }
 

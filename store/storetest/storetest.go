@@ -13,7 +13,8 @@ import (
 // subtest, for an empty store that nothing else uses; open registers any cleanup with its t. The
 // subtests run one at a time and in real time, and wait about half a second in total.
 //
-// Run cannot check durability, the cost of an operation, or the behavior of a store whose database fails.
+// Run cannot check durability, the cost of an operation, or the behavior of a store whose database fails. See
+// RunClaimCost.
 func Run(t *testing.T, open func(t *testing.T) store.Store) {
 	for _, c := range testCases() {
 		t.Run(c.name, func(t *testing.T) { c.run(t, open(t)) })
@@ -68,11 +69,17 @@ func testCases() []testCase {
 		{"Updates", testUpdates},
 		{"Retention", testRetention},
 		{"Claim", testClaim},
+		{"ClaimSelectsKinds", testClaimSelectsKinds},
+		{"KindsTakeTurns", testKindsTakeTurns},
+		{"TurnsContinueAcrossClaims", testTurnsContinueAcrossClaims},
+		{"ClaimBoundsBytes", testClaimBoundsBytes},
+		{"ClaimReachesManyKinds", testClaimReachesManyKinds},
 		{"LeaseExpiry", testLeaseExpiry},
 		{"Ordering", testOrdering},
 		{"MessageQueries", testMessageQueries},
 		{"Backlog", testBacklog},
 		{"BacklogSaturates", testBacklogSaturates},
+		{"BacklogByKind", testBacklogByKind},
 		{"Export", testExport},
 		{"ExportStops", testExportStops},
 		{"ExportIsSnapshot", testExportIsSnapshot},

@@ -145,9 +145,11 @@ func ignoreRemove(s store.Store, txn store.Txn) store.Outcome {
 	return commitOne(s, txn)
 }
 
-func claimWithoutLease(s store.Store, r store.ClaimRequest) (store.Claims, error) {
-	r.Lease = 0
-	return s.Claim(context.Background(), r)
+func editClaims(edit func(*store.ClaimRequest)) broken {
+	return broken{claim: func(s store.Store, r store.ClaimRequest) (store.Claims, error) {
+		edit(&r)
+		return s.Claim(context.Background(), r)
+	}}
 }
 
 type failureCounter struct{ atomic.Int64 }
@@ -172,11 +174,12 @@ func TestSuiteFindsBugs(t *testing.T) {
 		{"NoOrder", "Ordering", broken{commit: unordered}},
 		{"NoRemove", "MatchesReference", broken{commit: ignoreRemove}},
 		{"TextColumn", "ArbitraryBytes", broken{commit: editMessages(func(m *store.Message) { m.Method = strings.ToValidUTF8(m.Method, "?") })}},
-		{"NoLease", "ConcurrentClaims", broken{claim: claimWithoutLease}},
-		{"NeverClaims", "LeaseExpiry", broken{claim: func(s store.Store, r store.ClaimRequest) (store.Claims, error) {
-			r.Limit = 0
-			return s.Claim(context.Background(), r)
-		}}},
+		{"NoLease", "ConcurrentClaims", editClaims(func(r *store.ClaimRequest) { r.Lease = 0 })},
+		{"NeverClaims", "LeaseExpiry", editClaims(func(r *store.ClaimRequest) { r.Limit = 0 })},
+		{"NoKindLimits", "ClaimSelectsKinds", editClaims(func(r *store.ClaimRequest) { r.KindLimits = nil })},
+		{"NoCursor", "TurnsContinueAcrossClaims", editClaims(func(r *store.ClaimRequest) { r.Cursor = "" })},
+		{"FirstKindsOnly", "ClaimReachesManyKinds", editClaims(func(r *store.ClaimRequest) { r.Cursor = "" })},
+		{"NoMaxBytes", "ClaimBoundsBytes", editClaims(func(r *store.ClaimRequest) { r.MaxBytes = 0 })},
 		{"TwoSnapshots", "ExportIsSnapshot", broken{export: exportInTwoPasses}},
 		{"PrefixOverflow", "Scan", broken{scan: func(q *store.ScanQuery) { q.Prefix = strings.TrimSuffix(strings.TrimSuffix(q.Prefix, "\xff"), "\xff") }}},
 	} {

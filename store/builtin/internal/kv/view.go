@@ -56,6 +56,20 @@ func (v *View) Scan(prefix, from string) iter.Seq[Item] {
 	return v.Range(max(prefix, from), PrefixEnd(prefix), false)
 }
 
+// Seek returns the first key with the prefix that is at least from, or "". Its item may be deleted or expired, so
+// unlike that of Scan, its cost does not grow with the number of tombstones.
+func (v *View) Seek(prefix, from string) string {
+	keys := span{from: max(prefix, from), to: PrefixEnd(prefix)}
+	file := fileScan{span: keys, cursor: v.file.cursor()}
+	first := file.first()
+	for _, m := range v.memtables {
+		if key := m.next(keys, ""); key != "" && (first == "" || key < first) {
+			first = key
+		}
+	}
+	return first
+}
+
 // PrefixEnd returns the lowest key that follows all keys with the prefix.
 func PrefixEnd(prefix string) string {
 	end := []byte(prefix)

@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -268,4 +269,46 @@ func (c *coder) item(v *store.Item) {
 	optional(c, &v.Result, (*coder).result)
 	optional(c, &v.Message, (*coder).message)
 	c.time(&v.Expires)
+}
+
+// kindLimit is an entry of store.ClaimRequest.KindLimits.
+type kindLimit struct {
+	kind  string
+	limit int
+}
+
+func (c *coder) claim(v *store.ClaimRequest) {
+	number(c, &v.Limit)
+	number(c, &v.MaxBytes)
+	number(c, &v.Lease)
+	number(c, &v.DefaultKindLimit)
+	text(c, &v.Cursor)
+
+	var limits []kindLimit
+	for _, kind := range slices.Sorted(maps.Keys(v.KindLimits)) {
+		limits = append(limits, kindLimit{kind, v.KindLimits[kind]})
+	}
+	list(c, &limits, func(c *coder, l *kindLimit) {
+		text(c, &l.kind)
+		number(c, &l.limit)
+	})
+	if c.decoding {
+		v.KindLimits = make(map[string]int, len(limits))
+		for _, l := range limits {
+			v.KindLimits[l.kind] = l.limit
+		}
+	}
+}
+
+func (c *coder) backlog(v *store.Backlog) {
+	number(c, &v.Due)
+	c.time(&v.Oldest)
+	number(c, &v.Blocked)
+	number(c, &v.Scheduled)
+	number(c, &v.Dead)
+	list(c, &v.Kinds, func(c *coder, k *store.KindBacklog) {
+		text(c, &k.Kind)
+		number(c, &k.Due)
+		c.time(&k.Oldest)
+	})
 }

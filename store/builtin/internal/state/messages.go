@@ -45,21 +45,14 @@ func targetPrefix(id store.EntityID, class string) string {
 	return newKey(tableTargets, id.Kind, id.Key, class)
 }
 
-// nextAttemptOf returns the time in a key of tableReady.
-func nextAttemptOf(key string) time.Time {
-	return timeOf(int64(binary.BigEndian.Uint64([]byte(key[1:]))))
-}
-
 // The positions in the result of indexKeys.
 const (
 	statusKey = iota // in tableStatus
 	targetKey        // in tableTargets
-	readyKey         // in tableReady
 	indexKeyCount
 )
 
-// indexKeys returns the keys of m in the tables that index messages. A key is empty if m is not in that table, and all
-// are if m is nil.
+// indexKeys returns the keys of m in the tables that index all messages. They are empty if m is nil.
 func indexKeys(m *store.Message) (keys [indexKeyCount]string) {
 	if m == nil {
 		return keys
@@ -67,9 +60,6 @@ func indexKeys(m *store.Message) (keys [indexKeyCount]string) {
 	seq := sortable(m.Seq)
 	keys[statusKey] = statusPrefix(m.Status) + seq
 	keys[targetKey] = targetPrefix(m.Target, classOf(m)) + seq
-	if m.Status == store.Pending && !m.Blocked {
-		keys[readyKey] = tableReady + sortable(uint64(max(m.NextAttempt.UnixMicro(), 0))) + seq
-	}
 	return keys
 }
 
@@ -107,6 +97,7 @@ func (s *session) replace(old, next *store.Message, expires int64) {
 	}
 
 	s.replaceIndexKeys(old, next, expires)
+	s.replaceReadyKey(old, next)
 	if next == nil {
 		s.DB.Delete(tableMessages + old.ID)
 	} else {
@@ -137,9 +128,6 @@ func (s *session) replaceIndexKeys(old, next *store.Message, expires int64) {
 		if key != "" && (changed || expires != 0) {
 			s.DB.Put(kv.Item{Key: key, Value: []byte(next.ID), Expires: expires})
 		}
-	}
-	if keys[readyKey] != "" {
-		s.readyFrom = min(s.readyFrom, keys[readyKey])
 	}
 }
 
@@ -227,40 +215,6 @@ func (s *session) removeTimers(target store.EntityID) {
 	}
 }
 
-// deliverable returns up to limit deliverable messages, and the NextAttempt of the one after them.
-func (s *session) deliverable(limit int) (messages []*store.Message, next time.Time) {
-	size := 0
-	for it := range s.view.Scan(tableReady, s.readyFrom) {
-		if len(messages) == 0 {
-			s.readyFrom = it.Key
-		}
-		at := nextAttemptOf(it.Key)
-		full := len(messages) >= limit || size >= replyBytes
-		if full || at.After(s.now) {
-			return messages, at
-		}
-
-		m := s.message(string(it.Value))
-		messages = append(messages, m)
-		size += len(m.Body) + len(m.Header) + len(m.Reply)
-	}
-	return messages, time.Time{}
-}
-
-func (s *session) claim(limit int, lease time.Duration) (claimed []store.Message, next time.Time) {
-	messages, next := s.deliverable(limit)
-	for _, old := range messages {
-		m := *old
-		m.Attempts++
-		claimed = append(claimed, m) // The caller gets the earlier Claimed and NextAttempt.
-
-		m.Claimed = true
-		m.NextAttempt = s.after(lease)
-		s.replace(old, &m, 0)
-	}
-	return claimed, next
-}
-
 // prefixesOf returns the prefixes of the index keys among which q finds its messages.
 func prefixesOf(q *store.MessageQuery) (prefixes []string) {
 	selects := func(status store.Status) bool { return q.Status == 0 || q.Status == status }
@@ -313,42 +267,4 @@ func (s *session) list(q store.MessageQuery) (page []store.Message) {
 	}
 	slices.SortFunc(page, func(a, b store.Message) int { return cmp.Compare(a.Seq, b.Seq) })
 	return page[:min(len(page), max(q.Limit, 0))]
-}
-
-// backlog sets the counts of r. Each stops at store.MaxBacklog.
-func (s *session) backlog(r *Reply) {
-	for it := range s.view.Scan(tableReady, s.readyFrom) {
-		at := nextAttemptOf(it.Key)
-		if r.Due == store.MaxBacklog || at.After(s.now) {
-			break
-		}
-		if r.Due == 0 {
-			r.Earliest = at
-		}
-		r.Due++
-	}
-
-	afterNow := tableReady + sortable(uint64(s.now.UnixMicro()+1))
-	r.Scheduled = s.countBacklog(tableReady, afterNow)
-	r.Dead = s.countBacklog(statusPrefix(store.Dead), "")
-
-	// All but the first ordered message of a target are blocked.
-	for it := range s.view.Scan(tableOrdered, "") {
-		r.Blocked += mustDecode(it, number[int]) - 1
-		if r.Blocked >= store.MaxBacklog {
-			r.Blocked = store.MaxBacklog
-			break
-		}
-	}
-}
-
-// countBacklog counts the items of a scan, up to store.MaxBacklog.
-func (s *session) countBacklog(prefix, from string) (n int) {
-	for range s.view.Scan(prefix, from) {
-		n++
-		if n == store.MaxBacklog {
-			break
-		}
-	}
-	return n
 }

@@ -15,32 +15,51 @@ type Op uint8
 // The operations. The values are stored in the log.
 const (
 	commitFormat1 Op = iota + 1 // only in the logs of older versions
-	Claim
-	Check // a Commit whose transactions change nothing, so it needs no log entry
+	claimFormat2                // likewise
+	Check                       // a Commit whose transactions change nothing, so it needs no log entry
 	Load
 	Scan
 	Messages
 	Backlog
-	Upgrade // raises Counters.Format
-	Info    // answered by the replica
-	Commit  // this and the following need format 2
+	Upgrade       // raises Counters.Format
+	Info          // answered by the replica
+	commitFormat2 // only in the logs of older versions; this and the following need format 2
 	Find
 	Reclaim      // deletes some garbage
 	WritePiece   // see Upload
 	ReadPiece    // see Download
 	CommitUpload // a Commit that the leader has validated, and then uploaded
+	Commit       // this and the following need format 3
+	Claim
 )
+
+// The formats, by what they have added.
+const (
+	formatRows  = 2
+	formatKinds = 3 // ready messages are indexed by kind
+)
+
+// format returns the format to which a log entry with the operation raises Counters.Format.
+func (op Op) format() int {
+	switch {
+	case op >= Commit:
+		return formatKinds
+	case op >= commitFormat2:
+		return formatRows
+	}
+	return 0
+}
 
 // Format is the newest format of log entries and records that this version reads.
 //
 // To change a layout or the effect of an operation, raise Format, and use the change only where
 // Counters.Format has reached it. The leader raises that once all replicas support it. Its Upgrade entry
 // precedes all that need the new format, so an older replica stops there.
-const Format = 2
+const Format = formatKinds
 
 // BaseFormat is the format that all members with this node.Protocol support. It needs no Upgrade entry, and
-// so does not wait for a replica that is down.
-const BaseFormat = 2
+// so does not wait for a replica that is down: the first Commit or Claim raises the store to it.
+const BaseFormat = formatKinds
 
 // ErrUnreadable means that a log entry or a snapshot needs a newer version of meshnode.
 var ErrUnreadable = errors.New("the store has data that this version cannot read")
@@ -55,7 +74,8 @@ func (op Op) IsRepeatable() bool { return op.IsRead() || op == WritePiece }
 
 // IsInternal reports whether the leader must reject the operation from another node.
 func (op Op) IsInternal() bool {
-	return op == Upgrade || op == Reclaim || op == CommitUpload || op == commitFormat1
+	outdated := op == commitFormat1 || op == commitFormat2 || op == claimFormat2
+	return op == Upgrade || op == Reclaim || op == CommitUpload || outdated
 }
 
 // OpOf returns the operation of an encoded request, or 0 if it is empty.
@@ -69,10 +89,9 @@ func OpOf(request []byte) Op {
 // Request holds the arguments of the method of store.Store that Op names.
 type Request struct {
 	Op       Op
-	Txns     []store.Txn   // Commit and Check
-	Limit    int           // Claim
-	Lease    time.Duration // Claim
-	Reads    []store.Read  // Load
+	Txns     []store.Txn // Commit and Check
+	Claim    store.ClaimRequest
+	Reads    []store.Read // Load
 	Scan     store.ScanQuery
 	Find     store.FindQuery
 	Messages store.MessageQuery
@@ -121,10 +140,10 @@ func (r *Request) Encode() []byte {
 func (c *coder) request(r *Request) {
 	number(c, &r.Op)
 	switch r.Op {
-	case Commit, Check, commitFormat1:
+	case Commit, Check, commitFormat1, commitFormat2:
 		c.format1 = r.Op == commitFormat1
 		list(c, &r.Txns, (*coder).txn)
-		if r.Op == Commit {
+		if r.Op == Commit || r.Op == commitFormat2 {
 			list(c, &r.States, (*coder).stateRef)
 		}
 		for _, ref := range r.States {
@@ -138,8 +157,10 @@ func (c *coder) request(r *Request) {
 		number(c, &r.Offset)
 		text(c, &r.Piece)
 	case Claim:
-		number(c, &r.Limit)
-		number(c, &r.Lease)
+		c.claim(&r.Claim)
+	case claimFormat2:
+		number(c, &r.Claim.Limit)
+		number(c, &r.Claim.Lease)
 	case Load:
 		list(c, &r.Reads, (*coder).read)
 		c.bool(&r.Whole)
@@ -172,23 +193,21 @@ func (c *coder) request(r *Request) {
 
 // Reply holds the results of a Request. The fields of other operations are zero.
 type Reply struct {
-	Now       time.Time // the store's time; the client copies it into Outcomes and Values
-	Outcomes  []store.Outcome
-	Values    []store.Value
-	Records   []store.Record
-	Messages  []store.Message // Claim and Messages
-	Earliest  time.Time       // Claims.Next or Backlog.Oldest
-	Due       int
-	Blocked   int
-	Scheduled int
-	Dead      int
-	Resumed   bool // Info
-	Matches   store.Matches
-	More      bool       // Reclaim: garbage remains
-	States    []StateRef // Load: the states that exceed PieceBytes
-	Blob      Blob       // WritePiece
-	Piece     []byte     // ReadPiece
-	blobLost  bool
+	Now      time.Time // the store's time; the client copies it into Outcomes and Values
+	Outcomes []store.Outcome
+	Values   []store.Value
+	Records  []store.Record
+	Messages []store.Message // Claim and Messages
+	Earliest time.Time       // Claims.Next
+	Cursor   string          // Claim
+	Backlog  store.Backlog   // without Now
+	Resumed  bool            // Info
+	Matches  store.Matches
+	More     bool       // Reclaim: garbage remains
+	States   []StateRef // Load: the states that exceed PieceBytes
+	Blob     Blob       // WritePiece
+	Piece    []byte     // ReadPiece
+	blobLost bool
 }
 
 func (r *Reply) Encode() []byte {
@@ -211,10 +230,8 @@ func (c *coder) reply(r *Reply) {
 	list(c, &r.Records, (*coder).record)
 	list(c, &r.Messages, (*coder).message)
 	c.time(&r.Earliest)
-	number(c, &r.Due)
-	number(c, &r.Blocked)
-	number(c, &r.Scheduled)
-	number(c, &r.Dead)
+	text(c, &r.Cursor)
+	c.backlog(&r.Backlog)
 	c.bool(&r.Resumed)
 	list(c, &r.Matches.Page, (*coder).match)
 	c.bool(&r.Matches.Incomplete)

@@ -15,7 +15,8 @@
 //	m  id                      → message
 //	s  status, seq             → id
 //	t  kind, key, class, seq   → id
-//	n  next attempt, seq       → id, if the message is pending and not blocked
+//	q  kind, next attempt, seq → id, if the message is pending and not blocked
+//	n  next attempt, seq       → id; what format 2 had instead of q, until claims have converted it
 //	o  kind, key               → number of pending ordered messages
 //
 // Results, completed messages and their index entries carry an expiry, which package kv enforces.
@@ -45,7 +46,8 @@ const (
 	tableMessages  = "m"
 	tableStatus    = "s"
 	tableTargets   = "t"
-	tableReady     = "n"
+	tableReady     = "q"
+	tableOldReady  = "n"
 	tableOrdered   = "o"
 )
 
@@ -64,9 +66,11 @@ type Counters struct {
 type Machine struct {
 	DB *kv.DB
 	Counters
-	// readyFrom is at most the first key of tableReady. It lets a claim skip the tombstones of
-	// delivered messages.
-	readyFrom string
+	// readyFrom has, for some kinds, a key that is at most their first in tableReady. It lets a claim skip the
+	// tombstones of delivered messages.
+	readyFrom map[string]string
+	// converted means that tableOldReady is known to be empty for good.
+	converted bool
 	spare     []store.Txn // see recycle
 }
 
@@ -96,9 +100,7 @@ func (s *session) newID() uint64 {
 // must not be used. It retains request, which must not change.
 func (m *Machine) Apply(request []byte, now int64, supported int) ([]byte, error) {
 	m.Now = max(m.Now, now)
-	if OpOf(request) >= Commit {
-		m.Format = max(m.Format, BaseFormat)
-	}
+	m.Format = max(m.Format, OpOf(request).format())
 	reply, err := m.run(request, now, true)
 	if errors.Is(err, ErrMalformed) {
 		return nil, fmt.Errorf("%w: a log entry of an unknown layout", ErrUnreadable)
@@ -119,16 +121,16 @@ func (c *Counters) CheckFormat(supported int) error {
 func (m *Machine) Query(request []byte, now int64) ([]byte, error) { return m.run(request, now, false) }
 
 // Writes reports whether a request needs a log entry at the time now. A Claim does only if it
-// would return messages, and a Reclaim only if there is garbage, so that an idle store writes nothing.
+// would return messages or convert keys, and a Reclaim only if there is garbage, so that an idle store writes nothing.
 func (m *Machine) Writes(request []byte, now int64) (writes bool, err error) {
 	switch op := OpOf(request); op {
 	case Reclaim:
 		err = m.begin(now, func(s *session) { writes = s.hasGarbage() })
 	case Claim:
-		err = m.begin(now, func(s *session) {
-			_, next := s.deliverable(0)
-			writes = !next.IsZero() && !next.After(s.now)
-		})
+		var req Request
+		if req, err = decode(request, (*coder).request); err == nil {
+			err = m.begin(now, func(s *session) { writes = s.claimWrites(req.Claim) })
+		}
 	default:
 		writes = !op.IsRead()
 	}
@@ -178,7 +180,7 @@ func (s *session) execute(req *Request, write bool) Reply {
 	reply := Reply{Now: s.now}
 	ok := true
 	switch req.Op {
-	case Commit, Check, commitFormat1:
+	case Commit, Check, commitFormat1, commitFormat2:
 		s.format1 = req.Op == commitFormat1
 		reply.Outcomes, ok = s.commitAll(req, write)
 	case CommitUpload:
@@ -188,10 +190,9 @@ func (s *session) execute(req *Request, write bool) Reply {
 	case ReadPiece:
 		reply.Piece, ok = s.readBlob(req.Blob, req.Offset, min(max(req.Blob.Size-req.Offset, 0), PieceBytes))
 	case Claim:
-		if !write {
-			req.Limit = 0
-		}
-		reply.Messages, reply.Earliest = s.claim(req.Limit, req.Lease)
+		s.claim(&req.Claim, write, &reply)
+	case claimFormat2:
+		s.replayClaim(&req.Claim)
 	case Load:
 		reply.Values, reply.States = s.loadAll(req.Reads, req.Whole)
 	case Scan:
@@ -208,7 +209,7 @@ func (s *session) execute(req *Request, write bool) Reply {
 	case Upgrade:
 		s.Format = max(s.Format, req.Format)
 	case Backlog:
-		s.backlog(&reply)
+		reply.Backlog = s.backlog()
 	}
 	reply.blobLost = !ok
 	return reply
@@ -268,7 +269,7 @@ func (s *session) loadAll(reads []store.Read, whole bool) (values []store.Value,
 		if v.Result != nil {
 			size += len(v.Result.Value)
 		} else if m := v.Message; m != nil {
-			size += len(m.Body) + len(m.Header) + len(m.Reply)
+			size += m.Size()
 		}
 	}
 	return values, states

@@ -88,9 +88,9 @@ func TestFormat2IsStable(t *testing.T) {
 	const want = "dff839e6e70a010983b21766e264b684dd29b5406361644d01fdcfc07b6013b9"
 	m, all := newMachine(t), sha256.New()
 	for _, req := range []*Request{
-		sampleRequest(Commit),
+		sampleRequest(commitFormat2),
 		{Op: WritePiece, Piece: make([]byte, blobItemBytes+1)},
-		{Op: Commit, Txns: []store.Txn{{Changes: []store.Change{sampleChange()}}}, States: []StateRef{{Blob: Blob{start, 32<<10 + 1}}}},
+		{Op: commitFormat2, Txns: []store.Txn{{Changes: []store.Change{sampleChange()}}}, States: []StateRef{{Blob: Blob{start, 32<<10 + 1}}}},
 		{Op: Reclaim},
 	} {
 		mustApply(t, m, req)
@@ -163,7 +163,8 @@ func TestApplyDoesNotValidate(t *testing.T) {
 func FuzzApply(f *testing.F) {
 	f.Add(sampleCommit())
 	for _, r := range []Request{
-		{Op: Claim, Limit: 5, Lease: time.Second},
+		{Op: Claim, Claim: store.ClaimRequest{Limit: 5, Lease: time.Second, KindLimits: map[string]int{"k": 1}, Cursor: "a"}},
+		{Op: claimFormat2, Claim: store.ClaimRequest{Limit: 5, Lease: time.Second}},
 		{Op: Load, Reads: []store.Read{{Type: store.ReadMessage, ID: "m"}}},
 		{Op: Scan, Scan: store.ScanQuery{Kind: "k", Limit: -1}},
 		{Op: Messages, Messages: store.MessageQuery{Target: new(store.EntityID), Limit: -1}},

@@ -16,8 +16,8 @@ const maxKey = 4096
 // Dump passes all items of the database to send, in chunks for Machine.Restore.
 func Dump(snapshot *kv.Snapshot, send func(chunk []byte) error) error {
 	tables := []string{
-		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableReady, tableOrdered,
-		tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
+		tableBlobs, tableEntities, tableGarbage, tableIndexed, tableIndexSets, tableMessages, tableOldReady, tableOrdered,
+		tableReady, tableResults, tableStatus, tableTargets, tableUploads, tableRows, tableIndex,
 	}
 	return sendChunks(snapshot, tables, send, func(c *coder, _ *kv.View, it kv.Item) { c.kvItem(&it) })
 }
