@@ -152,6 +152,22 @@ func TestShortDeadlineDoesNotPostponeRefresh(t *testing.T) {
 	})
 }
 
+func TestCachedReadIsRefreshedFromADistantStore(t *testing.T) {
+	runDurable(t, func(t *testing.T, h *harness) {
+		show := serveShow(h)
+		n := h.start("a")
+		h.deposit(n, "x", 1)
+		h.put(t, "x", 1, Account{Balance: 2})
+		h.faults.Set(faultstore.Faults{Latency: 150 * time.Millisecond})
+		for _, want := range []int{1, 2} {
+			time.Sleep(2 * time.Second)
+			if got, err := show.Call(t.Context(), n, "x", nil); err != nil || *got != want {
+				t.Errorf("got %v, %v; want %d", *got, err, want)
+			}
+		}
+	})
+}
+
 // A node pays, loses the key and a conflict, and redirects the call. The new owner must learn that
 // the payment has succeeded, although a second one would fail.
 func TestIndependentCallOfRedirectedHandler(t *testing.T) {

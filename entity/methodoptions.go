@@ -40,8 +40,9 @@ func (k *kind) splitOptions(name string, opts []MethodOption) (*methodOptions, [
 
 // CachedRead lets a query of a durable kind read the state in its owner's memory, so that it keeps
 // working while the store is down. It sees all changes made through the same node. It may miss changes made
-// through other nodes for a second, or for as long as the store is down or takes more than 100 ms
-// to respond. Rows that are not cached still need the store. Any other declaration with this option panics.
+// through other nodes for a second, or for as long as the store is down. If the store takes more than 100 ms
+// to respond, only a later read sees them. Rows that are not cached still need the store.
+// Any other declaration with this option panics.
 func CachedRead() MethodOption {
 	return entityOption(func(o *methodOptions, k *kind, name string) {
 		if !k.cfg.Durable {

@@ -79,6 +79,8 @@ type Events struct {
 	// OnSuspect is called with the name of a member that has failed one of this node's probes. It
 	// must not block.
 	OnSuspect func(name string)
+	// OnAck is called when a member has answered one of this node's probes directly. It must not block.
+	OnAck func(name string, roundTrip time.Duration)
 	// OnRefute is called when this node refutes a report that it is suspect or dead. It must not block.
 	OnRefute func()
 	// OnRejoin is called when a node that bootstrapped a cluster, which no other node has joined,

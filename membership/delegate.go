@@ -104,7 +104,12 @@ func (d delegate) OnConflict(name string, known, other netip.AddrPort) {
 	d.c.discovery.ReportConflict(name, known, other)
 }
 
-func (d delegate) OnAck(name string) { d.c.updates.packetLoss.clear(name) }
+func (d delegate) OnAck(name string, roundTrip time.Duration) {
+	d.c.updates.packetLoss.clear(name)
+	if d.c.cfg.Events.OnAck != nil {
+		d.c.cfg.Events.OnAck(name, roundTrip)
+	}
+}
 
 func (d delegate) OnTCPOnly(name string) { d.c.addPacketLoss(name) }
 

@@ -51,6 +51,15 @@ func (c *Cluster) Ping(name string) bool {
 	return live && c.running() && c.list.Ping(m.Name, m.Addr) == nil
 }
 
+// Measure pings a live member, and reports an answer to Events.OnAck. It blocks for at most the probe timeout.
+//
+// Unstable: it serves package node.
+func (c *Cluster) Measure(name string) {
+	if m, live := c.roster.Get(name); live && c.running() {
+		c.list.Measure(m.Name, m.Addr)
+	}
+}
+
 func (c *Cluster) udpBlocked() bool { return len(c.updates.packetLoss.members(c.roster)) > 0 }
 
 // addPacketLoss records that a live member is reachable only by TCP.

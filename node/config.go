@@ -154,7 +154,8 @@ type Limits struct {
 	// after it. Default 0.
 	ShutdownDelay time.Duration
 	// ProbeTimeout is how long a key's owner may be unresponsive before a call goes to a fallback
-	// owner. That node takes over if its own probe times out too. Default 50 ms with the profiles LAN
+	// owner. That node takes over if its own probe times out too. It is a minimum: a distant or busy owner gets
+	// twice its measured round-trip time, and more if that varies. Default 50 ms with the profiles LAN
 	// and Local, 500 ms with WAN. Negative: calls never fail over.
 	ProbeTimeout time.Duration
 	// Damping is the longest hold-down of a flapping node, during which it owns no keys. The hold-down

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/node/internal/deadline"
@@ -320,7 +321,7 @@ func (n *Node) othersAgree(ctx context.Context) bool {
 
 // askFingerprints reports whether all reachable, ready members have this node's cluster-wide table.
 func (n *Node) askFingerprints(ctx context.Context) bool {
-	results, err := adminrpc.Ping.Gather(ctx, n, &adminrpc.PingRequest{}, rpc.Timeout(agreePingTimeout))
+	results, err := adminrpc.Ping.Gather(ctx, outbound.PlusLatency(n), &adminrpc.PingRequest{}, rpc.Timeout(agreePingTimeout))
 	if err != nil {
 		return false
 	}

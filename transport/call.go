@@ -100,7 +100,7 @@ func (c *Conn) queueCall(ctx context.Context, r *Reply, req *Request, shape call
 	r.deadline = 0
 	r.end = notQueued
 	r.watch = Unwatched
-	if c.outCalls.probe.after > 0 && shape != asOpen {
+	if c.outCalls.probe.timeout != nil && shape != asOpen {
 		r.watch = req.Watch
 	}
 	if left > 0 && left < forever {

@@ -33,9 +33,10 @@ const (
 // Invariant: fail runs once. Afterwards nothing is written, and each pending call has been
 // completed exactly once.
 type Conn struct {
-	ep   *Endpoint
-	nc   net.Conn
-	peer Identity
+	ep     *Endpoint
+	nc     net.Conn
+	peer   Identity
+	remote *remote // set by Endpoint.add
 	peerLimits
 	value        atomic.Value     // owned by the Handler; see Incoming.ConnValue
 	limiterEntry *connlimit.Entry // entry in Endpoint.inbound; nil for an outbound connection
@@ -81,14 +82,15 @@ type peerLimits struct {
 
 // readerState is accessed only by the connection's reader goroutine.
 type readerState struct {
-	inBatch  bool      // frames of one read are being dispatched
-	inline   bool      // the batch included inline calls
-	used     bool      // the batch included frames of calls or streams
-	worker   bool      // the last call went to a worker
-	now      time.Time // when the batch was read
-	lastRead int64     // cached value of activity.lastRead
-	head     wire.Header
-	next     *Incoming // left over from the last inline call, for reuse
+	inBatch   bool          // frames of one read are being dispatched
+	inline    bool          // the batch included inline calls
+	used      bool          // the batch included frames of calls or streams
+	worker    bool          // the last call went to a worker
+	now       time.Time     // when the batch was read
+	lastRead  int64         // cached value of activity.lastRead
+	sampledAt time.Duration // when a pong last gave a round-trip sample, since the endpoint's start
+	head      wire.Header
+	next      *Incoming // left over from the last inline call, for reuse
 }
 
 // newConn returns a connection whose handshake is complete. h is the peer's hello, and dialled is
@@ -111,7 +113,9 @@ func newConn(ep *Endpoint, nc net.Conn, h *wire.Hello, dialled bool) *Conn {
 	c.pool.init(int64(cfg.MaxUnread), int64(cfg.Window))
 	c.outCalls.onSweep = c.sweepCalls
 	c.outCalls.start = ep.start
-	c.outCalls.probe = livenessProbe{after: int64(cfg.Liveness.After), lastRead: &c.activity.lastRead}
+	if cfg.Liveness.After > 0 {
+		c.outCalls.probe = livenessProbe{timeout: c.livenessTimeout, lastRead: &c.activity.lastRead}
+	}
 	if dialled {
 		c.outCalls.odd = 1
 	} else {

@@ -102,6 +102,7 @@ type Endpoint struct {
 	inbound     *connlimit.Limiter // inbound connections
 	workers     *workerpool.Pool[*Incoming]
 	pools
+	remotes remotes
 
 	start time.Time    // the deadlines of calls are relative to it
 	tick  atomic.Int64 // coarse clock: the number of maintenance rounds so far
@@ -158,6 +159,7 @@ func NewEndpoint(cfg Config) (*Endpoint, error) {
 		conns: make(map[*Conn]struct{}),
 		peers: make(map[*Peer]struct{}),
 
+		remotes: remotes{byName: make(map[string]*remote)},
 		loggers: loggers{
 			log:      ratelog.Limit(cfg.Logger, 20),
 			evictLog: ratelog.Limit(cfg.Logger, 1),
@@ -280,6 +282,7 @@ func (ep *Endpoint) add(c *Conn) error {
 		}
 	}
 	ep.conns[c] = struct{}{}
+	ep.remotes.addConn(c)
 	if ep.maintaining == nil {
 		ep.maintaining = make(chan struct{})
 		ep.active.Add(1)
@@ -293,6 +296,7 @@ func (ep *Endpoint) add(c *Conn) error {
 
 func (ep *Endpoint) remove(c *Conn) {
 	ep.stats.add(connsClosed, 1)
+	ep.remotes.removeConn(c)
 	if c.limiterEntry != nil {
 		_ = c.limiterEntry.Leave()
 	}

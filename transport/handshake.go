@@ -67,10 +67,12 @@ func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 		return nil, err
 	}
 	mine := ep.hello(want)
+	sent := time.Now()
 	if _, err := nc.Write(helloFrame([]byte(wire.Preface), &mine)); err != nil {
 		return nil, handshakeError(err)
 	}
 	h, err := readHello(nc)
+	took := time.Since(sent)
 	if refused := new(connerr.RefusedError); errors.As(err, &refused) {
 		refused.By = want
 	}
@@ -84,7 +86,9 @@ func (ep *Endpoint) clientHandshake(nc net.Conn, want string) (*Conn, error) {
 		connerr.Send(nc, err)
 		return nil, err
 	}
-	return ep.connOf(nc, &h, true), nil
+	c := ep.connOf(nc, &h, true)
+	c.activity.helloTook = took
+	return c, nil
 }
 
 // serverHandshake reads and validates the peer's preface and hello. It responds with the local

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/transport/internal/connerr"
-	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Liveness configures the detection of unresponsive peers.
@@ -18,7 +17,8 @@ import (
 // Unstable: it serves package node.
 type Liveness struct {
 	// After is how long a peer may send nothing while watched calls are pending before it is
-	// pinged. It is also the timeout of that ping. 0 disables detection.
+	// pinged. It is also the timeout of that ping. A distant or busy peer gets its Latency.Reply
+	// instead, if that is longer. 0 disables detection.
 	After time.Duration
 	// Yield reports whether one Yielding call may be failed. It runs with a lock held and must not
 	// block. If it is nil, no Yielding call is failed.
@@ -39,8 +39,11 @@ const (
 )
 
 // maxProbeBackoff caps the interval between probes of a peer that answers pings but not its pending
-// calls, as a multiple of Liveness.After.
+// calls, as a multiple of the timeout.
 const maxProbeBackoff = 256
+
+// measureInterval is how often a connection that carries watched calls measures its round trip.
+const measureInterval = time.Second
 
 // livenessProbe detects an unresponsive peer. A call that is answered in time costs it only a
 // counter update. It shares the deadline timer of outCalls, and checks only while watched calls are
@@ -49,14 +52,16 @@ const maxProbeBackoff = 256
 // Invariant: while watched calls are pending, next is not 0, and the timer fires at next or
 // earlier. Times are in ns since the endpoint's start.
 type livenessProbe struct {
-	after    int64         // Liveness.After
-	lastRead *atomic.Int64 // points to connActivity.lastRead
+	timeout  func() time.Duration // Conn.livenessTimeout; nil: detection is disabled
+	after    int64                // its result at the latest check
+	lastRead *atomic.Int64        // points to connActivity.lastRead
 
 	calls     int   // pending watched calls
 	from      int64 // when calls last became non-zero; earlier silence does not count
 	next      int64 // time of the next check; 0: none
 	pinged    bool  // a ping is outstanding; mark is lastRead at the time it was sent
 	mark      int64
+	pingedAt  int64  // time of the latest ping, for either purpose
 	threshold int64  // current silence threshold, with backoff
 	last      uint64 // the table's last sequence number at the time of the probe
 }
@@ -66,7 +71,7 @@ type probeAction uint8
 
 const (
 	probeNone     probeAction = iota
-	probePing                 // send a ping
+	probePing                 // send a ping, to check the peer or to measure the round trip
 	probeTimedOut             // the ping timed out
 )
 
@@ -76,6 +81,9 @@ func (q *livenessProbe) addLocked(now int64) {
 		q.from = now
 	}
 	q.calls++
+	if q.next == 0 {
+		q.after = int64(q.timeout())
+	}
 	// A new call resets the backoff.
 	if q.next == 0 || q.threshold != q.after {
 		q.threshold = q.after
@@ -98,11 +106,16 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 		return probeNone
 	case q.calls == 0:
 		q.next, q.pinged = 0, false
-		return probeNone
+		return q.measureIfDue(now, last)
 	}
+	q.refreshTimeout()
 	lastRead := q.lastRead.Load()
 	late := now-q.next > q.after/4
 	if q.pinged && lastRead == q.mark {
+		if due := q.pingedAt + q.after; due > now { // the timeout has grown
+			q.next = due
+			return probeNone
+		}
 		q.next = now + q.after
 		if late { // this process was paused, and may not have read the response yet
 			return probeNone
@@ -112,7 +125,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	q.pinged = false
 	if at := max(lastRead, q.from) + q.threshold; at > now {
 		q.next = at
-		return probeNone
+		return q.measureIfDue(now, last)
 	}
 	if q.last == last { // the peer is alive and its handlers are slow, so back off
 		q.threshold = min(2*q.threshold, maxProbeBackoff*q.after)
@@ -120,7 +133,25 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 	q.pinged = true
 	q.mark = lastRead
 	q.last = last
+	q.pingedAt = now
 	q.next = now + q.after
+	return probePing
+}
+
+// refreshTimeout adopts the current timeout, and keeps the factor of the backoff.
+func (q *livenessProbe) refreshTimeout() {
+	backoff := q.threshold / q.after
+	q.after = int64(q.timeout())
+	q.threshold = backoff * q.after
+}
+
+// measureIfDue asks for a ping of a responsive peer, so that the timeout follows its latency in both directions.
+func (q *livenessProbe) measureIfDue(now int64, last uint64) probeAction {
+	if last == q.last || now-q.pingedAt < int64(measureInterval) {
+		return probeNone
+	}
+	q.last = last
+	q.pingedAt = now
 	return probePing
 }
 
@@ -129,7 +160,7 @@ func (q *livenessProbe) checkLocked(now int64, last uint64) probeAction {
 func (c *Conn) applyProbe(v probeAction) {
 	switch v {
 	case probePing:
-		c.control(func(buf []byte) []byte { return wire.AppendPing(buf, 0) })
+		c.sendTimedPing()
 	case probeTimedOut:
 		c.MarkUnresponsive(c.LastActivity())
 		yield := c.ep.cfg.Liveness.Yield
@@ -150,7 +181,7 @@ func (c *Conn) LastActivity() int64 { return c.activity.lastRead.Load() }
 // still works. It does nothing unless LastActivity still returns lastRead. Call it after a timeout:
 // the next dial then shows whether the peer or only this connection is dead.
 //
-// It also marks the other connections to the same process that have been silent for Liveness.After.
+// It also marks the other connections to the same process that have been silent for the timeout.
 // Otherwise each of them would lose a call to find out.
 //
 // Unstable: it serves package node.
@@ -159,7 +190,7 @@ func (c *Conn) MarkUnresponsive(lastRead int64) {
 		return
 	}
 	c.ep.stats.add(peersUnresponsive, 1)
-	silentSince := int64(time.Since(c.ep.start) - c.ep.cfg.Liveness.After)
+	silentSince := int64(time.Since(c.ep.start) - c.livenessTimeout())
 	c.ep.mu.Lock()
 	defer c.ep.mu.Unlock()
 	for p := range c.ep.peers {

@@ -83,7 +83,7 @@ func TestSlowPeerIsResponsive(t *testing.T) {
 // TestUnresponsivePeerRecovers checks that a silent peer accepts calls again once something arrives
 // from it.
 func TestUnresponsivePeerRecovers(t *testing.T) {
-	c := &Conn{ep: &Endpoint{}, closeState: closeState{closed: make(chan struct{})}}
+	c := &Conn{ep: &Endpoint{}, remote: &remote{}, closeState: closeState{closed: make(chan struct{})}}
 	c.activity.lastRead.Store(10)
 	c.applyProbe(probeTimedOut)
 	same(t, "silent", c.unresponsive(), true)
@@ -100,7 +100,7 @@ func TestUnresponsivePeerRecovers(t *testing.T) {
 // unresponsive, because this process may have been paused.
 func TestLateLivenessCheckIsIgnored(t *testing.T) {
 	lastRead := atomic.Int64{}
-	q := livenessProbe{after: 100, lastRead: &lastRead}
+	q := livenessProbe{timeout: func() time.Duration { return 100 }, lastRead: &lastRead}
 	q.addLocked(1000)
 	look := func(at int64, want probeAction) {
 		t.Helper()

@@ -20,6 +20,8 @@ type connActivity struct {
 	retireErr      atomic.Pointer[error] // the reason passed to retire; nil if the connection is not retiring
 	lastRead       atomic.Int64          // like lastReadTick, but in ns since the endpoint's start; strictly increasing
 	unresponsiveAt atomic.Int64          // lastRead + 1 when the peer was marked unresponsive; 0: never
+	timedPingAt    atomic.Int64          // when the latest timed ping was sent, in ns since the endpoint's start
+	helloTook      time.Duration         // the round trip of an outbound connection's hello
 
 	// The following fields are used only by maintain.
 	pingedAt  int64  // when the outstanding keepalive ping was sent; 0: none

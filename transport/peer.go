@@ -20,9 +20,10 @@ const (
 // Invariant: no lock is held while dialling. Callers that need the connection in the meantime wait
 // for the same dial.
 type Peer struct {
-	ep   *Endpoint
-	name string
-	addr string
+	ep     *Endpoint
+	name   string
+	addr   string
+	remote *remote
 
 	conn atomic.Pointer[Conn] // the latest connection; may be closed
 
@@ -40,7 +41,7 @@ type Peer struct {
 // Peer returns a handle for the process called name at addr ("ip:port"). An empty name matches any
 // process. Close the handle when it is no longer needed.
 func (ep *Endpoint) Peer(name, addr string) *Peer {
-	p := &Peer{ep: ep, name: name, addr: addr}
+	p := &Peer{ep: ep, name: name, addr: addr, remote: ep.remotes.addPeer(name, addr)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	ep.mu.Lock()
 	defer ep.mu.Unlock()
@@ -226,9 +227,13 @@ func (p *Peer) Retire(ctx context.Context) { p.shutdown(func(c *Conn) { c.drain(
 
 func (p *Peer) shutdown(how func(*Conn)) {
 	p.mu.Lock()
+	wasOpen := !p.closed
 	p.closed = true
 	p.mu.Unlock()
 	p.cancel()
+	if wasOpen {
+		p.ep.remotes.removePeer(p.remote)
+	}
 	p.ep.mu.Lock()
 	delete(p.ep.peers, p)
 	p.ep.mu.Unlock()

@@ -197,7 +197,7 @@ func (c *Conn) dispatch(frame []byte) error {
 	case wire.KindPing:
 		return c.handlePing(h.Code)
 	case wire.KindPong:
-		// The reader has already recorded the activity, which is all that a ping asks for.
+		c.handlePong(h.Code)
 	case wire.KindGoAway:
 		refused := connerr.FromCode(h.Code, printable(body))
 		refused.By = c.peer.Name

@@ -41,7 +41,7 @@ type Config struct {
 	// Timeout applies to calls without another deadline, and to opening a stream. Default 5 s.
 	Timeout time.Duration
 	// ProbeTimeout is how long a key's owner may be unresponsive before calls bypass it; see
-	// node.Limits.ProbeTimeout. The default is 50 ms if Dial connects within that time, and otherwise 500 ms.
+	// node.Limits.ProbeTimeout. Default 50 ms.
 	ProbeTimeout time.Duration
 	// TLS secures the connections. If it is nil they are unencrypted, and a cluster that uses TLS
 	// rejects them.
@@ -111,27 +111,9 @@ func Dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = caller.DefaultTimeout
 	}
-	if cfg.ProbeTimeout > 0 {
-		return dial(ctx, addr, cfg)
+	if cfg.ProbeTimeout <= 0 {
+		cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.LAN)
 	}
-	cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.LAN)
-	began := time.Now()
-	c, err := dial(ctx, addr, cfg)
-	if err != nil || time.Since(began) <= cfg.ProbeTimeout {
-		return c, err
-	}
-	cfg.ProbeTimeout = routing.DefaultProbeTimeout(membership.WAN)
-	distant, err := dial(ctx, c.contact.Load().Addr(), cfg)
-	if err != nil {
-		return c, nil //nolint:nilerr // it works, but bypasses slow owners early
-	}
-	distant.candidates.target = c.candidates.target
-	distant.candidates.addrs = c.candidates.addrs
-	c.Close()
-	return distant, nil
-}
-
-func dial(ctx context.Context, addr string, cfg Config) (*Client, error) {
 	c := &Client{contactOnly: cfg.ContactOnly, timeout: cfg.Timeout, network: cfg.Network, connecting: make(chan struct{}, 1)}
 	c.watchCtx, c.watchRefused = context.WithCancelCause(context.Background())
 	c.candidates.target = addr

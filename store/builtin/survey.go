@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -133,7 +134,7 @@ func (s *Store) surveyAll(ctx context.Context) *survey {
 
 // probe returns a node's report, or nil if it does not answer.
 func (s *Store) probe(ctx context.Context, name string, req *probe) *report {
-	r, err := probeMethod.Call(ctx, s.mesh.caller, req, rpc.Peer(name), rpc.Timeout(s.cfg.ElectionTimeout/2))
+	r, err := probeMethod.Call(ctx, outbound.PlusLatency(s.mesh.caller), req, rpc.Peer(name), rpc.Timeout(s.cfg.ElectionTimeout/2))
 	switch {
 	case errors.Is(err, rpc.Unimplemented):
 		return new(report)

@@ -3,6 +3,8 @@
 package outbound
 
 import (
+	"context"
+
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
@@ -19,6 +21,18 @@ func Deduplicated() rpc.MethodOption {
 // from an entity's handler then fails before it is sent.
 func ToMailbox() rpc.MethodOption {
 	return func(s *rpc.Spec) { rpcstate.OfSpec(s).Mailbox = true }
+}
+
+// PlusLatency returns a caller for which the rpc.Timeout of a call to a named member covers only that member's work.
+// The node adds the latency that it has measured, including that of a dial if it needs one. Use it with timeouts
+// that are short enough for distance to matter.
+func PlusLatency(c rpc.Caller) rpc.Caller { return plusLatency{c} }
+
+type plusLatency struct{ rpc.Caller }
+
+func (c plusLatency) Invoke(ctx context.Context, call *rpc.Call) error {
+	rpcstate.OfCall(call).PlusLatency = true
+	return c.Caller.Invoke(ctx, call)
 }
 
 // SetID chooses the id of a call that has not been invoked. With nil, the node assigns one.

@@ -20,6 +20,8 @@ type CallState struct {
 	Consumed bool
 	// Independent is set by rpc.Independent.
 	Independent bool
+	// PlusLatency is set by outbound.PlusLatency.
+	PlusLatency bool
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
 	Loss *calltrace.Loss

@@ -22,6 +22,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
@@ -234,7 +235,7 @@ type probeRequest struct {
 func (w *Workflow) probe(node string, req *probeRequest) (_ []wf.Step, alive bool) {
 	steps, err := w.serveProbe(w.ctx, req)
 	if err != nil && node != "" && node != w.node.Name() {
-		steps, err = w.internal.probe.Call(w.ctx, dispatch.IsolatedCaller{Caller: w.node}, req, rpc.Peer(node), rpc.Timeout(time.Second))
+		steps, err = w.internal.probe.Call(w.ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: w.node}), req, rpc.Peer(node), rpc.Timeout(time.Second))
 	}
 	if err != nil {
 		return nil, false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/entities/backend/durable"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -109,7 +110,7 @@ func (s *Service) callLend(req *lendRequest) (*lendReply, error) {
 	})
 	defer pinger.Stop()
 
-	reply, err := lendMethod.Call(ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
+	reply, err := lendMethod.Call(ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(peer), rpc.Timeout(req.Wait+answerTimeout))
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
@@ -166,6 +167,6 @@ func (s *Service) send(peer string, req *settleRequest) error {
 		s.lender.settle(s.ctx, req)
 		return nil
 	}
-	_, err := settleMethod.Call(s.ctx, s.caller, req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
+	_, err := settleMethod.Call(s.ctx, outbound.PlusLatency(s.caller), req, rpc.Peer(peer), rpc.Timeout(answerTimeout))
 	return err
 }

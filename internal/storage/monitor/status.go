@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshnode/meshnode/admin"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -53,7 +54,7 @@ var readLoss = rpc.NewMethod[struct{}, string]("mesh.StoreLoss", rpc.Idempotent(
 
 // losses returns a warning for each member that has evidence of lost commits.
 func losses(ctx context.Context, n *node.Node) (warnings []string) {
-	results, _ := readLoss.Gather(ctx, dispatch.IsolatedCaller{Caller: n}, nil, rpc.Timeout(pingTimeout))
+	results, _ := readLoss.Gather(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: n}), nil, rpc.Timeout(pingTimeout))
 	for _, r := range results {
 		if r.Err == nil && *r.Reply != "" {
 			warnings = append(warnings, fmt.Sprintf("%s: %s; check your data, and restart %s to clear this warning", adminrpc.LossWarning, *r.Reply, r.Peer))

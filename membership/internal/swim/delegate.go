@@ -34,7 +34,7 @@ type Delegate interface {
 	OnConflict(name string, known, other netip.AddrPort)
 
 	// OnAck is called when a member has acknowledged a UDP probe.
-	OnAck(name string)
+	OnAck(name string, roundTrip time.Duration)
 	// OnTCPOnly is called when a member has answered a probe by TCP but not by UDP.
 	OnTCPOnly(name string)
 	// OnSuspect is called when a member has failed a probe.
@@ -90,8 +90,8 @@ func (c callbacks) NotifyConflict(existing, other *memberlist.Node) {
 	c.d.OnConflict(existing.Name, addrPort(existing.Addr, existing.Port), addrPort(other.Addr, other.Port))
 }
 
-func (c callbacks) NotifyPingComplete(other *memberlist.Node, _ time.Duration, _ []byte) {
-	c.d.OnAck(other.Name)
+func (c callbacks) NotifyPingComplete(other *memberlist.Node, roundTrip time.Duration, _ []byte) {
+	c.d.OnAck(other.Name, roundTrip)
 }
 
 func toNode(n *memberlist.Node) Node {

@@ -187,6 +187,16 @@ func (l *List) Ping(name string, addr netip.AddrPort) error {
 	return err
 }
 
+// Measure is like Ping, but reports an ack to Delegate.OnAck.
+func (l *List) Measure(name string, addr netip.AddrPort) {
+	if l.stopped() {
+		return
+	}
+	if roundTrip, err := l.ml.Ping(name, net.UDPAddrFromAddrPort(addr)); err == nil {
+		l.cfg.Delegate.OnAck(name, roundTrip)
+	}
+}
+
 // maxUpdateTries limits the retries of UpdateMeta. A peer can push this node's incarnation to its
 // maximum, and memberlist then drops every update.
 const maxUpdateTries = 100

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -125,7 +126,7 @@ func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admi
 	if err != nil || !req.Check {
 		return reply, err
 	}
-	results, _ := adminrpc.Ping.Gather(ctx, s.Caller, nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
+	results, _ := adminrpc.Ping.Gather(ctx, outbound.PlusLatency(s.Caller), nil, rpc.Timeout(versionTimeout)) // versions stay empty on failure
 	for _, r := range results {
 		if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == r.Peer }); i >= 0 && r.Err == nil {
 			reply.Members[i].Versions = r.Reply.Versions

@@ -29,7 +29,7 @@ type attempt struct {
 	takeover    wire.Takeover
 	boot        uint64 // boot id of the process that was reached
 	counted     bool   // whether it counts among the peer's in-flight calls
-	canFailOver bool   // other owners exist, so wait at most ProbeTimeout for a connection
+	canFailOver bool   // other owners exist, so wait only briefly for a connection
 }
 
 // send makes one attempt at a remote peer. owner is set only if f is redirect.
@@ -125,7 +125,9 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn,
 	cc.remaining = 0 // stale after the dial
 	deadline := cc.deadline
 	if t.canFailOver {
-		if soon := time.Now().Add(cc.caller.cfg.ProbeTimeout); soon.Before(deadline) {
+		// A wrong guess only costs a detour: the fallback owner probes the owner, and relays the call.
+		patience := max(cc.caller.cfg.ProbeTimeout, to.LikelyLatency().Dial)
+		if soon := time.Now().Add(patience); soon.Before(deadline) {
 			deadline = soon
 		}
 	}
@@ -143,7 +145,7 @@ func (cc *clientCall) connect(ctx context.Context, t *attempt) (*transport.Conn,
 // errExpiredUnsent means that the deadline passed before the stream was opened.
 var errExpiredUnsent = &transport.CallError{Unsent: true, Err: context.DeadlineExceeded}
 
-// errDialTimeout means that a peer did not accept a connection within ProbeTimeout.
+// errDialTimeout means that a peer did not accept a connection in time.
 var errDialTimeout = errors.New("no response within the probe timeout")
 
 // handleReply decodes and classifies a peer's reply. The string is the owner named by a redirect.
@@ -247,7 +249,7 @@ func (cc *clientCall) unknown(err error) error {
 
 // watch returns how the transport treats the attempt if its peer becomes unresponsive.
 //
-// When calls on an open connection get no reply for ProbeTimeout, the transport probes the peer
+// When calls on an open connection get no reply for the probe timeout, the transport probes the peer
 // once for all of them. A process with slow handlers still answers the probe. Until the peer
 // answers, the connection rejects new calls, which then bypass that owner. In-flight calls that may
 // be retried are aborted and sent to the fallback owner. The others keep waiting.

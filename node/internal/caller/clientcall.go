@@ -68,6 +68,9 @@ func (cc *clientCall) run(ctx context.Context) error {
 	served, _ := rpc.InfoFrom(ctx)
 	cc.nested = served != nil && served.Attempt > 0
 	cc.priority = rpcwire.PriorityOf(call, served)
+	if rpcstate.OfCall(call).PlusLatency {
+		cc.addLatencyToTimeout()
+	}
 	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
 	cc.unbounded = call.Spec.IsStream() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0
@@ -111,6 +114,19 @@ func (cc *clientCall) run(ctx context.Context) error {
 		cc.stats.Took.SetExemplar(cc.finishedAt-cc.began, trace, time.Now())
 	}
 	return err
+}
+
+// addLatencyToTimeout implements outbound.PlusLatency.
+func (cc *clientCall) addLatencyToTimeout() {
+	p := cc.caller.router.View().Peers[cc.call.Dest.Peer]
+	if p == nil || cc.call.Timeout == 0 {
+		return
+	}
+	latency := p.LikelyLatency()
+	cc.call.Timeout += latency.Reply
+	if p.Current() == nil {
+		cc.call.Timeout += latency.Dial
+	}
 }
 
 func (cc *clientCall) policy() rpc.CallPolicy {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -78,7 +79,7 @@ func (t *Tracker) send(ctx context.Context, to string, final uint64) {
 		return
 	}
 	n := &notice{Served: slices.Collect(maps.Keys(sent)), Final: final}
-	_, err := notify.Call(ctx, dispatch.IsolatedCaller{Caller: t.cfg.Node}, n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
+	_, err := notify.Call(ctx, outbound.PlusLatency(dispatch.IsolatedCaller{Caller: t.cfg.Node}), n, rpc.Peer(to), rpc.Timeout(4*t.cfg.ProbeTimeout))
 	if queue == nil || err != nil && !errors.Is(err, rpc.Unimplemented) { // Unimplemented: it has no epochs
 		return
 	}

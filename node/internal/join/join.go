@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -114,6 +115,14 @@ func (j *Joiner) rejoin() {
 // allows for a TLS handshake on a busy machine.
 const routedDialProbes = 10
 
+func (j *Joiner) routedDialTimeout(name string) time.Duration {
+	timeout := routedDialProbes * max(j.cfg.ProbeTimeout, routing.DefaultProbeTimeout(j.cfg.Profile))
+	if p := j.router.View().Peers[name]; p != nil {
+		return max(timeout, p.LikelyLatency().Dial)
+	}
+	return timeout
+}
+
 // AwaitRouted waits up to routing.MemberWait until this node's neighbors route to it. Each member batches
 // membership changes before it applies them, so this node can be ready before they know of it.
 // Failures are ignored, because gossip reaches those members later.
@@ -121,11 +130,11 @@ func (j *Joiner) AwaitRouted(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, routing.MemberWait)
 	defer cancel()
 	defer context.AfterFunc(j.ctx, cancel)()
-	dialing, stop := context.WithTimeout(ctx, routedDialProbes*max(j.cfg.ProbeTimeout, routing.DefaultProbeTimeout(j.cfg.Profile)))
-	defer stop()
 	var all sync.WaitGroup
 	for _, m := range j.router.Cluster().Neighbors() {
 		all.Go(func() {
+			dialing, stop := context.WithTimeout(ctx, j.routedDialTimeout(m.Name))
+			defer stop()
 			conn, err := j.router.Endpoint.Dial(dialing, m.Addr.String(), m.Name)
 			if err == nil {
 				defer conn.Close()
@@ -181,7 +190,7 @@ func (j *Joiner) adoptPeak(ctx context.Context) {
 		if len(joined) == 0 {
 			continue
 		}
-		reply, err := adminrpc.Ping.Call(ctx, j.caller, nil, rpc.Peer(joined[round%len(joined)]), rpc.Timeout(peakPoll))
+		reply, err := adminrpc.Ping.Call(ctx, outbound.PlusLatency(j.caller), nil, rpc.Peer(joined[round%len(joined)]), rpc.Timeout(peakPoll))
 		// A member that sees no owners is not ready until this node serves.
 		if err != nil || !reply.Ready && reply.Owners > 0 || reply.PeakOwners < j.cfg.MinMembers || reply.Owners >= j.router.MinMembers() {
 			continue

@@ -75,6 +75,7 @@ func (j *Joiner) Start(cfg membership.EmbedConfig, storeName string) (*membershi
 	cfg.Identify = membership.IdentifyThrough(j.router.Endpoint)
 	cfg.Reach = j.askReach
 	cfg.Events = membership.Events{OnChange: onChange, OnSuspect: j.onSuspect, OnRejoin: j.rejoin, OnDamped: j.onDamped, OnPaused: j.router.SetPaused}
+	cfg.Events.OnAck = j.router.Endpoint.ObserveRoundTrip
 	cfg.Events.OnRefute = j.events.OnRefute
 	if j.cfg.TLS != nil {
 		cfg.Network = portmux.GossipNetwork(j.cfg.TLS, cfg.Network)

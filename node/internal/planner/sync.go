@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/membership"
 	"github.com/meshnode/meshnode/membership/member"
@@ -37,7 +38,7 @@ const (
 func (p *Planner) publish(ctx context.Context, list []placement.Record) error {
 	err := p.merge(list)
 	if err == nil && len(list) > 0 {
-		_, _ = Exchange.Gather(ctx, p.Caller, &Records{Records: list}, rpc.Timeout(callTimeout/2))
+		_, _ = Exchange.Gather(ctx, outbound.PlusLatency(p.Caller), &Records{Records: list}, rpc.Timeout(callTimeout/2))
 	}
 	return err
 }

@@ -1,42 +1,16 @@
 package routing
 
 import (
-	"context"
-	"errors"
 	"net/netip"
-	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
-	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 )
-
-// HasExited reports whether a process counts as exited: it is no longer a member (even if wrongly
-// declared dead), another process has its name, or its host refuses connections. A member that
-// times out or is unreachable may still be running, so the result is false.
-func (ls *Links) HasExited(ctx context.Context, name string, boot uint64) bool {
-	now := ls.router.View().Peers[name]
-	if now == nil || now.boot > boot { // boot ids increase with the start time
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, max(ls.cfg.ProbeTimeout, aliveTTL))
-	defer cancel()
-	conn, err := now.Probe(ctx)
-	switch {
-	case err == nil:
-		return conn.Peer().Boot != boot // gossip may not have seen the restart yet
-	case ctx.Err() != nil, rpcwire.IsTimeout(err), rejectedByLivePeer(err):
-		return false
-	}
-	return !errors.Is(err, syscall.EHOSTUNREACH) && !errors.Is(err, syscall.ENETUNREACH)
-}
 
 // link holds the probe results, bypass state and call statistics of one peer process. All views
 // share it for as long as that process is a member.
@@ -53,10 +27,7 @@ type link struct {
 	attempts stats.ByCode  // call attempts by status code
 	health   *outlier.Peer // outlier statistics of calls to the process
 
-	mu       sync.Mutex
-	probing  chan struct{} // closed when the in-flight probe completes; nil if there is none
-	alive    bool          // result of the last probe
-	probedAt time.Duration // when it completed, since Router.Started; 0: never
+	probe probeState
 }
 
 // logLimit allows one log line per minute. next is the earliest time of the next line, as a
@@ -69,10 +40,6 @@ func (l *logLimit) allow(now time.Duration) bool {
 }
 
 const (
-	// aliveTTL is how long a successful probe is cached, and the shortest timeout of HasExited.
-	aliveTTL = 20 * time.Millisecond
-	// deadTTL is how long a failed probe is cached, even if the peer recovers meanwhile.
-	deadTTL = 250 * time.Millisecond
 	// bypassDown is how long calls bypass an owner that a fallback owner confirmed down. Each call
 	// that is served by a takeover restarts the period.
 	bypassDown = time.Second
@@ -93,95 +60,6 @@ func (ls *Links) onEject(of *outlier.Peer, wait time.Duration) {
 	}
 }
 
-// freshLocked reports whether the cached probe result is still valid. The caller holds mu.
-func (l *link) freshLocked(now time.Duration) bool {
-	if l.probedAt == 0 {
-		return false
-	}
-	if l.alive {
-		return now-l.probedAt < aliveTTL
-	}
-	return now-l.probedAt < deadTTL
-}
-
-// Probe reports whether p responds within Config.ProbeTimeout. Results are cached briefly, and
-// concurrent callers share one probe. It fails if ctx is done or the node stops before the result
-// is known.
-func (ls *Links) Probe(ctx context.Context, p *Peer) (alive bool, err error) {
-	l := p.link
-	for {
-		l.mu.Lock()
-		if l.freshLocked(ls.router.Now()) {
-			defer l.mu.Unlock()
-			return l.alive, nil
-		}
-		if l.probing == nil && !ls.startProbeLocked(p) {
-			l.mu.Unlock()
-			return false, context.Canceled
-		}
-		wait := l.probing
-		l.mu.Unlock()
-		select {
-		case <-wait:
-		case <-ctx.Done():
-			return false, ctx.Err()
-		}
-	}
-}
-
-// startProbeLocked probes p on a new goroutine, because the result is shared and the caller's
-// deadline may expire first. It returns false if the node is shutting down. The caller holds
-// p.link.mu.
-func (ls *Links) startProbeLocked(p *Peer) bool {
-	if !ls.probes.Enter() {
-		return false
-	}
-	probing := make(chan struct{})
-	p.link.probing = probing
-	go func() {
-		defer ls.probes.Leave()
-		alive := ls.ping(p)
-		if alive && ls.cfg.OnAnswer != nil {
-			ls.cfg.OnAnswer(p.Name())
-		}
-		l := p.link
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.alive, l.probedAt, l.probing = alive, ls.router.Now(), nil
-		close(probing)
-	}()
-	return true
-}
-
-// ping sends adminrpc.Ping to p and reports whether p is alive. A broken connection does not show that
-// p is down, so ping retries once on a new one.
-func (ls *Links) ping(p *Peer) bool {
-	ctx, cancel := context.WithTimeout(ls.ctx, ls.cfg.ProbeTimeout)
-	defer cancel()
-	for range 2 {
-		conn, err := p.Probe(ctx)
-		if err != nil {
-			return rejectedByLivePeer(err)
-		}
-		ls.NoteConn(p, conn)
-		if conn.Peer().Boot != p.boot {
-			return false // the peer has restarted
-		}
-		heard := conn.LastActivity()
-		if err = sendPing(ctx, conn); err == nil {
-			return true
-		}
-		if ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) {
-			conn.MarkUnresponsive(heard) // only the connection may be dead: the next probe redials
-			return false
-		}
-		if rejectedByLivePeer(err) {
-			return true
-		}
-	}
-	return false
-}
-
 // NoteConn reports p's address to membership as a join candidate if conn leads to a process with a
 // different boot id. A restarted member may have failed to find the cluster. conn may be nil.
 func (ls *Links) NoteConn(p *Peer, conn *transport.Conn) {
@@ -193,23 +71,6 @@ func (ls *Links) NoteConn(p *Peer, conn *transport.Conn) {
 	}
 }
 
-// rejectedByLivePeer reports whether err comes from a peer that is alive but overloaded or shutting
-// down.
-func rejectedByLivePeer(err error) bool {
-	var call *transport.CallError // any other error is a local timeout or cancellation
-	return errors.As(err, &call) && rpcwire.LossOf(err) == rpcwire.NotLost && !errors.Is(err, transport.ErrClosed)
-}
-
-func sendPing(ctx context.Context, conn *transport.Conn) error {
-	const emptyMap = 0x80
-	due, _ := ctx.Deadline()
-	reply, err := conn.Call(ctx, &transport.Request{Method: adminrpc.Ping.Name(), Deadline: due, Body: []byte{emptyMap}, Meta: rpcwire.NodeMeta()})
-	if err == nil {
-		reply.Release()
-	}
-	return err
-}
-
 // MarkDown records that neither this node nor a fallback owner could reach the named members. Calls
 // bypass them, and gossip suspects them immediately.
 func (ls *Links) MarkDown(v *View, names []string) {
@@ -219,8 +80,9 @@ func (ls *Links) MarkDown(v *View, names []string) {
 			if !p.ConfirmedDown(now) && p.link.takeoverLog.allow(now) {
 				ls.repeats.Warn().Str("member", name).Msg("member is unreachable from this node and another one: calls for its keys go to fallback owners, or wait where takeover is disabled")
 			}
-			p.link.bypassUntil.Store(int64(now + bypassDown))
-			p.link.downUntil.Store(int64(now + bypassDown))
+			until := now + p.extendForDistance(bypassDown)
+			p.link.bypassUntil.Store(int64(until))
+			p.link.downUntil.Store(int64(until))
 			ls.suspect(p)
 		}
 	}
@@ -304,9 +166,7 @@ func (ls *Links) StateOf(p *Peer) LinkState {
 	if p.Current() != nil {
 		return LinkUp
 	}
-	p.link.mu.Lock()
-	defer p.link.mu.Unlock()
-	if p.Failing() != nil || p.link.probedAt > 0 && !p.link.alive {
+	if p.Failing() != nil || p.link.probe.hasFailed() {
 		return LinkDown
 	}
 	return LinkUnknown

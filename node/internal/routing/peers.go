@@ -62,9 +62,23 @@ func (ls *Links) peersOf(s *member.Snapshot, old *View) map[string]*Peer {
 			ls.closePeer(old.Peers[was.Name])
 		case now.Name != ls.cfg.Name:
 			peers[now.Name] = ls.peerOf(now, old.Peers[now.Name])
+			if isNew := was == nil || was.Boot != now.Boot; isNew && len(s.Members) <= maxMeasuredAtOnce {
+				ls.measure(now.Name)
+			}
 		}
 	})
 	return peers
+}
+
+// maxMeasuredAtOnce is the largest cluster in which each node pings each new member. In a larger one, the round trip
+// is unknown until gossip's probes or a call reach the member.
+const maxMeasuredAtOnce = 64
+
+// measure finds out the round trip to a member, which would otherwise count as distant if it failed soon.
+func (ls *Links) measure(name string) {
+	if cluster := ls.router.Cluster(); cluster != nil {
+		ls.router.Go(func() { cluster.Measure(name) })
+	}
 }
 
 // peerOf returns the handle for m. It copies old if the process and address are unchanged, and

@@ -169,7 +169,7 @@ func (r *Router) Wait() {
 	r.stopped.Store(true)
 }
 
-// DefaultProbeTimeout allows for a round trip or two on a busy network.
+// DefaultProbeTimeout allows for delays that no measurement predicts, such as a short pause of the process.
 func DefaultProbeTimeout(p membership.Profile) time.Duration {
 	if p == membership.WAN {
 		return 500 * time.Millisecond

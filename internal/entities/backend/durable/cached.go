@@ -11,8 +11,8 @@ import (
 const (
 	// cacheTTL is the age at which a cached read checks the record with the store again.
 	cacheTTL = time.Second
-	// refreshTimeout limits that check. If it fails, the read gets the old record.
-	refreshTimeout = 100 * time.Millisecond
+	// refreshWait is how long the read waits for that check. Then, or if the check fails, it gets the old record.
+	refreshWait = 100 * time.Millisecond
 )
 
 // rememberLocked sets the record for cached reads to one that is current now.
@@ -28,21 +28,16 @@ func (e *entity) readCached(c *backend.Call) (store.Record, error) {
 	checked := e.checked
 	e.mu.Unlock()
 
-	read := store.Read{Entity: e.backend.idOf(e.key)}
-	var loaded store.Value
-	var err error
 	switch {
 	case checked.IsZero():
-		loaded, err = e.backend.load(c, read)
+		loaded, err := e.backend.load(c, store.Read{Entity: e.backend.idOf(e.key)})
 		if err != nil {
 			return store.Record{}, err
 		}
+		e.replaceCached(known, loaded.Record)
 	case time.Since(checked) > cacheTTL:
 		defer addLoadWait(c, time.Now())
-		// The refresh serves all callers for the next cacheTTL, so this caller must not cancel it.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(c), refreshTimeout)
-		defer cancel()
-		loaded, err = e.backend.store.Load(ctx, read)
+		e.refreshCached(known)
 	default:
 		return known, nil
 	}
@@ -50,11 +45,30 @@ func (e *entity) readCached(c *backend.Call) (store.Record, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.checked = time.Now()
-	replacedByCommit := e.committed.Version != known.Version
-	if err == nil && !replacedByCommit {
-		e.committed = loaded.Record
-	}
 	return e.committed, nil
+}
+
+// refreshCached loads the record, and waits for at most refreshWait. The load goes on after that, because a distant
+// store never answers so soon. It serves all callers, so none of them can cancel it.
+func (e *entity) refreshCached(known store.Record) {
+	waiting, done := context.WithTimeout(context.Background(), refreshWait)
+	go func() {
+		defer done()
+		loaded, err := e.backend.store.Load(e.backend.cfg.Lifetime, store.Read{Entity: e.backend.idOf(e.key)})
+		if err == nil {
+			e.replaceCached(known, loaded.Record)
+		}
+	}()
+	<-waiting.Done()
+}
+
+// replaceCached adopts a loaded record, unless a commit has replaced the known one during the load.
+func (e *entity) replaceCached(known, loaded store.Record) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.committed.Version == known.Version {
+		e.committed = loaded
+	}
 }
 
 // expireCached makes the next cached read ask the store.
