@@ -1,0 +1,286 @@
+package admission
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+const (
+	minLimit = 2
+	maxLimit = 1 << 16
+	// yieldDivisor gives the share of its slots that background work keeps while calls wait.
+	yieldDivisor = 4
+
+	// A round has a sample for every second piece of concurrent work, within these bounds.
+	minRoundSamples = 8
+	maxRoundSamples = 32
+
+	// targetFactor is the ratio of the target to the latency without queueing.
+	targetFactor = 2.0
+	// One round changes the limit by a factor between these.
+	minGain = 0.5
+	maxGain = 2.0
+	// unsaturatedGain is the gain from which the latency shows no sign of queueing.
+	unsaturatedGain = 1.4
+	// confirmingRounds must be saturated before work is rejected for it. By then, raiseTarget has seen a sudden slowdown.
+	confirmingRounds = 3
+	// maxSpread limits how far below its mean the latency of a round's faster samples is taken to be.
+	maxSpread = 3.0
+
+	// comparable is the factor by which the concurrency of two rounds must differ to tell its effect on the latency.
+	comparable = 3.0
+	// flatElasticity is the elasticity below which the latency counts as independent of the concurrency. It is 0 for
+	// handlers that sleep, and 1 for those that queue.
+	flatElasticity = 0.25
+	// minRaise is the least ratio of a raised target to the latency.
+	minRaise = 1.25
+
+	// dangerDivisor gives the part of their time that calls may spend in their handlers before they are limited.
+	dangerDivisor = 8
+)
+
+// tuning holds what differs between calls and background work.
+type tuning struct {
+	initial int
+	// Until work completes, the limit doubles every rampInterval, up to rampLimit.
+	rampInterval time.Duration
+	rampLimit    int
+	// slack is the rise in latency that never counts, because it is within the noise of a machine.
+	slack time.Duration
+	// optimistic means that the limit ramps up, and is not cut, unless deadlines are in danger.
+	optimistic bool
+}
+
+var (
+	callTuning = tuning{
+		initial:      32,
+		rampInterval: 10 * time.Millisecond,
+		rampLimit:    maxLimit,
+		slack:        50 * time.Millisecond,
+		optimistic:   true,
+	}
+	backgroundTuning = tuning{
+		initial:      4,
+		rampInterval: 10 * time.Millisecond,
+		rampLimit:    40,
+		slack:        20 * time.Millisecond,
+	}
+)
+
+// controller is the policy that finds the concurrency beyond which throughput stops growing. The package comment
+// describes the algorithm.
+//
+// Invariant: minLimit <= slots <= maxLimit. The target rises only if the latency does not follow the concurrency,
+// or if no lower concurrency is possible.
+type controller struct {
+	tuning
+	slots int
+	cap   int // the user's; 0 if there is none
+	round round
+
+	// target is the latency that the limit aims for. It is 0 before the first round.
+	target time.Duration
+	// gain is the ratio of the target to the latency of the latest round, between minGain and maxGain.
+	gain float64
+	// saturatedRounds counts those with a gain below unsaturatedGain, since the latest one that nothing had to wait for.
+	saturatedRounds int
+	// reference is an earlier round that was saturated, like all since. It is zero if there is none.
+	reference point
+
+	// limited means that the ramp has stopped, because the latency showed queueing.
+	limited bool
+	// progressed means that work has completed since the latest ramp.
+	progressed bool
+}
+
+func newController(t tuning) *controller { return &controller{tuning: t, slots: t.initial} }
+
+func (c *controller) limit() int { return c.slots }
+
+func (c *controller) saturated(now pressure) bool {
+	confirmed := c.limited && c.saturatedRounds >= confirmingRounds
+	return confirmed && (c.gain < unsaturatedGain || now.rejecting)
+}
+
+func (c *controller) setCap(slots int) { c.cap = slots }
+
+// rampEnd returns the highest limit that needs no evidence from completed work.
+func (c *controller) rampEnd() int { return cmp.Or(c.cap, c.rampLimit) }
+
+func (c *controller) rampInterval() time.Duration {
+	if c.limited || c.slots >= c.rampEnd() {
+		return 0
+	}
+	return c.tuning.rampInterval
+}
+
+func (c *controller) ramp(spareCPU bool) {
+	switch {
+	case c.progressed && !c.optimistic: // observe has better evidence
+	case spareCPU:
+		c.slots = min(2*c.slots, c.rampEnd())
+	default:
+		c.slots++ // Something else may be using the CPU, so the limit must not get stuck.
+	}
+	c.progressed = false
+}
+
+func (c *controller) observe(s sample, now pressure) {
+	c.progressed = true
+	c.round.add(s)
+	if c.round.samples >= min(max(s.concurrency/2, minRoundSamples), maxRoundSamples) {
+		c.evaluate(c.round.result(), now)
+		c.round = round{}
+	}
+	// Growth does not wait for the end of a round, which may come only a whole latency later.
+	if c.gain >= unsaturatedGain {
+		gain := min(c.gain, float64(c.target)/float64(max(s.took, 1)))
+		c.setSlots(max(float64(c.slots), gain*float64(s.concurrency)))
+	}
+}
+
+func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), minLimit), maxLimit) }
+
+// evaluate applies the result of a round.
+func (c *controller) evaluate(p point, now pressure) {
+	if lower := c.targetFor(scale(p.latency, p.uncertainty)); c.target == 0 || lower < c.target {
+		c.target = lower
+	}
+	if c.gain = c.gainOf(p); c.gain < unsaturatedGain && !p.mostlyLate {
+		c.raiseTarget(p, now)
+		c.gain = c.gainOf(p)
+	}
+
+	c.saturatedRounds++
+	switch wanted := p.concurrency * c.gain; {
+	case c.gain >= unsaturatedGain:
+		c.relax(now)
+	case c.optimistic && !c.limited && !p.endangersDeadlines(now):
+	case c.gain < 1:
+		c.limited = true
+		c.setSlots(min(float64(c.slots), wanted)) // The round may be from before the latest cut.
+	default:
+		c.limited = true
+		c.setSlots(math.Ceil(wanted))
+	}
+}
+
+func (c *controller) targetFor(unloaded time.Duration) time.Duration {
+	return scale(unloaded, targetFactor) + c.slack
+}
+
+func (c *controller) gainOf(p point) float64 {
+	if p.mostlyLate {
+		return minGain
+	}
+	// A queue delays even the fastest work. Where only some work is slow, that is more likely its nature.
+	latency := float64(p.latency) / min(p.spread, maxSpread)
+	return min(max(float64(c.target)/latency, minGain), maxGain)
+}
+
+// relax follows a round without queueing.
+func (c *controller) relax(now pressure) {
+	c.reference = point{}
+	if now.waiting > 0 || now.rejecting {
+		return
+	}
+	c.limited = false
+	c.saturatedRounds = 0
+	if !c.optimistic { // Like TCP after an idle period, do not trust a limit that is no longer in use.
+		c.setSlots(float64(min(c.slots, max(4*now.running, c.initial))))
+	}
+}
+
+// raiseTarget accepts the latency of a saturated round as normal, if a lower limit would not reduce it. So work that
+// has become slower, or a slower mix of work, is not mistaken for overload.
+func (c *controller) raiseTarget(p point, now pressure) {
+	earlier := c.reference
+	atMinimum := p.concurrency <= minLimit && c.gain < 1
+	change := p.concurrency / earlier.concurrency
+	switch {
+	case atMinimum:
+	case earlier.concurrency == 0:
+		c.reference = p
+		return
+	case change < comparable && change > 1/comparable:
+		return
+	case change < 1 && now.waiting == 0, p.elasticitySince(earlier) >= flatElasticity:
+		c.reference = p
+		return
+	}
+
+	// Other nodes may be loading the same bottleneck, so that this evidence is false. The bounds keep such errors
+	// from adding up until the target exceeds the deadline.
+	raised := min(c.targetFor(p.latency), p.budget/4)
+	if atMinimum || p.latency < p.budget/2 {
+		raised = max(raised, scale(p.latency, minRaise))
+	}
+	c.target = max(c.target, raised)
+	c.reference = p
+	c.setSlots(max(float64(c.slots), float64(now.running), earlier.concurrency))
+}
+
+// round accumulates samples. The zero value is empty.
+type round struct {
+	samples int
+	late    int
+
+	// These are sums.
+	concurrency    int
+	budget         time.Duration
+	logTook        float64 // in octaves
+	logTookSquared float64
+}
+
+func (r *round) add(s sample) {
+	r.samples++
+	if s.late {
+		r.late++
+	}
+	r.concurrency += s.concurrency
+	r.budget += min(s.budget, noBudget)
+	logTook := float64(logTime(s.took)) / octave
+	r.logTook += logTook
+	r.logTookSquared += logTook * logTook
+}
+
+func (r *round) result() point {
+	n := float64(r.samples)
+	mean := r.logTook / n
+	deviation := math.Sqrt(max(r.logTookSquared/n-mean*mean, 0))
+	return point{
+		concurrency: float64(r.concurrency) / n,
+		latency:     max(timeOf(mean*octave), 1),
+		spread:      math.Exp2(deviation),
+		uncertainty: math.Exp2(2 * deviation / math.Sqrt(n)),
+		budget:      r.budget / time.Duration(r.samples),
+		mostlyLate:  r.late*8 >= r.samples*7,
+	}
+}
+
+// point is the result of a round: one point on the curve of latency against concurrency.
+type point struct {
+	concurrency float64
+	// latency is the geometric mean, which a few slow samples hardly move.
+	latency time.Duration
+	// spread is the factor by which a sample typically differs from latency: one standard deviation.
+	spread float64
+	// uncertainty is the factor by which latency may differ from the true mean: two standard errors.
+	uncertainty float64
+	budget      time.Duration
+	mostlyLate  bool
+}
+
+// endangersDeadlines reports whether the work that starts last would need much of its time, if the latency is due
+// to queueing.
+func (p point) endangersDeadlines(now pressure) bool {
+	return scale(p.latency, max(float64(now.running+now.waiting)/p.concurrency, 1)) >= p.budget/dangerDivisor
+}
+
+// elasticitySince returns the relative change of the latency, divided by that of the concurrency.
+func (p point) elasticitySince(earlier point) float64 {
+	return math.Log(float64(p.latency)/float64(earlier.latency)) / math.Log(p.concurrency/earlier.concurrency)
+}
+
+func scale(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }

@@ -1,0 +1,334 @@
+package admission
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// BackgroundWait is the longest time for which the delivery of a message waits for a slot.
+	BackgroundWait = 10 * time.Second
+
+	// slowScheduler is the scheduling delay that means that the process has no CPU to spare. It is Go's time slice.
+	slowScheduler = 10 * time.Millisecond
+)
+
+// Memory bounds the bytes that wait in the queues of one node.
+type Memory interface {
+	// Reserve counts bytes if they fit, and reports whether it did.
+	Reserve(bytes int) bool
+	// Add counts bytes even if they do not fit. Negative ones are given back.
+	Add(bytes int)
+}
+
+// Work describes something that needs a slot.
+type Work struct {
+	Lane Lane
+	// Flow names a group, such as a kind. The flows of one lane take turns.
+	Flow string
+	// Bytes is the size of its request.
+	Bytes int
+	// Deadline is when it must be complete. Work without one waits for as long as it takes, and is never rejected.
+	Deadline time.Time
+	// MaxWait, if set, is the part of the time until Deadline that is meant for waiting.
+	MaxWait time.Duration
+}
+
+// Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
+// Create it with NewCallQueue, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
+//
+// Invariant: work waits only while all slots are taken, and no work gets a slot ahead of work that waits.
+type Queue struct {
+	// These three let work pass without mu while nothing waits. Only running changes without it.
+	running atomic.Int64
+	waiting atomic.Int64
+	limit   atomic.Int64
+
+	created time.Time
+	memory  Memory // nil: unbounded
+	// yields reports whether more important work is waiting for the same resource. It may be nil.
+	yields func() bool
+
+	mu        sync.Mutex
+	policy    policy
+	max       int // the fixed cap on the limit; 0 if there is none
+	lanes     lanes
+	bytes     int // of the waiters
+	pace      pace
+	overload  overload
+	busySince time.Duration // work has been waiting since then
+	ramping   bool          // the timer for ramp is set
+}
+
+// policy decides how many slots a Queue has. It does no I/O, and reads no clock.
+type policy interface {
+	limit() int
+	// observe reports completed work.
+	observe(s sample, now pressure)
+	// saturated reports whether more slots would not raise the throughput, so that the wait can be predicted.
+	saturated(now pressure) bool
+	// setCap tells it the fixed cap on the limit, or 0.
+	setCap(slots int)
+	// rampInterval is how often to call ramp while work waits. It is 0 if only completed work can raise the limit.
+	rampInterval() time.Duration
+	// ramp raises the limit without evidence from completed work.
+	ramp(spareCPU bool)
+}
+
+// sample describes one piece of completed work.
+type sample struct {
+	// concurrency is the number of slots that were taken once it had its own.
+	concurrency int
+	// took is how long it has held its slot, without the time for which it was idle.
+	took time.Duration
+	// budget is how much time it had left when it arrived.
+	budget time.Duration
+	// late means that it has run until about its deadline.
+	late bool
+}
+
+// pressure describes the work that wants slots.
+type pressure struct {
+	running int
+	waiting int
+	// rejecting means that work was rejected a moment ago.
+	rejecting bool
+}
+
+// noBudget is the budget of work without a deadline.
+const noBudget = 24 * time.Hour
+
+// NewCallQueue returns the queue for the calls of one method. It limits them only once they are about to miss their
+// deadlines.
+func NewCallQueue(memory Memory) *Queue { return newQueue(newController(callTuning), memory) }
+
+// NewBackgroundQueue returns the queue for the background work of one kind. It has as many slots as raise the
+// throughput. While callsWait returns true, it uses only a minimum share of them. Both arguments may be nil.
+func NewBackgroundQueue(memory Memory, callsWait func() bool) *Queue {
+	q := newQueue(newController(backgroundTuning), memory)
+	q.yields = callsWait
+	return q
+}
+
+// NewWindow returns the queue for one process of an app. A slot stands for a call that was sent, and that the
+// process has not started yet.
+func NewWindow() *Queue { return newQueue(newStartWindow(), nil) }
+
+func newQueue(p policy, memory Memory) *Queue {
+	q := &Queue{created: time.Now(), memory: memory, policy: p}
+	q.limit.Store(int64(p.limit()))
+	return q
+}
+
+// SetMax caps the number of slots, and lets the queue use that many until the latency shows queueing. 0 removes
+// the cap.
+func (q *Queue) SetMax(slots int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.max = slots
+	q.policy.setCap(slots)
+	q.dispatchLocked()
+}
+
+// Stats describes a Queue at one moment.
+type Stats struct {
+	Limit   int
+	Running int
+	Waiting int
+}
+
+// Stats returns the current state.
+func (q *Queue) Stats() Stats {
+	return Stats{Limit: int(q.limit.Load()), Running: int(q.running.Load()), Waiting: int(q.waiting.Load())}
+}
+
+// Used reports whether any work has had a slot.
+func (q *Queue) Used() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.pace.samples > 0 || q.running.Load() > 0
+}
+
+// Slot is the permission to run. Call Release or Abandon exactly once.
+type Slot struct {
+	queue       *Queue
+	concurrency int
+	began       time.Duration // since the queue was created
+	left        time.Duration // from then until the deadline
+	waited      time.Duration // before that
+}
+
+// TryAcquire takes a slot if one is free and no work waits. deadline may be zero.
+func (q *Queue) TryAcquire(deadline time.Time) (_ Slot, ok bool) {
+	if q.waiting.Load() > 0 {
+		return Slot{}, false
+	}
+	return q.take(deadline)
+}
+
+func (q *Queue) take(deadline time.Time) (_ Slot, ok bool) {
+	limit := q.limit.Load()
+	if q.yields != nil && q.yields() {
+		limit = min(limit, max(limit/yieldDivisor, minLimit))
+	}
+	for {
+		running := q.running.Load()
+		if running >= limit {
+			return Slot{}, false
+		}
+		if q.running.CompareAndSwap(running, running+1) {
+			s := Slot{queue: q, concurrency: int(running + 1), began: time.Since(q.created), left: noBudget}
+			if !deadline.IsZero() {
+				s.left = deadline.Sub(q.created) - s.began
+			}
+			return s, true
+		}
+	}
+}
+
+// Acquire blocks until the work has a slot. It fails with a *Rejection, or with the cause of ctx.
+func (q *Queue) Acquire(ctx context.Context, work Work) (Slot, error) {
+	if slot, ok := q.TryAcquire(work.Deadline); ok {
+		return slot, nil
+	}
+	w := q.Enqueue(work)
+	select {
+	case <-w.Ready():
+		return w.Result()
+	case <-ctx.Done():
+		w.Cancel()
+		return Slot{}, context.Cause(ctx)
+	}
+}
+
+// Enqueue is Acquire for a caller that waits for other events too.
+func (q *Queue) Enqueue(work Work) *Waiter {
+	w := &Waiter{queue: q, work: work, arrived: time.Since(q.created), ready: make(chan struct{})}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if !work.Deadline.IsZero() {
+		patience := q.patienceLocked(work)
+		if w.err = q.reserveLocked(w, patience); w.err != nil {
+			close(w.ready)
+			return w
+		}
+		w.startBy = w.arrived + patience
+		w.expiry = time.AfterFunc(patience, func() {
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.removeLocked(w, q.rejectionLocked("no slot became free within %v", patience.Round(time.Millisecond)))
+		})
+	}
+	q.lanes.push(w)
+	if q.waiting.Add(1) == 1 {
+		q.busySince = w.arrived
+	}
+	q.dispatchLocked() // A Release may have missed the new waiter.
+	return w
+}
+
+// removeLocked ends the wait of w, unless it has ended. With a nil error, w must have its slot.
+func (q *Queue) removeLocked(w *Waiter, err error) {
+	if !q.lanes.remove(w) {
+		return
+	}
+	q.waiting.Add(-1)
+	if w.expiry != nil {
+		w.expiry.Stop()
+	}
+	if w.bytes > 0 {
+		q.bytes -= w.bytes
+		q.memory.Add(-w.bytes)
+	}
+	w.err = err
+	close(w.ready)
+}
+
+// dispatchLocked applies the policy's limit, and gives the free slots to waiters.
+func (q *Queue) dispatchLocked() {
+	limit := q.policy.limit()
+	if q.max > 0 {
+		limit = min(limit, q.max)
+	}
+	if int64(limit) != q.limit.Load() {
+		q.limit.Store(int64(limit))
+	}
+
+	for q.waiting.Load() > 0 {
+		w := q.lanes.next()
+		slot, ok := q.take(w.work.Deadline)
+		if !ok {
+			q.scheduleRampLocked()
+			return
+		}
+		w.slot = slot
+		w.slot.waited = slot.began - w.arrived
+		q.lanes.served(w)
+		q.removeLocked(w, nil)
+	}
+}
+
+// scheduleRampLocked raises the limit soon, if the policy wants that. Handlers that compute hold up the scheduler,
+// and more of them would starve the node's own goroutines. So it tells the policy whether its turn came promptly.
+func (q *Queue) scheduleRampLocked() {
+	interval := q.policy.rampInterval()
+	if q.ramping || interval == 0 {
+		return
+	}
+	q.ramping = true
+	due := time.Now().Add(interval)
+	time.AfterFunc(interval, func() {
+		runtime.Gosched() // A timer's goroutine overtakes those that are runnable.
+		spareCPU := time.Since(due) < slowScheduler
+
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.ramping = false
+		if q.waiting.Load() > 0 && q.policy.rampInterval() > 0 {
+			q.policy.ramp(spareCPU)
+		}
+		q.dispatchLocked()
+	})
+}
+
+// Release frees the slot of work that has run. idle is the part of that time for which it has used nothing that the
+// slots protect, such as a wait for its entity's turn.
+func (s Slot) Release(idle time.Duration) {
+	q := s.queue
+	now := time.Since(q.created)
+	held := now - s.began
+	q.running.Add(-1)
+	if q.waiting.Load() > 0 {
+		q.mu.Lock()
+	} else if !q.mu.TryLock() {
+		return // One sample is not worth contention.
+	}
+	defer q.mu.Unlock()
+
+	q.pace.observe(held, s.concurrency)
+	q.policy.observe(sample{
+		concurrency: s.concurrency,
+		took:        held - idle,
+		budget:      s.waited + s.left,
+		late:        held-idle >= s.left-s.left/10,
+	}, q.pressureLocked(now))
+	q.dispatchLocked()
+	if q.waiting.Load() > 0 {
+		q.shedLocked(now)
+	}
+}
+
+// Abandon frees the slot of work that has not run, so that its duration means nothing.
+func (s Slot) Abandon() {
+	q := s.queue
+	q.running.Add(-1)
+	if q.waiting.Load() > 0 {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.dispatchLocked()
+	}
+}

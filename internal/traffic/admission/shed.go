@@ -1,0 +1,116 @@
+package admission
+
+import (
+	"fmt"
+	"time"
+)
+
+const (
+	// waiterBytes is about the memory of a waiting goroutine, which is counted in addition to Work.Bytes.
+	waiterBytes = 8 << 10
+	// guaranteedBytes may wait in a queue even if other queues have used up the Memory.
+	guaranteedBytes = 256 << 10
+	// minBackgroundWaiters may wait for background slots, however few of those there are.
+	minBackgroundWaiters = 64
+
+	// minBacklog is how long work must have been waiting before the queue trusts its prediction.
+	minBacklog = 250 * time.Millisecond
+
+	// The bounds of Rejection.RetryAfter.
+	minRetryAfter = 100 * time.Millisecond
+	maxRetryAfter = 5 * time.Second
+)
+
+// Rejection is the error for work that has not started, because it could not have finished in time or did not fit
+// into the queue.
+type Rejection struct {
+	Reason string
+	// RetryAfter is when the queue expects to have room.
+	RetryAfter time.Duration
+}
+
+// Error implements error.
+func (r *Rejection) Error() string { return r.Reason }
+
+// patienceLocked returns how long work can wait, and still expect to finish by its deadline.
+func (q *Queue) patienceLocked(work Work) time.Duration {
+	if work.MaxWait > 0 {
+		return work.MaxWait
+	}
+	left := time.Until(work.Deadline)
+	needed := min(max(2*q.pace.hold(q.Stats().Limit), left/10), left*9/10)
+	return left - needed
+}
+
+// reserveLocked counts the memory of a new waiter, or returns why it must not wait.
+func (q *Queue) reserveLocked(w *Waiter, patience time.Duration) error {
+	stats := q.Stats()
+	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
+	if q.overload.sustained(w.arrived) {
+		patience /= 2
+	}
+	if err := q.checkWaitLocked(w.work, w.arrived, patience); err != nil {
+		return err
+	}
+	if w.work.MaxWait > 0 && stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters) {
+		return q.rejectionLocked("%d others wait for its %d slots", stats.Waiting, stats.Limit)
+	}
+
+	bytes := w.work.Bytes + waiterBytes
+	switch {
+	case q.memory == nil:
+		return nil
+	case q.bytes+bytes <= guaranteedBytes:
+		q.memory.Add(bytes)
+	case !q.memory.Reserve(bytes):
+		return q.rejectionLocked("the calls that wait for a slot have used up their share of the memory limit")
+	}
+	w.bytes = bytes
+	q.bytes += bytes
+	return nil
+}
+
+// checkWaitLocked returns a *Rejection if work at the end of its flow would wait for longer than patience.
+func (q *Queue) checkWaitLocked(work Work, now, patience time.Duration) error {
+	stats := q.Stats()
+	pressure := q.pressureLocked(now)
+	// After a stall, the latencies look like those of an overload, but nothing has to wait for long.
+	backlogged := pressure.rejecting || stats.Waiting > 0 && now-q.busySince >= minBacklog
+	saturated := stats.Limit == q.max || q.policy.saturated(pressure)
+	if !backlogged || !saturated {
+		return nil
+	}
+	ahead := q.lanes.ahead(work) + stats.Running - stats.Limit + 1
+	if wait := q.pace.timeFor(ahead, stats.Limit); wait > patience {
+		return q.rejectionLocked("it would wait about %v for a slot, and miss its deadline", wait.Round(time.Millisecond))
+	}
+	return nil
+}
+
+// shedLocked rejects the waiters that have arrived before the queue knew that they would be late.
+func (q *Queue) shedLocked(now time.Duration) {
+	for _, w := range q.lanes.tails() {
+		for w != nil && w.expiry != nil {
+			// The margin keeps the noise of the prediction from rejecting what it has just admitted.
+			err := q.checkWaitLocked(w.work, now, (w.startBy-now)*5/4)
+			if err == nil {
+				break
+			}
+			previous := w.previous()
+			q.removeLocked(w, err)
+			w = previous
+		}
+	}
+}
+
+func (q *Queue) pressureLocked(now time.Duration) pressure {
+	return pressure{running: int(q.running.Load()), waiting: int(q.waiting.Load()), rejecting: q.overload.recent(now)}
+}
+
+// rejectionLocked asks for a retry once a quarter of the waiting work is done.
+func (q *Queue) rejectionLocked(format string, args ...any) error {
+	q.overload.rejected(time.Since(q.created))
+	stats := q.Stats()
+	delay := q.pace.timeFor(stats.Waiting/4+1, stats.Limit)
+	return &Rejection{Reason: fmt.Sprintf(format, args...), RetryAfter: min(max(delay, minRetryAfter), maxRetryAfter)}
+}
