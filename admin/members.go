@@ -54,7 +54,7 @@ type (
 type AppStatus struct {
 	Healthy  bool   `json:"healthy"`
 	Reason   string `json:"reason,omitempty"` // such as "the app exited with status 1"
-	Restarts uint64 `json:"restarts"`         // how often the app exited and had to be restarted
+	Restarts uint64 `json:"restarts"`         // how often the app exited or hung, and had to be restarted
 	// Processes counts the processes of the app that are connected. It is 0 for an app without an SDK.
 	Processes int `json:"processes,omitempty"`
 }

@@ -66,7 +66,7 @@ func New[S any](name string, opts ...Option) Kind[S] {
 	moves := &k.cfg.Memory
 	k.require(!cfg.Durable || moves.Merge == nil && !moves.Takeovers && moves.InterruptAfter == 0,
 		"Merge, Takeovers and InterruptAfter need InMemory, because a durable kind has no handoff")
-	k.require(min(cfg.Expire, cfg.Idle, moves.InterruptAfter) >= 0 && min(cfg.MaxQueued, cfg.MaxEntities) >= 0, "an option has a negative value")
+	k.require(min(cfg.Expire, cfg.Idle, moves.InterruptAfter) >= 0 && min(cfg.MaxQueued, cfg.MaxEntities, cfg.Concurrency) >= 0, "an option has a negative value")
 	return Kind[S]{k}
 }
 
@@ -88,6 +88,11 @@ func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } 
 // its next call; the default is 10 minutes. An in-memory entity loses its state, but is not
 // evicted while it has a timer, including that of Expire; the default is never.
 func Idle(d time.Duration) Option { return func(k *kind) { k.cfg.Idle = d } }
+
+// Concurrency caps how many messages and timers of the kind run on one node at once. The others wait, which uses
+// neither an attempt nor their timeout. Calls do not count. Without it, the node runs as many as raise the throughput.
+// Set it if a dependency rejects excess requests, instead of slowing down.
+func Concurrency(handlers int) Option { return func(k *kind) { k.cfg.Concurrency = handlers } }
 
 // Mailbox sets how many calls may be queued for one entity. Further calls fail with
 // ResourceExhausted. The default is 1,000.

@@ -28,6 +28,7 @@ func envOf(n *node.Node) runtime.Env {
 		Wall:               inside.Hooks.Wall,
 		InterceptStep:      inside.InterceptStep,
 		HandleService:      inside.HandleService,
+		SetConcurrency:     inside.SetConcurrency,
 		ResetService:       inside.ResetService,
 		ReportTransactions: inside.ReportTransactions,
 	}

@@ -58,7 +58,9 @@ func TestGoodputUnderOverload(t *testing.T) {
 					if goodput < 0.8 {
 						t.Errorf("goodput is %.0f %% of the capacity; want at least 80 %%", 100*goodput)
 					}
-					if shed := int64(metric(c.Node(0), "_shed_total")); shed < failed*9/10 || shed > failed || shed == 0 {
+					// The caller retries a call that was shed, within its budget.
+					attempts := failed + int64(c.Node(tc.from).Stats()["retries"])
+					if shed := int64(metric(c.Node(0), "entities_shed_total")); shed < failed*9/10 || shed > attempts || shed == 0 {
 						t.Errorf("%d calls failed, and %d are counted", failed, shed)
 					}
 					if lines := strings.Count(h.log.String(), "overloaded entity rejected a call"); lines < 1 || lines > 5 {
@@ -103,7 +105,6 @@ func TestHotKeyDoesNotStarveOthers(t *testing.T) {
 		h := newHarness(t)
 		h.pause = handlerTime
 		cfg := h.simulation(2)
-		cfg.Node = func(_ int, cfg *node.Config) { cfg.Limits.Admission.Adaptive = true }
 		sim.Test(t, cfg, func(t *testing.T, c *sim.Cluster) {
 			keys := h.fundedKeys(t, c.Node(0), 41)
 			var hot sync.WaitGroup

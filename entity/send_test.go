@@ -162,7 +162,6 @@ func TestDroppedSendsAreCounted(t *testing.T) {
 		"full mailbox": {reason: "calls wait for account", kind: []entity.Option{entity.Mailbox(10)}, local: true},
 		"deadline":     {reason: "deadline", local: true},
 		"interceptor":  {reason: "refused by an interceptor", config: func(c *node.Config) { c.Interceptors.Server = []rpc.ServerInterceptor{refuse} }, local: true},
-		"admission":    {reason: "at its concurrency limit", config: func(c *node.Config) { c.Limits.Admission = node.Admission{Adaptive: true, Min: 1, Max: 1} }, local: true},
 		"transport":    {reason: "too many calls", config: func(c *node.Config) { c.Limits.Transport.MaxCalls = 10 }},
 		"move":         {leave: true},
 	} {

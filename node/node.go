@@ -113,7 +113,8 @@ func New(cfg Config) (*Node, error) {
 		Routing: n.router, Metrics: metrics.NewRegistry(n.collect, n.guard.RunUntil, n.log), Hooks: sim.Hooks,
 		MaxBody: n.router.Endpoint.Limits().MaxBody, Lifetime: n.ctx, Zone: cfg.Zone, Timeout: cmp.Or(cfg.Calls.Timeout, caller.DefaultTimeout),
 		HandleService: n.server.HandleAll, ResetService: n.server.ResetService, InterceptStep: cfg.Interceptors.Step,
-		Policy: n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
+		SetConcurrency: n.server.SetConcurrency,
+		Policy:         n.server.Policy, Budget: n.budget, HotKeys: &n.stats.HotKeys, CountProxied: n.stats.CountProxied, ReportTransactions: n.stats.ReportTransactions,
 	}
 	builtin.Register(n.ctx, builtin.Config{
 		Name: cfg.Name, Cluster: cfg.Cluster, Boot: n.boot, Router: n.router, Server: n.server, Handoffs: &n.handoffs,
@@ -161,6 +162,7 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		Announce:      n.announcer.AddService,
+		Memory:        n.memory.Account(membudget.Calls),
 		GatewayLimits: mprpc.Limits{MaxMessage: limits.Transport.MaxBody, MaxCalls: min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls)},
 	})
 	n.caller = caller.New(n.ctx, n.router, caller.Config{

@@ -42,6 +42,8 @@ function noteInterruption(ctx, message) {
   console.error(message);
 }
 
+let blocked = 0;
+
 const probe = entity("probe", {
   state: { value: null },
   storage: process.env.STORAGE,
@@ -87,6 +89,10 @@ const probe = entity("probe", {
       yield* chunks;
       if (status) throw new EntityError(status, "refused");
       return chunks.length;
+    },
+    Block(_ctx, milliseconds) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
+      return ++blocked;
     },
     Hang: (ctx) => sleep(60_000, null, { signal: ctx.signal }),
     async Wait(ctx, label = "") {

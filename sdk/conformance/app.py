@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime
+import itertools
 import math
 import os
 import sys
@@ -131,6 +132,15 @@ def stream(ctx, request):
 def hang(ctx):
     while not ctx.cancelled:
         time.sleep(0.01)
+
+
+blocked = itertools.count(1)
+
+
+@probe.method("Block")
+async def block(ctx, milliseconds):
+    time.sleep(milliseconds / 1000)
+    return next(blocked)
 
 
 @probe.method("Wait", timeout="1m")

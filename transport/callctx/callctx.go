@@ -31,6 +31,16 @@ type Context struct {
 // time means no deadline.
 func (c *Context) SetDeadline(deadline time.Time) { c.deadline = deadline }
 
+// Shorten moves the deadline to an earlier time. Only one goroutine may have used the context so far.
+func (c *Context) Shorten(deadline time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deadline = deadline
+	if c.timer != nil && c.err == nil {
+		c.timer.Reset(time.Until(deadline))
+	}
+}
+
 func (c *Context) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
 
 // Value implements context.Context. The transport stores no values.

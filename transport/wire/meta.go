@@ -34,6 +34,7 @@ const (
 	keyHTTPStatus  = 24 // on failed replies: the status for an HTTP caller, unless it follows from the code
 	keySession     = 25 // the connection of the original caller, a space, and its claims
 	keyPublic      = 26 // on failed replies: 1 if end users may see the message and the detail
+	keyOrigin      = 27 // why a member makes the call, unless it is an ordinary one; see Origin
 )
 
 // NoPartition in Meta.Partition means that the call has no key.
@@ -52,6 +53,17 @@ const (
 	ServedByFallback Takeover = 1 // the receiver served it, because the higher-ranked owners are down
 	Relayed          Takeover = 2 // the receiver relayed it to a higher-ranked owner, which replied
 	Spilled          Takeover = 3 // the receiver served it for an owner that is above its load bound
+)
+
+// Origin says why a member makes a call, which decides how it waits for a slot at its server.
+type Origin uint8
+
+// The values of Origin.
+const (
+	Ordinary   Origin = 0
+	Background Origin = 1 // it delivers a message or a timer, so ordinary calls go first
+	Nested     Origin = 2 // a handler that holds a slot waits for it, so it needs none
+	Follower   Origin = 3 // like Background, but it shares the slot of the message before it
 )
 
 // Caller is a bit set that marks a call as forwarded by a member and describes the original caller.
@@ -96,6 +108,7 @@ type Meta struct {
 	Length      uint64 // length of a body that follows in data frames, in bytes; 0 if the body is in this frame
 	Encoding    uint8  // of the body; 0 for none
 	Priority    uint8
+	Origin      Origin
 	Takeover    Takeover
 	Caller      Caller // 0 if the sender calls for itself
 	Pushback    uint32 // milliseconds to wait before a retry; 0 if not set
@@ -160,6 +173,7 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number(keyLength, length)
 	number(keyEncoding, uint64(m.Encoding))
 	number(keyPriority, uint64(m.Priority))
+	number(keyOrigin, uint64(m.Origin))
 	number(keyTakeover, uint64(m.Takeover))
 	number(keyPushback, uint64(m.Pushback))
 	number(keyLoad, uint64(m.Load))
@@ -246,6 +260,8 @@ func (c *cursor) metaField(m *Meta) {
 		m.Encoding = c.uint8()
 	case keyPriority:
 		m.Priority = c.uint8()
+	case keyOrigin:
+		m.Origin = Origin(c.uint8())
 	case keyTakeover:
 		m.Takeover = Takeover(c.uint8())
 	case keyPushback:

@@ -208,7 +208,7 @@ func (e *example) set(name, value string) (err error) {
 	}
 	small := map[string]*uint8{
 		"hops": &m.Hops, "attempt": &m.Attempt, "encoding": &m.Encoding, "priority": &m.Priority,
-		"takeover": (*uint8)(&m.Takeover), "caller": (*uint8)(&m.Caller),
+		"takeover": (*uint8)(&m.Takeover), "caller": (*uint8)(&m.Caller), "origin": (*uint8)(&m.Origin),
 	}
 	medium := map[string]*uint32{"pushback": &m.Pushback, "load": &m.Load}
 	texts := map[string]*string{"cluster": &e.hello.Cluster, "name": &e.hello.Name, "to": &e.hello.To}

@@ -7,13 +7,19 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // UseMailboxes declares that h queues calls by key. The node then delivers each sender's one-way
 // calls to a key in order, and refuses calls that an entity's handler makes. Call it before h is
 // registered.
 func UseMailboxes(h *rpc.Handler) { rpcstate.OfHandler(h).Mailbox = true }
+
+// UseQueue makes the calls of h wait for a slot if their concurrency would make them miss their deadlines, unless
+// the method is rpc.Unlimited. Call it before h is registered.
+func UseQueue(h *rpc.Handler) { rpcstate.OfHandler(h).Queue = true }
 
 // Deduplicate declares that h deduplicates calls by their id, so that callers may retry them. Ids
 // expire on storeClock. Call it before h is registered.
@@ -44,20 +50,30 @@ func (c Call) Refused() bool { return c.state.Refused() }
 // Relayed reports whether this node serves the call for its key's owner; see outbound.Relay.
 func (c Call) Relayed() bool { return c.state.Relayed }
 
-// MarkWaiting records that the call waits behind others. The sender's next call may proceed, and this
-// one no longer counts for adaptive admission.
-func (c Call) MarkWaiting() {
+// MarkOrdered records that the call has its place among those of its key: it has the turn, or waits for it.
+// The sender's next call may proceed.
+func (c Call) MarkOrdered() {
 	if q := c.state.Queued; q != nil {
-		q.Waiting()
+		q.Ordered()
 	}
 }
 
-// MarkRunning records that the call has acquired its key, with or without waiting. The sender's next
-// call may proceed.
-func (c Call) MarkRunning() {
-	if q := c.state.Queued; q != nil {
-		q.Running()
+// MarkShed records that the call fails for overload, and that none of the application's code has run for it. Its
+// caller then learns that it was not executed.
+func (c Call) MarkShed() { c.state.Shed = true }
+
+// Shed reports whether MarkShed was called.
+func (c Call) Shed() bool { return c.state.Shed }
+
+// Lane returns where the call waits for a resource that it shares with others.
+func (c Call) Lane(priority rpc.Priority) admission.Lane {
+	switch c.state.Origin {
+	case wire.Background, wire.Follower:
+		return admission.BackgroundLane
+	case wire.Nested:
+		return admission.NestedLane
 	}
+	return admission.LaneOf(admission.Priority(priority))
 }
 
 // MarkExecuted records that the call has an outcome. A one-way call that fails without one counts as

@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/calltrace"
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Deduplicated declares that the method's handlers deduplicate calls; see inbound.Deduplicate. Its
@@ -50,6 +51,14 @@ func Observer(call *rpc.Call) calltrace.Observer { return rpcstate.OfCall(call).
 // ReportLoss makes the call record in loss whether its connection broke and its server exited. The
 // call is then not retried after that, even if its method is idempotent.
 func ReportLoss(call *rpc.Call, loss *calltrace.Loss) { rpcstate.OfCall(call).Loss = loss }
+
+// Background marks a call that delivers a message or a timer. It needs one of its service's background slots at its
+// server, and may wait for that for admission.BackgroundWait. Add that time to its timeout: the server takes off what
+// the call has not used. Without a slot, it fails with ResourceExhausted and a retry delay, as not executed.
+func Background(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Background }
+
+// Follower marks a call that delivers a message behind that of a Background call, and so shares its slot.
+func Follower(call *rpc.Call) { rpcstate.OfCall(call).Origin = wire.Follower }
 
 // Relay marks a call that this node makes to itself, to serve Dest.Key for that key's owner. peer
 // is the handler's Info.Peer. The call skips the client interceptors, which have run at its origin.

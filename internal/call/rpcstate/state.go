@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/call/calltrace"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // CallState is the client-side state of an rpc.Call. It records whether the call may have been
@@ -22,6 +23,8 @@ type CallState struct {
 	Independent bool
 	// PlusLatency is set by outbound.PlusLatency.
 	PlusLatency bool
+	// Origin is set by outbound.Background. Otherwise the node derives it.
+	Origin wire.Origin
 	// Loss is set by the delivery of a message, which counts crashes in the store. The call is then not
 	// retried after its connection broke, even if the method is idempotent.
 	Loss *calltrace.Loss
@@ -116,6 +119,12 @@ type InfoState struct {
 	// Consumed means that the handler has completed the stored message that the call delivers.
 	Consumed bool
 	Relayed  bool // see CallState.RelayedPeer
+	// Origin is why the call was made.
+	Origin wire.Origin
+	// HoldsSlot means that the call has a slot of an admission queue, or runs on behalf of one that has.
+	HoldsSlot bool
+	// Shed means that the call has failed for overload, before any of the application's code has run.
+	Shed bool
 
 	refused     bool
 	keyBorrowed bool // key points into a buffer that is reused after the call

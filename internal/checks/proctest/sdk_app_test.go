@@ -71,10 +71,7 @@ func (n *scriptedNode) play(t *testing.T, lines ...string) {
 			_, err := fmt.Fprintln(n.conn, completeCall(t, rest))
 			must(t, err)
 		case ">":
-			want := decodeExact[object](t, []byte(rest))
-			if got := n.read(t, rest); len(got) != len(want) || !hasMembers(want, got) || hasData(got) != hasData(want) {
-				t.Fatalf("got  %.500s\nwant %.500s", encodeJSON(got), rest)
-			}
+			n.expect(t, strings.Split(rest, " | "))
 		case "repeat":
 			count, repeated, _ := strings.Cut(rest, " ")
 			for i := range decodeExact[int](t, []byte(count)) {
@@ -85,7 +82,7 @@ func (n *scriptedNode) play(t *testing.T, lines ...string) {
 		case "accept":
 			n.accept(t)
 		case "welcome":
-			n.play(t, `< {"welcome":{"protocol":1,"node":"n1"}}`)
+			n.play(t, `< {"welcome":{"protocol":2,"node":"n1"}}`)
 		case "disconnect":
 			if n.conn != nil {
 				_ = n.conn.Close()
@@ -101,6 +98,23 @@ func (n *scriptedNode) play(t *testing.T, lines ...string) {
 			n.app = nil
 		default:
 			t.Fatalf("invalid line %q", line)
+		}
+	}
+}
+
+// expect reads the wanted lines, in any order. Whether a call is reported as started depends on timing, so it skips
+// such lines unless one is wanted.
+func (n *scriptedNode) expect(t *testing.T, wanted []string) {
+	for len(wanted) > 0 {
+		got := n.read(t, wanted[0])
+		i := slices.IndexFunc(wanted, func(text string) bool {
+			want := decodeExact[object](t, []byte(text))
+			return len(got) == len(want) && hasMembers(want, got) && hasData(got) == hasData(want)
+		})
+		if i >= 0 {
+			wanted = slices.Delete(wanted, i, i+1)
+		} else if got["started"] == nil {
+			t.Fatalf("got  %.500s\nwant %.500s", encodeJSON(got), wanted)
 		}
 	}
 }
@@ -144,7 +158,7 @@ func (n *scriptedNode) accept(t *testing.T) {
 		`"name":"probe","schema":2,"storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
 		`"name":"shelf","schema":2,"storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
 		`{"expire":"1h","name":"script","workflow":{"concurrency":50}}`,
-		`"name":"note","schema":1,"storage":"memory"}],"protocol":1,"secret":"` + appSecret + `","worker":3}}`,
+		`"name":"note","schema":1,"storage":"memory"}],"protocol":2,"secret":"` + appSecret + `","worker":3}}`,
 	} {
 		if !strings.Contains(hello, want) {
 			t.Fatalf("the hello lacks %s: %s", want, hello)

@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
-	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
@@ -28,6 +28,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -86,7 +87,13 @@ func (h *Host) Serve(declared appproto.Kind, app appproto.App) (err error) {
 	if err := entityrpc.CheckKind(declared.Name); err != nil {
 		return err
 	}
-	declaration := runtime.Declaration{Schema: declared.Schema, Expire: declared.Expire, Methods: declared.Methods, Indexes: declared.Indexes}
+	declaration := runtime.Declaration{
+		Schema:      declared.Schema,
+		Expire:      declared.Expire,
+		Methods:     declared.Methods,
+		Indexes:     declared.Indexes,
+		Concurrency: declared.Concurrency,
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if declared.Workflow != nil {
@@ -136,10 +143,6 @@ func (k *kind) method(spec *rpc.Spec) *runtime.Method {
 	k.host.mu.Lock() // waits for Serve to set k.Kind
 	defer k.host.mu.Unlock()
 	declared := k.find(spec.Name())
-	// Admission control would mistake a slow method for overload.
-	if declared.Timeout > node.DefaultCallTimeout {
-		spec, _ = dispatch.Untyped(spec.Name(), rpc.Unlimited()) // the name is valid
-	}
 	m := &runtime.Method{Spec: spec, Query: declared.Query, NewReply: func() any { return new([]byte) }, Handle: k.handle, Participants: declared.Participants, KeysOf: keysOf}
 	if err := appproto.CheckMethod(k.name, spec.Name()[len(k.name)+1:]); err != nil {
 		m.Handle = func(*runtime.Run, any) (any, error) { return nil, rpc.Errorf(rpc.Unimplemented, "%v", err) }
@@ -160,6 +163,7 @@ func (k *kind) handleIn(process appproto.Process, r *runtime.Run, request any) (
 	req := &appproto.Request{
 		Method: info.Method, Key: r.Key(), CallID: r.CallID(), Caller: info.Caller, Metadata: info.Metadata,
 		Schema: r.State().Schema, Cache: r.Cache(), Run: run{r, k.host}, Process: process,
+		Lane: inbound.Of(info).Lane(info.Priority),
 	}
 	if !utf8.ValidString(req.Key) {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "the key %.128q is not UTF-8, so the app that serves %s cannot receive it", req.Key, k.name)
@@ -203,17 +207,22 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 	ctx, cancel := context.WithTimeout(r, timeout)
 	defer cancel()
 	for {
+		began := time.Now()
 		resp, err := k.app.Invoke(ctx, req)
 		down := err == appproto.ErrRetry
 		canceled := err != nil && r.Err() == context.Canceled
+		rejection, busy := err.(*admission.Rejection)
 		switch {
 		case err == nil:
 			return resp, nil
+		case busy:
+			return nil, r.Shed(rejection)
 		case r.Streamed() && down:
 			return nil, r.Abort("the app exited or closed the connection")
 		case r.Streamed() && canceled:
 			return nil, r.Abort("the key moved or the caller disconnected")
 		case down && k.Owns(r.Info().Partition) && pause.For(ctx, pollInterval):
+			inbound.Of(r.Info()).AddWaited(time.Since(began)) // A restart is no sign of overload.
 			continue
 		case canceled:
 			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "%s was canceled, because its key moved or its caller disconnected", req.Method))

@@ -9,12 +9,18 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 // indexState asks the app for the index entries of a state, outside any call.
 func (k *kind) indexState(ctx context.Context, key string, s backend.Snapshot) (_ []store.IndexEntry, err error) {
 	req := &appproto.Request{Method: k.name + "." + entityrpc.IndexName, Key: key, Caller: *k.host.identity(), Schema: s.Schema, Run: indexRun(s.Version)}
+	req.Lane = admission.BackgroundLane
+	if _, duringCall := rpc.InfoFrom(ctx); duringCall {
+		req.Lane = admission.NestedLane
+	}
 	req.CallID = callid.Digest(req.Method, key, strconv.FormatUint(uint64(s.Version), 10))
 	if req.State, err = jsonOf(s.Data); err != nil {
 		return nil, err

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/entities/runtime"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -76,6 +79,7 @@ type invalidReply struct{ error }
 func (i *instance) call(ctx context.Context, method string, req *appproto.Request, request, reply any) error {
 	req.Method = i.workflow + "." + method
 	req.Key = i.key
+	req.Lane = admission.BackgroundLane
 	req.CallID = i.id
 	req.Caller = *i.host.identity()
 	req.State = []byte("null")
@@ -87,6 +91,10 @@ func (i *instance) call(ctx context.Context, method string, req *appproto.Reques
 		return err
 	}
 	resp, err := i.app.Invoke(ctx, req)
+	if rejection, busy := err.(*admission.Rejection); busy {
+		pause.For(ctx, min(rejection.RetryAfter, runtime.TimeLeft(ctx)/2))
+		return engine.ErrBusy
+	}
 	switch fault, _ := errors.AsType[*appproto.Fault](err); {
 	case err == appproto.ErrRetry, err == nil && len(resp.Reply) == 0:
 		return engine.ErrLost

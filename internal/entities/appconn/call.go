@@ -16,18 +16,19 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // A call may send a request while its unanswered ones are below both limits.
 const (
-	windowRequests = 64
-	windowBytes    = 1 << 20
+	maxRequests     = 64
+	maxRequestBytes = 1 << 20
 )
 
 // call is one run of a handler on a connection.
 //
-// Invariant: inbox holds at most a window of requests, and a result.
+// Invariant: inbox holds at most the allowed requests, and a result.
 type call struct {
 	conn *conn
 	id   uint64
@@ -52,6 +53,9 @@ type call struct {
 	// requests counts the app's unanswered requests, and bytes is their size.
 	requests int
 	bytes    int
+	// slot is its place in the connection's window, while inWindow is set: until the app has started it.
+	slot     admission.Slot
+	inWindow bool
 	// finished means that the app has sent its result.
 	finished bool
 }
@@ -82,10 +86,9 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 		fail: fail,
 		wake: make(chan struct{}, 1),
 	}
-	participant := req.Process != nil
-	if !c.begin(call, participant) {
+	if err := c.begin(ctx, call, req); err != nil {
 		fail(nil)
-		return nil, appproto.ErrRetry
+		return nil, err
 	}
 	defer c.end(call)
 
@@ -113,19 +116,61 @@ func (c *conn) invoke(ctx context.Context, req *appproto.Request) (*appproto.Res
 	}
 }
 
-// begin gives a call its id, unless the connection takes no more calls. It always accepts the call of a participant,
-// because that belongs to a call that it has accepted earlier.
-func (c *conn) begin(call *call, participant bool) bool {
+// begin waits for room in the window, and gives the call its id, unless the connection takes no more calls. The call of
+// a participant always begins at once, because it belongs to a call that the app has started.
+func (c *conn) begin(ctx context.Context, call *call, req *appproto.Request) (err error) {
+	participant := req.Process != nil
+	if !participant {
+		if call.slot, err = c.awaitWindow(ctx, req); err != nil {
+			return err
+		}
+		call.inWindow = true
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.retired.Load() && !participant {
-		return false
+	if !participant && !c.available() {
+		call.slot.Abandon()
+		return appproto.ErrRetry
 	}
 	c.pingLocked(busyPing)
 	call.id = c.lastID.Add(1)
 	c.calls[call.id] = call
 	c.out.shared.Store(len(c.calls) > 1)
-	return true
+	return nil
+}
+
+// awaitWindow blocks while the process has enough calls that it has not started. It fails with an
+// *admission.Rejection if the call would start too late, and with appproto.ErrRetry if the process stops responding.
+func (c *conn) awaitWindow(ctx context.Context, req *appproto.Request) (admission.Slot, error) {
+	deadline, _ := ctx.Deadline()
+	if slot, ok := c.window.TryAcquire(deadline); ok {
+		return slot, nil
+	}
+
+	c.mu.Lock()
+	blocked := c.blocked
+	c.mu.Unlock()
+	waiter := c.window.Enqueue(admission.Work{Lane: req.Lane, Flow: req.Method, Deadline: deadline})
+	err := appproto.ErrRetry
+	select {
+	case <-waiter.Ready():
+		return waiter.Result()
+	case <-blocked:
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	waiter.Cancel()
+	return admission.Slot{}, err
+}
+
+// leaveWindowLocked makes room for another call, because this one has started or ended.
+func (c *call) leaveWindowLocked() {
+	if c.inWindow {
+		c.inWindow = false
+		c.slot.Release(0)
+	}
 }
 
 // end removes a call, and cancels it unless the app has finished it.
@@ -135,6 +180,7 @@ func (c *conn) end(call *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.calls, call.id)
+	call.leaveWindowLocked()
 	if !call.finished {
 		c.canceled[call.id] = time.Now()
 		c.out.dropLarge(call.id)
@@ -143,12 +189,12 @@ func (c *conn) end(call *call) {
 	c.closeIfDrainedLocked()
 }
 
-// receiveLocked adds a line to the inbox. It fails the call instead if tooLong is set, or the line exceeds the window.
+// receiveLocked adds a line to the inbox. It fails the call instead if tooLong is set, or the call has too many requests.
 func (c *call) receiveLocked(line []byte, final bool, tooLong error) {
+	c.leaveWindowLocked()
 	c.finished = final
 	if !final {
-		windowFull := c.requests >= windowRequests || c.bytes >= windowBytes
-		if windowFull {
+		if c.requests >= maxRequests || c.bytes >= maxRequestBytes {
 			violation := c.conn.violation(tooManyRequests,
 				"a request while %d with %d bytes are unanswered", c.requests, c.bytes)
 			c.fail(appproto.Invalidf("a line", "%v", violation))
@@ -165,7 +211,7 @@ func (c *call) receiveLocked(line []byte, final bool, tooLong error) {
 	pause.Wake(c.wake)
 }
 
-// sizeOf returns a line's share of the window, which excludes its newline.
+// sizeOf returns what a line counts towards maxRequestBytes, which excludes its newline.
 func sizeOf(line []byte) int { return len(line) - 1 }
 
 // take empties the inbox.
@@ -232,7 +278,7 @@ func (c *call) startQuery(ctx context.Context, query *appproto.Message, seq uint
 	})
 }
 
-// answer frees a request's share of the window, and sends its answer. member is empty, or starts with a comma.
+// answer frees a request's share of the limits, and sends its answer. member is empty, or starts with a comma.
 func (c *call) answer(ctx context.Context, seq uint64, size int, member string) {
 	line := callLine{call: c.id, text: fmt.Appendf(nil, `{"id":%d,"seq":%d%s}`+"\n", c.id, seq, member)}
 	for ctx.Err() == nil && !c.tryAnswer(line, size) {

@@ -2,20 +2,18 @@ package appconn
 
 import (
 	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"maps"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 )
 
 const (
@@ -40,6 +38,8 @@ type conn struct {
 	socket net.Conn
 	in     *bufio.Reader
 	out    writer
+	// window limits the calls that are sent and not started.
+	window *admission.Queue
 	// ctx is done once the connection closes, and close gives it its cause.
 	ctx   context.Context
 	close context.CancelCauseFunc
@@ -68,6 +68,8 @@ type conn struct {
 	// replacing means that Config.Replace was called.
 	replacing bool
 	liveness  liveness
+	// blocked is closed and replaced at each tick that finds the process blocked.
+	blocked chan struct{}
 }
 
 func newConn(p *Pool, socket net.Conn) *conn {
@@ -76,6 +78,8 @@ func newConn(p *Pool, socket net.Conn) *conn {
 		socket:   socket,
 		in:       bufio.NewReaderSize(socket, readBufferBytes),
 		out:      writer{wake: make(chan struct{}, 1)},
+		window:   admission.NewWindow(),
+		blocked:  make(chan struct{}),
 		calls:    map[uint64]*call{},
 		canceled: map[uint64]time.Time{},
 	}
@@ -183,6 +187,8 @@ func (c *conn) tick() {
 
 // failStuckCallsLocked fails the calls that must not wait for a process that is blocked or hung.
 func (c *conn) failStuckCallsLocked(verdict health) {
+	close(c.blocked)
+	c.blocked = make(chan struct{})
 	for id, call := range c.calls {
 		if call.finished {
 			continue
@@ -233,109 +239,4 @@ func (c *conn) runsCallUpTo(last uint64) bool {
 		}
 	}
 	return false
-}
-
-var errTooLong = errors.New("the line is too long")
-
-// readLine returns a copy of the next line. If that exceeds limit bytes, it skips the line, and returns its start
-// with errTooLong.
-func (c *conn) readLine(limit int) ([]byte, error) {
-	parts := make([][]byte, 0, 1)
-	size := 0
-	for {
-		part, err := c.in.ReadSlice('\n')
-		size += len(part)
-		tooLong := size > limit+len("\n")
-		if !tooLong {
-			parts = append(parts, bytes.Clone(part))
-		}
-		switch {
-		case err == bufio.ErrBufferFull:
-			continue
-		case err != nil:
-			return nil, err
-		case tooLong:
-			return parts[0], errTooLong
-		case len(parts) == 1:
-			return parts[0], nil
-		default:
-			return slices.Concat(parts...), nil
-		}
-	}
-}
-
-// read handles the app's lines until the connection fails, or a line that belongs to no call is invalid.
-func (c *conn) read() error {
-	for {
-		line, err := c.readLine(appproto.MaxResponse)
-		var invalid error
-		if err == errTooLong {
-			invalid = c.violation(lineTooLong,
-				"more than %d bytes; a state may have %d", appproto.MaxResponse, appproto.MaxState)
-		} else if err != nil {
-			return err
-		}
-
-		// An invalid line of a call fails only that call.
-		if id, final := appproto.PeekLine(line); id != 0 {
-			c.deliver(id, line, final, invalid)
-			continue
-		}
-		if invalid != nil {
-			return invalid
-		}
-		if err := c.control(line); err != nil {
-			return err
-		}
-	}
-}
-
-// deliver passes a line to its call, or fails the call if invalid is not nil.
-func (c *conn) deliver(id uint64, line []byte, final bool, invalid error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.liveness.heard = true
-
-	call := c.calls[id]
-	_, wasCanceled := c.canceled[id]
-	switch {
-	case call != nil && !call.finished:
-		call.receiveLocked(line, final, invalid)
-	case id > c.lastID.Load():
-		_ = c.violation(unknownCall, "dropped a line for call %d, which the node has not sent", id)
-	case !wasCanceled:
-		_ = c.violation(finishedCall, "dropped a line for call %d, which already has its result", id)
-	case final:
-		delete(c.canceled, id)
-	}
-}
-
-// control handles a line that belongs to no call.
-func (c *conn) control(text []byte) error {
-	var line struct {
-		Pong  bool
-		Drain bool
-		Late  *struct{ Method, Key, Detail string }
-	}
-	if err := json.Unmarshal(text, &line); err != nil {
-		return c.violation(invalidLine, "%.64q: %v", text, err)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case line.Pong:
-		c.liveness.waiting = false
-		c.setStalled(false)
-	case line.Drain:
-		c.draining = time.Now()
-		c.retired.Store(true)
-		c.pool.cfg.Changed()
-		c.closeIfDrainedLocked()
-	case line.Late != nil:
-		late := line.Late
-		_ = c.violation(lateEffect, "%.128s for key %.128q: %.500s", late.Method, late.Key, late.Detail)
-	default:
-		return c.violation(invalidLine, `%.64q: want a call's "id", "pong", "drain" or "late"`, text)
-	}
-	return nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	protocol      = 1
+	protocol      = 2
 	helloTimeout  = 5 * time.Second
 	maxHelloBytes = 1 << 20
 )
@@ -136,7 +136,7 @@ func firstDifference(a, b []appproto.Kind) (first string) {
 	// A declaration that both manifests share is counted twice.
 	counts := map[declaration]int{}
 	for _, kind := range slices.Concat(a, b) {
-		options := fmt.Sprint(kind.Memory, kind.Schema, kind.Expire, kind.Indexes)
+		options := fmt.Sprint(kind.Memory, kind.Schema, kind.Expire, kind.Indexes, kind.Concurrency)
 		counts[declaration{name: kind.Name, options: options}]++
 		for _, method := range kind.Methods {
 			method.RequestSchema = nil

@@ -26,7 +26,15 @@ const (
 	hungAfter    = 10 * time.Second
 )
 
-// liveness judges a process by its pongs. It does no I/O, and reads no clock.
+// A process that has just spent some time in one handler, and then delivered its result, may do so again. So for
+// toleranceLasts, that time delays the first two verdicts, by at most maxTolerance.
+const (
+	maxTolerance   = 5 * time.Second
+	toleranceLasts = 30 * time.Second
+)
+
+// liveness judges a process by its pongs and its results. One that completes work is alive, however busy.
+// It does no I/O, and reads no clock.
 //
 // Invariant: at most one ping is unanswered.
 type liveness struct {
@@ -39,9 +47,12 @@ type liveness struct {
 	// heard means that a line has arrived since the previous tick.
 	heard bool
 
-	// These two count ticks, so that a pause of the node itself does not count against the app.
+	// These count ticks, so that a pause of the node itself does not count against the app.
 
-	// unanswered is the time since the ping.
+	// tolerance is the longest silence that a result has ended lately, and toleranceAge the time since.
+	tolerance    time.Duration
+	toleranceAge time.Duration
+	// unanswered is the time since the ping, or since any later result.
 	unanswered time.Duration
 	// silent is the time since the ping, or since any later line.
 	silent time.Duration
@@ -52,15 +63,37 @@ func (l *liveness) ping(now time.Time, interval time.Duration, lastCall uint64) 
 	if l.waiting || now.Sub(l.pinged) < interval {
 		return false
 	}
-	*l = liveness{waiting: true, pinged: now, lastCall: lastCall}
+	l.waiting = true
+	l.pinged = now
+	l.lastCall = lastCall
+	l.unanswered = 0
+	l.silent = 0
 	return true
 }
 
-// tick advances the time. A process that sends other lines is only busy, unless its pong takes so long that it
-// must have stopped reading.
+func (l *liveness) pong() { l.waiting = false }
+
+// hear records a line. result says whether it completes a call.
+func (l *liveness) hear(result bool) {
+	l.heard = true
+	if !result || !l.waiting {
+		return
+	}
+	l.unanswered = 0
+	if l.silent > l.tolerance/2 {
+		l.tolerance = min(max(l.tolerance, l.silent), maxTolerance)
+		l.toleranceAge = 0
+	}
+}
+
+// tick advances the time. A process that sends other lines is only busy, unless it has neither a pong nor
+// a result for so long that it must have stopped reading.
 func (l *liveness) tick(elapsed time.Duration) health {
 	l.unanswered += elapsed
 	l.silent += elapsed
+	if l.toleranceAge += elapsed; l.toleranceAge > toleranceLasts {
+		l.tolerance = 0
+	}
 	if l.heard {
 		l.heard = false
 		l.silent = 0
@@ -70,9 +103,9 @@ func (l *liveness) tick(elapsed time.Duration) health {
 		return responsive
 	case l.unanswered >= hungAfter:
 		return hung
-	case l.silent >= blockedAfter:
+	case l.silent >= blockedAfter+l.tolerance:
 		return blocked
-	case l.silent >= stalledAfter:
+	case l.silent >= stalledAfter+l.tolerance:
 		return stalled
 	}
 	return responsive

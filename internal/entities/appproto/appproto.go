@@ -23,7 +23,7 @@ type Host interface {
 // App runs the handlers of a kind.
 type App interface {
 	// Invoke runs a handler once. Its error is ErrRetry, a *Fault, the error of Request.Run or of
-	// ctx, or the *rpc.Error with which the app has answered.
+	// ctx, the *rpc.Error with which the app has answered, or an *admission.Rejection if the app is too busy to start it.
 	Invoke(ctx context.Context, req *Request) (*Response, error)
 	// Refresh reads the app's manifest again, and passes its kinds to Host.Serve.
 	Refresh(ctx context.Context)

@@ -18,13 +18,14 @@ import (
 
 // Kind is an app's declaration of a kind.
 type Kind struct {
-	Name     string
-	Memory   bool               // in memory, even on a node with a store; otherwise durable
-	Schema   uint32             // the newest that the app can read; 0 if unknown
-	Expire   time.Duration      // 0: never
-	Methods  []entityrpc.Method // sorted by name; empty if unknown
-	Indexes  []entityrpc.Index  // sorted by name
-	Workflow *Workflow          // nil unless the kind is one
+	Name        string
+	Memory      bool               // in memory, even on a node with a store; otherwise durable
+	Schema      uint32             // the newest that the app can read; 0 if unknown
+	Expire      time.Duration      // 0: never
+	Methods     []entityrpc.Method // sorted by name; empty if unknown
+	Indexes     []entityrpc.Index  // sorted by name
+	Concurrency int                // of its messages and timers on one node; 0: adaptive
+	Workflow    *Workflow          // nil unless the kind is one
 }
 
 // Workflow holds the options of a workflow. See engine.Config.
@@ -76,6 +77,7 @@ func parseKind(o *object, earlier []Kind) Kind {
 	}
 
 	kind.Memory = o.choice("storage", "durable", "memory") == "memory"
+	kind.Concurrency = o.count("concurrency")
 	for element := range o.objects("methods") {
 		kind.Methods = append(kind.Methods, parseMethod(element, &kind))
 	}

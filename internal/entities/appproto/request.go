@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -25,8 +26,9 @@ type Request struct {
 	Request  json.RawMessage // nil: absent
 	Cache    any             // the Response.Cache of the run's direct predecessor
 	Run      Run
-	Process  Process // nil unless the entity is a participant
-	Step     string  // the operation, if this is an attempt of a workflow's step
+	Process  Process        // nil unless the entity is a participant
+	Lane     admission.Lane // where it waits for its process
+	Step     string         // the operation, if this is an attempt of a workflow's step
 }
 
 // Process runs a participant's handler in the process of its transaction, so both use the same code, even while that
@@ -64,6 +66,9 @@ func (r *Request) Line(id, cache uint64) []byte {
 	b = appendString(b, `,"call":{"method":`, r.Method)
 	if cache != 0 {
 		b = appendNumber(b, `,"cache":`, cache)
+	}
+	if r.Process != nil || r.Lane == admission.NestedLane {
+		b = append(b, `,"nested":true`...)
 	}
 	b = r.appendMetadata(b)
 	b = r.appendMembers(b)

@@ -13,6 +13,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -54,7 +55,8 @@ func (x *execution) remove(a *attempt) {
 	delete(x.attempts, a.Op)
 }
 
-// collectAttempts passes the attempts that have ended to the machine. A lost one does not count.
+// collectAttempts passes the attempts that have ended to the machine. One that was lost or has not started
+// does not count.
 func (x *execution) collectAttempts(now instant) {
 	for _, o := range slices.Clone(x.m.pending) {
 		a := x.attempts[o.Op]
@@ -63,6 +65,9 @@ func (x *execution) collectAttempts(now instant) {
 		}
 		x.remove(a)
 		r := *a.result.Load()
+		if r.err == ErrBusy {
+			continue
+		}
 		if errors.Is(r.err, ErrLost) {
 			if a.instance == x.instance {
 				x.lose(r.err)
@@ -115,16 +120,38 @@ func (o *operation) attemptTimeout() time.Duration {
 	return time.Duration(min(max(*o.Timeout, 1), maxDelay)) * time.Millisecond
 }
 
-// runAttempt holds a slot until the step returns, even after its timeout, so that steps which hang cannot pile up.
-func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Duration) {
-	slots := *x.w.slots.Load()
-	x.w.queued.Add(1)
+// awaitSlots blocks until a step may run: the throughput of steps with its name grows with one more, and the workflow
+// is below its cap. release is nil if ctx ends first.
+func (w *Workflow) awaitSlots(ctx context.Context, step string) (release func()) {
+	w.queued.Add(1)
+	defer w.queued.Add(-1)
+	slot, err := w.stepQueues.Load().Of(step).Acquire(ctx, admission.Work{Lane: admission.BackgroundLane})
+	if err != nil {
+		return nil
+	}
+
+	began := time.Now()
+	slots := *w.slots.Load()
 	select {
 	case slots <- struct{}{}:
-		defer func() { <-slots }()
 	case <-ctx.Done():
+		slot.Abandon()
+		return nil
 	}
-	x.w.queued.Add(-1)
+	idle := time.Since(began)
+	return func() {
+		<-slots
+		slot.Release(idle)
+	}
+}
+
+// runAttempt holds its slots until the step returns, even after its timeout, so that steps which hang cannot pile up.
+func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Duration) {
+	release := x.w.awaitSlots(ctx, a.Op.Name())
+	if release == nil {
+		return
+	}
+	defer release()
 	if ctx.Err() != nil || !a.began.CompareAndSwap(attemptQueued, x.w.now().wall) {
 		return
 	}

@@ -33,6 +33,7 @@ import (
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -71,8 +72,9 @@ type Workflow struct {
 	log           zerolog.Logger           // rate-limited
 	workers       *workerpool.Pool[func()] // saves growing a stack for each execution and step
 	cfg           atomic.Pointer[Config]
-	slots         atomic.Pointer[chan struct{}] // has an element for each running step
-	queued        atomic.Int64                  // steps that wait for a slot
+	slots         atomic.Pointer[chan struct{}]   // has an element for each running step
+	stepQueues    atomic.Pointer[admission.Group] // by the name of the step
+	queued        atomic.Int64                    // steps that wait for a slot
 	draining      atomic.Bool
 
 	reached      map[string]*atomic.Uint64 // by status
@@ -123,6 +125,11 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 func (w *Workflow) Configure(cfg Config) {
 	if old := w.cfg.Swap(&cfg); old == nil || old.Concurrency != cfg.Concurrency {
 		w.slots.Store(new(make(chan struct{}, cmp.Or(cfg.Concurrency, defaultConcurrency))))
+		w.stepQueues.Store(admission.NewGroup(func() *admission.Queue {
+			queue := admission.NewBackgroundQueue(nil, nil)
+			queue.SetMax(cfg.Concurrency)
+			return queue
+		}))
 	}
 	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
 		{Name: "Cancel"},
@@ -170,7 +177,7 @@ func (w *Workflow) reserve(key string) *execution {
 // atStepLimit reports whether a further step would be queued on this node.
 func (w *Workflow) atStepLimit() bool {
 	slots := *w.slots.Load()
-	return len(slots) == cap(slots)
+	return len(slots) == cap(slots) || w.stepQueues.Load().Stats().Waiting > 0
 }
 
 func (w *Workflow) isActive(key string) bool {

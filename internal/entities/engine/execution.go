@@ -250,9 +250,7 @@ func (x *execution) advance(m *machine, turn Turn) bool {
 	var all Progress
 	for events := m.events; len(events) > 0; events, turn = events[len(turn.Events):], (Turn{}) {
 		turn.Events = events[:batchLength(events, func(e Event) int { return max(sizeOf(e.Value, e.Error), maxValue/maxEventsPerTurn) })]
-		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
-		p, err := x.instance.Advance(ctx, &turn)
-		cancel()
+		p, err := x.takeTurn(&turn)
 		if err != nil {
 			x.lose(err)
 			return false
@@ -273,6 +271,18 @@ func (x *execution) advance(m *machine, turn Turn) bool {
 		return false
 	}
 	return true
+}
+
+// takeTurn passes one turn to the function. The time for which its process is busy with other work does not count.
+func (x *execution) takeTurn(turn *Turn) (*Progress, error) {
+	for {
+		ctx, cancel := context.WithTimeout(x.ctx, turnTimeout)
+		p, err := x.instance.Advance(ctx, turn)
+		cancel()
+		if err != ErrBusy || x.ctx.Err() != nil {
+			return p, err
+		}
+	}
 }
 
 // batchLength returns how many of the first elements make about maxValue bytes.

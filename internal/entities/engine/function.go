@@ -22,6 +22,10 @@ type Instance interface {
 // ErrLost means that an instance is gone, or that its app is not running. The engine replays the journal to a new one.
 var ErrLost = errors.New("the app is not running, or has restarted")
 
+// ErrBusy means that an instance has not started a turn or a step, because its process has too much other work. The
+// engine tries again, and counts no attempt.
+var ErrBusy = errors.New("the app is busy")
+
 // Turn is the input of Instance.Advance.
 type Turn struct {
 	// Seed and Patches are set in the first turn, whose first event has no Op, and the input as its value.

@@ -60,7 +60,7 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 		if w.hasRun(ctx, key) {
 			return false
 		}
-		call.MarkWaiting() // frees its admission slot, which the Start may need
+		call.MarkOrdered()
 		if !pause.For(ctx, delay) {
 			return true
 		}

@@ -70,7 +70,7 @@ func (c *call) awaitPredecessor() error {
 	if c.Receipt.Index == 0 {
 		return nil
 	}
-	c.reportWaiting()
+	c.reportOrdered()
 	timeout := time.NewTimer(queuerpc.BatchWait)
 	defer timeout.Stop()
 	select {

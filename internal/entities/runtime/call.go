@@ -233,6 +233,9 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 	if inbound.Of(c.Info).Refused() {
 		return 0, nil, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}
+	if inbound.Of(c.Info).Shed() {
+		return 0, nil, r.effects.Err
+	}
 	return c.machine.ran(result), nil, nil
 }
 
@@ -249,9 +252,7 @@ func (c *call) begin() (err error) {
 	if err != nil {
 		return err
 	}
-	if c.reportsProgress() {
-		inbound.Of(c.Info).MarkRunning()
-	}
+	c.reportOrdered()
 	if r := c.run; r.txn != nil {
 		r.input, err = r.txn.Snapshot(c.entityID(), &c.Call)
 	} else {
@@ -291,7 +292,7 @@ func (c *call) beginStream() (err error) {
 
 // awaitTurn blocks while the call is queued.
 func (c *call) awaitTurn() error {
-	c.reportWaiting()
+	c.reportOrdered()
 	began := time.Now()
 	err := c.entity.Mailbox().Wait(&c.Ticket)
 	inbound.Of(c.Info).AddWaited(time.Since(began))
@@ -301,13 +302,11 @@ func (c *call) awaitTurn() error {
 	return err
 }
 
-// reportsProgress is false for a one-way transaction: it has no place in a mailbox, so its sender's next call must
-// wait for its end.
-func (c *call) reportsProgress() bool { return !c.machine.oneWay || !c.borrows() }
-
-func (c *call) reportWaiting() {
-	if c.reportsProgress() {
-		inbound.Of(c.Info).MarkWaiting()
+// reportOrdered lets the sender's next call proceed. A one-way transaction has no place in a mailbox, so that call
+// must wait for its end.
+func (c *call) reportOrdered() {
+	if !c.machine.oneWay || !c.borrows() {
+		inbound.Of(c.Info).MarkOrdered()
 	}
 }
 
@@ -328,7 +327,6 @@ func (c *call) commit() (step, error) {
 	} else if succeeded {
 		c.notifySuccessor(pending)
 	}
-	c.reportWaiting()
 	defer c.traceCommit(pending, time.Now())
 	select {
 	case <-pending.Done:

@@ -36,6 +36,8 @@ type Env struct {
 	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
 	// ResetService discards the handlers that create has returned.
 	ResetService func(service string)
+	// SetConcurrency applies Declaration.Concurrency.
+	SetConcurrency func(service string, slots int)
 	// ReportTransactions adds the metrics of calls with participants to the node's activity.
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -25,7 +26,10 @@ func (c *call) failure(err error) error {
 		return k.redirect(&c.Call)
 	case inbound.Of(c.Info).Refused():
 		return err
-	case err == mailbox.ErrFull, err == mailbox.ErrShed, err == backend.ErrTooManyEntities:
+	case err == mailbox.ErrFull, err == mailbox.ErrShed:
+		err = c.overloaded(err)
+		c.markShed()
+	case err == backend.ErrTooManyEntities:
 		err = c.overloaded(err)
 	case err == backend.ErrStoreTimeout, k.cfg.Durable && c.Err() != nil && k.host.store.LastError() != nil:
 		err = rpc.Errorf(rpc.Unavailable, "%s: %v", c, cmp.Or(k.host.store.LastError(), err))
@@ -35,6 +39,13 @@ func (c *call) failure(err error) error {
 		return dispatch.MarkUnanswered(rpc.Errorf(rpc.Unavailable, "outcome of %s unknown: %s", c.Info.Method, e.Message))
 	}
 	return e
+}
+
+// markShed tells the caller that the call was not executed, unless a handler has run for it.
+func (c *call) markShed() {
+	if c.machine.runs == 0 && !c.machine.mayBeApplied() {
+		inbound.Of(c.Info).MarkShed()
+	}
 }
 
 // String names the call's entity, for errors.
@@ -70,6 +81,15 @@ func (r *Run) Refuse(err *rpc.Error) error {
 		r.Info().SetRefused()
 	}
 	return err
+}
+
+// Shed returns the error for a handler that cannot start in time, because its app is busy.
+func (r *Run) Shed(cause *admission.Rejection) error {
+	c := r.call
+	c.markShed()
+	c.kind.log.Warn().Str("method", c.Info.Method).Str("reason", cause.Reason).Msg("the app is overloaded; rejecting the calls that would be late")
+	return rpc.Errorf(rpc.ResourceExhausted, "the app on node %s is overloaded, and has not run the call of %s: %s",
+		c.kind.node.Name(), c.Info.Method, cause.Reason).After(cause.RetryAfter)
 }
 
 // Abort returns the error of a call that must not run again, because it has sent chunks.

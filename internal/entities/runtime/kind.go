@@ -59,6 +59,8 @@ type Declaration struct {
 	Expire  time.Duration      // 0: never
 	Methods []entityrpc.Method // sorted by name
 	Indexes []entityrpc.Index  // sorted by name
+	// Concurrency caps the messages and timers that run on one node at once. With 0, the node adapts their number.
+	Concurrency int
 }
 
 // Method is a method or a query, without its types.
@@ -174,6 +176,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 		reply, err := k.serve(ctx, m, req)
 		return reply, visibility.Hide(err)
 	}}
+	inbound.UseQueue(h)
 	if !m.Query {
 		inbound.UseMailboxes(h)
 	}
@@ -186,6 +189,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 // Declare replaces the kind's declaration.
 func (k *Kind) Declare(d Declaration) {
 	k.declared.Store(&d)
+	k.host.env.SetConcurrency(k.cfg.Name, d.Concurrency)
 	if len(d.Indexes) > 0 && k.host.store != nil {
 		k.filling.Do(func() { go k.backfill.Run(k.host.env.Lifetime) })
 	}

@@ -111,7 +111,7 @@ func (c *call) borrow() error {
 		err = cmp.Or(c.awaitPredecessor(), c.beginStream())
 	}
 	if err == nil {
-		c.reportWaiting()
+		c.reportOrdered()
 		t.Txn, err = c.kind.host.loans.Begin(&c.Call, all, int(c.machine.rollbacks), c.kind.cfg.MaxQueued)
 	}
 	if err != nil {
@@ -137,7 +137,7 @@ func (c *call) awaitDuplicates() (finish func(), _ error) {
 				close(done)
 			}, nil
 		}
-		c.reportWaiting()
+		c.reportOrdered()
 		select {
 		case <-other.(chan struct{}):
 		case <-c.Done():

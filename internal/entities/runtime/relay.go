@@ -71,7 +71,7 @@ func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
 	c.finishStream = nil
 	c.Ticket = mailbox.Ticket{}
 	c.run = new(Run)
-	c.reportWaiting()
+	c.reportOrdered()
 	if queued {
 		err = queue.Wait(ticket)
 	}

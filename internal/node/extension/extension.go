@@ -56,9 +56,11 @@ type Node struct {
 	HandleService func(service string, create func(*rpc.Spec) *rpc.Handler) error
 	// ResetService discards the handlers that create has returned.
 	ResetService func(service string)
-	Policy       *policy.Enforcer
-	Budget       *connlimit.Budget
-	HotKeys      *hotkeys.Set // its times are those of Routing.Now
+	// SetConcurrency caps the messages and timers of a service that run on this node at once. 0 removes the cap.
+	SetConcurrency func(service string, slots int)
+	Policy         *policy.Enforcer
+	Budget         *connlimit.Budget
+	HotKeys        *hotkeys.Set // its times are those of Routing.Now
 	// CountProxied returns the function that counts a request in adminrpc.ActivityReply.Proxied.
 	CountProxied func(service string) func(code rpc.Code, took time.Duration)
 	// InterceptStep is node.Interceptors.Step, and may be nil.

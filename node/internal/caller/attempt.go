@@ -277,6 +277,7 @@ func (cc *clientCall) writeMeta(m *wire.Meta, t *attempt) {
 	m.Takeover = t.takeover
 	m.Attempt = uint8(min(cc.route.repeats, 255))
 	m.Priority = uint8(cc.priority)
+	m.Origin = cc.origin
 	m.User = rpcwire.AppendID(rpcwire.PairsOf(cc.call.Metadata), cc.idText())
 	if t.partition != wire.NoPartition {
 		m.Key = unsafeBytes(cc.call.Dest.Key)

@@ -23,6 +23,7 @@ type clientCall struct {
 	call      *rpc.Call
 	stats     *stats.Method
 	priority  rpc.Priority
+	origin    wire.Origin
 	deadline  time.Time
 	remaining time.Duration // time until deadline, cached for the first attempt; 0: read the clock
 	unbounded bool          // a stream without a timeout: deadline limits only its opening
@@ -71,6 +72,7 @@ func (cc *clientCall) run(ctx context.Context) error {
 	if rpcstate.OfCall(call).PlusLatency {
 		cc.addLatencyToTimeout()
 	}
+	cc.origin = rpcwire.OriginOf(ctx, call, served)
 	cc.deadline, cc.remaining, cc.began = rpcwire.DeadlineOf(ctx, call, c.cfg.Calls.Timeout, c.router.Started)
 	_, bounded := ctx.Deadline()
 	cc.unbounded = call.Spec.IsStream() && !bounded && call.Timeout == 0 && call.Spec.Policy().Timeout == 0

@@ -18,6 +18,7 @@ import (
 func (cc *clientCall) local(ctx context.Context, key server.Key) (outcome, error) {
 	c := cc.caller
 	req := server.LocalRequest{Call: cc.call, Key: key, Deadline: cc.deadline, Endless: cc.unbounded, Attempt: cc.route.repeats, Priority: cc.priority}
+	req.Origin = cc.origin
 	req.ID = cc.idText()
 	req.Key.Waited = cc.waited
 	defer req.Key.Release()

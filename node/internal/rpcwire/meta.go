@@ -24,6 +24,20 @@ func PriorityOf(call *rpc.Call, parent *rpc.Info) rpc.Priority {
 	return parent.Priority
 }
 
+// OriginOf returns why a call is made. parent is as for PriorityOf.
+func OriginOf(ctx context.Context, call *rpc.Call, parent *rpc.Info) wire.Origin {
+	state := rpcstate.OfCall(call)
+	switch {
+	case state.Origin != wire.Ordinary:
+		return state.Origin
+	case parent == nil, call.OneWay:
+		return wire.Ordinary
+	case rpcstate.OfInfo(parent).HoldsSlot, state.FromHandler(ctx):
+		return wire.Nested
+	}
+	return wire.Ordinary
+}
+
 // CheckMetadata returns an error if a call's metadata or key exceeds the protocol's limits. Local
 // calls are checked too, so that they behave like remote ones.
 func CheckMetadata(call *rpc.Call) error {

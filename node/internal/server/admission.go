@@ -17,6 +17,7 @@ import (
 )
 
 func (s *Server) CollectAdmission(sink *metrics.Sink) {
+	s.collectLoads(sink)
 	sink.Family("meshnode_admission_limit", "Concurrency limit that adaptive admission has set for a service. A drop means that its latency rose.", "service")
 	s.limiters.each(func(service string, l *admission.Limiter) { sink.Gauge(float64(l.Limit()), service) })
 	sink.Family("meshnode_admission_inflight", "In-flight calls of a service. The service is saturated when this reaches meshnode_admission_limit.", "service")

@@ -56,6 +56,9 @@ func (s *Server) contextFor(in *transport.Incoming, h *handler, key *Key) *callC
 	} else {
 		ctx.Info.Caller = s.callerOf(in)
 	}
+	if in.Meta.Origin != wire.Ordinary && s.router.Vouches(in.Peer()) {
+		rpcstate.OfInfo(&ctx.Info).Origin = in.Meta.Origin
+	}
 	if key.Keyed && in.Inline() { // the read buffer is valid as long as the context
 		rpcstate.OfInfo(&ctx.Info).BorrowKey(in.Meta.Key)
 	} else if key.Keyed {

@@ -32,13 +32,21 @@ type handler struct {
 	stats    *stats.Method
 	hotKeys  *hotkeys.Sketch
 	class    *admission.Class // nil if exempt from admission control
-	wildcard bool             // created on demand for a service registered with HandleService
+	queue    *admission.Queue // of its calls; nil unless HandlerState.Queue is set
+	load     *serviceLoad
+	wildcard bool // created on demand for a service registered with HandleService
 
 	intercepted bool // runs behind interceptors, and the call waits for it; see rpcstate.Runs
 }
 
 func (s *Server) newHandler(h *rpc.Handler) *handler {
-	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name()), class: s.admissionClass(h.Spec)}
+	wrapped := &handler{Handler: h, HandlerState: *rpcstate.OfHandler(h), stats: s.stats.Methods.Of(h.Spec.Name())}
+	wrapped.load = s.loads.of(h.Spec.Service())
+	if wrapped.Queue {
+		wrapped.queue = wrapped.load.queueOf(h.Spec)
+	} else {
+		wrapped.class = s.admissionClass(h.Spec)
+	}
 	wrapped.hotKeys = s.stats.HotKeys.Of(h.Spec.Service())
 	// Streams are excluded: their handler may block in Recv until the call completes.
 	if len(s.cfg.Interceptors) > 0 && !h.Spec.IsStream() {
@@ -169,10 +177,12 @@ func (s *Server) Methods() []string { return s.handlers.names() }
 // no handler of its own.
 func (s *Server) HandleService(service string, fn ServiceFunc) error {
 	return s.HandleAll(service, func(spec *rpc.Spec) *rpc.Handler {
-		return &rpc.Handler{Spec: spec, Serve: func(ctx context.Context, req any) (any, error) {
+		h := &rpc.Handler{Spec: spec, Serve: func(ctx context.Context, req any) (any, error) {
 			reply, err := fn(ctx, spec.Name(), *req.(*[]byte))
 			return &reply, err
 		}}
+		rpcstate.OfHandler(h).Queue = s.cfg.Admission == nil
+		return h
 	})
 }
 

@@ -145,7 +145,7 @@ func (c *inboundCall) execute() (any, error) {
 	}
 	c.decoded = true
 	c.timer.begin(c.server, c.h, &c.ctx.Info)
-	reply, err := c.server.handle(c.ctx, c.h, req)
+	reply, err := c.server.handleInSlot(c.ctx, c.h, req, len(c.in.Body))
 	if err != nil || c.in.OneWay() {
 		return nil, err
 	}
@@ -181,6 +181,8 @@ func (c *inboundCall) finish(_ any, e *rpc.Error) {
 		_ = in.Reply(uint64(e.Code), refusal, nil)
 	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Refused():
 		_ = in.Reply(uint64(rpc.NotOwner), s.refusal(s.router.View(), "%s", e.Message), nil)
+	case e != nil && rpcstate.OfInfo(&c.ctx.Info).Shed:
+		s.replyOverloaded(in, e)
 	case e != nil:
 		meta := errorMeta(c.key, e)
 		meta.Aborted = s.aborts(c.h)

@@ -23,6 +23,7 @@ type LocalRequest struct {
 	Endless  bool // for a stream: Deadline applies only to opening it
 	Attempt  int  // see rpc.Info
 	Priority rpc.Priority
+	Origin   wire.Origin
 }
 
 type LocalResult struct {
@@ -90,10 +91,10 @@ func (s *Server) ServeLocal(ctx context.Context, req *LocalRequest) LocalResult 
 		s.countShed(h, req.Key, req.Call.Dest.Key)
 		return LocalResult{Outcome: Refused, Err: refused}
 	}
-	c := &localCall{server: s, h: h, ticket: ticket}
+	c := &localCall{server: s, h: h, ticket: ticket, bytes: int32(len(req.Body))}
 	s.initContext(&c.callContext, req, req.Deadline)
 	if h.Mailbox {
-		s.trackQueued(&c.callContext, place, &c.ticket)
+		trackQueued(&c.callContext, place)
 	}
 	if err := c.decode(req.Body); err != nil {
 		return LocalResult{Outcome: Refused, Err: err}
@@ -167,6 +168,7 @@ func (s *Server) initContext(c *callContext, req *LocalRequest, deadline time.Ti
 		Keyed: key.Keyed, Partition: key.Partition, Attempt: req.Attempt, Priority: req.Priority,
 		Failover: key.Takeover == wire.ServedByFallback, Spilled: key.Takeover == wire.Spilled, Waited: key.Waited,
 	}
+	rpcstate.OfInfo(&c.Info).Origin = req.Origin
 	if key.Keyed {
 		rpcstate.OfInfo(&c.Info).SetKey(call.Dest.Key)
 	}

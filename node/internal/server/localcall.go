@@ -27,6 +27,7 @@ type localCall struct {
 	req        any
 	raw        []byte  // the target of req, if the request type is []byte
 	buffer     *[]byte // pooled; backs raw or holds the undecoded request; may be nil
+	bytes      int32   // of the encoded request
 	ticket     ticket
 	server     *Server
 	inFlight   *inflight.Counter
@@ -78,7 +79,7 @@ func (c *localCall) run() {
 			decoded = true
 			timer.begin(s, c.h, &c.Info)
 		}
-		reply, err := s.handle(&c.callContext, c.h, c.req)
+		reply, err := s.handleInSlot(&c.callContext, c.h, c.req, int(c.bytes))
 		if err != nil || c.waiter == nil {
 			return nil, err
 		}
@@ -102,7 +103,7 @@ func (c *localCall) run() {
 		case c.waiter == nil:
 		case e != nil && rpcstate.OfInfo(&c.Info).Refused():
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: rpc.Errorf(rpc.NotOwner, "%s", e.Message)}
-		case e != nil && !decoded:
+		case e != nil && (!decoded || rpcstate.OfInfo(&c.Info).Shed):
 			c.waiter.result <- LocalResult{Outcome: Refused, Err: copyError(e, s.codec.Limit)}
 		case e != nil && s.aborts(c.h):
 			c.waiter.result <- LocalResult{Outcome: Abandoned, Stopping: true}

@@ -4,65 +4,40 @@ import (
 	"context"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
-	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
 	"github.com/meshnode/meshnode/transport/sequencer"
 )
 
-// queuedCall is the progress of a call to a handler with per-key mailboxes, if the call holds an
-// ordering place or an admission ticket. It implements rpcstate.Queued.
-//
-// Invariant: the call holds its admission slot except while it waits in a mailbox. Otherwise the
-// backlog of one key would exhaust the limit of the whole service.
+// queuedCall is the progress of a call to a handler with per-key mailboxes, if the call holds a place in its
+// sender's order. It implements rpcstate.Queued.
 type queuedCall struct {
-	server   *Server
 	place    *sequencer.Place
-	ticket   ticket
-	paused   *admission.Class // the ticket's class while the call waits
 	executed bool
 }
 
 // trackQueued installs a queuedCall in ctx, through which the handler reports the call's progress.
-// Ownership of the ticket moves to the context, and *t is cleared.
-func (s *Server) trackQueued(ctx *callContext, place *sequencer.Place, t *ticket) {
-	if place.Held() || t.class != nil {
-		rpcstate.OfInfo(&ctx.Info).Queued = &queuedCall{server: s, place: place, ticket: *t}
-		*t = ticket{}
+func trackQueued(ctx *callContext, place *sequencer.Place) {
+	if place.Held() {
+		rpcstate.OfInfo(&ctx.Info).Queued = &queuedCall{place: place}
 	}
 }
 
-func (q *queuedCall) Waiting() {
-	if class := q.ticket.class; class != nil {
-		class.Release(q.server.router.Now(), 0, admission.Ignored)
-		q.paused = class
-		q.ticket = ticket{}
-	}
-	q.place.Release()
-}
-
-func (q *queuedCall) Running() {
-	if class := q.paused; class != nil {
-		class.Resume()
-		q.paused, q.ticket = nil, ticket{class, q.server.router.Now()}
-	}
-	q.place.Release()
-}
+func (q *queuedCall) Ordered() { q.place.Release() }
 
 func (q *queuedCall) Executed() { q.executed = true }
 
 // release frees the admission ticket and the ordering place of a completed or failed call.
 func (s *Server) release(ctx *callContext, t ticket, e *rpc.Error) {
-	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
-		t = q.ticket
-		defer q.place.Release()
-	}
 	s.releaseTicket(ctx, t, e)
+	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
+		q.place.Release()
+	}
 }
 
 // failedOneWay reports a one-way call as dropped if it failed before the app's handler ran.
 func (s *Server) failedOneWay(ctx *callContext, decoded bool, e *rpc.Error) {
-	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || ctx.Runs.Abandoned()
+	dropped := !decoded || rpcstate.OfInfo(&ctx.Info).Refused() || rpcstate.OfInfo(&ctx.Info).Shed || ctx.Runs.Abandoned()
 	if q, ok := rpcstate.OfInfo(&ctx.Info).Queued.(*queuedCall); ok {
 		dropped = !q.executed
 	}

@@ -77,7 +77,7 @@ func (s *Server) ServeCall(in *transport.Incoming) {
 	}
 	call.ctx = s.contextFor(in, h, &call.key)
 	if h.Mailbox {
-		s.trackQueued(call.ctx, in.Place(), &call.ticket)
+		trackQueued(call.ctx, in.Place())
 	}
 	s.guard.Protect(&call.ctx.Info, call.execute, call.finish)
 }

@@ -31,6 +31,7 @@ type Config struct {
 	TLS          bool   // connections have verified identities
 	Interceptors []rpc.ServerInterceptor
 	Admission    *admission.Config // applied per service; nil disables adaptive admission
+	Memory       admission.Memory  // of the calls that wait for a slot
 	Spill        float64           // the default of rpc.CallPolicy.Spill
 	Handoffs     *handoff.Set      // their partition gates admit keyed calls
 
@@ -65,6 +66,7 @@ type Server struct {
 	running    atomic.Pointer[inflight.Counter] // counts running handlers; replaced by DrainHandlers
 	handlers   registry
 	limiters   limiters
+	loads      serviceLoads
 	shed       atomic.Uint64 // numbers the calls that countShed samples
 	unserved   unserved
 	workers    *workerpool.Pool[*localCall]
@@ -78,6 +80,7 @@ func New(ctx context.Context, router *routing.Router, cfg Config) *Server {
 		cfg: cfg, ctx: ctx, router: router, codec: cfg.Codec, guard: cfg.Guard, stats: cfg.Stats, log: cfg.Log,
 		errorLog: ratelog.Limit(cfg.Log, 100), auditLog: ratelog.Limit(cfg.Log, 1000), overloadLog: ratelog.Limit(cfg.Log, 1),
 	}
+	s.loads.memory = cfg.Memory
 	s.Policy = policy.NewEnforcer(cfg.Log, func() { cfg.Stats.Add(stats.CallsDenied) })
 	s.running.Store(inflight.New())
 	s.workers = workerpool.New((*localCall).run)

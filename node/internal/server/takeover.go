@@ -19,7 +19,7 @@ import (
 func (s *Server) setRelayMeta(m *wire.Meta, in *transport.Incoming) {
 	*m = wire.Meta{
 		Partition: in.Meta.Partition, Fingerprint: in.Meta.Fingerprint, Hops: in.Meta.Hops + 1,
-		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority,
+		Attempt: in.Meta.Attempt, Encoding: in.Meta.Encoding, Priority: in.Meta.Priority, Origin: in.Meta.Origin,
 		Takeover: in.Meta.Takeover, Key: in.Meta.Key, User: in.Meta.User,
 	}
 	caller := s.callerOf(in)

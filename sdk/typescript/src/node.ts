@@ -6,7 +6,7 @@ import { Connection } from "./app/connection.js";
 import { register } from "./app/process.js";
 import { type Entity, rejectOptions } from "./entity/entity.js";
 
-const protocol = 1;
+const protocol = 2;
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
 const minBackoff = 50; // milliseconds
 const maxBackoff = 1000;

@@ -35,7 +35,7 @@ export async function listen(t: TestContext) {
   const listener = createServer({ noDelay: true }).listen(0, "127.0.0.1");
   await once(listener, "listening");
   t.after(() => listener.close());
-  const accept = async (answer: object = { welcome: { protocol: 1 } }) => {
+  const accept = async (answer: object = { welcome: { protocol: 2 } }) => {
     const node = new Peer((await once(listener, "connection"))[0]);
     t.after(() => void node.socket.on("error", () => {}).end(`{"close":{"reason":"drained"}}\n`));
     const { hello } = await node.next();

@@ -53,8 +53,11 @@ func (p *Proxy) callApp(ctx context.Context, x *exchange, connected func()) (err
 	}
 	if err != nil {
 		code = rpc.CodeOf(err)
-	} else if x.resp.Status >= http.StatusInternalServerError {
-		code = rpc.Internal
+	} else {
+		p.cfg.App.Responded()
+		if x.resp.Status >= http.StatusInternalServerError {
+			code = rpc.Internal
+		}
 	}
 	p.env.CountRequest(code, time.Since(began))
 	p.recordServed(x)

@@ -41,13 +41,14 @@ type Config struct {
 
 // App is the node's handle of its app. All methods are safe for concurrent use.
 type App struct {
-	cfg     Config
-	host    string // of the URL: "host:port"
-	h2c     bool
-	epochs  map[string]Epochs // by service; set by Register, before the node starts
-	client  http.Client
-	active  atomic.Int64  // in-flight HTTP requests and steps
-	changed chan struct{} // triggers a health check
+	cfg       Config
+	host      string // of the URL: "host:port"
+	h2c       bool
+	epochs    map[string]Epochs // by service; set by Register, before the node starts
+	client    http.Client
+	active    atomic.Int64  // in-flight HTTP requests and steps
+	responses atomic.Uint64 // counts those to HTTP requests, except health checks
+	changed   chan struct{} // triggers a health check
 
 	entities *entities // nil unless the app may serve some
 	workers  []*Child  // empty unless the node starts the app; set by Run
@@ -121,6 +122,9 @@ func (a *App) Track() (done func()) {
 	return func() { a.active.Add(-1) }
 }
 
+// Responded records that the app has answered a request, and so is alive even if its health check times out.
+func (a *App) Responded() { a.responses.Add(1) }
+
 // AwaitIdle waits until no request is in flight, or ctx is done.
 func (a *App) AwaitIdle(ctx context.Context) {
 	for a.active.Load() > 0 && pause.For(ctx, 10*time.Millisecond) {
@@ -159,6 +163,7 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 		return nil, a.transportError(ctx, method, err)
 	}
 	defer resp.Body.Close()
+	a.Responded()
 	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxReply+1))
 	switch {
 	case err != nil:

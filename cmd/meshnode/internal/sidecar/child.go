@@ -51,7 +51,7 @@ type Child struct {
 type childState struct {
 	running   bool
 	started   time.Time
-	exits     uint64
+	exits     uint64 // runs that have crashed or were replaced by the node itself; reloads do not count
 	crashed   bool   // the previous run exited on its own, and no Restart has followed
 	crashLoop bool   // the app exited again within stableAfter of a restart
 	reloading bool   // this run replaces one that was working

@@ -87,6 +87,7 @@ func (e *entities) post(ctx context.Context, req *appproto.Request) (*appproto.R
 		return nil, e.transportError(ctx, err)
 	}
 	defer resp.Body.Close()
+	e.app.Responded()
 	failed := resp.StatusCode < 200 || resp.StatusCode > 299
 	if !failed && strings.HasPrefix(resp.Header.Get("Content-Type"), mediaNDJSON) {
 		return readStream(ctx, resp.Body, req.Run.SendChunk)

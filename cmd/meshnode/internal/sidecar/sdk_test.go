@@ -68,7 +68,7 @@ func (e *entityTest) must(err error) {
 
 func (n *sdkNode) hello(worker int) string {
 	kinds := strings.ReplaceAll(n.kinds.Load().(string), "STORAGE", storageOf(n.test.memory))
-	return fmt.Sprintf(`{"hello": {"protocol": 1, "secret": "right", "worker": %d, "kinds": %s}}`, worker, kinds)
+	return fmt.Sprintf(`{"hello": {"protocol": 2, "secret": "right", "worker": %d, "kinds": %s}}`, worker, kinds)
 }
 
 func (n *sdkNode) dial() (net.Conn, error) {
@@ -97,11 +97,12 @@ func (n *sdkNode) violations() string {
 
 // sdkProcess is one run of an SDK app whose state is a number.
 type sdkProcess struct {
-	id      int
-	ctx     context.Context // done when it has exited
-	exit    context.CancelFunc
-	out     chan string
-	answers sync.Map // call id → chan of the lines that answer its requests
+	id       int
+	ctx      context.Context // done when it has exited
+	exit     context.CancelFunc
+	out      chan string
+	computed atomic.Int64 // the calls of Compute
+	answers  sync.Map     // call id → chan of the lines that answer its requests
 }
 
 type sdkCall struct {
@@ -171,12 +172,18 @@ func (p *sdkProcess) read(conn net.Conn) {
 		case line.Call == nil:
 		case strings.HasPrefix(line.Call.Method, "counter.Transact"):
 			go p.transact(line.ID, in.Text())
+		case strings.HasSuffix(line.Call.Method, ".Compute"): // blocks the event loop for a while
+			d, _ := time.ParseDuration(line.Call.Request)
+			time.Sleep(d)
+			p.computed.Add(1)
+			p.out <- fmt.Sprintf(`{"id": %d, "done": {"reply": 1}}`, line.ID)
 		case line.Call.Method == "counter.Block":
 			<-p.ctx.Done()
 		case line.Call.Method == "counter.ExitSlowly": // each process takes another time
 			time.Sleep(time.Duration(20+p.id*p.id*37%180) * time.Millisecond)
 			return
 		default:
+			p.out <- fmt.Sprintf(`{"started": [%d]}`, line.ID)
 			go p.handle(line.ID, line.Call)
 		}
 	}

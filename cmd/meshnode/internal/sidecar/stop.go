@@ -30,6 +30,9 @@ type process struct {
 func (c *Child) replace(ctx context.Context, old process, reload bool) {
 	conns := c.App.connectionsOf(c.Worker)
 	exits := c.snapshot().exits
+	if !reload {
+		exits++
+	}
 	conns.Outdate()
 	if len(conns) > 0 && !c.portInUse(ctx) {
 		c.publish(childState{running: true, exits: exits, reason: Starting, reloading: reload})

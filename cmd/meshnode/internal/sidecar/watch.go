@@ -128,7 +128,11 @@ func (m *monitor) run(ctx context.Context) {
 func (m *monitor) check(ctx context.Context) admin.AppStatus {
 	worker := m.app.representative()
 	before := worker.snapshot()
+	responses := m.app.responses.Load()
 	processes, err := m.app.probe(ctx)
+	if busy := errors.Is(err, errProbeTimeout) && m.app.responses.Load() != responses; busy {
+		err = nil // The check has only waited behind other requests.
+	}
 	m.timedOut = errors.Is(err, errProbeTimeout)
 	process := worker.snapshot()
 	if m.failures++; err == nil {

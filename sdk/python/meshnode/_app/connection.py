@@ -6,7 +6,7 @@ import json
 import re
 import time
 from collections import OrderedDict, deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, cast
 
 from .._client.transport import problem_error
@@ -18,6 +18,7 @@ from .._entity.entity import Entity
 from .._entity.run import Run, Until
 from .._workflow.instance import Instances
 from .._workflow.workflow import Attempt, Workflow
+from .scheduler import Lane, Scheduler, Task
 
 _MAX_LINE = 64 << 20
 # The limits of a call's unanswered requests, and of the queue behind them.
@@ -27,13 +28,15 @@ _MAX_QUEUED = 100_000
 _MAX_QUEUED_BYTES = 16 << 20
 _MAX_CACHED = 1000  # entities
 _CACHE_IDLE = 300.0  # seconds
+# How long a started call may be silent before the node is told, in seconds.
+_REPORT_DELAY = 0.001
 _CALL = re.compile(rb'\{"id":(\d+),"call":')
 
 
 class Connection(asyncio.Protocol):
     """One connection to a node.
 
-    Invariant: each unfinished call is either in calls or in _deferred.
+    Invariant: each unfinished call is either in calls or in _queued.
     """
 
     def __init__(
@@ -50,8 +53,10 @@ class Connection(asyncio.Protocol):
         self.tasks: set[asyncio.Task[None]] = set()  # the loop refers to tasks only weakly
         # Callbacks run in this context, because they must not keep a handler's scope alive.
         self.no_variables = contextvars.Context()
-        self._deferred: dict[int, bytes] = {}  # large calls, in order
-        self._starter: asyncio.Task[None] | None = None
+        self._scheduler = Scheduler(self._end_turn)
+        self._queued: set[int] = set()  # the calls that have not started
+        self._unreported: list[int] = []  # the node may not know that they have started
+        self._report_timer: asyncio.TimerHandle | None = None
         self._input = bytearray()  # an incomplete line
         self._output: list[bytes] = []
 
@@ -68,7 +73,8 @@ class Connection(asyncio.Protocol):
         if not self.closed.done():
             self.closed.set_result({"reason": reason, "detail": detail})
             self._transport.abort()
-            self._deferred.clear()
+            self._scheduler.clear()
+            self._queued.clear()
             self.cache.entries.clear()
             for call in list(self.calls.values()):
                 call.cancel()
@@ -93,38 +99,71 @@ class Connection(asyncio.Protocol):
         if len(self._input) > _MAX_LINE:
             self.close("line-too-long", "the node's line exceeds 64 MiB")
         for line in lines:
-            if len(line) > LARGE and (match := _CALL.match(line)):
-                self._deferred[int(match[1])] = line
-            else:
-                self._receive(line)
-        if self._deferred and (self._starter is None or self._starter.done()):
-            self._starter = self.loop.create_task(self._start_deferred())
+            self._guard(self._receive, line)
+        self._scheduler.run()
 
-    async def _start_deferred(self) -> None:
-        # A small call takes several turns of the loop, and perhaps a thread, so one turn is too
-        # short a pause.
-        while await asyncio.sleep(0.001, True) and self._deferred:
-            self._flush()
-            self._receive(self._deferred.pop(next(iter(self._deferred))))
-            await asyncio.sleep(0)  # the call starts before the next pause does
-
-    def _receive(self, line: bytes) -> None:
+    def _guard(self, action: Callable[..., None], *arguments: Any) -> None:
         try:
             if not self.closed.done():
-                self._dispatch(loads(line), line)
+                action(*arguments)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
             self.close("invalid-line", f"cannot read the node's line: {error!r}")
 
-    def _dispatch(self, message: dict[str, Any], line: bytes) -> None:
+    def _enqueue(self, id: int, lane: Lane, call: dict[str, Any] | None, line: bytes) -> None:
+        """Queue the start of a call. call is None if the line has not been parsed yet."""
+        self._queued.add(id)
+        name = None if call is None else str(call.get("method"))
+        self._scheduler.add(lane, Task(name, lambda: self._guard(self._start, id, call, line)))
+
+    def _start(self, id: int, call: dict[str, Any] | None, line: bytes) -> None:
+        if id in self._queued:  # otherwise it was canceled
+            self._queued.remove(id)
+            self.calls[id] = _Call(self, id, loads(line)["call"] if call is None else call, line)
+            self._unreported.append(id)
+
+    def _answer(self, message: dict[str, Any]) -> None:
+        if call := self.calls.get(message["id"]):
+            call.answer(message)
+
+    def _end_turn(self, slow: bool) -> None:
+        self._unreported = [id for id in self._unreported if self._is_silent(id)]
+        if slow:
+            self._report_started()
+        elif self._unreported and self._report_timer is None:
+            # Most calls finish first, which saves the line.
+            self._report_timer = self.loop.call_later(
+                _REPORT_DELAY, self._report_started, context=self.no_variables
+            )
+        self._flush()
+
+    def _is_silent(self, id: int) -> bool:
+        return id in self.calls and self.calls[id].is_silent()
+
+    def _report_started(self) -> None:
+        """Let the node send further calls."""
+        if self._report_timer:
+            self._report_timer.cancel()
+            self._report_timer = None
+        if ids := [id for id in self._unreported if self._is_silent(id)]:
+            self.write(dumps({"started": ids}))
+        self._unreported.clear()
+
+    def _receive(self, line: bytes) -> None:
+        if len(line) > LARGE and (match := _CALL.match(line)):
+            self._enqueue(int(match[1]), "large", None, line)
+            return
+        message = loads(line)
         id = message.get("id", -1)
         if "call" in message:
-            self.calls[id] = _Call(self, id, message["call"], line)
+            call = message["call"]
+            self._enqueue(id, "nested" if call.get("nested") else "call", call, line)
         elif "seq" in message and id in self.calls:
-            self.calls[id].answer(message)
+            name = f"{self.calls[id].method} resumes"
+            self._scheduler.add("nested", Task(name, lambda: self._guard(self._answer, message)))
         elif "cancel" in message and id in self.calls:
             self.calls[id].cancel()
-        elif "cancel" in message and id in self._deferred:
-            del self._deferred[id]
+        elif "cancel" in message and id in self._queued:
+            self._queued.remove(id)
             self.write(b'{"id":%d,"error":{"status":499}}' % id)
         elif "ping" in message:
             self.write(b'{"pong":true}')
@@ -143,6 +182,7 @@ class _Call:
     def __init__(self, connection: Connection, id: int, call: dict[str, Any], line: bytes) -> None:
         self._connection = connection
         self._id = id
+        self.method = call.get("method")
         self._run: Run | None = None
         self._attempt: Attempt | None = None
         # Each has a seq, a line, and a future that completes when the line is written.
@@ -197,6 +237,10 @@ class _Call:
                 )
                 future.exception()  # asyncio then logs it only if it ends a task
         return result
+
+    def is_silent(self) -> bool:
+        """Return whether the unfinished call has written no line yet."""
+        return self._seq == 0
 
     def cancel(self) -> None:
         self._cancelled = True

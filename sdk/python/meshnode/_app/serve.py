@@ -113,7 +113,7 @@ class _Dialer:
                 f"socket {self._socket}: want a path with a /, or an address such as 127.0.0.1:7190"
             )
         hello = present(
-            protocol=1,
+            protocol=2,
             secret=Path(secret[1:]).read_text() if secret.startswith("@") else secret,
             worker=int(os.environ.get("MESHNODE_APP_WORKER") or 0) or None,
             kinds=[entity._manifest() for entity in entities],

@@ -37,6 +37,10 @@ class Entity(Generic[S]):
     runs on each call until one changes the state. The storage "durable" needs a node with a store.
     With "memory", a crash loses the node's entities.
 
+    concurrency caps how many messages and timers of this kind run on one node at once. Calls do not
+    count. Without it, the node runs as many as raise the throughput. Set it if a dependency rejects
+    excess requests, instead of slowing down.
+
     The state's type is T of Entity[T], or of the handlers' Context[T]. Otherwise it is the class of
     state, if that is a dataclass, an enum or a pydantic model.
     """
@@ -48,6 +52,7 @@ class Entity(Generic[S]):
         state: S,
         storage: Literal["durable", "memory"] = "durable",
         expire: Duration | None = None,
+        concurrency: int | None = None,
         schema: int = 1,
         migrate: Callable[[Any, int], S] | None = None,
     ) -> None:
@@ -55,6 +60,8 @@ class Entity(Generic[S]):
             raise ValueError(f'{kind}: storage {storage}: want "durable" or "memory"')
         if schema < 1:
             raise ValueError(f"{kind}: schema {schema}: want an integer from 1")
+        if concurrency is not None and not (isinstance(concurrency, int) and concurrency >= 1):
+            raise ValueError(f"{kind}: concurrency {concurrency}: want an integer from 1")
         if schema > 1 and migrate is None:
             raise ValueError(f"{kind}: schema {schema} needs a migrate function")
         self.kind = kind
@@ -62,6 +69,7 @@ class Entity(Generic[S]):
         self.schema = schema
         self._template = copy.deepcopy(state)
         self._expire = duration(expire)
+        self._concurrency = concurrency
         self._migrate = migrate
         # Each handler has its options, as in the manifest.
         self._handlers: dict[str, tuple[Callable[..., Any], dict[str, Any]]] = {}
@@ -234,6 +242,7 @@ class Entity(Generic[S]):
         return present(
             name=self.kind,
             expire=self._expire,
+            concurrency=self._concurrency,
             storage=self.storage,
             schema=self.schema,
             methods=methods,

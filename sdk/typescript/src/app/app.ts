@@ -119,5 +119,5 @@ function manifestOf(entity: Entity): unknown {
   }));
   const versions = entity.indexes.map(({ name, version }) => ({ name, version }));
   const indexes = versions.length > 0 ? versions : undefined;
-  return { name: kind, expire, storage, schema, methods, indexes };
+  return { name: kind, expire, concurrency: entity.concurrency, storage, schema, methods, indexes };
 }

@@ -53,6 +53,11 @@ export class Call implements Host {
     private readonly line: string,
   ) {}
 
+  /** Whether it has written no line yet. */
+  get isSilent(): boolean {
+    return !this.finished && this.#sent === 0;
+  }
+
   isStored(state: string) {
     const start = this.line.length - state.length - "}}".length;
     return this.line.endsWith(`,"state":`, start) && this.line.slice(start, -2) === state;

@@ -9,10 +9,13 @@ import type { App } from "./app.js";
 import { Cache } from "./cache.js";
 import { Call, canceled, type Output } from "./call.js";
 import { watchRejections } from "./process.js";
+import { type Lane, Scheduler } from "./scheduler.js";
 
 const maxLine = 64 << 20;
 const largeLine = 64 << 10;
 const newline = 10;
+/** How long a started call may be silent before the node is told, in milliseconds. */
+const reportDelay = 1;
 
 /** Why a connection has closed. Only the node gives a reason. */
 export interface Closure {
@@ -23,19 +26,21 @@ export interface Closure {
 /**
  * One connection to the node, as docs/reference/app-connection.md specifies it.
  *
- * Invariant: each unfinished call is in either #calls or #deferred.
+ * Invariant: each unfinished call is in either #calls or #queued.
  */
 export class Connection implements Output {
   readonly closed: Promise<Closure>;
   #closure?: Closure;
   #calls = new Map<number, Call>();
-  #deferred = new Map<number, Buffer[]>(); // the lines of large calls that have not started
+  #queued = new Set<number>(); // the calls that have not started
+  #unreported: Call[] = []; // the node may not know that they have started
+  #reportTimer?: ReturnType<typeof setTimeout>;
+  #scheduler = new Scheduler((slow) => this.#endTurn(slow));
   #cache = new Cache();
   #instances = new Instances();
   #partial: Buffer[] = []; // of the line that is being received
   #partialBytes = 0;
   #output = "";
-  #scheduled = false;
 
   constructor(
     private readonly app: App,
@@ -52,7 +57,7 @@ export class Connection implements Output {
   write(line: string) {
     if (this.#closure) return;
     this.#output += line;
-    this.#schedule();
+    this.#scheduler.schedule();
   }
 
   forget(id: number) {
@@ -63,7 +68,9 @@ export class Connection implements Output {
   close(closure: Closure) {
     this.#closure ??= closure;
     this.socket.destroy();
-    this.#deferred.clear();
+    this.#scheduler.clear();
+    this.#queued.clear();
+    clearTimeout(this.#reportTimer);
     this.#cache.close();
     this.#instances.close();
     for (const id of this.#calls.keys()) this.#cancel(id);
@@ -91,6 +98,7 @@ export class Connection implements Output {
       }
       start = end + 1;
     }
+    this.#scheduler.run();
   }
 
   #completeLine() {
@@ -101,16 +109,33 @@ export class Connection implements Output {
     this.#partial = [];
     this.#partialBytes = 0;
     if (!largeCall) return this.#receive(Buffer.concat(parts).toString());
-    this.#deferred.set(Number(largeCall[1]), parts);
-    this.#schedule();
+    const id = Number(largeCall[1]);
+    this.#enqueue(id, "large", undefined, () => {
+      const line = Buffer.concat(parts).toString();
+      return new Call(this, id, parse(line).call, line);
+    });
+  }
+
+  /** Starts the call that `create` returns when it is its turn, unless it is canceled before. */
+  #enqueue(id: number, lane: Lane, name: string | undefined, create: () => Call) {
+    this.#queued.add(id);
+    const run = () => {
+      if (this.#queued.delete(id)) this.#guard(() => this.#start(create()));
+    };
+    this.#scheduler.add(lane, { name, run });
   }
 
   #receive(line: string) {
     const message = parse(line);
     if (message.call) {
-      this.#start(new Call(this, message.id, message.call, line));
+      const { id, call } = message;
+      const create = () => new Call(this, id, call, line);
+      this.#enqueue(id, call.nested ? "nested" : "call", call.method, create);
     } else if (message.seq) {
-      this.#calls.get(message.id)?.answer(message);
+      const call = this.#calls.get(message.id);
+      if (!call) return;
+      const run = () => this.#guard(() => this.#calls.get(call.id)?.answer(message));
+      this.#scheduler.add("nested", { name: `${call.envelope.method} resumes`, run });
     } else if (message.cancel) {
       this.#cancel(message.id);
     } else if (message.welcome) {
@@ -127,6 +152,7 @@ export class Connection implements Output {
     const { id, envelope } = call;
     const { method, key, schema } = envelope;
     this.#calls.set(id, call);
+    this.#unreported.push(call);
     try {
       if (typeof key !== "string" || !Number.isInteger(schema) || schema < 0) {
         throw new EntityError(400, "the line is not a call to an entity");
@@ -156,30 +182,30 @@ export class Connection implements Output {
     if (call) {
       // The signal's listeners belong to the handler.
       shared.current!.run(call.run!, () => call.cancel());
-    } else if (this.#deferred.delete(id)) {
+    } else if (this.#queued.delete(id)) {
       this.write(`{"id":${id},${canceled}}\n`);
     }
   }
 
-  #schedule() {
-    if (this.#scheduled) return;
-    this.#scheduled = true;
-    setImmediate(() => this.#endTurn());
+  #endTurn(slow: boolean) {
+    this.#unreported = this.#unreported.filter((call) => call.isSilent);
+    if (slow) {
+      this.#reportStarted();
+    } else if (this.#unreported.length > 0 && !this.#closure) {
+      // Most calls finish first, which saves the line.
+      this.#reportTimer ??= setTimeout(() => {
+        this.#reportTimer = undefined;
+        this.#reportStarted();
+      }, reportDelay);
+    }
+    this.#flush();
   }
 
-  /**
-   * Sends this turn's lines, and only then starts one large call, so that small calls wait for at
-   * most one.
-   */
-  #endTurn() {
-    this.#scheduled = false;
-    this.#flush();
-    const [next] = this.#deferred;
-    if (!next) return;
-    const [id, parts] = next;
-    this.#deferred.delete(id);
-    this.#schedule();
-    this.#guard(() => this.#receive(Buffer.concat(parts).toString()));
+  /** Lets the node send further calls. */
+  #reportStarted() {
+    const ids = this.#unreported.filter((call) => call.isSilent).map((call) => call.id);
+    this.#unreported = [];
+    if (ids.length > 0) this.write(`{"started":[${ids}]}\n`);
   }
 
   #flush() {

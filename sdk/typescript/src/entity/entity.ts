@@ -99,6 +99,12 @@ export interface Definition<
    * long.
    */
   expire?: Duration;
+  /**
+   * Caps how many messages and timers of this kind run on one node at once. Calls do not count.
+   * Without it, the node runs as many as raise the throughput. Set it if a dependency rejects
+   * excess requests, instead of slowing down.
+   */
+  concurrency?: number;
   /** The version of the state's shape. The default is 1. */
   schema?: number;
   /**
@@ -131,6 +137,7 @@ export interface Entity<K extends string = string, S = any, M = any, Q = any, I 
   readonly state: S;
   readonly storage: "durable" | "memory";
   readonly expire?: string;
+  readonly concurrency?: number;
   readonly schema: number;
   readonly migrate?: (state: any, schema: number) => S;
   readonly handlers: ReadonlyMap<string, Handler>;
@@ -154,12 +161,15 @@ export function entity<
   kind: K,
   definition: Definition<S, M, Q, R, K, MN, QN, I, P>,
 ): Entity<K, S, Signatures<M, R>, Signatures<Q, R>, IndexValues<I>> {
-  const { state, storage = "durable", expire, schema = 1, migrate } = definition;
+  const { state, storage = "durable", expire, concurrency, schema = 1, migrate } = definition;
   if (storage !== "durable" && storage !== "memory") {
     throw new TypeError(`${kind}: storage ${storage}: want "durable" or "memory"`);
   }
   if (!Number.isInteger(schema) || schema < 1) {
     throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
+  }
+  if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency >= 1)) {
+    throw new RangeError(`${kind}: concurrency ${concurrency}: want an integer from 1`);
   }
   if (schema > 1 && !migrate) {
     throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
@@ -178,6 +188,7 @@ export function entity<
     state: parse(stringify(state, "state")),
     storage,
     expire: duration(expire),
+    concurrency,
     schema,
     migrate,
     indexes,
@@ -206,6 +217,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
     state,
     storage,
     expire,
+    concurrency,
     schema,
     migrate,
     indexes,
