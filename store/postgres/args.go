@@ -75,6 +75,11 @@ func (a *array) string(v string) {
 	*a = append(*a, v...)
 }
 
+func (a *array) int(v int) {
+	a.next(pgtype.Int8OID, 8)
+	*a = binary.BigEndian.AppendUint64(*a, uint64(v))
+}
+
 // userTypeOID stands for any composite type. The server checks only the OIDs of built-in types.
 const userTypeOID = 16384
 

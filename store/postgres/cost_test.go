@@ -11,6 +11,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/checks/pgtest"
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/storetest"
 )
 
 // measured is the URL suffix of a store whose work a test counts. Its one connection must be the only one that tracks counts:
@@ -96,5 +97,20 @@ func testCostUnderOldSnapshot(t *testing.T, db *pgtest.Server) {
 	move := moveTimer(t, s)
 	for range 3 {
 		measure(t, s, "a moved timer", 256, cost{buffers: 60, tuples: 5, wal: 1500}, move)
+	}
+}
+
+// The plans are made for an empty table, and then for each size.
+func testCostOfClaims(t *testing.T, db *pgtest.Server) {
+	for _, analyze := range []string{"SELECT", "ANALYZE meshnode.messages"} {
+		s := openWithoutPruner(t, db.URL()+measured, "")
+		db.Query("VACUUM ANALYZE meshnode.messages")
+		storetest.RunClaimCost(t, s, func(f func()) int {
+			db.Query(analyze)
+			before := rowsRead(t, s)
+			f()
+			return rowsRead(t, s) - before
+		})
+		db.Query("DROP SCHEMA meshnode CASCADE")
 	}
 }

@@ -25,7 +25,7 @@ var migrations = [...]migration{
 	{oldestClient: 1},
 	{oldestClient: 2}, // Release 0.1 does not confirm store time.
 	{oldestClient: 3}, // Older releases would leave rows and index entries behind, and miss logged results.
-	{oldestClient: 3}, // Only the text of the routines has changed, so release 0.2 keeps running.
+	{oldestClient: 3}, // Release 0.2 keeps running, but each of its claims reads all ready messages.
 }
 
 const schemaVersion = len(migrations)

@@ -15,14 +15,30 @@ import (
 
 const selectAll = "SELECT * FROM"
 
-// Claim implements store.Store. It returns fewer than limit messages if they exceed 64 MiB.
+// Claim implements store.Store. It skips locked messages, and lowers r.MaxBytes to 64 MiB.
 func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (store.Claims, error) {
-	limit, lease := r.Limit, r.Lease
+	if r.MaxBytes <= 0 || r.MaxBytes > maxBytes {
+		r.MaxBytes = maxBytes
+	}
+	var kinds, limits array
+	for kind, limit := range r.KindLimits {
+		kinds.string(kind)
+		limits.int(limit)
+	}
+	a := newArgs().
+		int(int64(r.Limit)).
+		int(int64(r.MaxBytes)).
+		int(store.MaxKinds).
+		int(r.Lease.Microseconds()).
+		arrays(kinds, limits).
+		int(int64(r.DefaultKindLimit)).
+		string(r.Cursor).
+		out(4)
+
 	var c store.Claims
-	a := newArgs().int(int64(max(limit, 0))).int(maxBytes).int(lease.Microseconds()).out(3)
 	err := s.call(ctx, "CALL", "claim", a, func(rows pgx.Rows) error {
 		var encoded [][]byte
-		if err := scanRow((*micros)(&c.Now), (*micros)(&c.Next), &encoded)(rows); err != nil {
+		if err := scanRow((*micros)(&c.Now), (*micros)(&c.Next), (*text)(&c.Cursor), &encoded)(rows); err != nil {
 			return err
 		}
 		for _, data := range encoded {
@@ -115,11 +131,27 @@ func (s *Store) Messages(ctx context.Context, q store.MessageQuery) ([]store.Mes
 
 // Backlog implements store.Store.
 func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
+	var dueLimits array
+	for n := 1; n <= store.MaxKinds; n++ {
+		dueLimits.int(store.MaxDuePerKind(n))
+	}
+
 	var b store.Backlog
-	read := scanRow((*micros)(&b.Now), &b.Due, (*micros)(&b.Oldest), &b.Blocked, &b.Scheduled, &b.Dead)
-	if err := s.call(ctx, selectAll, "backlog", newArgs().int(store.MaxBacklog), read); err != nil {
+	var kinds [][]byte
+	var oldest, counts []int64
+	read := scanRow((*micros)(&b.Now), &kinds, &oldest, &counts, &b.Blocked, &b.Scheduled, &b.Dead)
+	if err := s.call(ctx, selectAll, "backlog", newArgs().int(store.MaxBacklog).arrays(dueLimits), read); err != nil {
 		return store.Backlog{}, err
 	}
+
+	due := map[string]int{}
+	for i, kind := range kinds {
+		if counts[i] > 0 { // A concurrent claim may have taken them all.
+			b.Kinds = append(b.Kinds, store.KindBacklog{Kind: string(kind), Oldest: time.UnixMicro(oldest[i]).UTC()})
+			due[string(kind)] = int(counts[i])
+		}
+	}
+	b.CountDue(func(k store.KindBacklog, _ int) int { return due[k.Kind] })
 	return b, nil
 }
 

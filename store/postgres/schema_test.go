@@ -81,6 +81,16 @@ func testMigrationFromFirstVersion(t *testing.T, db *pgtest.Server) {
 	testkit.Eventually(t, testTimeout, "the clock to run", func() bool { return info(t, s).Now.Sub(ahead) > 50*time.Millisecond })
 }
 
+func testMigrationKeepsMessages(t *testing.T, db *pgtest.Server) {
+	install(db, 3)
+	db.Query(`INSERT INTO meshnode.messages (seq, created, due, next_attempt, ordered, blocked, id, kind, key, method, timer, header, body)
+		SELECT i, 0, i, i, false, false, int4send(i), CASE WHEN i < 10 THEN 'a' ELSE 'b' END::bytea, '', 'M', '', '', '' FROM generate_series(1, 10) i`)
+	c, err := attach(t, db.URL(), "").Claim(t.Context(), store.ClaimRequest{Limit: 2, DefaultKindLimit: 2, Lease: time.Minute})
+	if err != nil || len(c.Messages) != 2 || c.Messages[0].Seq != 1 || c.Messages[1].Seq != 10 {
+		t.Errorf("claimed %+v, %v", c, err)
+	}
+}
+
 func testTwoSchemas(t *testing.T, db *pgtest.Server) {
 	stores := map[string]*Store{"default": open(t, db.URL(), ""), "reserved word": open(t, db.URL(), "select")}
 	for name, s := range stores {
@@ -264,7 +274,9 @@ func useEveryStatement(t *testing.T, s *Store, key string) {
 	deliver(t, s, 2)
 	wantError(t, s.prune(), nil)
 	// Backlog reads up to store.MaxBacklog entries for each count; the limit here is lower.
-	wantError(t, s.call(t.Context(), selectAll, "backlog", newArgs().int(5), scanRow(nil, nil, nil, nil, nil, nil)), nil)
+	var dueLimits array
+	dueLimits.int(5)
+	wantError(t, s.call(t.Context(), selectAll, "backlog", newArgs().int(5).arrays(dueLimits), nil), nil)
 	_, err = s.Scan(t.Context(), store.ScanQuery{Kind: "kind", Limit: 5})
 	wantError(t, err, nil)
 	other := entity("other")

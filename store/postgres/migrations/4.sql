@@ -1,2 +1,6 @@
--- Migration 4: the tables stay as they are. It only installs the routines again, which now have named constants, and a
--- function for each step of commit_batch. Every routine of version 3 keeps its arguments and its behaviour.
+-- Migration 4: ready messages are indexed by kind. It blocks all access to the messages while it builds that index.
+--
+-- The routines claim and backlog of version 3 stay in a migrated schema, for release 0.2, although they have lost their
+-- index. The next migration drops them. All other routines of version 3 keep their arguments and their behaviour.
+DROP INDEX meshnode.messages_ready;
+CREATE INDEX messages_ready ON meshnode.messages (kind, ready, seq) WHERE ready IS NOT NULL;

@@ -1,4 +1,4 @@
--- Claims, and the steps of commit_batch that write messages. check_messages describes creations and removals.
+-- The steps of commit_batch that write messages. check_messages describes creations and removals.
 
 -- Unblocks the target's first pending ordered message, whose seq is at least low. Without enable_sort = off, the plan
 -- may sort all of them instead of reading the first from the index.
@@ -145,49 +145,4 @@ BEGIN
     WHERE verdicts[txn] = meshnode.verdict_applied() AND ref NOT IN (SELECT unnest(skipped_refs))
     ORDER BY ref
   ) s;
-END $$;
-
--- Claims up to max_rows messages that are ready, for lease microseconds. It stops early when they exceed max_bytes.
-CREATE OR REPLACE PROCEDURE meshnode.claim(
-  client bigint,
-  max_rows bigint,
-  max_bytes bigint,
-  lease bigint,
-  OUT at bigint,         -- store time
-  OUT next_ready bigint, -- when the first message that it has not claimed is ready, or null
-  OUT claims bytea[])    -- see decodeMessage
-LANGUAGE plpgsql AS $$
-DECLARE
-  m meshnode.messages;
-  item record;
-  tids tid[];
-BEGIN
-  IF current_setting('transaction_isolation') <> 'read committed' THEN
-    COMMIT;
-    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-  END IF;
-  at := meshnode.begin_call(client);
-
-  FOR item IN
-    SELECT ctid, stored FROM meshnode.messages stored
-    WHERE ready <= at
-    ORDER BY ready, seq LIMIT max_rows FOR UPDATE SKIP LOCKED
-  LOOP
-    m := item.stored;
-    m.attempts := m.attempts + 1;
-    tids := tids || item.ctid;
-    claims := claims || record_send(m);
-    max_bytes := max_bytes - length(m.body) - length(m.header) - length(m.reply) - length(m.error);
-    EXIT WHEN max_bytes <= 0;
-  END LOOP;
-
-  SELECT ready INTO next_ready FROM meshnode.messages
-  WHERE ready IS NOT NULL AND ctid NOT IN (SELECT unnest(tids))
-  ORDER BY ready LIMIT 1;
-
-  IF tids IS NOT NULL THEN
-    UPDATE meshnode.messages SET attempts = attempts + 1, claimed = true, next_attempt = at + lease
-    WHERE ctid = ANY (tids);
-  END IF;
-  COMMIT;
 END $$;

@@ -208,26 +208,3 @@ BEGIN
     RETURN NEXT record_send(m);
   END LOOP;
 END $$;
-
--- Counts messages. Each count stops at max_count.
-CREATE OR REPLACE FUNCTION meshnode.backlog(
-  client bigint,
-  max_count bigint,
-  OUT at bigint,          -- store time
-  OUT deliverable bigint, -- those that are ready now
-  OUT oldest bigint,      -- the time since which the first of them is ready
-  OUT behind bigint,      -- those that an earlier ordered message blocks
-  OUT scheduled bigint,   -- those that will be ready later
-  OUT dead bigint)
-LANGUAGE plpgsql AS $$
-BEGIN
-  at := meshnode.begin_call(client);
-  SELECT
-    count(*),
-    min(ready),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE blocked LIMIT max_count) b),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE ready > at ORDER BY ready LIMIT max_count) s),
-    (SELECT count(*) FROM (SELECT FROM meshnode.messages WHERE status = meshnode.status_dead() LIMIT max_count) d)
-  INTO deliverable, oldest, behind, scheduled, dead
-  FROM (SELECT ready FROM meshnode.messages WHERE ready <= at ORDER BY ready LIMIT max_count) r;
-END $$;
