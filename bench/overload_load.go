@@ -33,6 +33,7 @@ const (
 // callResult describes a finished call. Its times are since the start of the load.
 type callResult struct {
 	due     time.Duration // when the call should have been sent
+	sent    time.Duration
 	done    time.Duration
 	outcome outcome
 	problem string // empty if it has succeeded
@@ -84,8 +85,9 @@ func (l poissonLoad) run(ctx context.Context, phases []phase) (results []callRes
 		path := callPath(l.method, random.IntN(l.keys))
 		time.Sleep(due - time.Since(began))
 		calls.Go(func() {
+			r := callResult{due: due, sent: time.Since(began)}
 			response, err := gateway.post(path, l.body)
-			r := callResult{due: due, done: time.Since(began)}
+			r.done = time.Since(began)
 			r.outcome, r.problem = classify(response, err, r.latency())
 			mu.Lock()
 			defer mu.Unlock()
@@ -126,6 +128,7 @@ type tally struct {
 	counts    [outcomes]int
 	latencies [outcomes]histogram
 	problems  [outcomes]string // an example of each
+	lags      histogram        // how late the calls were sent
 }
 
 // tallyOf summarizes the results that finished from one time until another.
@@ -134,6 +137,7 @@ func tallyOf(results []callResult, from, until time.Duration) *tally {
 	for _, r := range results {
 		if from <= r.done && r.done < until {
 			t.total++
+			t.lags.add(r.sent - r.due)
 			t.counts[r.outcome]++
 			t.latencies[r.outcome].add(r.latency())
 			t.problems[r.outcome] = r.problem

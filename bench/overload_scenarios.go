@@ -100,20 +100,12 @@ func (o *overloadCluster) workFindings(status queue.Status, keys int) []finding 
 
 // timers fires many timers at once, while another kind gets calls at a steady rate.
 func (b *overloadBench) timers(ctx context.Context, c *overloadCluster) overloadReport {
-	const (
-		otherRate  = 50 // calls per second
-		armingTime = 6 * time.Second
-	)
+	const otherRate = 50 // calls per second
 	timers := scaled(b, 3000)
-	due := time.Now().Add(armingTime)
-	request := jsonOf(map[string]any{
-		"at":   due.UTC().Format("2006-01-02T15:04:05.000Z"),
-		"work": work{Shape: "block", MS: 20, Logged: true},
-	})
-	c.forKeys(timers, func(key int) error {
-		_, err := c.call(key, callPath("busy.Arm", key)+"&timeout=50s", request)
-		return err
-	})
+	began := time.Now()
+	c.arm(timers, began.Add(time.Hour)) // shows how long this machine needs to set them
+	due := time.Now().Add(2*time.Since(began) + time.Second)
+	c.arm(timers, due)
 	if late := time.Since(due); late > 0 {
 		fmt.Fprintf(c.stderr, "%s: the last timer was set %v after the first had fired\n", c.language, late.Round(time.Millisecond))
 	}
@@ -137,6 +129,18 @@ func (b *overloadBench) timers(ctx context.Context, c *overloadCluster) overload
 	return overloadReport{Findings: append(findings, c.healthFindings(ctx)...)}
 }
 
+// arm sets or replaces the timer of each of the first keys.
+func (o *overloadCluster) arm(keys int, due time.Time) {
+	request := jsonOf(map[string]any{
+		"at":   due.UTC().Format("2006-01-02T15:04:05.000Z"),
+		"work": work{Shape: "block", MS: 20, Logged: true},
+	})
+	o.forKeys(keys, func(key int) error {
+		_, err := o.call(key, callPath("busy.Arm", key)+"&timeout=50s", request)
+		return err
+	})
+}
+
 // healthFindings covers the time since the cluster started.
 func (o *overloadCluster) healthFindings(ctx context.Context) []finding {
 	return []finding{
@@ -146,8 +150,12 @@ func (o *overloadCluster) healthFindings(ctx context.Context) []finding {
 	}
 }
 
-// logProblems prints an example of each kind of failure.
+// logProblems prints an example of each kind of failure, and warns if the load was not sent on time.
 func (o *overloadCluster) logProblems(t *tally) {
+	const tolerableLag = 100 * time.Millisecond
+	if lag := t.lags.quantile(0.99); lag > tolerableLag {
+		fmt.Fprintf(o.stderr, "  %s: the machine is too busy: 1 %% of the calls were sent over %v late\n", o.language, lag.Round(time.Millisecond))
+	}
 	for outcome, problem := range t.problems {
 		if problem != "" {
 			fmt.Fprintf(o.stderr, "  %s: %d like %.240s\n", o.language, t.counts[outcome], problem)
