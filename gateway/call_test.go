@@ -96,7 +96,7 @@ func TestProblems(t *testing.T) {
 				outcome = problem.OutcomeUnknown
 			}
 			if a.StatusCode != httpstatus.Of(&rpc.Error{Code: code}) || p.Status != a.StatusCode || p.Code != code.String() || p.Detail != "as you wish" ||
-				string(p.Data) != `{"sku":[7,"x"]}` || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
+				string(p.Data) != `{"sku":[7,"x"]}` || p.RetryAfterMS != 1500 || p.Outcome != outcome || a.Header.Get("Mesh-Outcome") != outcome ||
 				a.Header.Get("Mesh-Node") != "b" || a.Header.Get("Retry-After") != "2" || a.Header.Get("Content-Type") != "application/problem+json" {
 				t.Errorf("%v: %d %s %v", code, a.StatusCode, a.body, a.Header)
 			}

@@ -19,7 +19,8 @@ type Config struct {
 }
 
 // Limits caps the resources that clients can use. Zero fields take the defaults. One credential can take at
-// most three quarters of what is free of MaxBodies, MaxConns, MaxSockets and MaxStreams.
+// most three quarters of what is free of MaxBodies, MaxConns, MaxSockets and MaxStreams. Of what that leaves it,
+// the calls to one kind or service can take at most three quarters.
 type Limits struct {
 	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
 	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB

@@ -32,7 +32,8 @@
 //   - httpserver limits connections.
 //   - route finds the endpoint, and runs the checks of auth and quota. The public listener has only the users' routes.
 //   - auth refuses the pages of other origins, and missing or invalid credentials. route then checks the endpoint's audience.
-//   - quota refuses a client over its share of connections, memory, streams or calls.
+//   - quota refuses a client over its share of connections, memory, streams or calls,
+//     and a call whose service is over its share.
 //   - rest and socket parse a call into an invoke.Request. operator and openapi serve the other endpoints.
 //   - invoke checks a user's rate and the access policy, and then makes the call.
 //   - problem writes the error, without the text that a user must not see.

@@ -159,16 +159,18 @@ func (w wiring) newListener(access auth.Config, streamFiles int) *listener {
 func (w wiring) newQuotas(streamFiles int) *quota.Set {
 	limits := w.limits
 	userConns := int64(limits.UserConns)
+	conns := min(limits.MaxConns, connlimit.MaxFiles()/2) // busy connections cannot be evicted for other files
 	return quota.New(quota.Config{
-		Bodies:         quota.Limit{Total: limits.MaxBodies, PerUser: limits.UserBytes},
-		Streams:        quota.Limit{Total: int64(limits.MaxStreams), PerUser: int64(limits.UserStreams)},
-		Sockets:        quota.Limit{Total: int64(limits.MaxSockets), PerUser: userConns},
-		Conns:          quota.Limit{Total: int64(limits.MaxConns), PerUser: userConns},
-		StreamFiles:    quota.Limit{Total: int64(streamFiles), PerUser: userConns},
-		MaxRequest:     limits.MaxBody,
-		MaxUserRequest: limits.UserBody,
-		UserRate:       limits.UserRate,
-		UsersLimited:   &w.stats.usersLimited,
+		Bodies:          quota.Limit{Total: limits.MaxBodies, PerUser: limits.UserBytes},
+		Streams:         quota.Limit{Total: int64(limits.MaxStreams), PerUser: int64(limits.UserStreams)},
+		Sockets:         quota.Limit{Total: int64(limits.MaxSockets), PerUser: userConns},
+		Conns:           quota.Limit{Total: int64(conns), PerUser: userConns},
+		StreamFiles:     quota.Limit{Total: int64(streamFiles), PerUser: userConns},
+		MaxRequest:      limits.MaxBody,
+		MaxUserRequest:  limits.UserBody,
+		UserRate:        limits.UserRate,
+		UsersLimited:    &w.stats.usersLimited,
+		ServicesLimited: &w.stats.servicesLimited,
 	})
 }
 

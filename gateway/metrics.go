@@ -16,13 +16,14 @@ import (
 
 // stats has the counters that both listeners add to.
 type stats struct {
-	responses      metrics.ByStatus // 0: the connection was hijacked or broke
-	conns          metrics.Counter  // accepted
-	displaced      metrics.Counter  // evicted at the connection limit
-	socketAnswers  metrics.ByStatus
-	socketsClosed  metrics.ByStatus
-	tokensRejected metrics.Counter
-	usersLimited   metrics.Counter
+	responses       metrics.ByStatus // 0: the connection was hijacked or broke
+	conns           metrics.Counter  // accepted
+	displaced       metrics.Counter  // evicted at the connection limit
+	socketAnswers   metrics.ByStatus
+	socketsClosed   metrics.ByStatus
+	tokensRejected  metrics.Counter
+	usersLimited    metrics.Counter
+	servicesLimited metrics.Counter
 }
 
 func (g *Gateway) collect(s *metrics.Sink, users *usertoken.Verifier) {
@@ -58,6 +59,9 @@ func (g *Gateway) collect(s *metrics.Sink, users *usertoken.Verifier) {
 	s.Family("meshnode_http_user_limited_total",
 		"Calls, connections, subscriptions and buffers refused by a limit per user. A rise means an abusive or faulty page.")
 	s.Counter(g.stats.usersLimited.Load())
+	s.Family("meshnode_http_service_limited_total",
+		"Calls refused because those in flight to their kind or service hold its share of the connections, the memory or a socket. A rise means that it is overloaded or slow.")
+	s.Counter(g.stats.servicesLimited.Load())
 	s.Family("meshnode_jwt_keys_failing",
 		"1 while the latest load of the keys for users' tokens has failed. Alert on it: tokens with a new key get 503.")
 	failing := 0.0

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -71,7 +72,7 @@ func TestSocketLimitsUsers(t *testing.T) {
 			c.send(`{"id":2,"call":{"method":"room.Say","key":"k","params":{"` + name + `":""}}}`).want(`"status":403`)
 		}
 		c.send(callText(2, "room.Text", 3*frameSize)).want(`x","query":true}`)
-		c.send(callText(2, "room.Text", 0)).want(`"status":429.*"retry_after":1`)
+		c.send(callText(2, "room.Text", 0)).want(`"status":429.*"retry_after_ms":1000`)
 		start := time.Now()
 		if c.send(strings.Repeat("\n", 4*maxLineRate), `{"ping":1}`).want("pong"); time.Since(start) < 3*time.Second {
 			t.Errorf("a flood was read in %v", time.Since(start))
@@ -107,10 +108,14 @@ func TestSocketThrottlesEmptyFrames(t *testing.T) {
 func TestSocketLimitsOperations(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		var lines []string
-		for id := range maxOperations + 1 {
-			lines = append(lines, callText(id+1, "cart.Hang", "{}"))
+		for id := range maxOperations { // subscriptions, because the calls to one service get only a share
+			lines = append(lines, fmt.Sprintf(`{"id":%d,"subscribe":{"kind":"room","key":"k%[1]d"}}`, id+1))
 		}
-		newSocketHarness(t, Limits{}).greet("secret").send(lines...).want(`"id":1025.*"status":429`)
+		c := newSocketHarness(t, Limits{}).greet("secret").send(lines...)
+		for range maxOperations {
+			c.want(`"open"`)
+		}
+		c.send(callText(maxOperations+1, "cart.Hang", "{}")).want(`"id":1025.*"status":429`)
 	})
 }
 

@@ -156,7 +156,7 @@ func TestSocketCallsMeanWhatHTTPCallsMean(t *testing.T) {
 		}
 		next(`"params":{"durable":""}`).want(`"status":400`)
 		next(`"params":{"timeout":"1s"}`).want(`"status":504.*"unknown"`)
-		c.send(callText(1, "cart.Fail", `{"code":5,"detail":7}`)).want(`"data":7},"retry_after":2}`)
+		c.send(callText(1, "cart.Fail", `{"code":5,"detail":7}`)).want(`"data":7,"retry_after_ms":1500}}`)
 		c.send(`{"id":1,"call":{"method":"cart.Add","params":{"peer":"a","meta-x":"100%"}}}`).want(`"x":"100%".*"Connection":"\w+"`)
 		c.send(`{"id":1,"subscribe":{"kind":"nothing","key":"k"}}`).want(`"status":404`)
 	})

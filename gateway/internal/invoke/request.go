@@ -118,11 +118,13 @@ func (r *Request) SetTrace(who *auth.Principal, field, value string) {
 
 func (r *Request) methodOptions() []rpc.MethodOption {
 	opts := []rpc.MethodOption{rpc.MethodPriority(r.Priority)}
+	policy := rpc.CallPolicy{Hedge: r.Hedge}
 	if r.Idempotent {
 		opts = append(opts, rpc.Idempotent())
+	} else {
+		// For such a call, this turns off only the retries after an overloaded node's rejection. They are left to
+		// the client, because retries at both ends multiply the load, and would delay the rejection.
+		policy.Retries = rpc.Off
 	}
-	if r.Hedge != 0 {
-		opts = append(opts, rpc.MethodPolicy(rpc.CallPolicy{Hedge: r.Hedge}))
-	}
-	return opts
+	return append(opts, rpc.MethodPolicy(policy))
 }

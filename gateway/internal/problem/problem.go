@@ -96,8 +96,8 @@ type Problem struct {
 	Outcome string `json:"outcome,omitempty"`
 	// Data is the detail that the handler added to its error.
 	Data json.RawMessage `json:"data,omitempty"`
-	// RetryAfter is in seconds, rounded up, or 0. Clients get it beside the problem.
-	RetryAfter int `json:"-"`
+	// RetryAfterMS is how long to wait before a retry, rounded up. The header Retry-After has only seconds.
+	RetryAfterMS int64 `json:"retry_after_ms,omitempty"`
 }
 
 // Of converts an error. One that is neither a Refusal nor a CallError has the status 500.
@@ -105,7 +105,7 @@ func Of(err error) Problem {
 	var p Problem
 	switch err := err.(type) {
 	case *Refusal:
-		p = Problem{Status: err.Status, Detail: err.Text, RetryAfter: wholeSeconds(err.RetryAfter)}
+		p = Problem{Status: err.Status, Detail: err.Text, RetryAfterMS: wholeMillis(err.RetryAfter)}
 	case *CallError:
 		p = ofCall(err.Err)
 	default:
@@ -118,12 +118,12 @@ func Of(err error) Problem {
 
 func ofCall(err *rpc.Error) Problem {
 	p := Problem{
-		Status:     httpstatus.Of(err),
-		Detail:     err.Message,
-		Code:       err.Code.String(),
-		Outcome:    outcomeOf(err),
-		Data:       format.OptionalJSON(err.Detail),
-		RetryAfter: wholeSeconds(err.RetryAfter),
+		Status:       httpstatus.Of(err),
+		Detail:       err.Message,
+		Code:         err.Code.String(),
+		Outcome:      outcomeOf(err),
+		Data:         format.OptionalJSON(err.Detail),
+		RetryAfterMS: wholeMillis(err.RetryAfter),
 	}
 	if dispatch.TooLarge(err) && p.Outcome == OutcomeNotExecuted {
 		p.Status = http.StatusRequestEntityTooLarge // clients would retry a 429
@@ -131,7 +131,7 @@ func ofCall(err *rpc.Error) Problem {
 	return p
 }
 
-func wholeSeconds(d time.Duration) int { return int((max(d, 0) + time.Second - 1) / time.Second) }
+func wholeMillis(d time.Duration) int64 { return (max(d, 0) + time.Millisecond - 1).Milliseconds() }
 
 func titleOf(status int) string {
 	if status == httpstatus.ClientClosed {
@@ -150,8 +150,9 @@ func Write(w http.ResponseWriter, err error) {
 	if p.Outcome != "" {
 		h.Set("Mesh-Outcome", p.Outcome)
 	}
-	if p.RetryAfter > 0 {
-		h.Set("Retry-After", strconv.Itoa(p.RetryAfter))
+	if p.RetryAfterMS > 0 {
+		seconds := (p.RetryAfterMS + 999) / 1000
+		h.Set("Retry-After", strconv.FormatInt(seconds, 10))
 	}
 	respond.Body(w, p.Status, "application/problem+json", format.Line(p))
 }

@@ -13,6 +13,9 @@ import (
 // a pool, and the next owner three quarters of the rest.
 const shareOfFree = 3
 
+// exceedsShare reports whether n more units are too many for a holder. free excludes these units.
+func exceedsShare(held, n, free int64) bool { return held > 0 && held+n > shareOfFree*free }
+
 // Pool shares one limited resource among its owners. It is safe for concurrent use.
 //
 // Invariant: the units acquired are at most limit.Total. held has no zero values, and omits Anyone.
@@ -32,6 +35,17 @@ func newPool(what string, limit Limit, usersLimited *metrics.Counter) *Pool {
 
 // Used returns the number of units that are in use.
 func (p *Pool) Used() int64 { return p.used.Load() }
+
+// available returns how many more units are within an owner's share. It ignores the limit per user.
+func (p *Pool) available(owner Owner) int64 {
+	free := p.limit.Total - p.used.Load()
+	if owner.Type != Credential {
+		return free
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return (shareOfFree*free - p.held[owner]) / (shareOfFree + 1) // each unit that it takes is one less free
+}
 
 // Acquire takes n units for an owner, who must release them.
 func (p *Pool) Acquire(owner Owner, n int64) error {
@@ -59,8 +73,7 @@ func (p *Pool) charge(owner Owner, n, free int64) bool {
 	defer p.mu.Unlock()
 	held := p.held[owner]
 	overUserLimit := owner.Type == User && held+n > p.limit.PerUser
-	overShare := held > 0 && held+n > shareOfFree*free
-	if overUserLimit || overShare {
+	if overUserLimit || exceedsShare(held, n, free) {
 		return false
 	}
 	p.held[owner] = held + n

@@ -1,5 +1,6 @@
 // Package quota shares the resources of one listener among its clients: memory, streams, sockets, connections and,
 // for users, the rate of calls. A client over its share gets 429, and any client of a full listener gets 503.
+// Calls also get 429 if their service is over its share.
 package quota
 
 import (
@@ -43,7 +44,8 @@ type Config struct {
 	MaxUserRequest int // bytes
 	UserRate       int // calls per second
 
-	UsersLimited *metrics.Counter // counts the refusals by a limit per user
+	UsersLimited    *metrics.Counter // counts the refusals by a limit per user
+	ServicesLimited *metrics.Counter // counts the calls refused by their service's share
 }
 
 // Set holds the quotas of one listener. It is safe for concurrent use.
@@ -58,10 +60,12 @@ type Set struct {
 	cfg         Config
 	streamFiles *Pool
 	rates       rates
+	callBytes   *Shares // of Bodies
+	callConns   *Shares // of Conns
 }
 
 func New(cfg Config) *Set {
-	return &Set{
+	s := &Set{
 		Bodies:      newPool("requests in memory", cfg.Bodies, cfg.UsersLimited),
 		Streams:     newPool("streams open", cfg.Streams, cfg.UsersLimited),
 		Sockets:     newPool("sockets open", cfg.Sockets, cfg.UsersLimited),
@@ -69,6 +73,24 @@ func New(cfg Config) *Set {
 		cfg:         cfg,
 		streamFiles: newPool("streams open", cfg.StreamFiles, cfg.UsersLimited),
 	}
+	s.callBytes = s.NewShares("this gateway's memory")
+	s.callConns = s.NewShares("this gateway's connections")
+	return s
+}
+
+// NewShares returns the shares of a resource, which what names in errors.
+func (s *Set) NewShares(what string) *Shares {
+	return &Shares{what: what, refused: s.cfg.ServicesLimited}
+}
+
+// ReserveCallBytes charges a service for bytes that owner's call holds of Bodies. Call release once.
+func (s *Set) ReserveCallBytes(owner Owner, service string, bytes int64) (release func(), err error) {
+	return s.callBytes.Reserve(service, bytes, s.Bodies.available(owner))
+}
+
+// ReserveCallConn charges a service for the connection that owner's call occupies. Call release once.
+func (s *Set) ReserveCallConn(owner Owner, service string) (release func(), err error) {
+	return s.callConns.Reserve(service, 1, s.Conns.pool.available(owner))
 }
 
 // MaxRequest returns the size in bytes of the largest request that owner may send.

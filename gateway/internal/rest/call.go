@@ -42,6 +42,11 @@ func (api *API) call(w http.ResponseWriter, r *route.Request) error {
 		return err
 	}
 	defer b.release()
+	release, err := api.reserveShares(r, wire.ServiceOf(req.Method), b)
+	if err != nil {
+		return err
+	}
+	defer release()
 	if err := req.SetBody(in, b.data); err != nil {
 		return err
 	}
@@ -55,6 +60,26 @@ func (api *API) call(w http.ResponseWriter, r *route.Request) error {
 		return api.callStreamed(w, r, admitted, streamedAs)
 	}
 	return api.callUnary(w, r, admitted, out)
+}
+
+// reserveShares charges a service for what a call holds while it is in flight. Call release once.
+func (api *API) reserveShares(r *route.Request, service string, b *body) (release func(), err error) {
+	releaseBytes, err := api.Quotas.ReserveCallBytes(r.Who.Owner, service, b.reserved)
+	if err != nil {
+		return nil, err
+	}
+	if occupiesConn := r.ProtoMajor == 1; !occupiesConn {
+		return releaseBytes, nil
+	}
+	releaseConn, err := api.Quotas.ReserveCallConn(r.Who.Owner, service)
+	if err != nil {
+		releaseBytes()
+		return nil, err
+	}
+	return func() {
+		releaseConn()
+		releaseBytes()
+	}, nil
 }
 
 func (api *API) callUnary(w http.ResponseWriter, r *route.Request, admitted invoke.Admitted, out format.Format) error {

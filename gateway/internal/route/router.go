@@ -157,9 +157,9 @@ func (router *Router) dispatch(w http.ResponseWriter, r *Request, rt *Route) (er
 	return rt.Serve(w, r)
 }
 
-// chargedConn returns the connection of r if it counts against the sender's quota, or nil.
+// chargedConn returns the connection of r if it counts against the quota, or nil. Health checks do not.
 func chargedConn(r *Request, rt *Route) net.Conn {
-	if r.Who.Owner.Type == quota.Anyone {
+	if rt.Audience == Anyone {
 		return nil
 	}
 	if willBeHijacked := rt.Upgrades && r.ProtoMajor == 1 && r.IsWebSocket(); willBeHijacked {

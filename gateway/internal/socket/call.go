@@ -38,16 +38,31 @@ func (s *socket) startCall(op *operation, line *callLine, size int) error {
 	if err != nil {
 		return err
 	}
-	if err := op.held.reserve(s.Quotas.Bodies, who, size+callOverhead); err != nil {
+	service := wire.ServiceOf(req.Method)
+	if err := s.reserveCall(op, who, service, size+callOverhead); err != nil {
 		return err
 	}
 	if req.Dest.Kind == rpc.ToKey {
-		s.joinLane(op, lane{wire.ServiceOf(req.Method), req.Dest.Key})
+		s.joinLane(op, lane{service, req.Dest.Key})
 	}
 	s.workers.Submit(func() {
 		s.run(op, func() ([]byte, error) { return s.call(op, line, req, admitted) })
 	})
 	return nil
+}
+
+// reserveCall charges a call's bytes to its client, and its bytes and its operation to its service.
+func (s *socket) reserveCall(op *operation, who *auth.Principal, service string, bytes int) error {
+	if err := op.held.reserve(s.Quotas.Bodies, who, bytes); err != nil {
+		return err
+	}
+	if err := op.held.add(s.Quotas.ReserveCallBytes(who.Owner, service, int64(bytes))); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	free := maxOperations - s.running
+	s.mu.Unlock()
+	return op.held.add(s.opShares.Reserve(service, 1, int64(free)))
 }
 
 // parse returns the line's request, without its body.

@@ -40,7 +40,11 @@ type operation struct {
 type charges []func()
 
 func (c *charges) reserve(pool *quota.Pool, who *auth.Principal, n int) error {
-	release, err := pool.Reserve(who.Owner, int64(n))
+	return c.add(pool.Reserve(who.Owner, int64(n)))
+}
+
+// add keeps a reservation, unless it has failed.
+func (c *charges) add(release func(), err error) error {
 	if err == nil {
 		*c = append(*c, release)
 	}
@@ -151,9 +155,6 @@ func (s *socket) errorLine(op *operation, err error, extra string) []byte {
 	err = s.Invoker.ExplainUnserved(problem.FromCall(err))
 	p := problem.Of(s.who.Load().Redact(err))
 	s.Answers.Add(p.Status)
-	if p.RetryAfter > 0 {
-		extra += `,"retry_after":` + strconv.Itoa(p.RetryAfter)
-	}
 	return op.line("error", format.Line(p), extra)
 }
 

@@ -95,6 +95,7 @@ func (srv *Server) accept(w http.ResponseWriter, r *http.Request) *socket {
 		Config:       &srv.cfg,
 		server:       srv,
 		credentials:  auth.CredentialsOf(r),
+		opShares:     srv.cfg.Quotas.NewShares("this socket's operations"),
 		stopWatching: func() bool { return false },
 		ops:          map[uint64]*operation{},
 		lanes:        map[lane][]*operation{},

@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/format"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/gateway/internal/quota"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 )
 
@@ -39,6 +40,7 @@ type socket struct {
 	raw         net.Conn
 	credentials auth.Credentials // of the handshake
 	workers     *workerpool.Pool[func()]
+	opShares    *quota.Shares // of maxOperations
 	ctx         context.Context
 	cancel      context.CancelFunc
 	in          *bufio.Reader // the reader's current message, or nil
