@@ -86,10 +86,10 @@ async function run(step, result) {
 for await (const line of createInterface({ input: process.stdin })) {
   const result = {};
   await run(parse(line), result).catch((error) => {
-    const { message, status, outcome, code, data } = error;
+    const { message, status, outcome, code = null, data = null, retryAfter = null } = error;
     result.error =
       error instanceof CallError
-        ? { message, status, outcome, code: code ?? null, data: data ?? null }
+        ? { message, status, outcome, code, data, retry_after_ms: retryAfter }
         : { message, outcome: "local" };
   });
   if ("reply" in result) result.absent = result.reply === undefined;

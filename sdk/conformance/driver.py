@@ -99,6 +99,7 @@ for line in sys.stdin.buffer:
             "outcome": e.outcome,
             "code": e.code,
             "data": e.data,
+            "retry_after_ms": e.retry_after and round(e.retry_after * 1000),
         }
     except (Canceled, TypeError, ValueError) as e:
         result["error"] = {"message": str(e), "outcome": "local"}

@@ -22,15 +22,16 @@ import (
 
 // scriptedExchange is a request that a client must make next, and its response.
 type scriptedExchange struct {
-	Server     int
-	Headers    map[string]string // an empty value means absent
-	After      string
-	LaterID    bool `json:"later_id"` // the call has a new id, which expires later
-	Status     int  // 0 sends no response
-	Type, Body string
-	Drop, Hang bool // afterwards
-	Freeze     bool // afterwards, the server answers nothing at all
-	DelayMS    int  `json:"delay_ms"` // before the response
+	Server      int
+	Headers     map[string]string // an empty value means absent
+	After       string
+	LaterID     bool `json:"later_id"` // the call has a new id, which expires later
+	Status      int  // 0 sends no response
+	Type, Body  string
+	Drop, Hang  bool  // afterwards
+	Freeze      bool  // afterwards, the server answers nothing at all
+	DelayMS     int   `json:"delay_ms"`      // before the response
+	NotBeforeMS int64 `json:"not_before_ms"` // since the previous request
 }
 
 type clientCase struct {
@@ -48,6 +49,7 @@ type exchangeScript struct {
 	mu        sync.Mutex
 	remaining []scriptedExchange
 	id        string
+	previous  time.Time // of the last request
 }
 
 func (s *exchangeScript) next(server int, r *http.Request) (x scriptedExchange) {
@@ -58,6 +60,10 @@ func (s *exchangeScript) next(server int, r *http.Request) (x scriptedExchange) 
 		return scriptedExchange{Status: http.StatusTeapot, Type: "text/plain"}
 	}
 	x, s.remaining = s.remaining[0], s.remaining[1:]
+	if waited := time.Since(s.previous); waited.Milliseconds() < x.NotBeforeMS {
+		s.t.Errorf("the client waited for %v, want at least %d ms", waited, x.NotBeforeMS)
+	}
+	s.previous = time.Now()
 	id := r.Header.Get("Mesh-Call-Id") + r.Header.Get("Mesh-Durable")
 	if x.LaterID {
 		expiry := func(id string) (unix int64) { _, _ = fmt.Sscanf(id, "%d:", &unix); return unix }

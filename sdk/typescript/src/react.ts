@@ -1,8 +1,8 @@
 "use client";
 import { useCallback, useEffect, useMemo, useState } from "react";
 import type { Client } from "./client/client.js";
+import { backoff, isTransient } from "./client/retry.js";
 import type { Notice, PresenceNotice, Subscription } from "./client/subscription.js";
-import { isTransient } from "./client/transport.js";
 import { isError } from "./common/errors.js";
 import { stringify } from "./common/json.js";
 import type { Entity } from "./entity/entity.js";
@@ -24,7 +24,7 @@ interface Feed {
 
 const feeds = new WeakMap<object, Map<string, Feed>>();
 const nobody: never[] = [];
-const retryDelay = 2000; // milliseconds
+const minRetryDelay = 2000; // milliseconds
 
 /**
  * Listens to an entity until `signal` aborts. Queries and presence have a feed each, so that
@@ -131,7 +131,7 @@ export function useQuery<E extends Entity, N extends MethodName<E, "queries">>(
         } catch (error: any) {
           show(error);
           if (isError(error, "CallError") && (isTransient(error, true) || error.status === 504)) {
-            retry = setTimeout(refresh, retryDelay);
+            retry = setTimeout(refresh, backoff(0, Math.max(error.retryAfter ?? 0, minRetryDelay)));
           }
         }
         running = false;

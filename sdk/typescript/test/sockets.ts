@@ -5,7 +5,12 @@ import { Client, type ClientOptions } from "meshnode";
 export function scripted(t: TestContext, options: ClientOptions = {}) {
   t.mock.timers.enable({ apis: ["setTimeout", "setInterval", "Date"] });
   const sockets: FakeSocket[] = [];
-  const node = { hello: { hello: { connection: "me" } } as object, pongs: true };
+  const node = {
+    hello: { hello: { connection: "me" } } as object,
+    pongs: true,
+    /** Answers each call, if it is set. */
+    answer: undefined as ((call: any) => object) | undefined,
+  };
   class FakeSocket {
     readyState = 1;
     lines: any[] = [];
@@ -25,6 +30,10 @@ export function scripted(t: TestContext, options: ClientOptions = {}) {
         .map((line) => JSON.parse(line))) {
         this.lines.push(line);
         if (line.hello || line.token) queueMicrotask(() => this.say(node.hello));
+        if (line.call && node.answer) {
+          const answer = { id: line.id, ...node.answer(line.call) };
+          queueMicrotask(() => this.say(answer));
+        }
         if (line.ping && node.pongs) queueMicrotask(() => this.say({ pong: 1 }));
       }
     }

@@ -54,7 +54,8 @@ class AsyncClient:
     addresses are the URLs of nodes; the client moves to the next when one fails, or is silent for
     two seconds. Without them, it uses $MESHNODE_HTTP and $MESHNODE_APP_TOKEN, or else the first
     node of `meshnode dev`. timeout is the default for calls. A call is retried for retry_for
-    seconds after its start.
+    seconds after its start. retry_budget is how many retries per call the client may spend on the
+    rejections of overloaded nodes, beyond a small reserve; math.inf retries them all.
 
     token may be a function, which should cache its result: it runs before each call and each
     connection of a subscription. A plain function runs in a thread.
@@ -67,10 +68,11 @@ class AsyncClient:
         token: Token | None = None,
         timeout: float | None = None,
         retry_for: float = 15,
+        retry_budget: float = 0.1,
         tls: ssl.SSLContext | None = None,
     ) -> None:
         self._nodes = Nodes(addresses, token, tls)
-        self._requests = Requests(self._nodes, timeout, retry_for)
+        self._requests = Requests(self._nodes, timeout, retry_for, retry_budget)
 
     @property
     def addresses(self) -> list[str]:

@@ -10,6 +10,7 @@ from .._common.errors import CallError, Canceled
 from .._common.json import ABSENT, loads
 from .._entity.context import encode_request
 from .._workflow.workflow import Workflow
+from .retry import is_overload
 
 if TYPE_CHECKING:
     from .._harness.workflows import Engine
@@ -80,7 +81,7 @@ class AsyncWorkflowHandle(Generic[T]):
                 if error.status == _RUN_CANCELED:
                     raise Canceled(str(error)) from None
                 # A node can fail after the call's own retries are over.
-                lost = error.status in (0, 502, 503) and not failed
+                lost = error.status in (0, 502, 503) and not is_overload(error) and not failed
                 if (error.status != 504 and not lost) or time.monotonic() >= deadline:
                     raise
                 failed = lost

@@ -15,7 +15,8 @@ from .._entity.run import await_committed
 from .._workflow.instance import current_attempt
 from .._workflow.loop import Loop
 from .nodes import Nodes
-from .transport import Endpoint, backoff, is_transient, parse_json, percent_encode, problem_error
+from .retry import Retries, RetryBudget, is_transient
+from .transport import Endpoint, parse_json, percent_encode, problem_error
 
 NDJSON = "application/x-ndjson"
 CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a step"
@@ -35,10 +36,13 @@ class Requests:
     chunk.
     """
 
-    def __init__(self, nodes: Nodes, timeout: float | None, retry_for: float) -> None:
+    def __init__(
+        self, nodes: Nodes, timeout: float | None, retry_for: float, retry_budget: float
+    ) -> None:
         self._nodes = nodes
         self._timeout = timeout
         self._retry_for = retry_for
+        self._budget = RetryBudget(retry_budget)
 
     def get(self, path: str, timeout: float | None) -> Messages:
         return self._request("GET", path, b"", timeout, {"accept": "application/json"}, None)
@@ -92,6 +96,7 @@ class Requests:
         elif verb == "POST" and "mesh-durable" not in headers:
             headers["mesh-call-id"] = _call_id(id_lifetime)
 
+        retries = Retries(self._budget, len(nodes.endpoints))
         extended_id = False
         unknown = None  # the last attempt that may have been executed
         for attempt in itertools.count():
@@ -118,10 +123,11 @@ class Requests:
             transient = is_transient(error, attempt > 0)
             if transient or error._silent:
                 nodes.move_on_from(index)
-            # Retry-After concerns one node, so it applies only once every address has failed.
-            rounds = attempt // len(nodes.endpoints)
-            wait = max(backoff(rounds), error._retry_after if rounds else 0)
-            if streamed or not transient or time.monotonic() + wait >= start + retry_for:
+            if streamed or not transient:
+                raise _final_error(error, unknown)
+            left = start + retry_for - time.monotonic()
+            wait = retries.wait_after(error, left, unresolved=unknown is not None)
+            if wait is None:
                 raise _final_error(error, unknown)
             await asyncio.sleep(wait)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import random
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -13,9 +14,11 @@ from .._common.hints import export
 from .._common.json import ABSENT
 from .._entity.presence import PresenceEntry, entries_of
 from .nodes import Nodes
-from .transport import backoff, is_transient, parse_json, percent_encode, problem_error
+from .retry import backoff, is_transient
+from .transport import parse_json, percent_encode, problem_error
 
 _MAX_SILENCE = 45.0  # seconds; three of the node's heartbeats
+_RECONNECT_SPREAD = 0.2  # seconds; a node's subscribers all lose it at once
 
 
 @dataclass(frozen=True)
@@ -58,6 +61,7 @@ async def follow(
         url = f"{path}?{'&'.join(parameters)}" if parameters else path
         index = nodes.current
         opened = False
+        retry_after = None
         try:
             lines = nodes.endpoints[index].request("GET", url, headers, b"", lambda: _MAX_SILENCE)
             async with aclosing(lines):
@@ -70,8 +74,9 @@ async def follow(
             token_expired = error.status == 401 and opened and nodes.renews_token
             if not token_expired and not _is_resumable(error, attempt > 0):
                 raise
+            retry_after = error.retry_after
         nodes.move_on_from(index)
-        await asyncio.sleep(backoff(failures))
+        await asyncio.sleep(backoff(failures, retry_after) + random.uniform(0, _RECONNECT_SPREAD))
         failures += 1
 
 

@@ -130,10 +130,16 @@ class Client:
         token: Token | None = None,
         timeout: float | None = None,
         retry_for: float = 15,
+        retry_budget: float = 0.1,
         tls: ssl.SSLContext | None = None,
     ) -> None:
         self._client = AsyncClient(
-            addresses, token=token, timeout=timeout, retry_for=retry_for, tls=tls
+            addresses,
+            token=token,
+            timeout=timeout,
+            retry_for=retry_for,
+            retry_budget=retry_budget,
+            tls=tls,
         )
 
     @property

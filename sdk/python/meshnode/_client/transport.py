@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import random
 import re
 import ssl
 import time
@@ -36,6 +35,7 @@ def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
         problem.get("status", 0),
         problem.get("code"),
         problem.get("data"),
+        problem.get("retry_after_ms", 0) / 1000 or None,
     )
 
 
@@ -43,13 +43,10 @@ def _error_of(status: int, headers: dict[str, str], body: bytes) -> CallError:
     # A problem without an outcome is the node's refusal of the request. Any other body is a
     # proxy's.
     if headers.get("content-type", "").startswith("application/problem+json"):
-        error = problem_error({**json.loads(body), "status": status}, "not-executed")
-    else:
-        error = CallError(
-            f"HTTP {status}: {body[:200].decode(errors='replace')}", "unknown", status
-        )
+        return problem_error({**json.loads(body), "status": status}, "not-executed")
+    error = CallError(f"HTTP {status}: {body[:200].decode(errors='replace')}", "unknown", status)
     if headers.get("retry-after", "").isdecimal():
-        error._retry_after = float(headers["retry-after"])
+        error.retry_after = float(headers["retry-after"]) or None
     return error
 
 
@@ -66,18 +63,6 @@ def percent_encode(text: object, name: str) -> str:
         raise TypeError(f"{name}: want a string")
     dumps(text, name)
     return quote(text, safe="")
-
-
-def is_transient(error: CallError, retrying: bool) -> bool:
-    # A restarted node answers 501 until its app is up. On a first attempt, a misspelled kind is the
-    # likelier cause.
-    restarting = retrying and error.status == 501
-    unavailable = error.status in (0, 421, 429, 502, 503)
-    return error.outcome != "answered" and (unavailable or restarting)
-
-
-def backoff(rounds: int) -> float:
-    return min(0.02 * 2.0 ** min(rounds, 10), 1) * random.uniform(0.5, 1)
 
 
 class Endpoint:

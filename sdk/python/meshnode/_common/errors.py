@@ -58,7 +58,8 @@ class CallError(Exception):
     """A client's call or ctx.query failed. The outcome is "unknown" if that of any attempt was.
 
     status is the HTTP status, or 0 if the connection failed. code is the mesh's error code, such
-    as "NotFound", and data is the data of the handler's error.
+    as "NotFound", and data is the data of the handler's error. retry_after is how many seconds
+    the node has asked you to wait before a retry, or None.
     """
 
     def __init__(
@@ -68,11 +69,12 @@ class CallError(Exception):
         status: int = 0,
         code: str | None = None,
         data: Any = None,
+        retry_after: float | None = None,
     ) -> None:
         super().__init__(message)
         self.outcome = outcome
         self.status = status
         self.code = code
         self.data = data
-        self._retry_after = 0.0
+        self.retry_after = retry_after
         self._silent = False  # the node has not even reported its timeout

@@ -3,7 +3,7 @@ import { CallError, Canceled } from "../common/errors.js";
 import type { WorkflowHandle } from "../workflow/workflow.js";
 import type { Client } from "./client.js";
 import type { CallOptions } from "./options.js";
-import { isTransient } from "./transport.js";
+import { isOverload, isTransient } from "./retry.js";
 
 const resultTimeout = 30_000; // milliseconds, of the query Result
 const runCanceled = 410;
@@ -37,7 +37,8 @@ async function awaitResult(ask: (timeout?: number) => Promise<any>, timeout: num
       if (!(error instanceof CallError)) throw error;
       if (error.status === runCanceled) throw new Canceled(error.message);
       const stillRunning = error.status === 504;
-      const repeat = stillRunning || (!failedBefore && isTransient(error, false));
+      const lost = isTransient(error, false) && !isOverload(error);
+      const repeat = stillRunning || (lost && !failedBefore);
       if (!repeat || performance.now() >= deadline) throw error;
       failedBefore = !stillRunning;
     }

@@ -24,6 +24,11 @@ export interface ClientOptions {
    * retries.
    */
   retryFor?: number;
+  /**
+   * How many retries per call the client may spend on the rejections of overloaded nodes, beyond a
+   * small reserve. The default is 0.1; Infinity retries them all.
+   */
+  retryBudget?: number;
 }
 
 export interface CallOptions {

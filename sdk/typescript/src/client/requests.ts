@@ -5,14 +5,13 @@ import { runningHandler, shared } from "../common/shared.js";
 import { rejectOptions } from "../entity/entity.js";
 import type { HttpRequest, Nodes } from "./nodes.js";
 import type { CallOptions, ClientOptions } from "./options.js";
+import { isTransient, Retries, RetryBudget, sleep } from "./retry.js";
 import { callLine, type Socket } from "./socket.js";
 import {
   answersOf,
-  backoff,
   callId,
   closedError,
   failure,
-  isTransient,
   ndjson,
   percentEncode,
   problemError,
@@ -21,6 +20,7 @@ import {
 
 // Times are in milliseconds.
 const defaultRetryFor = 15_000;
+const defaultRetryBudget = 0.1; // retries per call
 // Lets the node report a timeout first, because it may know the outcome.
 const maxDeadlineLag = 1000;
 const maxMethodTimeout = 3_600_000;
@@ -48,11 +48,13 @@ export class Requests {
   #nodes: Nodes;
   #timeout: number | undefined;
   #retryFor: number;
+  #budget: RetryBudget;
 
-  constructor(nodes: Nodes, { timeout, retryFor }: ClientOptions) {
+  constructor(nodes: Nodes, { timeout, retryFor, retryBudget }: ClientOptions) {
     this.#nodes = nodes;
     this.#timeout = timeout;
     this.#retryFor = retryFor ?? defaultRetryFor;
+    this.#budget = new RetryBudget(retryBudget ?? defaultRetryBudget);
   }
 
   get(path: string, options: CallOptions): Answers {
@@ -121,6 +123,7 @@ export class Requests {
     const streams = request.headers.accept === ndjson;
     const idLifetime = timeout ?? retryFor + (streams ? maxMethodTimeout : 0);
     const headers = headersOf(request, options, run !== undefined, nodes.clockOffset + idLifetime);
+    const retries = new Retries(this.#budget, nodes.addresses.length);
     let extendedId = false;
     let renewedToken = false;
     let unknown: CallError | undefined; // the last attempt that may have been executed
@@ -136,7 +139,7 @@ export class Requests {
           if ("reply" in answer) return answer.absent ? undefined : answer.reply;
           if ("error" in answer) {
             const outcome = request.call && !streamed ? "not-executed" : "unknown";
-            throw problemError(answer.error, outcome, answer.retry_after);
+            throw problemError(answer.error, outcome);
           }
           if (!("chunk" in answer)) continue;
           streamed = true;
@@ -164,9 +167,10 @@ export class Requests {
       renewedToken ||= renew;
       const transient = renew || isTransient(error, attempt > 0);
       if (transient || watchdog.signal.aborted) nodes.moveOnFrom(index);
-      const round = Math.floor(attempt / nodes.addresses.length);
-      if (!streamed && transient && (await backoff(round, left(retryFor), signal, error))) continue;
-      throw finalError(error, unknown);
+      if (streamed || !transient) throw finalError(error, unknown);
+      const wait = retries.waitAfter(error, left(retryFor), unknown !== undefined);
+      if (wait === undefined) throw finalError(error, unknown);
+      await sleep(wait, signal);
     }
   }
 

@@ -1,8 +1,9 @@
 import { CallError } from "../common/errors.js";
 import { parse, stringify } from "../common/json.js";
 import type { Nodes } from "./nodes.js";
+import { backoff, isTransient, sleep } from "./retry.js";
 import type { Operation, Socket } from "./socket.js";
-import { backoff, isTransient, lines, percentEncode, problemError, Watchdog } from "./transport.js";
+import { lines, percentEncode, problemError, Watchdog } from "./transport.js";
 
 /**
  * "open" starts each connection, and "gap" reports missed events. Read the state after either.
@@ -34,6 +35,7 @@ export interface Subscription<T = any, P = any>
 
 // Times are in milliseconds.
 const maxSilence = 45_000; // three of the node's heartbeats
+const reconnectSpread = 200; // a node's subscribers all lose it at once; a socket spreads itself
 const presenceInterval = 50;
 const maxTokenRefusals = 2; // the expiry, and then the cached token
 
@@ -54,6 +56,7 @@ export async function* follow(
     for (let attempt = 0; !nodes.closed; attempt++) {
       const index = nodes.current;
       const watchdog = new Watchdog(signal, nodes.socket ? Infinity : maxSilence, nodes.watchdogs);
+      let retryAfter: number | undefined;
       try {
         const url = path + subscriber.query();
         const notices = nodes.socket
@@ -69,11 +72,13 @@ export async function* follow(
         if (nodes.closed) return;
         const renewToken = nodes.needsToken(cause) && refusals++ < maxTokenRefusals;
         if (!renewToken && !isResumable(cause, attempt > 0)) throw cause;
+        if (cause instanceof CallError) retryAfter = cause.retryAfter;
       } finally {
         watchdog.close();
       }
       nodes.moveOnFrom(index);
-      await backoff(failures, Infinity, signal);
+      const spread = nodes.socket ? 0 : reconnectSpread * Math.random();
+      await sleep(backoff(failures, retryAfter) + spread, signal);
       failures++;
     }
   } finally {

@@ -6,13 +6,11 @@ export const ndjson = "application/x-ndjson";
 
 const maxLine = 64 << 20;
 const connectErrors = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
-const retryAfter = new WeakMap<CallError, number>(); // milliseconds
 
 /** Converts a problem. `outcome` applies if the problem states none. */
-export function problemError(problem: any, outcome: CallOutcome, retrySeconds = 0): CallError {
-  const error = new CallError(problem.detail, problem.outcome ?? outcome, problem);
-  retryAfter.set(error, retrySeconds * 1000);
-  return error;
+export function problemError(problem: any, outcome: CallOutcome): CallError {
+  const retryAfter = Number(problem.retry_after_ms) || undefined;
+  return new CallError(problem.detail, problem.outcome ?? outcome, { ...problem, retryAfter });
 }
 
 export function closedError(outcome: CallOutcome): CallError {
@@ -30,11 +28,11 @@ export async function errorOf(response: Response): Promise<CallError> {
   const { status, headers } = response;
   const text = await response.text();
   // A problem without an outcome is the node's refusal of the request. Any other body is a proxy's.
-  const error = headers.get("content-type")?.startsWith("application/problem+json")
-    ? problemError({ ...parse(text), status }, "not-executed")
-    : new CallError(`HTTP ${status}: ${text.slice(0, 200)}`, "unknown", { status });
-  retryAfter.set(error, Number(headers.get("retry-after")) * 1000 || 0);
-  return error;
+  if (headers.get("content-type")?.startsWith("application/problem+json")) {
+    return problemError({ ...parse(text), status }, "not-executed");
+  }
+  const retryAfter = Number(headers.get("retry-after")) * 1000 || undefined;
+  return new CallError(`HTTP ${status}: ${text.slice(0, 200)}`, "unknown", { status, retryAfter });
 }
 
 /** Converts an exception of an attempt. Browsers do not reveal whether the request was sent. */
@@ -49,35 +47,6 @@ export function failure(cause: any, address: string): CallError {
   const refused = connectErrors.includes(cause?.cause?.code) || cause?.cause?.syscall === "connect";
   const message = cause?.cause?.message || cause?.message;
   return new CallError(`${address}: ${message}`, refused ? "not-executed" : "unknown", { cause });
-}
-
-/**
- * Reports whether another attempt may succeed. A restarted node answers 501 until its app is up.
- * On a first attempt, a misspelled kind is the likelier cause.
- */
-export function isTransient({ status, outcome }: CallError, retrying: boolean): boolean {
-  if (outcome === "answered") return false;
-  return [0, 421, 429, 502, 503].includes(status) || (retrying && status === 501);
-}
-
-/** Waits before a retry. It returns false at once if the wait would exceed `limit` milliseconds. */
-export async function backoff(
-  round: number,
-  limit: number,
-  signal?: AbortSignal,
-  error?: CallError,
-): Promise<boolean> {
-  const jittered = Math.min(20 * 2 ** round, 1000) * (0.5 + Math.random() / 2);
-  // Retry-After concerns one node, so it applies only once every address has failed.
-  const requested = round > 0 && error ? retryAfter.get(error) : undefined;
-  const wait = Math.max(jittered, requested || 0);
-  if (wait >= limit) return false;
-  signal?.throwIfAborted();
-  const timer = new Watchdog(signal, wait);
-  await new Promise((resolve) => timer.signal.addEventListener("abort", resolve));
-  timer.close();
-  signal?.throwIfAborted();
-  return true;
 }
 
 const probeInterval = 750;

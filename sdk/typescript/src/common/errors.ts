@@ -64,16 +64,25 @@ export class CallError extends Error {
   readonly code: string | undefined;
   /** The data of the handler's error. */
   readonly data: unknown;
+  /** How many milliseconds the node has asked you to wait before a retry. */
+  readonly retryAfter: number | undefined;
 
   constructor(
     message: string,
     public outcome: CallOutcome,
-    details: { status?: number; code?: string; data?: unknown; cause?: unknown } = {},
+    details: {
+      status?: number;
+      code?: string;
+      data?: unknown;
+      retryAfter?: number;
+      cause?: unknown;
+    } = {},
   ) {
     super(message, "cause" in details ? { cause: details.cause } : undefined);
     this.status = details.status ?? 0;
     this.code = details.code;
     this.data = details.data ?? undefined;
+    this.retryAfter = details.retryAfter;
   }
 }
 

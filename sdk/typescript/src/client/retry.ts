@@ -1,0 +1,101 @@
+// Decides whether and when a failed attempt is repeated. Times are in milliseconds.
+import type { CallError } from "../common/errors.js";
+import { Watchdog } from "./transport.js";
+
+const minBackoff = 20;
+const maxBackoff = 1000;
+
+const reserve = 10; // retries
+// Backoff lets one call retry at most this often, so the reserve never runs out for a lone call.
+const refillInterval = maxBackoff / 2;
+const savedCalls = 1000; // whose deposits the budget can hold
+
+/**
+ * Reports whether another attempt may succeed. A restarted node answers 501 until its app is up.
+ * On a first attempt, a misspelled kind is the likelier cause.
+ */
+export function isTransient({ status, outcome }: CallError, retrying: boolean): boolean {
+  if (outcome === "answered") return false;
+  return [0, 421, 429, 502, 503].includes(status) || (retrying && status === 501);
+}
+
+/** Reports whether a working node has rejected the attempt. A 503 without a delay is a failure. */
+export function isOverload({ status, outcome, retryAfter }: CallError): boolean {
+  const asksToWait = status === 429 || (status === 503 && retryAfter !== undefined);
+  return asksToWait && outcome === "not-executed";
+}
+
+/** Returns a random wait that doubles with each round, and exceeds the delay that a node asks for. */
+export function backoff(round: number, retryAfter = 0): number {
+  const limit = Math.min(minBackoff * 2 ** round, maxBackoff);
+  return Math.max(limit / 2, retryAfter) * (1 + Math.random());
+}
+
+/** Waits, or throws the signal's reason. */
+export async function sleep(time: number, signal: AbortSignal | undefined) {
+  signal?.throwIfAborted();
+  const timer = new Watchdog(signal, time);
+  await new Promise((resolve) => timer.signal.addEventListener("abort", resolve));
+  timer.close();
+  signal?.throwIfAborted();
+}
+
+/**
+ * A token bucket that keeps one client's retries after overload from multiplying its load.
+ *
+ * Invariant: it grants at most `ratio` retries per call, plus the reserve and its refills.
+ */
+export class RetryBudget {
+  #tokens = reserve;
+  #refilledAt = performance.now();
+
+  constructor(private readonly ratio: number) {
+    if (!(ratio >= 0)) throw new RangeError(`retryBudget ${ratio}: want 0 or more`);
+  }
+
+  /** Counts a new call. */
+  deposit() {
+    this.#tokens = Math.min(this.#tokens + this.ratio, reserve + this.ratio * savedCalls);
+  }
+
+  /** Takes one retry, if there is one. */
+  withdraw(): boolean {
+    const now = performance.now();
+    const refilled = Math.min(this.#tokens + (now - this.#refilledAt) / refillInterval, reserve);
+    this.#tokens = Math.max(this.#tokens, refilled);
+    this.#refilledAt = now;
+    if (this.#tokens < 1) return false;
+    this.#tokens--;
+    return true;
+  }
+}
+
+/** Paces the retries of one request. */
+export class Retries {
+  #failures = 0;
+  #rejections = 0;
+
+  constructor(
+    private readonly budget: RetryBudget,
+    private readonly addresses: number,
+  ) {
+    budget.deposit();
+  }
+
+  /**
+   * Returns the wait before the retry after a transient error, or undefined if the time that is
+   * `left` or the budget allows none. `unresolved` means that an attempt may have been executed.
+   */
+  waitAfter(error: CallError, left: number, unresolved: boolean): number | undefined {
+    if (!isOverload(error)) {
+      // A failure concerns one node, so the wait grows only once every address has failed.
+      const round = Math.floor(this.#failures++ / this.addresses);
+      const wait = backoff(round, round > 0 ? error.retryAfter : 0);
+      return wait < left ? wait : undefined;
+    }
+    const wait = backoff(this.#rejections++, error.retryAfter);
+    // Giving up on an unresolved request would leave its outcome unknown.
+    const allowed = wait < left && (unresolved || this.budget.withdraw());
+    return allowed ? wait : undefined;
+  }
+}
