@@ -82,6 +82,7 @@ func (s *Store) readClock(ctx context.Context) (r clock.Reading, err error) {
 	if err != nil {
 		return r, err
 	}
+	s.format.Store(meta.Format)
 	found.sharded = sharded
 	s.identity.CompareAndSwap(nil, &found)
 

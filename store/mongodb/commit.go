@@ -149,7 +149,7 @@ func (s *Store) commitBatch(ctx context.Context, requests []request) error {
 // unblockFirst unblocks the entity's blocked message with the lowest Seq.
 func (s *Store) unblockFirst(ctx context.Context, entity string) error {
 	filter := bson.M{"_id.e": entity, "m.class": classOf(store.Pending, roleBlocked)}
-	update := bson.M{"$set": bson.M{"m.class": classOf(store.Pending, roleOrdered)}}
+	update := bson.M{"$set": bson.M{"m.class": classOf(store.Pending, roleOrdered), "m.kind": kindOf(entity)}}
 	opts := options.FindOneAndUpdate().
 		SetHint(byTarget).
 		SetSort(ascending("m.seq")).

@@ -11,6 +11,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/storetest"
 )
 
 func wantDocuments(t *testing.T, s *Store, want string) {
@@ -189,4 +190,17 @@ func (d deployment) testBatchNeedsNoTwoPhaseCommit(t *testing.T) {
 	if with := twoPhaseCommits(100); without != 1 || with != 0 {
 		t.Errorf("%d two-phase commits without the chunk map, and %d with it; want 1 and 0", without, with)
 	}
+}
+
+func (d deployment) testCostOfClaims(t *testing.T) {
+	s := d.create(t, newStore)
+	total := 0
+	storetest.RunClaimCost(t, s, func(f func()) int {
+		before := total
+		total = d.examined(t, s, func() error {
+			f()
+			return nil
+		})
+		return total - before
+	})
 }

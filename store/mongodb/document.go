@@ -49,6 +49,12 @@ type docID struct {
 
 func entityKey(kind, key string) string { return encode(kind) + sep + encode(key) }
 
+// kindOf returns the encoded kind in a result of entityKey.
+func kindOf(entity string) string {
+	kind, _, _ := strings.Cut(entity, sep)
+	return kind
+}
+
 func idOf(e store.EntityID, docType, name string) docID {
 	return docID{Entity: entityKey(e.Kind, e.Key), Key: docType + encode(name)}
 }
@@ -134,6 +140,7 @@ func entryKey(kind, index string, m store.Match) string {
 // message holds the fields that only a message has. See store.Message.
 type message struct {
 	Class    class
+	Kind     string `bson:",omitempty"` // of the target; see addKinds
 	Seq      int64
 	Created  int64
 	Due      int64

@@ -10,63 +10,30 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/meshnode/meshnode/store"
+	"github.com/meshnode/meshnode/store/internal/turns"
 )
 
-// earliest selects the pending messages that are not blocked, in the order of their next attempts.
-func earliest(limit int) query {
-	// Without a bound on the index's key, the server logs a warning for each query.
-	filter := bson.M{"m.class": unblocked(), "m.next": bson.M{"$gte": int64(math.MinInt64)}}
-	return query{index: byAttempt, filter: filter, sort: "m.next", limit: limit, brief: true}
-}
-
-// Claim implements store.Store. It skips locked messages, and returns fewer than limit if they exceed 4 MiB.
+// Claim implements store.Store. It skips locked messages, and lowers r.MaxBytes to 4 MiB.
 //
 // It finds its candidates outside a transaction, so that idle polling writes nothing. A stale answer only delays them.
 func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (claims store.Claims, err error) {
-	limit, lease := r.Limit, r.Lease
-	limit = min(max(limit, 0), math.MaxInt32-1)
+	s.claiming.Store(true)
+	r.Limit = min(max(r.Limit, 0), math.MaxInt32-1)
+	if r.MaxBytes <= 0 || r.MaxBytes > maxBytes {
+		r.MaxBytes = maxBytes
+	}
 	err = s.call(ctx, func(ctx context.Context) error {
-		candidates, err := s.list(ctx, earliest(limit+1))
-		if err != nil {
-			return err
-		}
 		now, err := s.now()
 		if err != nil {
 			return err
 		}
-
-		var due []docID
-		for _, d := range candidates {
-			if len(due) < limit && d.Message.Next <= now {
-				due = append(due, d.ID)
-			}
-		}
-
-		claimed := map[docID]bool{}
-		_, err = isolate(due, func(ids []docID) error {
-			var docs []*document
-			err := s.transact(ctx, func(ctx context.Context) (err error) {
-				docs, err = s.claim(ctx, ids, now, lease)
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			for _, d := range docs {
-				claimed[d.ID] = true
-				claims.Messages = append(claims.Messages, d.message())
-			}
-			return nil
-		})
-
-		for _, d := range candidates {
-			if !claimed[d.ID] {
-				claims.Next = timeOf(d.Message.Next)
-				break
-			}
-		}
 		claims.Now = timeOf(now)
-		return err
+		var candidates []*document
+		candidates, claims.Next, claims.Cursor, err = s.candidates(ctx, &r, now)
+		if err != nil {
+			return err
+		}
+		return s.claimAmong(ctx, candidates, r, &claims)
 	})
 	if err != nil {
 		return store.Claims{}, err
@@ -74,8 +41,57 @@ func (s *Store) Claim(ctx context.Context, r store.ClaimRequest) (claims store.C
 	return claims, nil
 }
 
-// claim leases those of the messages that are still deliverable. It locks no heads, since it changes no precondition.
-func (s *Store) claim(ctx context.Context, ids []docID, now int64, lease time.Duration) (docs []*document, err error) {
+// claimAmong adds the candidates that it can lease to claims, and corrects its Next and Cursor for the others.
+func (s *Store) claimAmong(ctx context.Context, candidates []*document, r store.ClaimRequest, claims *store.Claims) error {
+	bytesLeft := r.MaxBytes
+	claimed := map[docID]bool{}
+	_, err := isolate(idsOf(candidates), func(ids []docID) error {
+		if bytesLeft <= 0 || len(ids) == 0 {
+			return nil
+		}
+		var docs []*document
+		err := s.transact(ctx, func(ctx context.Context) (err error) {
+			docs, err = s.claim(ctx, ids, claims.Now.UnixMicro(), r.Lease, bytesLeft)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, d := range docs {
+			m := d.message()
+			claimed[d.ID] = true
+			claims.Messages = append(claims.Messages, m)
+			bytesLeft -= m.Size()
+		}
+		return nil
+	})
+
+	if bytesLeft <= 0 {
+		last := claims.Messages[len(claims.Messages)-1]
+		claims.Cursor = turns.After(last.Target.Kind)
+	}
+	for _, d := range candidates {
+		at := timeOf(d.Message.Next)
+		if !claimed[d.ID] && (claims.Next.IsZero() || at.Before(claims.Next)) {
+			claims.Next = at
+		}
+	}
+	return err
+}
+
+func idsOf(docs []*document) []docID {
+	ids := make([]docID, len(docs))
+	for i, d := range docs {
+		ids[i] = d.ID
+	}
+	return ids
+}
+
+// claim leases those of the messages that are still deliverable, until they have maxSize bytes. It locks no heads,
+// since it changes no precondition.
+func (s *Store) claim(
+	ctx context.Context, ids []docID, now int64, lease time.Duration, maxSize int,
+) (docs []*document, err error) {
 	found, err := s.fetch(ctx, ids)
 	if err != nil {
 		return nil, err
@@ -84,7 +100,7 @@ func (s *Store) claim(ctx context.Context, ids []docID, now int64, lease time.Du
 	var leased []docID
 	size := 0
 	for _, id := range ids {
-		if size >= maxBytes {
+		if size >= maxSize {
 			break
 		}
 		d := found[id]
@@ -95,7 +111,7 @@ func (s *Store) claim(ctx context.Context, ids []docID, now int64, lease time.Du
 		d.Message.Attempts++
 		docs = append(docs, d)
 		leased = append(leased, id)
-		size += d.Data.len() + d.Meta.len()
+		size += d.Data.len() + d.Meta.len() + d.Message.Reply.len()
 	}
 
 	update := bson.M{
@@ -168,15 +184,16 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 	return view(ctx, s, true, func(ctx context.Context, now int64) (store.Backlog, error) {
 		oldest, err := s.first(ctx, earliest(1))
 
-		// count does nothing after the first error, which it leaves in err.
-		count := func(index string, filter bson.M) int {
+		// countUpTo does nothing after the first error, which it leaves in err.
+		countUpTo := func(limit int, index string, filter bson.M) int {
 			if err != nil {
 				return 0
 			}
 			var n int64
-			n, err = s.records.CountDocuments(ctx, filter, options.Count().SetHint(index).SetLimit(store.MaxBacklog))
+			n, err = s.records.CountDocuments(ctx, filter, options.Count().SetHint(index).SetLimit(int64(limit)))
 			return int(n)
 		}
+		count := func(index string, filter bson.M) int { return countUpTo(store.MaxBacklog, index, filter) }
 
 		b := store.Backlog{Now: timeOf(now)}
 		b.Dead = count(bySeq, bson.M{"m.class": classes(store.Dead, false)})
@@ -189,6 +206,17 @@ func (s *Store) Backlog(ctx context.Context) (store.Backlog, error) {
 			b.Oldest = timeOf(oldest.Message.Next)
 			b.Due = count(byAttempt, bson.M{"m.class": unblocked(), "m.next": bson.M{"$lte": now}})
 		}
+		if b.Due == 0 || !s.hasKindIndex() || err != nil {
+			return b, err
+		}
+
+		// The totals above include the kinds beyond store.MaxKinds, so they stay.
+		var known store.Backlog
+		known.Kinds, err = s.dueKinds(ctx, now)
+		known.CountDue(func(k store.KindBacklog, limit int) int {
+			return countUpTo(limit, byKind, bson.M{"m.class": unblocked(), "m.kind": encode(k.Kind), "m.next": bson.M{"$lte": now}})
+		})
+		b.Kinds = known.Kinds
 		return b, err
 	})
 }

@@ -69,6 +69,10 @@ type Store struct {
 
 	// identity is nil before the first contact, and never changes afterwards.
 	identity atomic.Pointer[identity]
+	// format is that of the store, as of the latest reading of the clock.
+	format atomic.Int64
+	// claiming means that Claim has been called, so this process is a node.
+	claiming atomic.Bool
 	// chunks is nil unless the store is sharded, and its chunks have been read.
 	chunks atomic.Pointer[chunkMap]
 
@@ -106,6 +110,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		s.repeat(time.Second, time.Minute, "prune expired records", new(pruner{store: s}).run)
 		s.repeat(time.Second, connectTimeout, "abort abandoned transactions", s.abortAbandoned)
 		s.repeat(time.Second, time.Minute, "read the chunks of the shards", s.refreshChunks)
+		s.repeat(time.Second, time.Hour, "upgrade the format", s.upgrade)
 	}
 	return s, err
 }

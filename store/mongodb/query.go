@@ -21,8 +21,10 @@ type query struct {
 	filter  bson.M
 	sort    string
 	reverse bool
-	limit   int  // 0 means none
-	brief   bool // omits document.Data
+	order   bson.D // instead of sort, for several fields
+	limit   int    // 0 means none
+	brief   bool   // omits document.Data
+	only    bson.M // if set, omits all other fields but the id
 }
 
 func between(from, to any) bson.M { return bson.M{"$gte": from, "$lt": to} }
@@ -60,12 +62,17 @@ func (s *Store) each(ctx context.Context, q query, visit func(*document) error) 
 	if q.limit > 0 {
 		command = append(command, bson.E{Key: "limit", Value: q.limit})
 	}
-	if q.reverse {
+	switch {
+	case q.order != nil:
+		command = append(command, bson.E{Key: "sort", Value: q.order})
+	case q.reverse:
 		command = append(command, bson.E{Key: "sort", Value: bson.M{q.sort: -1}})
-	} else if q.sort != "" {
+	case q.sort != "":
 		command = append(command, bson.E{Key: "sort", Value: bson.M{q.sort: 1}})
 	}
-	if q.brief {
+	if q.only != nil {
+		command = append(command, bson.E{Key: "projection", Value: q.only})
+	} else if q.brief {
 		command = append(command, bson.E{Key: "projection", Value: bson.M{"d": 0}})
 	}
 	cursor, err := s.db.RunCommandCursor(ctx, command)

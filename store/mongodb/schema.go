@@ -14,7 +14,6 @@ import (
 )
 
 const (
-	format         = 1  // of the documents and indexes
 	minWireVersion = 25 // MongoDB 8.0
 	metaID         = "store"
 
@@ -32,6 +31,7 @@ const (
 	byEntry    = "entry"
 	byExpiry   = "expiry"
 	byAttempt  = "attempt"
+	byKind     = "kind"
 	bySeq      = "seq"
 	byTarget   = "target"
 	byMessage  = "message"
@@ -76,6 +76,7 @@ func indexes() []mongo.IndexModel {
 		partial(byEntry, "f", exists(), "f"),
 		partial(byExpiry, "x", exists(), "x"),
 		partial(byAttempt, "m.class", unblocked(), "m.next"),
+		partial(byKind, "m.class", unblocked(), "m.kind", "m.next"),
 		partial(bySeq, "m.class", exists(), "m.class", "m.seq"),
 		partial(byTarget, "m.class", exists(), "_id.e", "m.class", "m.seq"),
 		partial(byMessage, "m.class", exists(), "_id.k"),
@@ -187,7 +188,7 @@ func (s *Store) identify(ctx context.Context) (found identity, meta metadata, er
 			store.ErrNotInitialized, s.db.Name())
 	case err != nil:
 		return found, meta, err
-	case meta.Format != format:
+	case meta.Format < formatFirst || meta.Format > format:
 		return found, meta, fmt.Errorf("%w: the store has format %d, but this release supports %d; upgrade meshnode",
 			ErrUnsupported, meta.Format, format)
 	}

@@ -51,6 +51,8 @@ func (d deployment) run(t *testing.T) {
 	t.Run("Pruning", d.testPruning)
 	t.Run("LargeValues", d.testLargeValues)
 	t.Run("NoScans", d.testNoScans)
+	t.Run("CostOfClaims", d.testCostOfClaims)
+	t.Run("UpgradeFromFirstFormat", d.testUpgradeFromFirstFormat)
 	t.Run("ExportPastSnapshotWindow", d.testExportPastSnapshotWindow)
 }
 
