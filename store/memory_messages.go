@@ -141,6 +141,9 @@ func (t *messageTable) update(u *Update, now time.Time) {
 	m.Status = u.To
 	m.Progress = u.Progress
 	m.Reply = bytes.Clone(u.Reply)
+	if u.Unattempted {
+		m.Attempts = max(m.Attempts-1, 0)
+	}
 	at := storedTime(now.Add(u.Delay))
 	switch {
 	case u.To == Done:

@@ -54,7 +54,7 @@ const (
 // Progress is the part of a message that an Update replaces.
 type Progress struct {
 	Claimed bool   // an attempt has started, and its outcome is not recorded
-	Crashes int    // processes that have exited while they executed the message
+	Crashes int    // grows with the processes that have exited while they executed the message
 	Code    uint64 // the rpc.Code of the latest failure, or 0
 	Error   string // the text of that failure
 	Reply   []byte // the encoded reply, or the detail of the error; while pending, the history of its failures
@@ -73,6 +73,9 @@ type Update struct {
 	Seq      uint64
 	From, To Status // From is not Done
 	Delay    time.Duration
+	// Unattempted takes back the increment of Attempts by the latest claim, but never makes it negative. From and
+	// To must be Pending.
+	Unattempted bool
 	Progress
 }
 

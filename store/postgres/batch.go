@@ -147,12 +147,20 @@ func (b *batch) add(t *store.Txn) {
 	}
 }
 
+// statusUnattempted replaces Pending as the old status of an update with Unattempted. A new field in the type
+// message_update would stop release 0.2.
+const statusUnattempted store.Status = 0
+
 func (b *batch) addUpdate(u *store.Update) {
 	b.lockIfOrderedOrTimer(nameOf(u.Target), u.ID)
 	ref := b.ref(messageRef{MessageID: store.MessageID{Target: u.Target, ID: u.ID}, status: u.From, seq: u.Seq})
+	old := u.From
+	if u.Unattempted {
+		old = statusUnattempted
+	}
 	b.record(&b.updates).
 		int32(ref).
-		int32(int(u.From)).
+		int32(int(old)).
 		int32(int(u.To)).
 		int(u.Delay.Microseconds()).
 		int(int64(u.Crashes)).

@@ -212,6 +212,20 @@ func testLeaseExpiry(h *harness) {
 	}
 }
 
+func testUnattemptedClaim(h *harness) {
+	h.apply(send(call("m", "a")))
+	h.claimAll("m")
+	h.move("m", store.Pending, 0)
+	h.claimAll("m")
+	for _, want := range []int{1, 0, 0} {
+		m := h.message("m")
+		u := store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Unattempted: true}
+		h.apply(store.Txn{Updates: []store.Update{u}})
+		h.equal("Attempts", h.message("m").Attempts, want)
+	}
+	h.claimAll("m")
+}
+
 // requireOrder checks the invariant of store.Message, and returns the pending Ordered messages.
 func (h *harness) requireOrder() (queue []store.Message) {
 	h.t.Helper()

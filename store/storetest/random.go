@@ -130,6 +130,7 @@ func (t *randomTest) addMessages(txn *store.Txn, e *referenceEntity) {
 			if u.To = pick(t, store.Pending, store.Done, store.Dead); t.IntN(20) == 0 {
 				u.From = store.Dead
 			}
+			u.Unattempted = u.From == store.Pending && u.To == store.Pending && t.IntN(2) == 0
 			txn.Updates = append(txn.Updates, u)
 		}
 	}

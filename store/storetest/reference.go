@@ -106,6 +106,9 @@ func (e *referenceEntity) update(u store.Update) {
 	m.Status = u.To
 	m.Delay = u.Delay
 	m.Progress = u.Progress
+	if u.Unattempted {
+		m.Attempts = max(m.Attempts-1, 0)
+	}
 	switch {
 	case u.To == store.Done && u.Delay == 0:
 		e.messages = slices.Delete(e.messages, i, i+1)

@@ -75,6 +75,7 @@ func testCases() []testCase {
 		{"ClaimBoundsBytes", testClaimBoundsBytes},
 		{"ClaimReachesManyKinds", testClaimReachesManyKinds},
 		{"LeaseExpiry", testLeaseExpiry},
+		{"UnattemptedClaim", testUnattemptedClaim},
 		{"Ordering", testOrdering},
 		{"MessageQueries", testMessageQueries},
 		{"Backlog", testBacklog},

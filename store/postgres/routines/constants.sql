@@ -29,6 +29,8 @@ CREATE OR REPLACE FUNCTION meshnode.status_any()     RETURNS integer IMMUTABLE R
 CREATE OR REPLACE FUNCTION meshnode.status_pending() RETURNS integer IMMUTABLE RETURN 1;
 CREATE OR REPLACE FUNCTION meshnode.status_done()    RETURNS integer IMMUTABLE RETURN 2;
 CREATE OR REPLACE FUNCTION meshnode.status_dead()    RETURNS integer IMMUTABLE RETURN 3;
+-- The old status of a message_update that takes back the attempt of a claim. The message stays pending.
+CREATE OR REPLACE FUNCTION meshnode.status_unattempted() RETURNS integer IMMUTABLE RETURN 0;
 
 -- The generated column messages.class: a timer, or a pending ordered message. All other messages have the class 3.
 CREATE OR REPLACE FUNCTION meshnode.class_timer()   RETURNS integer IMMUTABLE RETURN 1;

@@ -62,7 +62,11 @@ BEGIN
         expires = CASE WHEN item.new = meshnode.status_done() THEN at + item.delay END,
         seq = CASE WHEN item.retry THEN nextval('meshnode.message_seq') ELSE seq END,
         due = CASE WHEN item.retry THEN at + item.delay ELSE due END,
-        attempts = CASE WHEN item.retry THEN 0 ELSE attempts END,
+        attempts = CASE
+          WHEN item.retry THEN 0
+          WHEN item.old = meshnode.status_unattempted() THEN greatest(attempts - 1, 0)
+          ELSE attempts
+        END,
         blocked = CASE WHEN item.retry THEN ordered ELSE blocked AND item.new = meshnode.status_pending() END
       WHERE id = item.id AND created = creations[item.ref];
     END IF;

@@ -224,9 +224,23 @@ func (c *coder) update(v *store.Update) {
 	text(c, &v.ID)
 	number(c, &v.Seq)
 	number(c, &v.From)
-	number(c, &v.To)
+	c.newStatus(v)
 	number(c, &v.Delay)
 	c.progress(&v.Progress)
+}
+
+// newStatus codes To and, from format 3, Unattempted. That is a spare bit, so the layout of older formats is the same.
+func (c *coder) newStatus(v *store.Update) {
+	const unattempted store.Status = 1 << 6
+	status := v.To
+	if v.Unattempted {
+		status |= unattempted
+	}
+	number(c, &status)
+	if c.decoding {
+		v.To = status &^ unattempted
+		v.Unattempted = status&unattempted != 0
+	}
 }
 
 func (c *coder) txn(v *store.Txn) {

@@ -188,6 +188,9 @@ func (s *session) update(u *store.Update) {
 	m := *old
 	m.Status = u.To
 	m.Progress = u.Progress
+	if u.Unattempted {
+		m.Attempts = max(m.Attempts-1, 0)
+	}
 
 	at := s.after(u.Delay)
 	var expires int64
