@@ -142,7 +142,7 @@ func TestFinalFailureIsReported(t *testing.T) {
 
 		id := ask(h, "account.Add", 1, rpc.After(time.Hour))
 		stored, _ := h.store.Messages(t.Context(), store.MessageQuery{Limit: 1})
-		poison := store.Update{Target: stored[0].Target, ID: id, Seq: stored[0].Seq, From: store.Pending, To: store.Pending, Progress: store.Progress{Crashes: 3}}
+		poison := store.Update{Target: stored[0].Target, ID: id, Seq: stored[0].Seq, From: store.Pending, To: store.Pending, Progress: store.Progress{Crashes: 5}}
 		_, _ = h.store.Commit(t.Context(), []store.Txn{{Updates: []store.Update{poison}}})
 		wantError(t, h.outcome("sender", id).Err(), rpc.Internal, "a process exited")
 

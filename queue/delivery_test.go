@@ -190,8 +190,12 @@ func TestSlowTargetsGetBackPressure(t *testing.T) {
 		c.must(err)
 		c.send(via, "k", "fast")
 		c.must(c.await(via, "fast", 2*time.Second))
-		if n := running.Load(); n < 256 || n > 800 {
+		time.Sleep(20 * time.Second)
+		if n := running.Load(); n == 0 || n > 64 { // none completes, so nothing shows that more would help
 			t.Errorf("%d calls to the slow service are running", n)
+		}
+		if backlog, err := c.memory.Backlog(t.Context()); err != nil || backlog.Due < 2000 {
+			t.Errorf("%d messages wait in the store; want at least 2,000 (%v)", backlog.Due, err)
 		}
 	})
 }
@@ -242,7 +246,7 @@ func TestPoisonCallBecomesDeadLetter(t *testing.T) {
 				r.wg.Wait()
 				via = c.Node("a")
 				err := c.await(via, "poison", time.Second)
-				if c.wantCode(err, rpc.Internal); !strings.Contains(err.Error(), "crash") || len(c.received("poison")) != 4 {
+				if c.wantCode(err, rpc.Internal); !strings.Contains(err.Error(), "crash") || len(c.received("poison")) > 6 {
 					t.Errorf("after %d deliveries: %v", len(c.received("poison")), err)
 				}
 				for _, id := range numbered("innocent", 20) {

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/checks/faultstore"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
@@ -66,6 +67,7 @@ func run(t *testing.T, serve handler, test func(t *testing.T, c *cluster)) {
 					Catalog:   extension.Attach(n, func() *entityrpc.Catalog { return entityrpc.NewCatalog(n) }),
 					Policy:    inside.Policy,
 					Metrics:   inside.Metrics,
+					Memory:    inside.Memory.Account(membudget.Messages),
 				})
 			}
 			echo.Handle(n, func(ctx context.Context, req *string) (*string, error) {

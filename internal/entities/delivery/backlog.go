@@ -10,7 +10,8 @@ import (
 
 const (
 	// A batch has at most maxBatch messages, and batchGrowth times as many as the previous one.
-	maxBatch, batchGrowth = 256, 4
+	maxBatch    = 256
+	batchGrowth = 4
 	// batchTime is how long a batch should take at most.
 	batchTime = queuerpc.BatchWait / 2
 	// maxTargets bounds the memory of backlogs.

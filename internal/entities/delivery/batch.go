@@ -15,10 +15,8 @@ import (
 )
 
 const (
-	// These limit the memory for the followers of one batch, and for all of a node.
-	maxBatchBytes, maxFollowerBytes = 8 << 20, 64 << 20
-	// followerOverhead is about the memory that a call needs beside its message.
-	followerOverhead = 16 << 10
+	// maxBatchBytes limits the memory for the followers of one batch.
+	maxBatchBytes = 8 << 20
 	// listSlack allows for the timers and delayed messages that are listed among the followers.
 	listSlack = 32
 )
@@ -30,48 +28,56 @@ const (
 //
 // Invariant: a failure counts against a follower only if its predecessor was consumed.
 type batchPlace struct {
-	batch          uint64
-	index          int
-	previous, next *attempt           // nil at the ends
-	cancel         context.CancelFunc // of a follower's call
-	settled        chan struct{}      // closed when consumed and loss are final; nil without next
-	consumed       bool
+	batch      uint64
+	index      int
+	previous   *attempt           // nil in the head
+	next       *attempt           // nil in the last message
+	cancel     context.CancelFunc // of a follower's call
+	settled    chan struct{}      // closed when consumed and loss are final; nil without next
+	consumed   bool
+	hasBacklog bool // in the head: more messages probably wait behind the batch
 }
 
-// deliverOrdered delivers an ordered message, with followers if its target has a backlog.
-func (a *attempt) deliverOrdered(header *Header) {
+func (p *batchPlace) isFollower() bool { return p.previous != nil }
+
+// deliverBatch is deliver for an ordered message. It adds followers if the target has a backlog. If the message is
+// rejected, they are postponed.
+func (a *attempt) deliverBatch(header *Header) (rejection *rpc.Error) {
 	size := a.backlogs.batchSize(&a.message)
+	a.batchPlace = batchPlace{hasBacklog: size > 0}
 	if size > 1 {
-		ctx, cancel := context.WithTimeout(a.claims, lease/3)
+		ctx, cancel := context.WithTimeout(a.claims, renewInterval)
 		listed, reserved := a.listFollowers(ctx, size-1)
-		defer a.followerBytes.Add(-reserved)
+		defer a.throttle.releaseFollowers(reserved)
 		if len(listed) > 0 && a.leaseFollowers(ctx, listed) {
 			a.link(listed)
 		}
 		cancel()
 	}
-	past, began := pastBatch{began: a.store.Now()}, time.Now()
+
+	past := pastBatch{began: a.store.Now()}
+	began := time.Now()
 	var followers sync.WaitGroup
 	for f := a.next; f != nil; f = f.next {
 		followers.Go(func() {
 			defer f.cancel()
 			header, _ := headerOf(&f.message) // listFollowers has checked it
-			f.deliver(header)
+			_ = f.deliver(header)             // a follower returns no rejection
 		})
 	}
-	a.deliver(header)
+	rejection = a.deliver(header)
 	followers.Wait()
+
+	past.took = time.Since(began)
 	for f := a; f != nil; f = f.next {
-		if past.sent++; f.consumed {
+		past.sent++
+		if f.consumed {
 			past.consumed++
 		}
 	}
-	past.took = time.Since(began)
-	if a.backlogs.record(a.message.Target, past); size > 0 {
-		signal(a.backlogged)
-	} else {
-		signal(a.unblocked)
-	}
+	a.backlogs.record(a.message.Target, past)
+	a.next = nil // or a rejected head would retain its followers
+	return rejection
 }
 
 // isBatchable reports whether m calls a method of a durable kind, and has never failed. Any other handler
@@ -79,33 +85,40 @@ func (a *attempt) deliverOrdered(header *Header) {
 func isBatchable(m *store.Message, kind *entityrpc.Kind) bool {
 	method, declared := kind.Find(m.Method)
 	_, err := dispatch.Untyped(m.Method)
-	return declared && err == nil && kind.Durable && !method.Query && !m.Claimed && m.Code == 0 && m.Crashes == 0
+	isDurableMethod := declared && err == nil && kind.Durable && !method.Query
+	hasFailed := m.Claimed || m.Code != 0 || m.Crashes > 0
+	return isDurableMethod && !hasFailed
 }
 
-// listFollowers selects up to limit followers, and adds their size to followerBytes.
-func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*attempt, reserved int64) {
+// listFollowers selects up to limit followers, and reserves their bytes in the throttle.
+func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*attempt, reserved int) {
 	head := &a.message
 	kind := a.catalog.KindOf(ctx, head.Method)
 	if !isBatchable(head, kind) {
 		return nil, 0
 	}
-	page, err := a.store.Messages(ctx, store.MessageQuery{Status: store.Pending, Target: &head.Target, After: head.Seq, Limit: limit + listSlack})
-	for i := 0; err == nil && i < len(page) && len(followers) < limit; i++ {
+	query := store.MessageQuery{Status: store.Pending, Target: &head.Target, After: head.Seq, Limit: limit + listSlack}
+	page, err := a.store.Messages(ctx, query)
+	if err != nil {
+		return nil, 0
+	}
+	for i := 0; i < len(page) && len(followers) < limit; i++ {
 		m := &page[i]
 		if !m.Ordered {
 			continue
 		}
 		header, err := headerOf(m)
-		size := int64(followerOverhead + len(m.Header) + header.Size)
-		if err != nil || header.Size == 0 || !isBatchable(m, kind) || reserved+size > maxBatchBytes {
+		size := callOverhead + len(m.Header) + header.Size
+		sizeIsKnown := err == nil && header.Size > 0
+		if !sizeIsKnown || !isBatchable(m, kind) {
 			break
 		}
-		if a.followerBytes.Add(size) > maxFollowerBytes {
-			a.followerBytes.Add(-size)
+		if reserved+size > maxBatchBytes || !a.throttle.reserveFollower(size) {
 			break
 		}
+		reserved += size
 		m.Attempts++ // as a claim would
-		followers, reserved = append(followers, &attempt{dispatcher: a.dispatcher, message: *m, upSince: a.upSince}), reserved+size
+		followers = append(followers, &attempt{dispatcher: a.dispatcher, message: *m, upSince: a.upSince})
 	}
 	return followers, reserved
 }
@@ -113,7 +126,8 @@ func (a *attempt) listFollowers(ctx context.Context, limit int) (followers []*at
 // leaseFollowers loads the bodies of the followers, and keeps other nodes from claiming them once they are
 // unblocked. It fails if any message of the batch is no longer pending.
 func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool {
-	reads, updates := make([]store.Read, len(followers)), []store.Update{a.renewal()}
+	reads := make([]store.Read, len(followers))
+	updates := []store.Update{a.renewal()}
 	for i, f := range followers {
 		reads[i] = store.Read{Type: store.ReadMessage, Entity: f.message.Target, ID: f.message.ID}
 		updates = append(updates, f.renewal())
@@ -134,11 +148,14 @@ func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool
 // link makes a batch of a and its followers.
 func (a *attempt) link(followers []*attempt) {
 	a.batch = rand.Uint64() //nolint:forbidigo // an id, which must differ between processes with the same seed
+	a.renewAt = time.Now().Add(renewInterval) // leaseFollowers has renewed all leases
 	last := a
 	for i, f := range followers {
-		f.batch, f.index, f.previous = a.batch, i+1, last
+		f.batchPlace = batchPlace{batch: a.batch, index: i + 1, previous: last}
 		f.call, f.cancel = context.WithCancel(a.calls)
-		last.next, last.settled = f, make(chan struct{})
+		f.renewAt = a.renewAt
+		last.next = f
+		last.settled = make(chan struct{})
 		last = f
 	}
 }
@@ -154,12 +171,13 @@ func (a *attempt) settle(call *rpc.Call, err error) (bystander bool) {
 		}
 	}
 	switch {
-	case err == nil || a.previous == nil:
+	case err == nil || !a.isFollower():
 		return false
 	case errors.Is(err, rpc.Aborted) && rpc.AsError(err).RetryAfter == 0:
 		return true
 	}
-	if <-a.previous.settled; a.previous.loss.Exited.Load() { // the cancellation may have hidden it from this call
+	<-a.previous.settled
+	if a.previous.loss.Exited.Load() { // the cancellation may have hidden it from this call
 		a.loss.Exited.Store(true)
 	}
 	return !a.previous.consumed

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/base/pause"
@@ -27,8 +27,10 @@ const (
 	// batchGap is the shortest pause between claims. Messages that become due meanwhile share their
 	// claim and their commits, whose fixed cost far exceeds that of one more message.
 	batchGap = 20 * time.Millisecond
-	// busyGap replaces batchGap after a claim that was full, or whose messages may block others.
-	busyGap = time.Millisecond
+	// busyGap replaces batchGap after a claim whose messages may block others, or that has returned at least
+	// busyClaim messages and left others behind.
+	busyGap   = time.Millisecond
+	busyClaim = initialWindow
 	// drainGrace is how long a node that leaves waits for its deliveries before it cancels them,
 	// and then again for the store to record their outcomes.
 	drainGrace = 5 * time.Second
@@ -36,20 +38,20 @@ const (
 
 // dispatcher claims due messages and delivers each on its own goroutine.
 //
-// Invariant: each claimed message holds a slot and counts in deliveries until its outcome is
+// Invariant: each claimed message has a ticket in the throttle, and counts in deliveries, until its outcome is
 // recorded. Only run adds to deliveries, and it closes stopped when it returns.
 type dispatcher struct {
 	node     *node.Node
 	store    *storeclient.Client
 	catalog  *entityrpc.Catalog
-	slots    *slots
+	throttle *throttle
 	policies *policies
+	backlogs backlogs
 	stats    stats
 
-	backlogs      backlogs
-	followerBytes atomic.Int64 // see maxFollowerBytes
-
-	log, deadLog zerolog.Logger // rate-limited separately, so that retries do not hide dead letters
+	// The logs are rate-limited separately, so that retries do not hide dead letters.
+	log     zerolog.Logger
+	deadLog zerolog.Logger
 
 	ctx         context.Context // of store operations; done when the node closes
 	calls       context.Context // of attempts; also done when a drain aborts them
@@ -63,11 +65,19 @@ type dispatcher struct {
 	deliveries sync.WaitGroup
 }
 
-func newDispatcher(ctx context.Context, n *node.Node, c *storeclient.Client, catalog *entityrpc.Catalog) *dispatcher {
+func newDispatcher(ctx context.Context, n *node.Node, cfg Config) *dispatcher {
 	d := &dispatcher{
-		node: n, store: c, slots: newSlots(), catalog: catalog, policies: &policies{node: n, catalog: catalog}, ctx: ctx,
-		log: ratelog.Limit(n.Logger(), 2), deadLog: ratelog.Limit(n.Logger(), 10),
-		unblocked: make(chan struct{}, 1), backlogged: make(chan struct{}, 1), stopped: make(chan struct{}),
+		node:       n,
+		store:      cfg.Store,
+		catalog:    cfg.Catalog,
+		throttle:   newThrottle(cfg.Memory, func(kind string) int { return n.TableOf(kind).Len() }),
+		policies:   &policies{node: n, catalog: cfg.Catalog},
+		log:        ratelog.Limit(n.Logger(), 2),
+		deadLog:    ratelog.Limit(n.Logger(), 10),
+		ctx:        ctx,
+		unblocked:  make(chan struct{}, 1),
+		backlogged: make(chan struct{}, 1),
+		stopped:    make(chan struct{}),
 	}
 	d.calls, d.cancelCalls = context.WithCancel(d.ctx)
 	d.claims, d.stopClaims = context.WithCancel(d.ctx)
@@ -79,10 +89,15 @@ func (d *dispatcher) run() {
 	defer close(d.stopped)
 	var upSince time.Time // see failure.upSince
 	var cursor string
-	for d.awaitCapacity() {
+	for {
+		request, ok := d.awaitCapacity()
+		if !ok {
+			return
+		}
+		request.Lease = lease
+		request.Cursor = cursor
 		d.store.TakeEarliest() // the claim covers all earlier commits
-		limit := d.slots.free()
-		claims, err := d.store.Claim(d.claims, store.ClaimRequest{Limit: limit, DefaultKindLimit: limit, Lease: lease, Cursor: cursor})
+		claims, err := d.store.Claim(d.claims, request)
 		if err != nil { // the client has logged it
 			upSince = time.Time{}
 			select {
@@ -97,39 +112,75 @@ func (d *dispatcher) run() {
 			upSince = claims.Now
 		}
 		for i := range claims.Messages {
-			a := &attempt{dispatcher: d, call: d.calls, message: claims.Messages[i], upSince: upSince}
-			release, congested := d.slots.acquire(a.message.Target)
-			d.deliveries.Go(func() {
-				defer release()
-				a.run(congested)
-			})
+			d.start(&claims.Messages[i], claims.Now, upSince)
 		}
-		gap, wait := batchGap, idlePoll
-		if len(claims.Messages) == limit || slices.ContainsFunc(claims.Messages, func(m store.Message) bool { return m.Ordered }) {
-			gap = busyGap
-		}
-		if !claims.Next.IsZero() {
-			wait = min(wait, claims.Next.Sub(claims.Now))
-		}
-		d.sleep(gap, wait)
+		d.sleep(pauseAfter(&claims))
 	}
 }
 
-// awaitCapacity waits until the node is ready and has a free slot. It returns false if the node is
-// stopping.
-func (d *dispatcher) awaitCapacity() bool {
+// awaitCapacity waits until the node is ready and has memory for messages, and returns the limits of the next claim.
+// It returns false if the node is stopping.
+func (d *dispatcher) awaitCapacity() (store.ClaimRequest, bool) {
 	for {
 		changed := d.node.Changed()
-		if ready, _ := d.node.Ready(); ready && d.slots.free() > 0 {
-			return true
+		request := d.throttle.plan()
+		if ready, _ := d.node.Ready(); ready && request.Limit > 0 {
+			return request, true
 		}
 		select {
 		case <-changed:
-		case <-d.slots.freed:
+		case <-d.throttle.freed:
 		case <-d.node.Stopping():
-			return false
+			return request, false
 		}
 	}
+}
+
+// start begins the delivery of a message that was claimed at the given store time.
+func (d *dispatcher) start(m *store.Message, claimed, upSince time.Time) {
+	now := time.Now()
+	_, owner := d.node.TableOf(m.Target.Kind).Lookup(m.Target.Key)
+	a := &attempt{
+		dispatcher: d,
+		message:    *m,
+		upSince:    upSince,
+		call:       d.calls,
+		renewAt:    now.Add(renewInterval),
+		suspicion:  suspicion(m.Crashes),
+		ticket: ticket{
+			target:  m.Target,
+			owner:   owner,
+			ordered: m.Ordered,
+			size:    callOverhead + m.Size(),
+			due:     now.Add(m.Due.Sub(claimed)),
+			jitter:  xxhash.Sum64String(m.ID),
+		},
+	}
+	d.throttle.enter(&a.ticket)
+	d.deliveries.Go(func() {
+		a.run()
+		d.throttle.leave(&a.ticket)
+		switch {
+		case a.hasBacklog:
+			pause.Wake(d.backlogged)
+		case a.message.Ordered:
+			pause.Wake(d.unblocked)
+		}
+	})
+}
+
+// pauseAfter returns the shortest and the longest pause after a claim.
+func pauseAfter(claims *store.Claims) (gap, wait time.Duration) {
+	wait = idlePoll
+	if !claims.Next.IsZero() {
+		wait = min(wait, claims.Next.Sub(claims.Now))
+	}
+	isBehind := wait <= 0 && len(claims.Messages) >= busyClaim
+	mayBlockOthers := slices.ContainsFunc(claims.Messages, func(m store.Message) bool { return m.Ordered })
+	if isBehind || mayBlockOthers {
+		return busyGap, wait
+	}
+	return batchGap, wait
 }
 
 // sleep waits for at least gap, and then until a message may be deliverable or wait has passed. A target with
@@ -155,6 +206,7 @@ func (d *dispatcher) sleep(gap, wait time.Duration) {
 			}
 			continue
 		case <-timer.C:
+		case <-d.throttle.freed:
 		case <-d.unblocked:
 		case <-d.backlogged:
 		case <-d.node.Stopping():

@@ -40,7 +40,7 @@ func (s *service) collect(sink *metrics.Sink) {
 }
 
 func (s *stats) collect(sink *metrics.Sink) {
-	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a slow target, an earlier message of their batch, or a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good. Reported ones failed for good, and their senders get the error as a reply.", "outcome")
+	sink.Family("meshnode_queue_deliveries_total", "Attempts by this node to deliver a message or timer. Failed ones are retried. Postponed ones waited for a saturated node or key, for other suspects of a crash, for an earlier message of their batch, or for a leave. Dead and poison ones became dead letters, the latter by crashing processes. Skipped ones were ticks of periodic timers that failed for good. Reported ones failed for good, and their senders get the error as a reply.", "outcome")
 	for i, name := range outcomes {
 		sink.Counter(s.outcomes[i].Load(), name)
 	}

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	minBackoff, maxBackoff = 100 * time.Millisecond, time.Minute
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = time.Minute
 	// defaultAttempts gives up on a handler's own errors after about two minutes.
 	defaultAttempts = 12
 	// defaultTimeout is the default of Header.Timeout.
@@ -50,36 +51,69 @@ type history struct {
 
 // update returns the update that schedules a retry or makes the message a dead letter. It is pure.
 func (f *failure) update() store.Update {
-	m, h := f.message, history{Since: f.now}
-	_ = rpc.Decode(m.Reply, &h) // empty at the first failure
-	u := store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: store.Pending, Delay: backoff(m, minBackoff, m.Attempts)}
-	u.Code, u.Error = uint64(f.err.Code), f.err.Message
-	if f.isHandlersFault() {
-		h.Failures++
-		u.Delay = backoff(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
-	}
-	since, timeout := h.Since, cmp.Or(f.header.Timeout, defaultTimeout)
-	if m.Timer == "" && f.err.Code == rpc.Unimplemented {
-		if m.Code != u.Code {
-			h.Unserved = f.now
-		} else if unserved := cmp.Or(h.Unserved, since); unserved.Add(rolloutTimeout).Before(since.Add(timeout)) {
-			since, timeout = unserved, rolloutTimeout
-		}
-	}
-	// The second term keeps an outage of the store or the cluster from using up the timeout.
-	left := max(since.Add(timeout).Sub(f.now), f.upSince.Add(min(timeout, rolloutTimeout)).Sub(f.now))
+	m := f.message
+	h := f.history()
+	timeout, left := f.timeLeft(&h)
 	switch {
 	case isPermanent(f.err):
+		return f.giveUp(f.err.Message)
 	case h.Failures >= f.attempts():
-		u.Error = fmt.Sprintf("attempt %d has failed: %s", h.Failures, u.Error)
+		return f.giveUp(fmt.Sprintf("attempt %d has failed: %s", h.Failures, f.err.Message))
 	case left <= 0:
-		u.Error = fmt.Sprintf("still failing after %v: %s", timeout, u.Error)
-	default:
-		u.Delay, u.Error = min(max(u.Delay, min(f.err.RetryAfter, maxBackoff)), left), storedText(u.Error)
-		u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
-		return u
+		return f.giveUp(fmt.Sprintf("still failing after %v: %s", timeout, f.err.Message))
 	}
-	u.To, u.Delay, u.Error, u.Reply = store.Dead, 0, storedText(u.Error), f.err.Detail
+
+	delay := backoff(m, minBackoff, m.Attempts)
+	if f.isHandlersFault() {
+		delay = backoff(m, cmp.Or(f.policy.Backoff, minBackoff), h.Failures)
+	}
+	requested := min(f.err.RetryAfter, maxBackoff)
+	u := f.changeTo(store.Pending, f.err.Message)
+	u.Delay = min(max(delay, requested), left)
+	u.Reply, _ = rpc.Encode(nil, &h) // it can be encoded
+	return u
+}
+
+// history returns the message's history, including this failure.
+func (f *failure) history() history {
+	h := history{Since: f.now}
+	_ = rpc.Decode(f.message.Reply, &h) // empty at the first failure
+	if f.isHandlersFault() {
+		h.Failures++
+	}
+	if f.isUnserved() && f.message.Code != uint64(rpc.Unimplemented) {
+		h.Unserved = f.now
+	}
+	return h
+}
+
+// isUnserved reports whether no node serves the method of a message. A timer waits for its kind like for an outage.
+func (f *failure) isUnserved() bool { return f.message.Timer == "" && f.err.Code == rpc.Unimplemented }
+
+// timeLeft returns the timeout that ends the message's retries first, and what remains of it.
+func (f *failure) timeLeft(h *history) (timeout, left time.Duration) {
+	timeout = cmp.Or(f.header.Timeout, defaultTimeout)
+	end := h.Since.Add(timeout)
+	rolloutEnd := cmp.Or(h.Unserved, h.Since).Add(rolloutTimeout)
+	if f.isUnserved() && rolloutEnd.Before(end) {
+		timeout = rolloutTimeout
+		end = rolloutEnd
+	}
+	// An outage of the store or the cluster must not use up the timeout.
+	graceEnd := f.upSince.Add(min(timeout, rolloutTimeout))
+	return timeout, max(end.Sub(f.now), graceEnd.Sub(f.now))
+}
+
+func (f *failure) changeTo(status store.Status, text string) store.Update {
+	m := f.message
+	progress := store.Progress{Code: uint64(f.err.Code), Error: storedText(text)}
+	return store.Update{Target: m.Target, ID: m.ID, Seq: m.Seq, From: store.Pending, To: status, Progress: progress}
+}
+
+// giveUp returns the update that makes the message a dead letter.
+func (f *failure) giveUp(text string) store.Update {
+	u := f.changeTo(store.Dead, text)
+	u.Reply = f.err.Detail
 	if status := httpstatus.Exact(f.err); status != 0 {
 		u.Error += statusSuffix + strconv.Itoa(int(status))
 	}

@@ -31,7 +31,7 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, audit: n.Logger()}
 	s.register(n)
 	serveTurns(n)
-	d := newDispatcher(ctx, n, cfg.Store, cfg.Catalog)
+	d := newDispatcher(ctx, n, cfg)
 	n.OnDrain(d.drain)
 	cfg.Metrics.Add(s.collect)
 	cfg.Metrics.Add(d.stats.collect)

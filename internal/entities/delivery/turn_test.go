@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -34,14 +35,15 @@ func TestTurnIsExclusive(t *testing.T) {
 		take := func(n *node.Node, atMost time.Duration) (func(), error) {
 			ctx, cancel := context.WithTimeout(t.Context(), atMost)
 			defer cancel()
-			return takeTurn(ctx, n)
+			granted, err := takeTurn(ctx, n, 1)
+			return granted.end, err
 		}
 		done, err := take(a, time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range l.Nodes() {
-			_, err := take(n, 50*time.Millisecond)
+			_, err := take(n, time.Second)
 			wantCode(err, rpc.DeadlineExceeded)
 		}
 		done()
@@ -63,8 +65,8 @@ func TestTurnIsExclusive(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer client.Close()
-		stream := rpc.NewStream[struct{}, struct{}]("mesh.Turn") // the name is part of node.Protocol
-		refused := func(s *rpc.ClientStream[struct{}, struct{}], err error) {
+		stream := rpc.NewStream[int, int]("mesh.Turn") // the name is part of node.Protocol
+		refused := func(s *rpc.ClientStream[int, int], err error) {
 			t.Helper()
 			if err == nil {
 				defer s.Close()
@@ -75,4 +77,76 @@ func TestTurnIsExclusive(t *testing.T) {
 		refused(stream.Open(t.Context(), client))
 		refused(stream.Open(t.Context(), b, rpc.Peer(b.Name()), rpc.OnBehalf(rpc.Identity{})))
 	})
+}
+
+func TestSuspectsRunInGroups(t *testing.T) {
+	var all turns
+	join := func(count, maxGroup int) (waiters []*turnWaiter) {
+		for range count {
+			waiters = append(waiters, all.join(maxGroup))
+		}
+		return waiters
+	}
+	leave := func(waiters []*turnWaiter) {
+		for _, w := range waiters {
+			all.leave(w)
+		}
+	}
+	// wantGroup checks that the waiters have just been granted a group of that size; 0 stands for none.
+	wantGroup := func(waiters []*turnWaiter, want int) {
+		t.Helper()
+		for i, w := range waiters {
+			got := 0
+			select {
+			case got = <-w.granted:
+			default:
+			}
+			if got != want {
+				t.Fatalf("waiter %d has a group of %d; want %d", i, got, want)
+			}
+		}
+	}
+
+	lone := join(2, 1)
+	small := join(11, smallGroup)
+	all.start()
+	wantGroup(small[:8], 8)
+	fresh := join(2, anyGroup)
+	leave(small[:7])
+	all.start()
+	wantGroup(slices.Concat(lone, small, fresh), 0) // nobody joins a group with a limit
+
+	leave(small[7:8])
+	fresh = append(fresh, all.join(anyGroup))
+	wantGroup(fresh, anyGroup)
+	leave(small[8:9]) // it gives up
+	leave(fresh)
+	wantGroup(small[9:], 2)
+	wantGroup(lone, 0)
+
+	leave(small[9:])
+	wantGroup(lone[:1], 1)
+	wantGroup(lone[1:], 0)
+	leave(lone[:1])
+	wantGroup(lone[1:], 1)
+}
+
+// However the groups turn out, a suspect is poison only after two crashes alone, and at the latest after five.
+func TestSuspicionNeedsTwoCrashesAlone(t *testing.T) {
+	var explore func(s suspicion, crashes, crashesAlone int)
+	explore = func(s suspicion, crashes, crashesAlone int) {
+		if s == poison && crashesAlone != 2 || crashes > 5 {
+			t.Fatalf("suspicion %d after %d crashes, %d of them alone", s, crashes, crashesAlone)
+		}
+		if s == poison {
+			return
+		}
+		explore(s.afterCrash(1), crashes+1, crashesAlone+1)
+		for _, group := range []int{2, smallGroup, smallGroup + 1, largeGroup, anyGroup} {
+			if group <= s.maxGroup() {
+				explore(s.afterCrash(group), crashes+1, crashesAlone)
+			}
+		}
+	}
+	explore(inAnyGroup, 0, 0)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
@@ -42,8 +43,11 @@ func (c *call) failure(err error) error {
 }
 
 // markShed tells the caller that the call was not executed, unless a handler has run for it.
+//
+// A message is never marked. Its deliverer would take that for a lack of slots, and slow down all keys of the kind.
 func (c *call) markShed() {
-	if c.machine.runs == 0 && !c.machine.mayBeApplied() {
+	_, isMessage := c.Info.Metadata[messages.ReceiptKey]
+	if !isMessage && c.machine.runs == 0 && !c.machine.mayBeApplied() {
 		inbound.Of(c.Info).MarkShed()
 	}
 }

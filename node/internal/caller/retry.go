@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // MayYield charges the retry budget for retrying a call whose peer is unresponsive, and reports
@@ -138,6 +139,10 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 			}
 			err = cc.deliver(ctx)
 			continue
+		}
+		// A deliverer paces its messages by their rejections, so it must learn of each.
+		if rpcstate.OfCall(cc.call).Origin == wire.Background && cc.refused && answer.Code == rpc.ResourceExhausted {
+			return err
 		}
 		e := event{outcome: erred, code: answer.Code, after: answer.RetryAfter, refused: cc.refused}
 		cc.fillRetryPolicy(&e)

@@ -393,7 +393,7 @@
   runs: 3
   reports: has applied [02] outcomes
   edits:
-    - file: internal/entities/delivery/attempt.go
+    - file: internal/entities/delivery/record.go
       old: err := a.commit(u, next...)
       new: 'err := a.commit(u); if err == nil { err = a.commitTxn(store.Txn{Send: next}) }'
 
