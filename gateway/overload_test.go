@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
@@ -116,6 +117,35 @@ func TestGatewayDoesNotRetryRejections(t *testing.T) {
 		}
 		if !strings.Contains(l.send("GET", l.urls[0]+"/metrics", "").body, "\nmeshnode_retries_total 0\n") {
 			t.Error("the node has retried the call")
+		}
+	})
+}
+
+func TestFullMailboxRejectsAtOnceAsNotExecuted(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		l := newHarness(t, 1, Config{})
+		kind := entity.New[int]("narrow", entity.InMemory(), entity.Mailbox(1))
+		entity.NewMethod[item, item](kind, "Wait").Handle(entity.NewHost(l.nodes[0]), func(_ *entity.Context, _ *int, r *item) (*item, error) {
+			time.Sleep(2 * time.Second)
+			return r, nil
+		})
+		time.Sleep(time.Second)
+		url := l.urls[0] + "/v1/call/narrow.Wait?key=k"
+		var admitted sync.WaitGroup
+		defer admitted.Wait()
+		for range 2 { // one runs, and one fills the mailbox
+			admitted.Go(func() { l.send("POST", url, "{}") })
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		start := time.Now()
+		a := l.send("POST", url, "{}")
+		p := decoded[problem.Problem](t, a)
+		if p.Status != http.StatusTooManyRequests || p.Outcome != problem.OutcomeNotExecuted || p.RetryAfterMS == 0 {
+			t.Fatalf("got %s", a.body)
+		}
+		if took := time.Since(start); took.Milliseconds() >= p.RetryAfterMS {
+			t.Errorf("a rejection with a delay of %d ms took %v", p.RetryAfterMS, took)
 		}
 	})
 }
