@@ -249,8 +249,14 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
     async def test_the_cache_evicts_old_and_idle_values(self) -> None:
         cache = _Cache()
         for id in range(1001):
-            cache.put(("x", str(id)), id, "value")
+            cache.put(("x", str(id)), id, "value", 1)
         self.assertEqual([cache.take(("x", str(id)), id) for id in (0, 1)], [None, "value"])
         with mock.patch("time.monotonic", return_value=1e12):
             cache._evict_idle()
         self.assertIsNone(cache.take(("x", "2"), 2))
+
+    async def test_the_cache_evicts_the_values_of_large_states(self) -> None:
+        cache = _Cache()
+        for id in range(17):
+            cache.put(("x", str(id)), id, "value", 4 << 20)
+        self.assertEqual([cache.take(("x", str(id)), id) for id in (0, 1)], [None, "value"])

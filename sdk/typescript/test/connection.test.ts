@@ -122,6 +122,17 @@ test("a cached value reaches only the direct successor, unless it is evicted", a
   assert.deepEqual([await count(7, 100, "0"), await count(8, 6)], [2, 1]);
 });
 
+test("the cached values of large states are evicted sooner", async (t) => {
+  const { node } = await connect(t, x);
+  const request = "x".repeat(4_000_000); // counts like a state
+  const count = async (id: number, key: string, cache?: number) => {
+    node.send(call(id, "Count", { cache, key, request }));
+    return (await node.next()).done.reply;
+  };
+  for (let id = 1; id <= 17; id++) await count(id, `${id}`);
+  assert.deepEqual([await count(18, "2", 2), await count(19, "1", 1)], [2, 1]);
+});
+
 test("the error of a nested query is passed on", async (t) => {
   const { node } = await connect(t, x);
   const error = { status: 404, detail: "no such item", data: [1] };

@@ -7,7 +7,7 @@ import re
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from .._client.transport import problem_error
 from .._common import fork
@@ -27,6 +27,7 @@ _WINDOW_BYTES = 1 << 20
 _MAX_QUEUED = 100_000
 _MAX_QUEUED_BYTES = 16 << 20
 _MAX_CACHED = 1000  # entities
+_MAX_CACHED_SIZE = 64 << 20  # bytes of JSON
 _CACHE_IDLE = 300.0  # seconds
 # How long a started call may be silent before the node is told, in seconds.
 _REPORT_DELAY = 0.001
@@ -75,7 +76,7 @@ class Connection(asyncio.Protocol):
             self._transport.abort()
             self._scheduler.clear()
             self._queued.clear()
-            self.cache.entries.clear()
+            self.cache.clear()
             for call in list(self.calls.values()):
                 call.cancel()
             self.instances.close()
@@ -225,7 +226,7 @@ class _Call:
             run.cache = connection.cache.take(key, call.get("cache"))
         result = b'"done":' + await run.execute()
         if run.cache is not None and not self._cancelled:
-            connection.cache.put(key, self._id, run.cache)
+            connection.cache.put(key, self._id, run.cache, max(len(line), len(result)))
             result += b',"cache":true'
         for future, until in self._replies.values():
             if not future.done():
@@ -334,32 +335,51 @@ def problem(error: BaseException, call: dict[str, Any]) -> bytes:
     return b'{"status":500,"detail":%b%b}' % (json.dumps(detail).encode(), permanent)
 
 
+class _Cached(NamedTuple):
+    id: int  # of the call that has left it
+    value: Any
+    size: int
+    expiry: float
+
+
 class _Cache:
     """The values of ctx.cache by kind and key.
 
-    Invariant: the entries are in the order of their expiry.
+    Invariant: the entries are in the order of their expiry, and _size is the sum of their sizes.
     """
 
     def __init__(self) -> None:
-        # Each entry has a call id, a value and an expiry.
-        self.entries: OrderedDict[tuple[str, str], tuple[int, Any, float]] = OrderedDict()
+        self._entries: OrderedDict[tuple[str, str], _Cached] = OrderedDict()
+        self._size = 0
         self._timer: asyncio.TimerHandle | None = None
 
     def take(self, key: tuple[str, str], predecessor: int | None) -> Any:
-        entry = self.entries.pop(key, None)
-        return entry[1] if entry and entry[0] == predecessor else None
+        entry = self._remove(key)
+        return entry.value if entry and entry.id == predecessor else None
 
-    def put(self, key: tuple[str, str], id: int, value: Any) -> None:
-        self.entries[key] = (id, value, time.monotonic() + _CACHE_IDLE)
-        self.entries.move_to_end(key)
-        if len(self.entries) > _MAX_CACHED:
-            self.entries.popitem(last=False)
+    def put(self, key: tuple[str, str], id: int, value: Any, size: int) -> None:
+        """A value cannot be measured, so size is that of the state from which it is derived."""
+        self._remove(key)
+        self._entries[key] = _Cached(id, value, size, time.monotonic() + _CACHE_IDLE)
+        self._size += size
+        while len(self._entries) > _MAX_CACHED or self._size > _MAX_CACHED_SIZE:
+            self._remove(next(iter(self._entries)))
         if self._timer is None:
             self._evict_idle()
 
+    def clear(self) -> None:
+        self._entries.clear()
+        self._size = 0
+
+    def _remove(self, key: tuple[str, str]) -> _Cached | None:
+        entry = self._entries.pop(key, None)
+        if entry:
+            self._size -= entry.size
+        return entry
+
     def _evict_idle(self) -> None:
-        while self.entries and next(iter(self.entries.values()))[2] <= time.monotonic():
-            self.entries.popitem(last=False)
+        while self._entries and next(iter(self._entries.values())).expiry <= time.monotonic():
+            self._remove(next(iter(self._entries)))
         self._timer = None
-        if self.entries:
+        if self._entries:
             self._timer = asyncio.get_running_loop().call_later(_CACHE_IDLE / 4, self._evict_idle)

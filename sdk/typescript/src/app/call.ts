@@ -50,7 +50,7 @@ export class Call implements Host {
     private readonly output: Output,
     readonly id: number,
     readonly envelope: Envelope,
-    private readonly line: string,
+    readonly line: string,
   ) {}
 
   /** Whether it has written no line yet. */

@@ -168,7 +168,7 @@ export class Connection implements Output {
       call.run = run;
       const succeed = ({ text, cache }: Result) => {
         if (cache === undefined || call.finished) return call.finish(`"done":${text}`);
-        this.#cache.put(route.entity.kind, key, id, cache);
+        this.#cache.put(route.entity.kind, key, id, cache, Math.max(call.line.length, text.length));
         call.finish(`"cache":true,"done":${text}`);
       };
       shared.current!.run(run, () => run.execute()).then(succeed, (error) => call.fail(error));
