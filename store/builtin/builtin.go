@@ -25,6 +25,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/node/adminrpc"
@@ -141,7 +142,7 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	s.ctx, s.cancel = context.WithCancel(inside.Lifetime)
 	s.locator = newLocator(s.search, cfg.ElectionTimeout)
 	if cfg.Dir != "" {
-		if err := s.openDirectory(inside.Hooks); err != nil {
+		if err := s.openDirectory(inside.Hooks, inside.Memory.Account(membudget.Store)); err != nil {
 			s.cancel()
 			return nil, fmt.Errorf("opening the store's directory: %w", err)
 		}
@@ -161,11 +162,12 @@ func Open(n *node.Node, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) openDirectory(hooks *simhook.Hooks) error {
+func (s *Store) openDirectory(hooks *simhook.Hooks, memory *membudget.Account) error {
 	dir, group, err := openDirectory(&replica.Config{
 		FS: hooks.FileSystem(), Dir: s.cfg.Dir, Node: s.node.Name(), Zone: s.zone, Network: s.mesh,
 		Replicas: s.cfg.Replicas, ElectionTimeout: s.cfg.ElectionTimeout, Changed: s.replicaChanged,
 		Clock: &s.clock, Format: s.format, RealLimits: hooks != nil && hooks.StoreRealLimits, Stats: &s.stats, Log: s.log,
+		Memory: memory,
 	})
 	if err != nil {
 		return err

@@ -50,6 +50,7 @@ type cluster struct {
 	keys  atomic.Int64
 
 	realLimits bool // see simhook.Hooks.StoreRealLimits
+	memory int64 // node.Limits.Memory
 
 	mu     sync.Mutex
 	disks  map[string]*faulty.FS
@@ -97,7 +98,7 @@ func (c *cluster) nodeConfig(h testcluster.Host) node.Config {
 	_, zone, _ := strings.Cut(h.Name, "-")
 	return node.Config{
 		Name: h.Name, Cluster: h.Cluster, Bind: h.Bind, Seeds: h.Seeds, Network: network, Logger: h.Logger.Level(zerolog.InfoLevel), Zone: zone,
-		Profile: membership.LAN, Table: router.Params{Partitions: 64}, Limits: node.Limits{Damping: -1},
+		Profile: membership.LAN, Table: router.Params{Partitions: 64}, Limits: node.Limits{Damping: -1, Memory: c.memory},
 	}
 }
 

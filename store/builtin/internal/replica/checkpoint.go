@@ -25,6 +25,10 @@ type limits struct {
 	retain          int // always
 	retainForSilent int // for a replica that is silent
 	retainForActive int // for one that responds
+
+	// These are the bytes of entries at which the leader drops proposals, and stops sending to one follower.
+	uncommitted uint64
+	inFlight    uint64
 }
 
 const (
@@ -44,24 +48,18 @@ func limitsFor(cfg *Config) limits {
 			retain:          4 << 10,
 			retainForSilent: 16 << 10,
 			retainForActive: 1 << 20,
+			uncommitted:     64 << 20,
+			inFlight:        32 << 20,
 		}
 	}
-	return limits{
-		keys:            48 << 10,
-		bytes:           16 << 20,
-		log:             32 << 20,
-		retain:          4 << 20,
-		retainForSilent: 64 << 20,
-		retainForActive: 192 << 20,
-	}
+	return limitsForShare(cfg.Memory.Share())
 }
 
 // within lowers the limits so that the log and a checkpoint fit into the given bytes of a volume.
 func (l limits) within(bytes int64) limits {
 	const (
-		pageBytes = 4 << 10
-		minBytes  = 16 << 10
-		minKeys   = 64
+		minBytes = 16 << 10
+		minKeys  = 64
 	)
 	bytes = max(bytes, minBytes)
 	l.log = min(l.log, bytes/4)
@@ -147,6 +145,7 @@ func (r *Replica) maybeCheckpoint() {
 	}
 
 	r.makeRoom(r.reserve() / 2)
+	r.memory.checkpoint = r.sizeOfCheckpoint()
 	write := r.machine.DB.BeginCheckpoint(r.checkpointMeta(), r.machine.Now)
 	if r.log.Size() >= r.limits.log {
 		r.rotation = r.newRotation()
@@ -187,6 +186,7 @@ func (r *Replica) detectStall(write func() error) error {
 // finishCheckpoint releases the entries that the checkpoint has saved.
 func (r *Replica) finishCheckpoint(result checkpointResult) error {
 	r.checkpointDone = nil
+	r.memory.checkpoint = 0
 	if result.err != nil {
 		return result.err
 	}
@@ -223,11 +223,9 @@ func (r *Replica) truncateLog() error {
 
 // dropSaved drops saved entries from memory, except those that other replicas are likely to need.
 func (r *Replica) dropSaved() {
-	const (
-		entryOverheadBytes = 128
-		// A replica counts as silent after so many election timeouts without a response.
-		silentTimeouts = 10
-	)
+	// A replica counts as silent after so many election timeouts without a response.
+	const silentTimeouts = 10
+	defer r.recountEntries()
 
 	// These are the lowest indexes that were acknowledged: by any replica, and by one that responds.
 	lowest := r.saved
@@ -247,7 +245,7 @@ func (r *Replica) dropSaved() {
 	size := 0
 	for _, entry := range slices.Backward(r.entries(first, r.saved)) {
 		index := entry.GetIndex()
-		size += entryOverheadBytes + len(entry.Data)
+		size += sizeOfEntry(entry)
 		forSilent := index > lowest && size <= r.limits.retainForSilent
 		forActive := index > lowestActive && size <= r.limits.retainForActive
 		if size > r.limits.retain && !forSilent && !forActive {

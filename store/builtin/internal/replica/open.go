@@ -90,6 +90,7 @@ func start(cfg *Config, c *contents) (r *Replica, err error) {
 	if err != nil {
 		return nil, err
 	}
+	r.recountEntries()
 	r.node, err = raft.NewRawNode(r.raftConfig())
 	if err != nil {
 		return nil, err
@@ -111,9 +112,9 @@ func (r *Replica) raftConfig() *raft.Config {
 		StepDownOnRemoval:         true,
 		MaxSizePerMsg:             1 << 20,
 		MaxCommittedSizePerReady:  1 << 20,
-		MaxUncommittedEntriesSize: 64 << 20,
+		MaxUncommittedEntriesSize: r.limits.uncommitted,
 		MaxInflightMsgs:           256,
-		MaxInflightBytes:          32 << 20,
+		MaxInflightBytes:          r.limits.inFlight,
 		Logger:                    &raft.DefaultLogger{Logger: log.New(debugWriter{r.cfg.Log}, "", 0)},
 	}
 }

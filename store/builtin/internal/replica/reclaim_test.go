@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store"
@@ -57,6 +58,7 @@ func TestReclaimingResumesAfterCrash(t *testing.T) {
 	cfg := &Config{
 		FS: disk.System(), Dir: t.TempDir(), Node: "a", Clock: new(Clock), Format: state.Format, Replicas: 1,
 		ElectionTimeout: 100 * time.Millisecond, Changed: func(*Status) {}, Stats: new(Stats), Log: zerolog.Nop(),
+		Memory: membudget.New(1 << 30).Account(membudget.Store),
 	}
 	if err := Bootstrap(cfg, Identity{Group{1, 1}, 1}); err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/store/builtin/internal/kv"
@@ -40,6 +41,7 @@ type Config struct {
 	ElectionTimeout time.Duration // elections start after one to two times this
 	// Changed is called when the leader or the configuration in Status changes. It must not block.
 	Changed func(*Status)
+	Memory  *membudget.Account
 	Stats   *Stats
 	Log     zerolog.Logger
 }
@@ -92,6 +94,7 @@ type Replica struct {
 	peers     map[uint64]*peer
 	deferred  []*raftpb.Message // appends that have arrived while the memtable was full
 	space     space
+	memory    memoryUse
 	limits    limits // they follow the space
 	lastWrite int64  // the time of the last entry in the log at Open
 
@@ -115,6 +118,7 @@ func (r *Replica) Run() error {
 	}
 	r.cancel()
 	r.workers.Wait()
+	r.cfg.Memory.Release(r.memory.counted)
 	r.abortRotation()
 	r.calls.abort()
 	r.space.notify(errInterrupted)
@@ -170,6 +174,7 @@ func (r *Replica) tick() error {
 		_ = r.node.ForgetLeader()
 	}
 	r.calls.dropCanceled()
+	r.countMemory()
 	if err := r.watchDisk(); err != nil {
 		return err
 	}
@@ -252,6 +257,7 @@ func (r *Replica) persist(entries []*raftpb.Entry) error {
 		r.rotation.add(record)
 	}
 	r.cfg.Stats.Syncs.Observe(time.Since(began))
+	r.memory.entries += sizeOfEntries(entries)
 	return r.storage.Append(entries)
 }
 

@@ -221,6 +221,7 @@ func (r *Replica) installSnapshot(snapshot *raftpb.Snapshot, hard *raftpb.HardSt
 	if err := r.storage.ApplySnapshot(snapshot); err != nil {
 		return err
 	}
+	r.recountEntries()
 	r.cfg.Stats.SnapshotsReceived.Add(1)
 	r.cfg.Log.Info().Uint64("index", r.saved).Int64("state_bytes", db.Size()).Msg("installed a snapshot of the store")
 	return r.truncateLog()
