@@ -196,7 +196,7 @@ run_sdk() {
   "$python" -m pip install --quiet --no-index --root-user-action ignore --target "$dir/site" "$dir"/meshnode-*.whl
   test -f "$dir/site/meshnode/py.typed"
   ln -s "$work/typescript/node_modules/zod" "$dir/node_modules"
-  cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,jobs} "$dir"
+  cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,blobs,jobs} "$dir"
   node "$dir/conformance/harness.mjs"
   PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk '^TestSDK' -test.parallel 4
 }

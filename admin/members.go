@@ -44,7 +44,10 @@ type (
 		Reach string `json:"reach,omitempty"`
 		// AppUnhealthy reports whether the member is live and has an unhealthy app.
 		AppUnhealthy bool `json:"app_unhealthy,omitempty"`
-		Versions          // set with MembersRequest.Check, if the member responds
+		// OverMemory reports whether the member's in-memory entities exceed their share of its memory
+		// limit, as they may after a handoff. It is set with MembersRequest.Check.
+		OverMemory bool `json:"over_memory,omitempty"`
+		Versions        // set with MembersRequest.Check, if the member responds
 	}
 )
 

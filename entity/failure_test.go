@@ -3,8 +3,6 @@ package entity_test
 import (
 	"context"
 	"fmt"
-	"runtime"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -249,34 +247,5 @@ func TestResumedOwnerReloads(t *testing.T) {
 		c.Resume(2)
 		c.MustConverge(t, time.Minute)
 		h.wantBalance(t, c.Node(2), key, 105)
-	})
-}
-
-// Near the memory limit, the least recently used entities are evicted.
-func TestEvictionUnderMemoryPressure(t *testing.T) {
-	h := newDurableHarness(t)
-	sim.Test(t, h.simulation(1), func(t *testing.T, c *sim.Cluster) {
-		n := c.Node(0)
-		keys := h.fundedKeys(t, n, 10)
-		time.Sleep(time.Minute)
-		h.wantBalance(t, n, keys[0], 5)
-		if active := metric(n, ""); active != 10 {
-			t.Errorf("without a limit: %v", active)
-		}
-		runtime.GC()
-		limit := debug.SetMemoryLimit(1)
-		defer debug.SetMemoryLimit(limit)
-		c.Eventually(t, 2*time.Second, func() error {
-			time.Sleep(100 * time.Millisecond) // at this limit, each scrape causes many collections
-			if active := metric(n, ""); active != 5 {
-				return fmt.Errorf("with a limit: %v", active)
-			}
-			return nil
-		})
-		debug.SetMemoryLimit(limit)
-		if h.wantBalance(t, n, keys[0], 5); metric(n, "_created_total") != 10 {
-			t.Error("the entity that was used last was evicted")
-		}
-		h.wantBalance(t, n, keys[1], 5)
 	})
 }

@@ -78,6 +78,7 @@ type Option func(*kind)
 
 // InMemory keeps the kind's entities only in the memory of their owners, so it needs no store. They move
 // when members join or leave, and are lost if their process crashes. Calls are not deduplicated.
+// They cannot grow beyond their share of the node's memory; see IsMemoryFull.
 func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 
 // Expire deletes an entity, with its rows and timers, once it has neither changed nor published an event for d. It
@@ -85,8 +86,9 @@ func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } }
 
 // Idle evicts an entity from memory once it has had no call for d. A durable entity is reloaded by
-// its next call; the default is 10 minutes. An in-memory entity loses its state, but is not
-// evicted while it has a timer, including that of Expire; the default is never.
+// its next call; the default is 10 minutes, and it is evicted sooner if the node needs the memory. An
+// in-memory entity loses its state, but is not evicted while it has a timer, including that of
+// Expire; the default is never.
 func Idle(d time.Duration) Option { return func(k *kind) { k.cfg.Idle = d } }
 
 // Concurrency caps how many messages and timers of the kind run on one node at once. The others wait, which uses

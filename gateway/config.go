@@ -23,7 +23,7 @@ type Config struct {
 // the calls to one kind or service can take at most three quarters.
 type Limits struct {
 	MaxBody       int           // bytes in one request body or WebSocket message; default 8 MiB
-	MaxBodies     int64         // total size of the bodies in memory, in bytes; default 256 MiB
+	MaxBodies     int64         // total size of the bodies in memory, in bytes; default an eighth of node.Limits.Memory, from 32 to 256 MiB
 	MaxConns      int           // open connections in Serve, except WebSockets; default 4,096
 	MaxStreams    int           // open streams, including event subscriptions; default 50,000. Outside /v1/connect, at most a quarter of the limit on open files
 	MaxSockets    int           // sockets of /v1/connect; default 20,000, or 9/16 of the limit on open files if that is less
@@ -36,9 +36,10 @@ type Limits struct {
 	UserBody    int   // MaxBody for users; default 1 MiB
 }
 
-func (l Limits) withDefaults() Limits {
+// withDefaults takes the node's memory limit, in bytes.
+func (l Limits) withDefaults(memory int64) Limits {
 	orDefault(&l.MaxBody, 8<<20)
-	orDefault(&l.MaxBodies, 256<<20)
+	orDefault(&l.MaxBodies, min(max(memory/8, 32<<20), 256<<20)) // A call makes several copies of its body.
 	orDefault(&l.MaxConns, 4096)
 	orDefault(&l.MaxStreams, 50_000)
 	orDefault(&l.MaxSockets, min(20_000, connlimit.MaxFiles()/16*9)) // within the node's connlimit.Budget

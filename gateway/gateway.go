@@ -41,7 +41,7 @@ func newGateway(n *node.Node, cfg Config, users *usertoken.Verifier) *Gateway {
 		sinks:   extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) }),
 	}
 	g := &Gateway{stats: new(stats)}
-	w := wiring{node: n, inside: inside, limits: cfg.Limits.withDefaults(), logger: cfg.Logger, stats: g.stats}
+	w := wiring{node: n, inside: inside, limits: cfg.Limits.withDefaults(ext.Memory.Limit()), logger: cfg.Logger, stats: g.stats}
 	g.private = w.privateListener(cfg.Access, users, g.scraper(n, users, cfg.Logger))
 	g.public = w.publicListener(cfg.Access.Origins, users)
 	return g

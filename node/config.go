@@ -225,6 +225,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Limits.Memory < MinMemory {
 		return c, bad("a memory limit of %d bytes; want at least %d MiB", c.Limits.Memory, MinMemory>>20)
 	}
+	c.Limits.Transport.MaxIncomplete = cmp.Or(c.Limits.Transport.MaxIncomplete, c.Limits.maxIncomplete())
 	if c.Limits.DrainTimeout <= 0 {
 		c.Limits.DrainTimeout = DefaultDrainTimeout
 	}

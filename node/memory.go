@@ -4,7 +4,9 @@ import (
 	"math"
 	"runtime/debug"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/node/internal/mprpc"
 )
 
 // The default and the lowest value of Limits.Memory, in bytes.
@@ -21,6 +23,26 @@ func defaultMemory(simulated bool) int64 {
 		return DefaultMemory
 	}
 	return max(processLimit/2, MinMemory)
+}
+
+// maxIncomplete returns the default of transport.Limits.MaxIncomplete. It only has to stop a flood, because admission
+// control bounds the calls that wait.
+func (l *Limits) maxIncomplete() int {
+	const (
+		least = 64 << 20 // bytes
+		most  = 1 << 30
+	)
+	return int(min(max(l.Memory/2, least), most))
+}
+
+// maxHeldForClients returns the bytes that all MessagePack-RPC clients together may hold.
+func (l *Limits) maxHeldForClients() int { return int(min(l.Memory/4, mprpc.DefaultMaxHeld)) }
+
+// isOverMemory reports whether the node holds more in-memory entities than it would let calls create. That follows
+// a handoff, which it never refuses.
+func (n *Node) isOverMemory() bool {
+	entities := n.memory.Account(membudget.InMemory)
+	return entities.Used() > entities.Share()
 }
 
 func (n *Node) collectMemory(s *metrics.Sink) {

@@ -121,7 +121,7 @@ func New(cfg Config) (*Node, error) {
 		Stats: n.stats, Metrics: extension.Of(n).Metrics, Counters: n.Stats, Stop: n.Stop, Log: ratelog.Limit(n.log, 1000),
 		Versions: admin.Versions{Version: version.String(), AppVersion: cfg.AppVersion},
 		Caller:   dispatch.IsolatedCaller{Caller: n}, Keyring: n.keyring, AwaitUnrouted: n.awaitUnrouted, Peers: n.peers.Load,
-		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem,
+		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 	})
 	n.planner = planner.New(n.server, planner.Config{
 		Name: cfg.Name, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
@@ -161,9 +161,13 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 	n.server = server.New(n.ctx, n.router, server.Config{
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
-		Announce:      n.announcer.AddService,
-		Memory:        n.memory.Account(membudget.Calls),
-		GatewayLimits: mprpc.Limits{MaxMessage: limits.Transport.MaxBody, MaxCalls: min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls)},
+		Announce: n.announcer.AddService,
+		Memory: n.memory.Account(membudget.Calls),
+		GatewayLimits: mprpc.Limits{
+			MaxMessage: limits.Transport.MaxBody,
+			MaxCalls:   min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls),
+			MaxHeld:    limits.maxHeldForClients(),
+		},
 	})
 	n.caller = caller.New(n.ctx, n.router, caller.Config{
 		Name: cfg.Name, Zone: cfg.Zone, Calls: cfg.Calls, ProbeTimeout: limits.ProbeTimeout,

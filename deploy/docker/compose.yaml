@@ -18,6 +18,7 @@ x-node: &node
     test: [CMD, meshnode, health, --ready]
     interval: 2s
     start_period: 1m
+  mem_limit: 1g # the node takes half of it, unless you set MESHNODE_MEMORY_LIMIT
   init: true
   read_only: true
   tmpfs: [/tmp]

@@ -21,3 +21,5 @@ data-dir: /var/lib/meshnode
 #command: [python3, /opt/shop/app.py]
 # An SDK app can run as several processes, to use more cores.
 #app-workers: 4
+# The memory of the node, without its app. The default is half of the unit's MemoryMax.
+#memory-limit: 2GiB

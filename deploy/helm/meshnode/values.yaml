@@ -69,9 +69,11 @@ drainTimeoutSeconds: 20
 # ScheduleAnyway, or DoNotSchedule to enforce an even spread over zones.
 zoneSpread: ScheduleAnyway
 
-# For the node's container.
+# For the node's container. The node takes half of limits.memory, and leaves the rest to the page cache and to an
+# app in the same container. To give it another part, set config.memory-limit.
 resources:
-  requests: {cpu: 250m, memory: 256Mi}
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 1Gi}
 extraVolumes: []
 extraVolumeMounts: []
 

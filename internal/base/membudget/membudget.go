@@ -8,7 +8,7 @@
 //   - A Cache holds bytes that can be evicted. All caches together get what the accounts leave of half the limit,
 //     but at least a sixteenth of the limit.
 //
-// The shares add up to three quarters of the limit, and are rarely all in use. The rest is for garbage, stacks,
+// The shares add up to less than the limit, and are rarely all in use. The rest is for garbage, stacks,
 // and the copies that running calls make.
 package membudget
 
@@ -25,8 +25,9 @@ const (
 	InMemory  Consumer = "in_memory" // the entities of in-memory kinds
 	Store     Consumer = "store"     // the built-in store's memtables and Raft entries
 	Calls     Consumer = "calls"     // the requests of calls that wait for admission
+	Commits   Consumer = "commits"   // the effects of calls that wait for the store
 	Messages  Consumer = "messages"  // claimed messages, including the followers in their batches
-	Workflows Consumer = "workflows" // the journals of executions
+	Workflows Consumer = "workflows" // the journals that are being replayed
 )
 
 // The consumers that have caches.
@@ -50,9 +51,10 @@ var accountShares = [...]struct {
 	consumer Consumer
 	share    int64
 }{
-	{InMemory, 6},
-	{Store, 2},
+	{InMemory, 6}, // twice this still fits, as when a node takes over all entities of another
+	{Store, 4},
 	{Calls, 1},
+	{Commits, 1},
 	{Messages, 1},
 	{Workflows, 1},
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/callid"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
@@ -84,7 +85,7 @@ var (
 	ErrTooManyEntities = errors.New("too many entities")
 )
 
-// InvalidEffects means that the effects of a run violate a limit of the store.
+// InvalidEffects means that the effects of a run violate a limit of the store, or of the node's memory.
 type InvalidEffects struct{ Err *rpc.Error }
 
 func (e InvalidEffects) Error() string { return e.Err.Error() }
@@ -170,8 +171,9 @@ type Config struct {
 	Catalog  *entityrpc.Catalog
 	Kind     string
 	Limits
-	Feeds *feed.Hub // receives the committed events
-	Stats *Stats
+	Feeds  *feed.Hub // receives the committed events
+	Stats  *Stats
+	Memory *membudget.Budget
 }
 
 // Limits bound the memory of a kind on one node.
@@ -186,4 +188,5 @@ type Stats struct {
 	Active              atomic.Int64
 	Created, Evicted    atomic.Uint64
 	RowLoads, Overtaken atomic.Uint64 // pages read from the store; runs of queries
+	MemoryFull          atomic.Uint64 // calls that were refused because they would grow an in-memory entity
 }

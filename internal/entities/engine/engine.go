@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
@@ -76,6 +77,8 @@ type Workflow struct {
 	stepQueues    atomic.Pointer[admission.Group] // by the name of the step
 	queued        atomic.Int64                    // steps that wait for a slot
 	draining      atomic.Bool
+	journals      *membudget.Account // counts those that are being replayed
+	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
 
 	reached      map[string]*atomic.Uint64 // by status
 	replays      atomic.Uint64
@@ -98,6 +101,8 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		executions: map[string]*execution{}, active: map[string]bool{}, workers: workerpool.New(func(f func()) { f() }), waiters: map[string][]chan *wf.Entry{},
 		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
+	w.journals = env.Memory.Account(membudget.Workflows)
+	w.overShare = make(chan struct{}, 1)
 	w.kind, err = h.AddKind(runtime.KindConfig{
 		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, Limits: backend.Limits{Idle: 2 * checkInterval},
 		IndexState: func(context.Context, string, backend.Snapshot) ([]store.IndexEntry, error) { // for an entity that is no run

@@ -215,26 +215,15 @@ func (x *execution) abort(err error) {
 	x.stop()
 }
 
-// readAll returns the rows of a collection from a cursor on.
-func readAll[T any](x *execution, name, cursor string) (all []T) {
-	var page []T
-	var next string
-	for x.access(readOnly, func(t *txn) { page, next = readPage[T](t, name, cursor) }) {
-		all, cursor = append(all, page...), next
-		if next == "" {
-			return all
-		}
-	}
-	return nil
-}
-
 // load replays the journal to a new instance.
 func (x *execution) load() {
 	journal := x.journal
 	x.journal = nil
 	if journal == nil {
 		x.w.replays.Add(1)
-		if journal = readAll[wf.Entry](x, journalList, ""); journal == nil {
+		memory := replayMemory{w: x.w}
+		defer memory.release()
+		if journal = x.readJournal(&memory); journal == nil {
 			return
 		}
 	}

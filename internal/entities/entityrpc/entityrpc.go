@@ -118,3 +118,7 @@ type Timer struct {
 type TimerRequest struct {
 	Name string `json:"name"`
 }
+
+// MemoryFull is the rpc.Error.Detail of a call that would grow an in-memory entity on a node without room for it.
+// It is {"reason": "MemoryFull"} in MessagePack.
+const MemoryFull = "\x81\xa6reason\xaaMemoryFull"

@@ -5,11 +5,13 @@ package feed
 
 import (
 	"cmp"
+	"container/list"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
@@ -17,16 +19,19 @@ import (
 const (
 	maxEvents   = 2048 // of one entity
 	maxFeedSize = 4 << 20
-	// maxHubSize limits all buffers of a Hub, except for the latest Publish to each subscribed entity.
-	// Entities without subscribers may use half of it.
+	// maxHubSize limits all buffers of a Hub even if the budget has room, except for the latest Publish to each
+	// subscribed entity. Entities without subscribers may use half of it.
 	maxHubSize = 64 << 20
 	overhead   = 128 // added to the size of each event
 	// retention is how long an event is kept for subscribers that reconnect.
 	retention = time.Minute
 )
 
-// Hub holds the feeds of one kind. The zero value is empty. It is safe for concurrent use.
+// Hub holds the feeds of one kind. It is safe for concurrent use.
 type Hub struct {
+	budget *membudget.Budget
+	memory *membudget.Cache // counts size and transientSize
+
 	// count is len(feeds). It lets Advance skip the lock.
 	count       atomic.Int64
 	subscribers atomic.Int64
@@ -39,6 +44,15 @@ type Hub struct {
 	size int
 	// transientSize is the sum of the sizes of their transient buffers.
 	transientSize int
+	// written has the *feed that have entries, with the least recently written first. Some may have none any more.
+	written list.List
+}
+
+// NewHub returns an empty hub, which is part of a node's budget.
+func NewHub(budget *membudget.Budget) *Hub {
+	h := &Hub{budget: budget, feeds: map[string]*feed{}}
+	h.memory = budget.NewCache(membudget.Events, h.evict)
+	return h
 }
 
 // feed is the recent history of one entity.
@@ -46,6 +60,10 @@ type Hub struct {
 // Invariant: entries[i] has the index first+i. An entry with an event directly succeeds the position
 // before it, which is base for the first one. base is meaningless while updates is 0.
 type feed struct {
+	key string
+	// element is the feed's place in Hub.written, or nil.
+	element *list.Element
+
 	base    entityrpc.Position
 	first   uint64
 	entries []entry
@@ -151,6 +169,7 @@ func Merged(newer, older entityrpc.Position, now time.Time) entityrpc.Position {
 
 // Publish appends committed events to an entity's feed.
 func (h *Hub) Publish(key string, b *Batch) {
+	defer h.budget.Trim() // This runs after the unlock.
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feedLocked(key)
@@ -195,10 +214,7 @@ func (h *Hub) feedLocked(key string) *feed {
 	if f := h.feeds[key]; f != nil {
 		return f
 	}
-	if h.feeds == nil {
-		h.feeds = map[string]*feed{}
-	}
-	f := new(feed)
+	f := &feed{key: key}
 	h.feeds[key] = f
 	h.count.Add(1)
 	return f
@@ -218,6 +234,7 @@ func (h *Hub) appendLocked(f *feed, p entityrpc.Position, data []byte) {
 	f.entries = append(f.entries, entry{Position: p, Data: data, added: time.Now()})
 	f.size += sizeOfEvent(data)
 	h.size += sizeOfEvent(data)
+	h.countLocked(f, data)
 	f.notify()
 }
 
@@ -250,6 +267,7 @@ func (h *Hub) trimLocked(key string, f *feed, drop func() bool) {
 		oldest := &f.entries[0]
 		f.size -= sizeOfEvent(oldest.Data)
 		h.size -= sizeOfEvent(oldest.Data)
+		h.memory.Add(-sizeOfEvent(oldest.Data))
 		f.base = oldest.Position
 		f.first++
 
@@ -265,6 +283,7 @@ func (h *Hub) trimLocked(key string, f *feed, drop func() bool) {
 func (h *Hub) removeIfUnusedLocked(key string, f *feed) {
 	empty := len(f.entries) == 0 && len(f.transient.entries) == 0
 	if empty && f.subscribers == 0 {
+		h.unlistLocked(f)
 		delete(h.feeds, key)
 		h.count.Add(-1)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 )
 
@@ -35,10 +36,10 @@ func drain(s *Subscriber) string {
 }
 
 func TestResume(t *testing.T) {
-	var h Hub
-	publish(&h, "k", at(1, 4), 2, 1)
+	h := NewHub(membudget.New(1 << 30))
+	publish(h, "k", at(1, 4), 2, 1)
 	h.Advance("k", at(1, 8)) // another node has committed two events
-	publish(&h, "k", at(1, 8), 1, 1)
+	publish(h, "k", at(1, 8), 1, 1)
 	for after, want := range map[entityrpc.Position]string{
 		at(1, 9):  "",
 		at(1, 8):  "1-9",
@@ -62,21 +63,21 @@ func TestResume(t *testing.T) {
 }
 
 func TestDeletionIsAGap(t *testing.T) {
-	var h Hub
+	h := NewHub(membudget.New(1 << 30))
 	s := h.Subscribe("k")
 	h.Advance("k", at(1, 3))
 	s.Start(nil)
 	_, more := s.Next()
 	h.Advance("k", at(0, 0))
 	<-more
-	publish(&h, "k", at(0, 0), 1, 1)
+	publish(h, "k", at(0, 0), 1, 1)
 	if got, want := drain(s), "gap(0):1-0 9-1"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 func TestResumeAroundDeletion(t *testing.T) {
-	var h Hub
+	h := NewHub(membudget.New(1 << 30))
 	expect := func(after entityrpc.Position, want string) {
 		t.Helper()
 		s := h.Subscribe("k")
@@ -91,7 +92,7 @@ func TestResumeAroundDeletion(t *testing.T) {
 	deleted := h.Subscribe("k").Start(nil).Position
 	expect(at(0, 0), "5-1 5-2 gap(0):5-0")
 	expect(deleted, "")
-	publish(&h, "k", at(0, 0), 1, 1)
+	publish(h, "k", at(0, 0), 1, 1)
 	expect(deleted, "9-1")
 	h.Advance("k", at(0, 0))
 	expect(deleted, "9-1 gap(0):9-0")
@@ -99,12 +100,12 @@ func TestResumeAroundDeletion(t *testing.T) {
 
 func TestSlowSubscriberGetsGap(t *testing.T) {
 	for _, c := range []struct{ count, size, kept int }{{3000, 1, maxEvents}, {100, 1<<20 - overhead, 4}} {
-		var h Hub
+		h := NewHub(membudget.New(1 << 30))
 		s := h.Subscribe("k")
 		h.Advance("k", at(1, 1))
 		s.Start(nil)
 		for i := range c.count {
-			publish(&h, "k", at(1, uint64(1+i)), 1, c.size)
+			publish(h, "k", at(1, uint64(1+i)), 1, c.size)
 		}
 		got := strings.Fields(drain(s))
 		if want := fmt.Sprintf("gap(%d):1-%d", c.count-c.kept, 1+c.count-c.kept); len(got) != 1+c.kept || got[0] != want {
@@ -115,7 +116,7 @@ func TestSlowSubscriberGetsGap(t *testing.T) {
 
 func TestMemoryIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var h Hub
+		h := NewHub(membudget.New(1 << 30))
 		s := h.Subscribe("watched")
 		h.Advance("watched", at(0, 0))
 		s.Start(nil)
@@ -126,8 +127,8 @@ func TestMemoryIsBounded(t *testing.T) {
 		if h.size > maxHubSize/2 {
 			t.Errorf("%d bytes for entities without subscribers", h.size)
 		}
-		publish(&h, "watched", at(0, 0), 1, 1)
-		publish(&h, "watched", at(9, 1), 1, 1)
+		publish(h, "watched", at(0, 0), 1, 1)
+		publish(h, "watched", at(9, 1), 1, 1)
 		if got := drain(s); got != "9-1 9-2" {
 			t.Errorf("other entities displaced a subscriber's events: %q", got)
 		}
@@ -141,11 +142,11 @@ func TestMemoryIsBounded(t *testing.T) {
 
 func TestEmittedEventsDoNotDisplacePublishedOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var h Hub
+		h := NewHub(membudget.New(1 << 30))
 		s := h.Subscribe("k")
 		h.Advance("k", at(1, 0))
 		s.Start(nil)
-		publish(&h, "k", at(1, 0), 1, 1)
+		publish(h, "k", at(1, 0), 1, 1)
 		for range 10 {
 			h.Emit("k", make([]byte, maxFeedSize/2))
 		}

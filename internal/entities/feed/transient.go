@@ -38,6 +38,7 @@ func newEpoch() uint64 {
 
 // Emit appends a transient event to an entity's feed.
 func (h *Hub) Emit(key string, data []byte) {
+	defer h.budget.Trim() // This runs after the unlock.
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feedLocked(key)
@@ -50,6 +51,7 @@ func (h *Hub) Emit(key string, data []byte) {
 	t.entries = append(t.entries, emitted{data: data, added: time.Now(), precedes: f.end()})
 	t.size += sizeOfEvent(data)
 	h.transientSize += sizeOfEvent(data)
+	h.countLocked(f, data)
 	f.notify()
 	keep, limit := f.share(1)
 	h.trimTransientLocked(t, func() bool { return len(t.entries) > keep && h.transientSize > limit })
@@ -64,6 +66,7 @@ func (h *Hub) DropEmitted(moved func(key string) bool) {
 	for key, f := range h.feeds {
 		if f.transient.last.Epoch != 0 && moved(key) {
 			h.transientSize -= f.transient.size
+			h.memory.Add(-f.transient.size)
 			f.transient = transient{}
 		}
 	}
@@ -75,6 +78,7 @@ func (h *Hub) trimTransientLocked(t *transient, drop func() bool) {
 		oldest := &t.entries[0]
 		t.size -= sizeOfEvent(oldest.data)
 		h.transientSize -= sizeOfEvent(oldest.data)
+		h.memory.Add(-sizeOfEvent(oldest.data))
 
 		*oldest = emitted{} // The array would keep its data alive.
 		t.entries = t.entries[1:]

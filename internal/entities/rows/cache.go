@@ -7,11 +7,12 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/store"
 )
 
 const (
-	// maxCacheBytes limits a Cache. Above it, the least recently used entities are evicted.
+	// maxCacheBytes limits a Cache even if the budget has room. Above it, the least recently used entities are evicted.
 	maxCacheBytes = 64 << 20
 	// maxCachedEntityBytes limits the rows of one entity. Above it, the cache forgets all of them.
 	maxCachedEntityBytes = 16 << 20
@@ -19,12 +20,15 @@ const (
 	entityOverheadBytes = 400
 )
 
-// Cache holds committed rows of the entities of one kind. It also remembers where there are none. The zero value
-// is empty. It is safe for concurrent use.
+// Cache holds committed rows of the entities of one kind. It also remembers where there are none. It is
+// safe for concurrent use.
 //
 // Invariant: an entity's layer is true for its version, outside discarded ranges. Versions never repeat, so
 // nothing needs to be invalidated.
 type Cache struct {
+	budget *membudget.Budget
+	memory *membudget.Cache
+
 	mu sync.Mutex
 	// entities has the elements of recent, by the key of their entity.
 	entities map[string]*list.Element
@@ -41,6 +45,13 @@ type cached struct {
 	layer   Layer
 	// counted is the entity's size in bytes, as of the latest limitLocked.
 	counted int
+}
+
+// NewCache returns an empty cache, which is part of a node's budget.
+func NewCache(budget *membudget.Budget) *Cache {
+	c := &Cache{budget: budget, entities: map[string]*list.Element{}}
+	c.memory = budget.NewCache(membudget.Rows, c.evict)
+	return c
 }
 
 // Read returns the beginning of q, and the version at which that holds. ok is false on a miss.
@@ -63,14 +74,12 @@ func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page P
 	}
 	rest := page.covered(q)
 
+	defer c.budget.Trim() // This runs after the unlock.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.useLocked(key)
 	switch {
 	case e == nil:
-		if c.entities == nil {
-			c.entities = map[string]*list.Element{}
-		}
 		e = &cached{key: strings.Clone(key), version: version}
 		c.entities[e.key] = c.recent.PushFront(e)
 	case e.version < version:
@@ -95,6 +104,7 @@ func (c *Cache) Fill(key string, version store.Version, q store.RowQuery, page P
 
 // Advance applies the writes of a commit between two versions.
 func (c *Cache) Advance(key string, from, to store.Version, w Writes) {
+	defer c.budget.Trim() // This runs after the unlock.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.useLocked(key)
@@ -127,11 +137,28 @@ func (c *Cache) limitLocked(e *cached) {
 	}
 	size := entityOverheadBytes + len(e.key) + e.layer.size
 	c.size += size - e.counted
+	c.memory.Add(size - e.counted)
 	e.counted = size
 
 	for c.size > maxCacheBytes {
-		oldest := c.recent.Remove(c.recent.Back()).(*cached)
-		delete(c.entities, oldest.key)
-		c.size -= oldest.counted
+		c.evictLocked()
 	}
+}
+
+// evict removes the least recently used entity, and reports whether there was one.
+func (c *Cache) evict() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.recent.Len() == 0 {
+		return false
+	}
+	c.evictLocked()
+	return true
+}
+
+func (c *Cache) evictLocked() {
+	oldest := c.recent.Remove(c.recent.Back()).(*cached)
+	delete(c.entities, oldest.key)
+	c.size -= oldest.counted
+	c.memory.Add(-oldest.counted)
 }

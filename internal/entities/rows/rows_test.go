@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/store"
 )
 
@@ -69,12 +70,14 @@ func (m *model) step(t *Txn, r *rand.Rand) (got, want []Row, err error) {
 // stack is a durable entity: uncommitted writes over a cache over a store with short pages.
 type stack struct {
 	Copy    // the directory is that of the latest writes
-	cache   Cache
+	cache   *Cache
 	version store.Version
 	pending []func() // commit the layers
 	layers  []*Layer
 	loads   int
 }
+
+func newStack() *stack { return &stack{cache: NewCache(membudget.New(1 << 30))} }
 
 func (s *stack) begin() *Txn {
 	source := func(q store.RowQuery) (Page, error) {
@@ -110,7 +113,7 @@ func (s *stack) finish(t *Txn, keep int) {
 
 func TestLayersAgreeWithAModel(t *testing.T) {
 	for seed := range uint64(60) {
-		r, m, s := rand.New(rand.NewPCG(seed, 0)), &model{m: map[string]string{}}, new(stack)
+		r, m, s := rand.New(rand.NewPCG(seed, 0)), &model{m: map[string]string{}}, newStack()
 		for run := range 100 {
 			txn := s.begin()
 			for range r.IntN(8) {
@@ -134,7 +137,7 @@ func TestLayersAgreeWithAModel(t *testing.T) {
 }
 
 func TestCacheServesTheTailOfAListAndAbsentKeys(t *testing.T) {
-	s := new(stack)
+	s := newStack()
 	for i := range 100 {
 		txn := s.begin()
 		_, _ = txn.Push("l", []byte("x"))
@@ -149,7 +152,7 @@ func TestCacheServesTheTailOfAListAndAbsentKeys(t *testing.T) {
 }
 
 func TestCacheIsBounded(t *testing.T) {
-	var c Cache
+	c := NewCache(membudget.New(1 << 30))
 	value := make([]byte, maxValueBytes)
 	for i := range 300 {
 		key := fmt.Sprint(i / 100 * i) // first one entity, and then many

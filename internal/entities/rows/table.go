@@ -74,6 +74,17 @@ func (t *Table) Apply(w *Writes, d *Directory) {
 	}
 }
 
+// MaxGrowth returns an upper bound of the bytes that the writes add to the Size of any table. w may be nil.
+func (w *Writes) MaxGrowth() (bytes int) {
+	if w == nil {
+		return 0
+	}
+	for _, row := range w.Rows {
+		bytes += span{Range: store.Range{From: row.Key}, value: row.Value}.size()
+	}
+	return bytes
+}
+
 // Clone returns a snapshot, at a cost that is the same for any number of rows. It must not run concurrently
 // with a change or with itself.
 func (t Table) Clone() Table {

@@ -92,7 +92,7 @@ type Kind struct {
 	declared  atomic.Pointer[Declaration] // replaces cfg.Declaration
 	backfill  *index.Backfill
 	filling   sync.Once // starts backfill
-	feeds     feed.Hub
+	feeds     *feed.Hub
 	rosters   feed.Rosters
 	batches   batchLinks
 	keyedTxns sync.Map // see awaitDuplicates
@@ -115,6 +115,7 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	cfg.MaxEntities = cmp.Or(cfg.MaxEntities, defaultMaxEntities)
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
+	k.feeds = feed.NewHub(h.env.Memory)
 	k.backfill = k.newBackfill()
 	k.Declare(cfg.Declaration)
 	k.serials.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
@@ -143,7 +144,8 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 		Catalog:  k.host.env.Catalog,
 		Kind:     k.cfg.Name,
 		Limits:   k.cfg.Limits,
-		Feeds:    &k.feeds,
+		Feeds:    k.feeds,
+		Memory:   k.host.env.Memory,
 		Stats:    &k.stats.Stats,
 	}
 	switch {
@@ -219,6 +221,7 @@ func (k *Kind) sweep() {
 		select {
 		case <-evict.C:
 			k.backend.Evict()
+			k.host.env.Memory.Trim() // The caches yield to consumers that have grown since their last use.
 		case <-expire.C:
 			k.feeds.Expire()
 		case <-changed:

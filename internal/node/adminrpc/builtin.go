@@ -49,6 +49,8 @@ type (
 		Problem string `json:"problem,omitempty"`
 		Store   string `json:"store,omitempty"` // the id of the store that it is bound to, 16 hex digits
 		Time    int64  `json:"time"`            // on its wall clock, in Unix microseconds
+		// OverMemory means that its in-memory entities exceed their share of its memory limit. Ready does not depend on it.
+		OverMemory bool `json:"over_memory,omitempty"`
 		// PeakOwners is the highest number of owners that the node knows its cluster to have had.
 		PeakOwners int `json:"peak_owners,omitempty"`
 		admin.Versions

@@ -43,6 +43,7 @@ type Config struct {
 	Peers         func() *peerstore.Tracker   // returns nil without a peer store
 	AfterCordon   func(context.Context) error // see extension.Node.OnCordon
 	Problem       func() string               // see adminrpc.PingReply.Problem
+	OverMemory    func() bool                 // see adminrpc.PingReply.OverMemory
 	Wall          func() time.Time            // reads the wall clock
 	Log           zerolog.Logger              // must be rate-limited
 }
@@ -103,6 +104,7 @@ func (s *service) ping(context.Context, *adminrpc.PingRequest) (*adminrpc.PingRe
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	reply.Problem = s.Problem()
+	reply.OverMemory = s.OverMemory()
 	if id := s.Announcer.StoreID(); id != 0 {
 		reply.Store = fmt.Sprintf("%016x", id)
 	}

@@ -130,6 +130,7 @@ func (s *service) members(ctx context.Context, req *admin.MembersRequest) (*admi
 	for _, r := range results {
 		if i := slices.IndexFunc(reply.Members, func(m admin.MemberInfo) bool { return m.Name == r.Peer }); i >= 0 && r.Err == nil {
 			reply.Members[i].Versions = r.Reply.Versions
+			reply.Members[i].OverMemory = r.Reply.OverMemory
 		}
 	}
 	return reply, nil

@@ -75,6 +75,7 @@ const (
 
 type devFlags struct {
 	nodes, basePort int
+	memoryLimit     int64 // of each node, in bytes
 	once, verbose   bool
 	tls, test       bool
 	project         string
@@ -123,6 +124,7 @@ func Commands(a *cli.App) []*cobra.Command {
 		"keep the nodes' logs in this `directory`; by default they are temporary and kept only after a failure without -o json")
 	flags.StringVar(&f.dataDir, "data-dir", "",
 		"keep the nodes' data, including the store, under this `directory`; by default it is temporary")
+	cli.Flag(cmd, &f.memoryLimit, "memory-limit", "", "1GiB", "keep each node, without its app, within this `size`", runcmd.ParseMemoryLimit)
 	cli.ChoiceFlag(cmd, &f.profile, "profile", "", profileAuto,
 		"failure detection `profile`: local, lan or auto (lan if there are many nodes per CPU)",
 		profileAuto, membership.Local.String(), membership.LAN.String())
@@ -240,6 +242,7 @@ func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devF
 		p.proxy = proxies[i]
 		p.args = append(p.args, storeArgs(f.nodes, filepath.Join(f.dataDir, p.name))...)
 		p.args = append(p.args, f.users.DevArgs()...)
+		p.args = append(p.args, "--memory-limit", strconv.FormatInt(f.memoryLimit, 10))
 		if f.test {
 			p.args = append(p.args, "--log-level", "error")
 		}

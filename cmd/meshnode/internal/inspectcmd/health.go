@@ -88,5 +88,8 @@ func healthLine(p *adminrpc.PingReply) string {
 	if p.App != nil && p.App.Processes > 0 {
 		line += ", " + render.Plural(p.App.Processes, "app process", "app processes")
 	}
+	if p.OverMemory {
+		line += "; its in-memory entities exceed their share of --memory-limit"
+	}
 	return line
 }

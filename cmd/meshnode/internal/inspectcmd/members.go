@@ -22,7 +22,8 @@ SERVING   the member's own status: joining, serving, draining, standby (temporar
           own keys. With TLS it can also be pending (identity not verified yet),
           refused (verification failed) or expired. "app down" (app_unhealthy in JSON) means
           that the member's app is unhealthy; the member still routes calls, and
-          'meshnode health --addr' shows the reason.
+          'meshnode health --addr' shows the reason. "over memory" means that a handoff has
+          given it more in-memory entities than its --memory-limit allows, so none can grow.
 SHARE     the member's fraction of the key space in the queried node's routing table.
 AGE       the member's uptime by its own clock, or - if it is dead or has left.
 VERSION   the member's version of meshnode, and APP its --app-version.
@@ -110,6 +111,9 @@ func membersTable(members []admin.MemberInfo, wide bool) *render.Table {
 func servingText(m *admin.MemberInfo) string {
 	if m.AppUnhealthy && m.Serving == statusServing {
 		return render.AppDown
+	}
+	if m.OverMemory && m.Serving == statusServing {
+		return "over memory"
 	}
 	return m.Serving
 }

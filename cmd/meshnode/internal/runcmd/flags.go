@@ -99,6 +99,8 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	cli.GroupFlags(cmd, "Proxy")
 
 	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "shed load with an adaptive concurrency limit")
+	cli.Flag(cmd, &c.Limits.Memory, "memory-limit", "", "",
+		"keep the node, without its app, within this `size`, such as 2GiB; defaults to GOMEMLIMIT, then half of the container's or machine's memory", ParseMemoryLimit)
 	cli.Flag(cmd, &c.Limits.ShutdownDelay, "shutdown-delay", "", "0s",
 		"on shutdown, keep serving for this `duration` while /readyz fails, so that load balancers can react", cli.ParseDuration)
 	cli.Flag(cmd, &c.Limits.DrainTimeout, "drain-timeout", "", "20s",

@@ -5,11 +5,8 @@ package runcmd
 import (
 	"context"
 	"errors"
-	"math"
 	"net"
 	"os"
-	"runtime"
-	"runtime/debug"
 
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
@@ -89,7 +86,6 @@ func Commands(a *cli.App) []*cobra.Command {
 }
 
 func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
-	defer allocateBallast()()
 	defer sidecar.ReapZombies()()
 	cfg, err := nodeConfig(ctx, a, f)
 	if err != nil {
@@ -98,6 +94,7 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 	for _, variable := range f.unknownEnv {
 		cfg.Logger.Warn().Str("variable", variable).Msg("ignoring an unknown environment variable")
 	}
+	defer limitMemory(&cfg)()
 	err = runConfig(ctx, a, f, &cfg)
 	if err != nil && f.log.JSON(a.Stderr) && !cli.IsUsage(err) {
 		cfg.Logger.Error().Err(err).Msg("node failed")
@@ -253,21 +250,4 @@ func drain(ctx context.Context, front *proxy.Proxy, runner *appRunner, gateway *
 	case <-closed:
 	case <-ctx.Done():
 	}
-}
-
-// ballastSize is the minimum heap growth between garbage collections, in bytes.
-const ballastSize = 32 << 20
-
-// allocateBallast makes garbage collection less frequent until release is called. By default the
-// collector runs whenever the heap doubles. With a live heap of a few megabytes under load, that is
-// dozens of times per second, which adds latency.
-//
-// The ballast is never written, so it only uses address space. It would count against GOMEMLIMIT,
-// so it is skipped when a limit is set.
-func allocateBallast() (release func()) {
-	if debug.SetMemoryLimit(-1) != math.MaxInt64 {
-		return func() {}
-	}
-	ballast := make([]byte, ballastSize)
-	return func() { runtime.KeepAlive(ballast) }
 }

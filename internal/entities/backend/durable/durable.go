@@ -6,11 +6,11 @@ package durable
 
 import (
 	"container/list"
-	"runtime/metrics"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/rows"
@@ -27,8 +27,10 @@ type Backend struct {
 	store *storeclient.Client
 	// retention is how long the store keeps the result of a call with an idempotency key.
 	retention time.Duration
-	memory    memoryWatch
-	rows      rows.Cache
+	rows      *rows.Cache
+	// states counts the committed records of all entities, and commits their pipelines.
+	states  *membudget.Cache
+	commits *membudget.Account
 
 	mu       sync.Mutex
 	entities map[string]*entity
@@ -38,7 +40,16 @@ type Backend struct {
 
 // New returns the backend of a kind.
 func New(cfg backend.Config, s *storeclient.Client, retention time.Duration) *Backend {
-	return &Backend{cfg: cfg, store: s, retention: retention, entities: map[string]*entity{}}
+	b := &Backend{
+		cfg:       cfg,
+		store:     s,
+		retention: retention,
+		rows:      rows.NewCache(cfg.Memory),
+		commits:   cfg.Memory.Account(membudget.Commits),
+		entities:  map[string]*entity{},
+	}
+	b.states = cfg.Memory.NewCache(membudget.States, func() bool { return b.evictOne(0) })
+	return b
 }
 
 func (b *Backend) Now() time.Time  { return b.store.Now() }
@@ -93,9 +104,15 @@ func (b *Backend) unpin(e *entity, exists bool) {
 		e.element = b.idle.PushBack(e)
 		e.idleSince = time.Now()
 	} else {
-		delete(b.entities, e.key)
-		b.cfg.Stats.Active.Add(-1)
+		b.removeLocked(e)
 	}
+}
+
+// removeLocked forgets an entity that has no pins, and is not in idle.
+func (b *Backend) removeLocked(e *entity) {
+	delete(b.entities, e.key)
+	b.states.Add(-e.cachedBytes)
+	b.cfg.Stats.Active.Add(-1)
 }
 
 // peek returns an entity without pinning it, or nil if it is not in memory.
@@ -105,18 +122,8 @@ func (b *Backend) peek(key string) *entity {
 	return b.entities[key]
 }
 
-// Evict also evicts half of the entities if the process nears its memory limit.
 func (b *Backend) Evict() {
 	for b.evictOne(b.cfg.Idle) {
-	}
-
-	if b.memory.underPressure() {
-		half := (b.cfg.Stats.Active.Load() + 1) / 2
-		for range half {
-			if !b.evictOne(0) {
-				break
-			}
-		}
 	}
 }
 
@@ -139,37 +146,7 @@ func (b *Backend) evictLocked(idle time.Duration) bool {
 	}
 
 	b.idle.Remove(element)
-	delete(b.entities, oldest.key)
-	b.cfg.Stats.Active.Add(-1)
+	b.removeLocked(oldest)
 	b.cfg.Stats.Evicted.Add(1)
-	return true
-}
-
-// memoryThreshold is the fraction of GOMEMLIMIT at which the live heap triggers eviction.
-const memoryThreshold = 0.8
-
-// memoryWatch notices when the process nears its memory limit (GOMEMLIMIT).
-type memoryWatch struct {
-	// nextCycle is the first GC cycle whose live heap reflects the last eviction.
-	nextCycle uint64
-}
-
-// underPressure reports whether the live heap has reached memoryThreshold. After it has returned
-// true, it returns false for two GC cycles.
-func (w *memoryWatch) underPressure() bool {
-	samples := []metrics.Sample{
-		{Name: "/gc/cycles/total:gc-cycles"},
-		{Name: "/gc/heap/live:bytes"},
-		{Name: "/gc/gomemlimit:bytes"},
-	}
-	metrics.Read(samples)
-	cycles := samples[0].Value.Uint64()
-	liveBytes := samples[1].Value.Uint64()
-	limitBytes := samples[2].Value.Uint64()
-
-	if cycles < w.nextCycle || float64(liveBytes) < memoryThreshold*float64(limitBytes) {
-		return false
-	}
-	w.nextCycle = cycles + 2 // One cycle may be in progress already.
 	return true
 }

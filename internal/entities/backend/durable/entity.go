@@ -63,6 +63,10 @@ type entity struct {
 	committed store.Record
 	// checked is when committed was last set, or a refresh was tried. It is zero if neither has happened.
 	checked time.Time
+
+	// cachedBytes is what Backend.states counts for the entity. It changes only while the entity has a pin, so
+	// Backend.mu is enough to read it while it has none.
+	cachedBytes int
 }
 
 // pendingRun is a run in the pipeline.
@@ -70,6 +74,7 @@ type pendingRun struct {
 	backend.Pending
 	ticket *mailbox.Ticket
 	events *feed.Batch
+	bytes  int // what Backend.commits counts for the run
 }
 
 func (e *entity) Mailbox() *mailbox.Mailbox { return &e.mailbox }
@@ -91,6 +96,10 @@ func (e *entity) idle() bool {
 func (e *entity) Begin(c *backend.Call) (backend.Snapshot, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
+	if err := e.awaitRoomLocked(c); err != nil {
+		return backend.Snapshot{}, err
+	}
 
 	// A streamed call cannot run again, so it does not trust the cache unless commits in progress will verify that.
 	e.fresh = !e.pipeline.Loaded() || (c.Streamed && e.pipeline.Len() == 0)
@@ -125,6 +134,9 @@ func (e *entity) reloadLocked(c *backend.Call) error {
 	known := e.committed
 	e.mu.Unlock()
 	record, err := e.backend.reload(c, known)
+	if record.Version != known.Version {
+		record = detach(record)
+	}
 	e.mu.Lock()
 	if err != nil {
 		return err
@@ -137,6 +149,7 @@ func (e *entity) reloadLocked(c *backend.Call) error {
 	}
 	e.pipeline.Load(record)
 	e.rememberLocked(record)
+	e.recountLocked()
 	return nil
 }
 
@@ -191,7 +204,9 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 		Pending: backend.Pending{Done: make(chan struct{})},
 		ticket:  &c.Ticket,
 		events:  effects.Events,
+		bytes:   sizeOfRun(c, &txn),
 	}
+	e.backend.commits.Add(run.bytes)
 	e.followed = effects.Err == nil && c.Followed
 	wasIdle := e.pipeline.Append(run, txn)
 	if wasIdle {
@@ -265,6 +280,7 @@ func (e *entity) Close(c *backend.Call) {
 }
 
 func (e *entity) unpinLocked() {
+	e.recountLocked()
 	exists := e.committed.Version != 0
 	e.backend.unpin(e, exists)
 }
@@ -307,6 +323,7 @@ func (e *entity) confirmLocked(version store.Version) {
 		if run.events != nil {
 			feeds.Publish(e.key, run.events)
 		}
+		e.backend.commits.Release(run.bytes)
 		close(run.Done)
 	}
 	e.rememberLocked(e.pipeline.Committed())
@@ -332,6 +349,7 @@ func (e *entity) rollBackLocked(cause error) {
 	// Each call must be back in the mailbox before it learns of the failure.
 	e.mailbox.Requeue(tickets...)
 	for _, run := range runs {
+		e.backend.commits.Release(run.bytes)
 		close(run.Done)
 	}
 }

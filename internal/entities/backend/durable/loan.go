@@ -155,9 +155,10 @@ func (e *entity) applySettlementLocked(s *Settlement) {
 	case s.Stale:
 		e.pipeline.Abort()
 	case s.Record != nil:
-		e.pipeline.Load(*s.Record)
+		record := detach(*s.Record)
+		e.pipeline.Load(record)
 		e.native = false // Another process may have encoded the state.
-		e.rememberLocked(*s.Record)
+		e.rememberLocked(record)
 		feeds.Advance(e.key, SnapshotOf(e.committed).Position)
 	}
 }

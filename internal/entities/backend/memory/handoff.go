@@ -83,7 +83,8 @@ func (b *Backend) drop(partition uint32) {
 }
 
 // importPartition installs a partition received in a handoff, completely or not at all. If no member
-// held the partition, it adopts the entities that were created here during a takeover.
+// held the partition, it adopts the entities that were created here during a takeover. It ignores the node's
+// budget, because the sender has the only copy.
 func (b *Backend) importPartition(a *node.Arrival) error {
 	if a.State == nil {
 		if takenOver, ok := b.takenOver.LoadAndDelete(a.Partition); ok {
@@ -114,8 +115,10 @@ func (b *Backend) importPartition(a *node.Arrival) error {
 		for _, t := range r.ticks {
 			e.armLocked(t)
 		}
+		e.recountLocked()
 		b.cfg.Feeds.Advance(e.key, e.state.Position)
 	}
+	b.warnIfOverShare()
 	return nil
 }
 

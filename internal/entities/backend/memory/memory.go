@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/delivery"
@@ -20,6 +21,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/mailbox"
 	"github.com/meshnode/meshnode/internal/entities/rows"
+	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
@@ -51,9 +53,11 @@ type Backend struct {
 	takenOver sync.Map                // partition → *shard
 	readers   sync.Map                // has the *backend.Call of each running query, for interrupt
 	start     time.Time
-	evicted   time.Time // when Evict last scanned all shards
-	stampID   stamp     // the low bits of this node's stamps
+	evicted   time.Time          // when Evict last scanned all shards
+	stampID   stamp              // the low bits of this node's stamps
+	memory    *membudget.Account // shared with the node's other in-memory kinds
 	log       zerolog.Logger
+	fullLog   zerolog.Logger // rate-limited, because calls trigger its messages
 }
 
 // shard holds the entities of one partition. Its lock guards their fields too.
@@ -79,6 +83,9 @@ type entity struct {
 	exported bool // it was exported with calls still running, which must not commit
 	pins     int32
 	lastUsed uint32 // in seconds since Backend.start, rounded down
+
+	timerBytes   int // the sum of sizeOfTimer over timers
+	countedBytes int // what Backend.memory counts for the entity
 }
 
 // New returns the backend of a kind, and registers its handoff.
@@ -87,6 +94,7 @@ func New(cfg backend.Config, opts Options) (*Backend, error) {
 	b := &Backend{
 		cfg: cfg, opts: opts, shards: make([]atomic.Pointer[shard], n.ClusterTable().Params().Partitions),
 		start: time.Now(), stampID: stamp(wire.ServiceID(n.Name()) % stampTick), log: n.Logger(),
+		memory: cfg.Memory.Account(membudget.InMemory), fullLog: ratelog.Limit(n.Logger(), 1),
 	}
 	return b, n.OnHandoff(cfg.Kind, node.Handoff{
 		Export: b.export, Import: b.importPartition, Drop: b.drop, Size: b.size, Interrupt: b.interrupt,
@@ -135,6 +143,7 @@ func (sh *shard) removeLocked(e *entity) {
 		delete(sh.entities, e.key)
 		sh.cfg.Stats.Active.Add(-1)
 	}
+	e.recountLocked()
 }
 
 // each calls f for every entity, with the lock held. sh may be nil.
@@ -246,6 +255,11 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	} else if canceled != nil && !e.mailbox.Interrupted(&c.Ticket) { // the caller of an interrupted call still waits
 		return canceled
 	}
+	if !e.fitsLocked(c, effects) {
+		return e.refuseGrowth()
+	}
+	defer e.recountLocked()
+
 	if id := TickID(c.Info); id != "" {
 		e.setTimerLocked(backend.Timer{Name: timerName(id)})
 	}

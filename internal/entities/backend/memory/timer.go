@@ -65,6 +65,7 @@ func (e *entity) setTimerLocked(change backend.Timer) {
 	if old := e.timers[change.Name]; old != nil {
 		old.alarm.Stop()
 		delete(e.timers, change.Name)
+		e.timerBytes -= sizeOfTimer(&old.Timer)
 	}
 	if change.Method == "" {
 		return
@@ -87,6 +88,7 @@ func (e *entity) armLocked(next tick) {
 		e.timers = map[string]*timer{}
 	}
 	e.timers[t.Name] = t
+	e.timerBytes += sizeOfTimer(&t.Timer)
 }
 
 func (e *entity) cancelTimersLocked() {
@@ -94,6 +96,7 @@ func (e *entity) cancelTimersLocked() {
 		t.alarm.Stop()
 	}
 	e.timers = nil
+	e.timerBytes = 0
 }
 
 // ticksLocked returns the pending ticks, the earliest first.
@@ -149,4 +152,5 @@ func (t *timer) fire() {
 	default:
 		e.setTimerLocked(next)
 	}
+	e.recountLocked()
 }

@@ -1,0 +1,63 @@
+package runcmd
+
+import (
+	"runtime/debug"
+	"strings"
+	"testing"
+
+	"github.com/meshnode/meshnode/node"
+)
+
+const (
+	mib = 1 << 20
+	gib = 1 << 30
+)
+
+func TestParseMemoryLimit(t *testing.T) {
+	for text, want := range map[string]int64{"256MiB": 256 * mib, "256Mi": 256 * mib, "1.5GiB": 1536 * mib, "2GB": 2e9, "67108864": 64 * mib} {
+		if got, err := ParseMemoryLimit(text); got != want || err != nil {
+			t.Errorf("%s: %d, %v; want %d", text, got, err, want)
+		}
+	}
+	for text, want := range map[string]string{
+		"256": "only 256 B", "0": "at least 64MiB", "63MiB": "at least 64MiB",
+		"-1GiB": "such as", "lots": "such as", "": "such as", "50%": "such as", "17TiB": "such as", "99999EiB": "such as",
+	} {
+		if _, err := ParseMemoryLimit(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v; want %q", text, err, want)
+		}
+	}
+}
+
+func TestMemoryLimitPrecedence(t *testing.T) {
+	for _, c := range []struct {
+		sources memorySources
+		want    int64
+		source  string
+	}{
+		{memorySources{setting: 3 * gib, goLimit: gib, cgroup: 4 * gib}, 3 * gib, "--memory-limit"},
+		{memorySources{goLimit: gib, cgroup: 4 * gib, machine: 8 * gib}, gib, "GOMEMLIMIT"},
+		{memorySources{cgroup: 4 * gib, machine: 8 * gib}, 2 * gib, "half of the cgroup's limit"},
+		{memorySources{cgroup: 16 * gib, machine: 8 * gib}, 4 * gib, "half of the machine's memory"},
+		{memorySources{machine: 8 * gib}, 4 * gib, "half of the machine's memory"},
+		{memorySources{cgroup: 100 * mib}, minMemoryLimit, "half of the cgroup's limit"},
+		{memorySources{}, node.DefaultMemory, "the default"},
+	} {
+		if got, source := c.sources.limit(); got != c.want || source != c.source {
+			t.Errorf("%+v: %d from %s; want %d from %s", c.sources, got, source, c.want, c.source)
+		}
+	}
+}
+
+func TestGoLimitFollowsUnlessItIsSet(t *testing.T) {
+	const goLimit = 5 * gib
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(goLimit))
+	for variable, want := range map[string]int64{"": 3 * gib, "5GiB": goLimit} {
+		t.Setenv("GOMEMLIMIT", variable)
+		undo := limitMemory(&node.Config{Limits: node.Limits{Memory: 3 * gib}})
+		if got := debug.SetMemoryLimit(-1); got != want {
+			t.Errorf("GOMEMLIMIT=%s: the runtime's limit is %d; want %d", variable, got, want)
+		}
+		undo()
+	}
+}

@@ -1,0 +1,16 @@
+package entity
+
+import (
+	"errors"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// IsMemoryFull reports whether a call has failed because it would grow an in-memory entity, and those have
+// filled their share of node.Limits.Memory on its owner. The call has changed nothing. Its code is
+// rpc.ResourceExhausted. Calls that read, shrink or delete entities still succeed.
+func IsMemoryFull(err error) bool {
+	e, ok := errors.AsType[*rpc.Error](err)
+	return ok && e.Code == rpc.ResourceExhausted && string(e.Detail) == entityrpc.MemoryFull
+}
