@@ -60,7 +60,7 @@ func TestGoodputUnderOverload(t *testing.T) {
 					}
 					// The caller retries a call that was shed, within its budget.
 					attempts := failed + int64(c.Node(tc.from).Stats()["retries"])
-					if shed := int64(metric(c.Node(0), "entities_shed_total")); shed < failed*9/10 || shed > attempts || shed == 0 {
+					if shed := int64(metric(c.Node(0), "_shed_total")); shed < failed*9/10 || shed > attempts || shed == 0 {
 						t.Errorf("%d calls failed, and %d are counted", failed, shed)
 					}
 					if lines := strings.Count(h.log.String(), "overloaded entity rejected a call"); lines < 1 || lines > 5 {
