@@ -34,8 +34,8 @@ func sweepPanels() []sweepPanel {
 // writePlot draws sweeps into an SVG file, with a column for each handler and a line for each language.
 func writePlot(path string, sweeps [][]sweepPoint) error {
 	const (
-		panelWidth  = 8 * vg.Centimeter
-		panelHeight = 6 * vg.Centimeter
+		panelWidth  = 11 * vg.Centimeter
+		panelHeight = 9 * vg.Centimeter
 		gap         = 4 * vg.Millimeter
 	)
 	var handlers []string
