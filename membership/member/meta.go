@@ -52,6 +52,7 @@ type Placement struct {
 type Storage struct {
 	Store  uint64 // the id of its store, or 0
 	Usable bool   // it can use that store now
+	Slow   bool   // it is Usable, but the store has answered it slowly or not at all in the last seconds
 	// Classes has a byte for each of Meta.Services, in their order: 1 if the service keeps its state in
 	// memory, 2 if in the store, and otherwise 0. Trailing zeros are omitted.
 	Classes string
@@ -198,4 +199,5 @@ type StoreState struct {
 	ID      uint64 // of the store that the node is bound to; 0 until it is known, and then constant
 	Down    string // why the node cannot use the store now; empty if it can
 	Refusal string // why it must not use the store until an operator acts
+	Slow    bool   // see Storage.Slow
 }

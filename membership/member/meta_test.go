@@ -29,7 +29,7 @@ func anyMeta() *rapid.Generator[Meta] {
 			Services: NewServices(rapid.SliceOfN(rapid.StringMatching(`[a-z]{1,8}`), 0, 5).Draw(t, "services")...),
 
 			AppUnhealthy: rapid.Bool().Draw(t, "app unhealthy"),
-			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01", Objections: NewServices("a")}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}}).Draw(t, "storage"),
+			Storage:      rapid.SampledFrom([]Storage{{}, {Classes: "\x01", Objections: NewServices("a")}, {Store: 1 << 63, Usable: true, Classes: "\x00\x02"}, {Store: 1, Usable: true, Slow: true}}).Draw(t, "storage"),
 			Placement:    rapid.SampledFrom([]Placement{{}, {Rebalance: true}, {Version: 1 << 31, Digest: 1 << 63}}).Draw(t, "placement"),
 		}
 	})

@@ -19,7 +19,7 @@ const metaFormat = 1
 const metaFields = 8
 
 // Encode returns the metadata as a msgpack array: format, boot, zone, weight, state, protocol,
-// partitions and slack. A reserved empty string, Services, AppUnhealthy, the four fields of Storage and the
+// partitions and slack. A reserved empty string, Services, AppUnhealthy, four elements for Storage and the
 // three of Placement follow; trailing zero values among these are omitted. The reserved element must be empty because builds of protocol 1
 // validate it before they check the version. Errors: ErrBadMeta for an invalid field, and
 // ErrMetaTooLarge.
@@ -62,7 +62,11 @@ func (m Meta) Encode() ([]byte, error) {
 	}
 	if fields > metaFields+3 {
 		_ = enc.EncodeUint(m.Storage.Store)
-		_ = enc.EncodeBool(m.Storage.Usable)
+		if m.Storage.Slow { // This takes no further byte from the services.
+			_ = enc.EncodeNil()
+		} else {
+			_ = enc.EncodeBool(m.Storage.Usable)
+		}
 		_ = enc.EncodeString(packClasses(m.Storage.Classes))
 		_ = enc.EncodeString(string(m.Storage.Objections))
 	}
@@ -115,7 +119,10 @@ func DecodeMeta(b []byte) (Meta, error) {
 		m.AppUnhealthy = in.bool("app health")
 	}
 	if n > metaFields+3 {
-		m.Storage = Storage{Store: in.uint("store", math.MaxUint64), Usable: in.bool("store health"), Classes: unpackClasses(in.text("storage classes"))}
+		m.Storage.Store = in.uint("store", math.MaxUint64)
+		m.Storage.Slow = in.skipNil()
+		m.Storage.Usable = m.Storage.Slow || in.bool("store health")
+		m.Storage.Classes = unpackClasses(in.text("storage classes"))
 		m.Storage.Objections = Services(in.text("objections"))
 	}
 	if n > metaFields+7 {
@@ -197,6 +204,9 @@ func (in *metaReader) uint(field string, limit uint64) uint64 {
 	}
 	return v
 }
+
+// skipNil reads the next element if it is nil, and reports whether it was.
+func (in *metaReader) skipNil() bool { return in.code() == msgpcode.Nil && in.dec.DecodeNil() == nil }
 
 func (in *metaReader) bool(field string) bool {
 	if c := in.code(); c != msgpcode.True && c != msgpcode.False {

@@ -29,6 +29,10 @@ const (
 	// takes them back after they have passed for upAfter.
 	downAfter = 3 * time.Second
 	upAfter   = 2 * time.Second
+	// The store counts as slow for slowFor after a check that has taken slowCheck. That is far below the timeout of a
+	// check, so a store that is equally slow for all nodes does not time out for one while it is fast for another.
+	slowCheck = 2 * time.Second
+	slowFor   = 5 * time.Second
 )
 
 // monitor checks the store of one node.
@@ -47,6 +51,7 @@ type monitor struct {
 	gateOpen atomic.Bool
 	resumed  atomic.Bool                 // a check has found the store resumed since the timekeeper's latest step
 	latest   atomic.Pointer[observation] // nil until a check has passed
+	checks   atomic.Uint64               // that have begun
 
 	lock          chan struct{} // guards the fields below; not a mutex, because a check waits for the store
 	state         member.StoreState
@@ -55,6 +60,8 @@ type monitor struct {
 	comparisons   int       // attempts of excludeClone
 	wasUp         bool      // state.Down has been empty
 	changingSince time.Time // since when the checks contradict state.Down; zero if the latest does not
+	slowUntil     time.Time // see slowFor
+	failure       error     // of the latest check; nil if it has passed
 	resumingSince time.Time // since when the node waits for the clocks of the members; zero if it does not
 }
 
@@ -163,6 +170,7 @@ func (m *monitor) gate(ctx context.Context) (err error) {
 // check inspects the store, and publishes the result. It returns why the store cannot be used.
 func (m *monitor) check(ctx context.Context) error {
 	wasOpen := m.gateOpen.Load()
+	earlierChecks := m.checks.Load()
 	select {
 	case m.lock <- struct{}{}:
 		defer func() { <-m.lock }()
@@ -172,8 +180,26 @@ func (m *monitor) check(ctx context.Context) error {
 	if !wasOpen && m.gateOpen.Load() { // another check has just passed
 		return nil
 	}
+	if m.checks.Load() > earlierChecks && m.failure != nil {
+		// A check has begun and failed meanwhile. If each waiter made its own, the last would wait for all their timeouts.
+		return m.failure
+	}
+	m.checks.Add(1)
+	err := m.checkLocked(ctx)
+	m.failure = nil
+	if ctx.Err() == nil {
+		m.failure = err
+	}
+	return err
+}
+
+func (m *monitor) checkLocked(ctx context.Context) error {
 	before := m.state
+	began := time.Now()
 	info, clock, err := m.client.Inspect(ctx)
+	if time.Since(began) >= slowCheck {
+		m.slowUntil = time.Now().Add(slowFor)
+	}
 	if m.bind(info.ID); m.state.Refusal != "" {
 		m.gateOpen.Store(false)
 		err = errRefused(m.state.Refusal)
@@ -195,6 +221,7 @@ func (m *monitor) check(ctx context.Context) error {
 		m.observe(info, clock)
 	}
 	m.setDown(down)
+	m.state.Slow = time.Now().Before(m.slowUntil)
 	if m.state != before {
 		m.storage.SetStore(m.state)
 	}

@@ -42,7 +42,7 @@ type storedService struct {
 // storageAnnouncement is the part of an announcement that follows from storage.
 type storageAnnouncement struct {
 	store           uint64
-	usable          bool
+	usable, slow    bool
 	memory, durable serviceNames // whose class is announced
 	hidden          serviceNames // that the node must never own, because the others disagree
 	down            serviceNames // that need the store, while it cannot be used
@@ -134,6 +134,7 @@ func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
 	if s.store.Announced {
 		a.store = s.state.ID
 		a.usable = healthy
+		a.slow = healthy && s.state.Slow
 	}
 	a.objections = a.objections.with(storeSetting, s.store.Objects())
 	for _, k := range s.kinds {
@@ -163,7 +164,8 @@ func (an *Announcer) evaluateStorageLocked() (a storageAnnouncement) {
 }
 
 // observe passes the announcements of the other members to the settings. It reports whether one of them
-// can use its store.
+// can use its store. For a node that has been ready, a member whose store is slow does not count: with a slow store, it
+// is chance whose checks time out.
 func (s *storage) observe(self string, members *member.Snapshot) (othersUsable bool) {
 	stores := make(map[string]uint64)
 	classes := make(map[uint64]map[string]uint64, len(s.kinds))
@@ -177,7 +179,8 @@ func (s *storage) observe(self string, members *member.Snapshot) (othersUsable b
 		}
 		if m.Storage.Store != 0 {
 			stores[m.Name] = m.Storage.Store
-			othersUsable = othersUsable || m.Storage.Usable
+			inconclusive := m.Storage.Slow && s.wasReady
+			othersUsable = othersUsable || m.Storage.Usable && !inconclusive
 		}
 		for id := range m.Storage.Objections.All() {
 			if id == wire.ServiceID(storeSetting) {
@@ -280,6 +283,7 @@ func (a *storageAnnouncement) storageOf(services member.Services) member.Storage
 		classes = append(classes, classOf[id])
 	}
 	return member.Storage{
-		Store: a.store, Usable: a.usable, Classes: strings.TrimRight(string(classes), "\x00"), Objections: member.NewServices(a.objections.all()...),
+		Store: a.store, Usable: a.usable, Slow: a.slow,
+		Classes: strings.TrimRight(string(classes), "\x00"), Objections: member.NewServices(a.objections.all()...),
 	}
 }

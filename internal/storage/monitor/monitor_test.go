@@ -1,0 +1,44 @@
+package monitor
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/meshnode/meshnode/internal/checks/faultstore"
+	"github.com/meshnode/meshnode/internal/storage/storeclient"
+	"github.com/meshnode/meshnode/membership/member"
+	"github.com/meshnode/meshnode/store"
+)
+
+type loneStorage struct{}
+
+func (loneStorage) SetStore(member.StoreState) {}
+func (loneStorage) Refusal(string) string      { return "" }
+
+// Loads and commits queue without bound behind the batches that wait at the gate.
+func TestOperationsAtTheClosedGateShareAFailedCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stalled := faultstore.New(store.NewMemory(), 1)
+		stalled.Set(faultstore.Faults{Stalled: true})
+		m := &monitor{client: storeclient.New(t.Context(), stalled, zerolog.Nop()), storage: loneStorage{}, lock: make(chan struct{}, 1)}
+
+		began := time.Now()
+		var operations sync.WaitGroup
+		for range 16 {
+			operations.Go(func() {
+				if err := m.gate(t.Context()); !errors.Is(err, store.ErrUnavailable) {
+					t.Errorf("got %v", err)
+				}
+			})
+		}
+		operations.Wait()
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("the last operation has waited for %v; want at most two timeouts", took)
+		}
+	})
+}
