@@ -72,6 +72,7 @@ type entity struct {
 // pendingRun is a run in the pipeline.
 type pendingRun struct {
 	backend.Pending
+	caller context.Context // done once nobody waits for the outcome
 	ticket *mailbox.Ticket
 	events *feed.Batch
 	bytes  int // what Backend.commits counts for the run
@@ -202,6 +203,7 @@ func (e *entity) Commit(c *backend.Call, effects *backend.Effects) (*backend.Pen
 
 	run := &pendingRun{
 		Pending: backend.Pending{Done: make(chan struct{})},
+		caller:  c.Context,
 		ticket:  &c.Ticket,
 		events:  effects.Events,
 		bytes:   sizeOfRun(c, &txn),
@@ -285,11 +287,25 @@ func (e *entity) unpinLocked() {
 	e.backend.unpin(e, exists)
 }
 
-// Prepare implements storeclient.Job.
+// Prepare implements storeclient.Job. It discards an abandoned pipeline, so that a store that returns from an outage
+// serves new calls first.
 func (e *entity) Prepare() (store.Txn, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.abandonedLocked() {
+		e.rollBackLocked(backend.ErrRolledBack)
+		e.advanceHoldLocked()
+		e.unpinLocked()
+		return store.Txn{}, false
+	}
 	return e.pipeline.Send(), true
+}
+
+// abandonedLocked reports whether all calls in the pipeline have timed out, and no other call builds on them. They
+// have reported an unknown outcome.
+func (e *entity) abandonedLocked() bool {
+	timedOut := func(run *pendingRun) bool { return run.caller.Err() == context.DeadlineExceeded }
+	return e.running == nil && e.pipeline.All(timedOut)
 }
 
 // Finish implements storeclient.Job.

@@ -60,6 +60,18 @@ func (p *pipeline[C]) Last() C {
 	return calls[len(calls)-1]
 }
 
+// All reports whether each uncommitted call meets a condition.
+func (p *pipeline[C]) All(condition func(C) bool) bool {
+	for _, t := range p.pending {
+		for _, call := range t.calls {
+			if !condition(call) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // Committed returns the last committed record that the pipeline knows.
 func (p *pipeline[C]) Committed() store.Record { return p.committed }
 
