@@ -258,7 +258,8 @@ type Outliers struct {
 // Admission configures adaptive admission: for each service, the node estimates a concurrency limit
 // from latencies. It rejects calls beyond that limit at once, with ResourceExhausted and a retry
 // delay. Rejected calls are never executed. Sheddable calls are rejected first, critical ones last.
-// Inline methods, streams, rpc.Unlimited methods and the built-in methods are not limited.
+// Inline methods, streams, rpc.Unlimited methods and the built-in methods are not limited. Neither are entities,
+// whose calls always wait for a slot instead; so do those of HandleService, unless Adaptive is set.
 type Admission struct {
 	Adaptive bool
 	// Min (default 4) and Max (8192) bound the concurrency limit, which starts at Initial (64).

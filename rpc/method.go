@@ -24,7 +24,8 @@ func Idempotent() MethodOption { return func(s *Spec) { s.idempotent = true } }
 // connection until the handler returns, and its context is valid only until then.
 func Inline() MethodOption { return func(s *Spec) { s.inline = true } }
 
-// Unlimited exempts the method from the node's concurrency limit (node.Admission). Use it for calls
+// Unlimited exempts the method from the node's concurrency limits: node.Admission, and the slots of entities.
+// Use it for calls
 // that mostly wait, such as long polls.
 func Unlimited() MethodOption { return func(s *Spec) { s.unlimited = true } }
 

@@ -62,7 +62,8 @@ func Expire(d time.Duration) Option {
 	return func(c *engine.Config) error { c.Expire = d; return positive("Expire", d) }
 }
 
-// Concurrency limits the workflow's running steps on each node. The default is 1,000.
+// Concurrency limits the workflow's running steps on each node. The default is 1,000. Below that limit, a node runs as
+// many steps of each name as raise their throughput.
 func Concurrency(steps int) Option {
 	return func(c *engine.Config) error { c.Concurrency = steps; return positive("Concurrency", steps) }
 }

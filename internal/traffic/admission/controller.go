@@ -199,7 +199,7 @@ func (c *controller) raiseTarget(p point, now pressure) {
 	atMinimum := p.concurrency <= minLimit && c.gain < 1
 	change := p.concurrency / earlier.concurrency
 	switch {
-	case atMinimum:
+	case atMinimum, p.flat:
 	case earlier.concurrency == 0:
 		c.reference = p
 		return
@@ -218,69 +218,5 @@ func (c *controller) raiseTarget(p point, now pressure) {
 	}
 	c.target = max(c.target, raised)
 	c.reference = p
-	c.setSlots(max(float64(c.slots), float64(now.running), earlier.concurrency))
+	c.setSlots(max(float64(c.slots), float64(now.running), earlier.concurrency, p.concurrency))
 }
-
-// round accumulates samples. The zero value is empty.
-type round struct {
-	samples int
-	late    int
-
-	// These are sums.
-	concurrency    int
-	budget         time.Duration
-	logTook        float64 // in octaves
-	logTookSquared float64
-}
-
-func (r *round) add(s sample) {
-	r.samples++
-	if s.late {
-		r.late++
-	}
-	r.concurrency += s.concurrency
-	r.budget += min(s.budget, noBudget)
-	logTook := float64(logTime(s.took)) / octave
-	r.logTook += logTook
-	r.logTookSquared += logTook * logTook
-}
-
-func (r *round) result() point {
-	n := float64(r.samples)
-	mean := r.logTook / n
-	deviation := math.Sqrt(max(r.logTookSquared/n-mean*mean, 0))
-	return point{
-		concurrency: float64(r.concurrency) / n,
-		latency:     max(timeOf(mean*octave), 1),
-		spread:      math.Exp2(deviation),
-		uncertainty: math.Exp2(2 * deviation / math.Sqrt(n)),
-		budget:      r.budget / time.Duration(r.samples),
-		mostlyLate:  r.late*8 >= r.samples*7,
-	}
-}
-
-// point is the result of a round: one point on the curve of latency against concurrency.
-type point struct {
-	concurrency float64
-	// latency is the geometric mean, which a few slow samples hardly move.
-	latency time.Duration
-	// spread is the factor by which a sample typically differs from latency: one standard deviation.
-	spread float64
-	// uncertainty is the factor by which latency may differ from the true mean: two standard errors.
-	uncertainty float64
-	budget      time.Duration
-	mostlyLate  bool
-}
-
-// endangersDeadlines reports whether the work that starts last would need much of its time, if the latency is due
-// to queueing.
-func (p point) endangersDeadlines(now pressure) bool {
-	return scale(p.latency, max(float64(now.running+now.waiting)/p.concurrency, 1)) >= p.budget/dangerDivisor
-}
-
-// elasticitySince returns the relative change of the latency, divided by that of the concurrency.
-func (p point) elasticitySince(earlier point) float64 {
-	return math.Log(float64(p.latency)/float64(earlier.latency)) / math.Log(p.concurrency/earlier.concurrency)
-}
-
-func scale(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }

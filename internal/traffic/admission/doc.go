@@ -1,7 +1,31 @@
-// Package admission limits how many calls of a service run at the same time. It adapts the limit to
-// the observed latency and rejects excess calls immediately.
+// Package admission limits how much work runs at the same time, and adapts that limit to the observed latency.
 //
-// # Algorithm
+// A Queue lets excess work wait for as long as its deadline allows. Entities, apps, messages and steps always have
+// one. A Limiter rejects excess calls at once, which keeps the latency low but refuses bursts. Plain services can opt
+// in to it.
+//
+// # Queue
+//
+// The queue predicts each wait by Little's law, and rejects work that would miss its deadline. While rejections go
+// on, it allows only half of that wait. Waiters are served by lane, and the flows of a lane take turns.
+//
+// A controller sets the number of slots. It has a target, which is twice the lowest latency that it has seen. After
+// each round of 8 to 32 completions, the limit becomes the round's concurrency times target/latency, but at most twice
+// and at least half of it. While the latency stays flat, the throughput grows with the concurrency, and the limit
+// doubles. Once the throughput has peaked, the latency follows the concurrency, and the limit settles at about twice
+// what that peak needs. Nodes that share a bottleneck see the same latency, and so settle together. This is the window
+// of FAST TCP (Wei, Jin, Low and Hegde, 2006), without its additive term. queue_load_test.go has the workloads that
+// asked for these additions:
+//
+//   - Before any work completes, slow handlers and a saturated resource look the same. So the limit also ramps up on
+//     a timer, while the process has CPU to spare. For background work that ends at 40. For calls it ends only when
+//     the latency shows queueing and their deadlines are in danger, so a method without that trouble is never limited.
+//   - If the latency is high but does not follow the concurrency, the work has become slower, and the target rises.
+//   - A round whose work has mostly timed out halves the limit.
+//
+// The window of an app's process is a Queue too, with a simpler rule: see startWindow.
+//
+// # Limiter
 //
 // Each class of calls has a baseline, which is its latency without load. Every 20 ms the latencies
 // of completed calls are compared with the baselines of their classes. The new limit is the old one
@@ -39,11 +63,6 @@
 // Gradient2 are short versions with their usual parameters. They have no priorities, and no
 // sampling windows, which Gradient2 may have around it.
 //
-// There is no queue. The limit admits more calls than can run, and these already form a queue.
-// Beyond 1.5 times the load, a real queue could gain at most 5 %. A queue was not simulated.
-//
-// # Limits
-//
 // Use one limiter for everything that shares a resource. Services with their own resources need
 // their own limiters, because otherwise a full service makes the others reject calls. Calls that
 // only wait, such as long polls, need no limiter. They would keep probes from completing.
@@ -52,9 +71,7 @@
 // looks loaded until the next light windows or probes adjust its baseline. The limit never falls
 // below four concurrent calls (Config.Min).
 //
-// # Concurrency and failures
-//
-// All methods are safe for concurrent use. The package has no clock and no randomness, and it
+// A Limiter is safe for concurrent use. It has no clock and no randomness, and it
 // starts no goroutines. When a window is over, the next caller of Release updates the limit, and no
 // other caller waits for it. An unknown priority counts as Default. A call that is never released
 // occupies its slot forever.

@@ -131,7 +131,9 @@ class ServingTest(unittest.IsolatedAsyncioTestCase):
         self.writer.write(json.dumps(line, separators=(",", ":")).encode() + b"\n")
 
     async def read(self) -> Any:
-        return json.loads(await asyncio.wait_for(self.reader.readline(), 20))
+        """Return the next line, except for reports of started calls, which depend on timing."""
+        line = json.loads(await asyncio.wait_for(self.reader.readline(), 20))
+        return await self.read() if "started" in line else line
 
     async def call(self, method: str, state: object = ()) -> Any:
         self.write(

@@ -17,15 +17,25 @@ export class Peer {
     this.socket.write(lines.map((line) => `${JSON.stringify(line)}\n`).join(""));
   }
 
+  /** Skips the reports of started calls, which depend on timing. */
   async next(): Promise<any> {
-    return JSON.parse((await this.#lines.next()).value);
+    const line = JSON.parse((await this.#lines.next()).value);
+    return line.started ? this.next() : line;
   }
 
-  /** Returns the lines that the app writes before it answers a ping. */
+  /**
+   * Returns the lines that the app writes until it is quiet. A pong overtakes queued work, but each
+   * ping gives that work a turn.
+   */
   async rest(): Promise<any[]> {
-    this.send({ ping: true });
     const lines = [];
-    for (let line = await this.next(); !line.pong; line = await this.next()) lines.push(line);
+    for (let quietPings = 0; quietPings < 4; quietPings++) {
+      this.send({ ping: true });
+      for (let line = await this.next(); !line.pong; line = await this.next()) {
+        lines.push(line);
+        quietPings = 0;
+      }
+    }
     return lines;
   }
 }

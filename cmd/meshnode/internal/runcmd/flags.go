@@ -98,7 +98,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.app.proxy.add(cmd)
 	cli.GroupFlags(cmd, "Proxy")
 
-	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "shed load with an adaptive concurrency limit")
+	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "reject the excess calls of plain services at once, instead of queueing them")
 	cli.Flag(cmd, &c.Limits.Memory, "memory-limit", "", "",
 		"keep the node, without its app, within this `size`, such as 2GiB; defaults to GOMEMLIMIT, then half of the container's or machine's memory", ParseMemoryLimit)
 	cli.Flag(cmd, &c.Limits.ShutdownDelay, "shutdown-delay", "", "0s",

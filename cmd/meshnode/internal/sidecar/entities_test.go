@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
@@ -77,7 +78,7 @@ func (e *entityTest) start(name string) *node.Node {
 		if err != nil {
 			return nil, err
 		}
-		app := &simulatedApp{test: e, node: name, exited: make(chan struct{})}
+		app := &simulatedApp{test: e, node: name, exited: make(chan struct{}), thread: make(chan struct{}, 1)}
 		app.server.Handler = app
 		e.apps.Store(name, app)
 		go app.server.Serve(l) //nolint:errcheck // it fails when the app exits
@@ -108,6 +109,7 @@ type simulatedApp struct {
 	once    sync.Once
 	exited  chan struct{}
 	blocked atomic.Bool
+	thread  chan struct{} // has an element while a request computes; all others wait
 }
 
 func (a *simulatedApp) pid() int     { return 1 }
@@ -137,7 +139,17 @@ func (a *simulatedApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if a.blocked.Load() {
 		wait(time.Hour)
 	}
+	a.thread <- struct{}{}
+	if strings.HasSuffix(r.URL.Path, ".Compute") {
+		var text string
+		_ = json.Unmarshal(call.Request, &text)
+		d, _ := time.ParseDuration(text)
+		pause.For(a.test.Context(), d)
+	}
+	<-a.thread
 	switch method := strings.TrimPrefix(r.URL.Path, "/counter."); method {
+	case "Compute", "/job.Compute":
+		_, _ = io.WriteString(w, `{"reply": 1}`)
 	case "Slow", "Add":
 		if method == "Slow" {
 			wait(2 * time.Second)

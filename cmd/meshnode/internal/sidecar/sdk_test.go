@@ -97,12 +97,11 @@ func (n *sdkNode) violations() string {
 
 // sdkProcess is one run of an SDK app whose state is a number.
 type sdkProcess struct {
-	id       int
-	ctx      context.Context // done when it has exited
-	exit     context.CancelFunc
-	out      chan string
-	computed atomic.Int64 // the calls of Compute
-	answers  sync.Map     // call id → chan of the lines that answer its requests
+	id      int
+	ctx     context.Context // done when it has exited
+	exit    context.CancelFunc
+	out     chan string
+	answers sync.Map // call id → chan of the lines that answer its requests
 }
 
 type sdkCall struct {
@@ -174,8 +173,7 @@ func (p *sdkProcess) read(conn net.Conn) {
 			go p.transact(line.ID, in.Text())
 		case strings.HasSuffix(line.Call.Method, ".Compute"): // blocks the event loop for a while
 			d, _ := time.ParseDuration(line.Call.Request)
-			time.Sleep(d)
-			p.computed.Add(1)
+			pause.For(p.ctx, d)
 			p.out <- fmt.Sprintf(`{"id": %d, "done": {"reply": 1}}`, line.ID)
 		case line.Call.Method == "counter.Block":
 			<-p.ctx.Done()

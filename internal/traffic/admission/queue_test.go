@@ -1,0 +1,180 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// fullQueue returns a queue with one slot, and that slot.
+func fullQueue(memory Memory) (*Queue, Slot) {
+	q := NewBackgroundQueue(memory, nil)
+	q.SetMax(1)
+	slot, _ := q.TryAcquire(time.Time{})
+	return q, slot
+}
+
+// serviceOrder queues work, and returns its flows in the order in which they get the one slot.
+func serviceOrder(all ...Work) string {
+	q, first := fullQueue(nil)
+	var order strings.Builder
+	var served sync.WaitGroup
+	for _, work := range all {
+		w := q.Enqueue(work)
+		served.Go(func() {
+			<-w.Ready()
+			order.WriteString(work.Flow)
+			slot, _ := w.Result()
+			slot.Abandon()
+		})
+	}
+	first.Abandon()
+	served.Wait()
+	return order.String()
+}
+
+func repeat(n int, lane Lane, flow string) (all []Work) {
+	for range n {
+		all = append(all, Work{Lane: lane, Flow: flow})
+	}
+	return all
+}
+
+func TestWaitersAreServedByLaneAndFlow(t *testing.T) {
+	for want, work := range map[string][]Work{
+		"ncds":        {{Lane: SheddableLane, Flow: "s"}, {Flow: "d"}, {Lane: CriticalLane, Flow: "c"}, {Lane: NestedLane, Flow: "n"}},
+		"ababaa":      append(repeat(4, DefaultLane, "a"), repeat(2, DefaultLane, "b")...),
+		"cccccccbccb": append(repeat(2, BackgroundLane, "b"), repeat(9, DefaultLane, "c")...),
+	} {
+		if got := serviceOrder(work...); got != want {
+			t.Errorf("got the order %s, want %s", got, want)
+		}
+	}
+}
+
+// account is a Memory with a limit in bytes.
+type account struct {
+	limit int64
+	used  atomic.Int64
+}
+
+func (a *account) Add(bytes int) { a.used.Add(int64(bytes)) }
+
+func (a *account) Reserve(bytes int) bool {
+	fits := a.used.Load()+int64(bytes) <= a.limit
+	if fits {
+		a.Add(bytes)
+	}
+	return fits
+}
+
+func TestWaitersAreBoundedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := &account{limit: 10 << 20}
+		large, _ := fullQueue(memory)
+		small, _ := fullQueue(memory)
+		deadline := time.Now().Add(callTimeout)
+		for range 100 {
+			large.Enqueue(Work{Bytes: 1<<20 - waiterBytes, Deadline: deadline})
+		}
+		small.Enqueue(Work{Bytes: 100, Deadline: deadline})
+		if large.Stats().Waiting != 10 || small.Stats().Waiting != 1 {
+			t.Errorf("%+v and %+v; want 10 large waiters, and the small one in the other queue", large.Stats(), small.Stats())
+		}
+		if time.Sleep(callTimeout); memory.used.Load() != 0 {
+			t.Errorf("%d bytes are still counted", memory.used.Load())
+		}
+	})
+}
+
+func TestWaiterIsRejectedBeforeItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, _ := fullQueue(nil)
+		deadline := time.Now().Add(callTimeout)
+		_, err := q.Acquire(t.Context(), Work{Deadline: deadline})
+		if rejection, ok := errors.AsType[*Rejection](err); !ok || rejection.RetryAfter <= 0 || time.Until(deadline) <= 0 {
+			t.Errorf("got %v with %v left", err, time.Until(deadline))
+		}
+	})
+}
+
+func TestOversizedBurstIsShedEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, first := fullQueue(nil)
+		first.Abandon()
+		began := time.Now()
+		var served, late atomic.Int64
+		var calls sync.WaitGroup
+		for range 2000 {
+			calls.Go(func() {
+				slot, err := q.Acquire(t.Context(), Work{Deadline: began.Add(callTimeout)})
+				if err == nil {
+					time.Sleep(10 * time.Millisecond)
+					served.Add(1)
+					slot.Release(0)
+				} else if time.Since(began) > time.Second {
+					late.Add(1)
+				}
+			})
+		}
+		if calls.Wait(); served.Load() < 440 || late.Load() > 120 {
+			t.Errorf("%d of 2000 calls were served, and %d rejected after more than a second", served.Load(), late.Load())
+		}
+	})
+}
+
+func TestCanceledWaitersLeakNoSlots(t *testing.T) {
+	q := NewBackgroundQueue(nil, nil)
+	q.SetMax(3)
+	var running atomic.Int64
+	var workers sync.WaitGroup
+	for worker := range 16 {
+		workers.Go(func() {
+			for i := range 500 {
+				ctx, cancel := context.WithCancel(t.Context())
+				if (worker+i)%3 == 0 {
+					go cancel()
+				}
+				if slot, err := q.Acquire(ctx, Work{}); err == nil {
+					if running.Add(1) > 3 {
+						t.Error("more than 3 slots are taken")
+					}
+					running.Add(-1)
+					slot.Release(0)
+				}
+				cancel()
+			}
+		})
+	}
+	if workers.Wait(); q.Stats().Running != 0 || q.Stats().Waiting != 0 {
+		t.Errorf("%+v", q.Stats())
+	}
+}
+
+func TestBackgroundWorkKeepsAShareWhileCallsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := NewBackgroundQueue(nil, func() bool { return true })
+		for range 100 {
+			q.Enqueue(Work{Lane: BackgroundLane})
+		}
+		if time.Sleep(time.Second); q.Stats().Running != backgroundTuning.rampLimit/yieldDivisor {
+			t.Errorf("%+v", q.Stats())
+		}
+	})
+}
+
+func TestGroupIsBounded(t *testing.T) {
+	g := NewGroup(NewWindow)
+	first := g.Of("first")
+	for i := range 1000 {
+		g.Of(strings.Repeat("x", i+1))
+	}
+	if g.Len() > maxGroupQueues+1 || g.Of("first") != first || g.Of("y") != g.Of("z") {
+		t.Errorf("%d queues", g.Len())
+	}
+}
