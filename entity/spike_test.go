@@ -35,11 +35,10 @@ type partner struct{ Key string }
 
 func withPools(h *harness) *pooled {
 	p := &pooled{
-		harness:  h,
-		work:     entity.NewMethod[struct{}, struct{}](h.kind, "Work"),
-		look:     entity.NewQuery[struct{}, struct{}](h.kind, "Look"),
-		consult:  entity.NewMethod[string, struct{}](h.kind, "Consult"),
-		exchange: entity.NewMethod[partner, struct{}](h.kind, "Exchange", entity.Participants(h.kind, "Key")),
+		harness: h,
+		work:    entity.NewMethod[struct{}, struct{}](h.kind, "Work"),
+		look:    entity.NewQuery[struct{}, struct{}](h.kind, "Look"),
+		consult: entity.NewMethod[string, struct{}](h.kind, "Consult"),
 	}
 	h.extra = func(n *node.Node) {
 		dependency := newPool(poolServers)
@@ -53,6 +52,10 @@ func withPools(h *harness) *pooled {
 		p.consult.Handle(h.host, func(ctx *entity.Context, _ *Account, key *string) (*struct{}, error) {
 			return p.look.Call(ctx, n, *key, new(struct{}))
 		})
+		if h.store == nil {
+			return
+		}
+		p.exchange = entity.NewMethod[partner, struct{}](h.kind, "Exchange", entity.Participants(h.kind, "Key"))
 		p.exchange.Handle(h.host, func(ctx *entity.Context, _ *Account, with *partner) (*struct{}, error) {
 			return p.work.Call(ctx, nil, with.Key, new(struct{}))
 		})
@@ -167,9 +170,6 @@ func TestWaitingCallsFollowTheirKeys(t *testing.T) {
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, h *harness) {
 		p := withPools(h)
-		if h.store == nil {
-			p.exchange = entity.NewMethod[partner, struct{}](h.kind, "Plain") // Participants need a store.
-		}
 		n := p.start("a")
 		var applied sync.Map
 		a := &arrivals{call: func(key string) error {

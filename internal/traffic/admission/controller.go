@@ -33,6 +33,10 @@ const (
 	// flatElasticity is the elasticity below which the latency counts as independent of the concurrency. It is 0 for
 	// handlers that sleep, and 1 for those that queue.
 	flatElasticity = 0.25
+	// steepElasticity is the elasticity above which a queue explains most of the latency.
+	steepElasticity = 0.6
+	// maxRampPause limits how long the ramp of background work waits for the next completion.
+	maxRampPause = time.Second
 	// minRaise is the least ratio of a raised target to the latency.
 	minRaise = 1.25
 
@@ -62,7 +66,7 @@ var (
 	}
 	backgroundTuning = tuning{
 		initial:      4,
-		rampInterval: 10 * time.Millisecond,
+		rampInterval: 25 * time.Millisecond,
 		rampLimit:    40,
 		slack:        20 * time.Millisecond,
 	}
@@ -71,8 +75,8 @@ var (
 // controller is the policy that finds the concurrency beyond which throughput stops growing. The package comment
 // describes the algorithm.
 //
-// Invariant: minLimit <= slots <= maxLimit. The target rises only if the latency does not follow the concurrency,
-// or if no lower concurrency is possible.
+// Invariant: minLimit <= slots <= maxLimit. While work waits, the target rises only if the latency does not follow
+// the concurrency, or if no lower concurrency is possible.
 type controller struct {
 	tuning
 	slots int
@@ -81,6 +85,8 @@ type controller struct {
 
 	// target is the latency that the limit aims for. It is 0 before the first round.
 	target time.Duration
+	// measuredAt is the concurrency of the round that has last lowered it.
+	measuredAt float64
 	// gain is the ratio of the target to the latency of the latest round, between minGain and maxGain.
 	gain float64
 	// saturatedRounds counts those with a gain below unsaturatedGain, since the latest one that nothing had to wait for.
@@ -90,8 +96,8 @@ type controller struct {
 
 	// limited means that the ramp has stopped, because the latency showed queueing.
 	limited bool
-	// progressed means that work has completed since the latest ramp.
-	progressed bool
+	// rampPause is how much longer the ramp of background work waits, because work is completing.
+	rampPause time.Duration
 }
 
 func newController(t tuning) *controller { return &controller{tuning: t, slots: t.initial} }
@@ -117,17 +123,17 @@ func (c *controller) rampInterval() time.Duration {
 
 func (c *controller) ramp(spareCPU bool) {
 	switch {
-	case c.progressed && !c.optimistic: // observe has better evidence
+	case c.rampPause > 0 && !c.optimistic: // observe has better evidence
+		c.rampPause -= c.tuning.rampInterval
 	case spareCPU:
 		c.slots = min(2*c.slots, c.rampEnd())
 	default:
 		c.slots++ // Something else may be using the CPU, so the limit must not get stuck.
 	}
-	c.progressed = false
 }
 
 func (c *controller) observe(s sample, now pressure) {
-	c.progressed = true
+	c.rampPause = min(2*s.took, maxRampPause)
 	c.round.add(s)
 	if c.round.samples >= min(max(s.concurrency/2, minRoundSamples), maxRoundSamples) {
 		c.evaluate(c.round.result(), now)
@@ -136,7 +142,7 @@ func (c *controller) observe(s sample, now pressure) {
 	// Growth does not wait for the end of a round, which may come only a whole latency later.
 	if c.gain >= unsaturatedGain {
 		gain := min(c.gain, float64(c.target)/float64(max(s.took, 1)))
-		c.setSlots(max(float64(c.slots), gain*float64(s.concurrency)))
+		c.setSlots(max(float64(c.slots), math.Round(gain*float64(s.concurrency))))
 	}
 }
 
@@ -144,9 +150,7 @@ func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), min
 
 // evaluate applies the result of a round.
 func (c *controller) evaluate(p point, now pressure) {
-	if lower := c.targetFor(scale(p.latency, p.uncertainty)); c.target == 0 || lower < c.target {
-		c.target = lower
-	}
+	c.measureTarget(p, now)
 	if c.gain = c.gainOf(p); c.gain < unsaturatedGain && !p.mostlyLate {
 		c.raiseTarget(p, now)
 		c.gain = c.gainOf(p)
@@ -163,6 +167,23 @@ func (c *controller) evaluate(p point, now pressure) {
 	default:
 		c.limited = true
 		c.setSlots(math.Ceil(wanted))
+	}
+}
+
+// measureTarget lowers the target after a fast round. One that was merely lucky must not count for ever, so a round
+// without more concurrency raises the target again, unless other work may have slowed it down.
+func (c *controller) measureTarget(p point, now pressure) {
+	measured := c.targetFor(p.unloaded)
+	if c.target == 0 { // The first round may already be queueing, so it gets no benefit of the doubt.
+		measured = min(measured, c.targetFor(p.latency))
+	}
+	unloaded := p.concurrency <= 2*c.measuredAt && now.waiting == 0 && !c.limited
+	switch {
+	case c.target == 0 || measured < c.target:
+		c.target = measured
+		c.measuredAt = p.concurrency
+	case unloaded && !p.mostlyLate:
+		c.target += (measured - c.target) / 8
 	}
 }
 
@@ -189,6 +210,7 @@ func (c *controller) relax(now pressure) {
 	c.saturatedRounds = 0
 	if !c.optimistic { // Like TCP after an idle period, do not trust a limit that is no longer in use.
 		c.setSlots(float64(min(c.slots, max(4*now.running, c.initial))))
+		c.rampPause = 0
 	}
 }
 

@@ -211,16 +211,16 @@ func (q *Queue) Enqueue(work Work) *Waiter {
 	defer q.mu.Unlock()
 
 	if !work.Deadline.IsZero() {
-		patience := q.patienceLocked(work)
-		if w.err = q.reserveLocked(w, patience); w.err != nil {
+		maxWait := work.maxWait()
+		w.startBy = w.arrived + maxWait
+		if w.err = q.reserveLocked(w); w.err != nil {
 			close(w.ready)
 			return w
 		}
-		w.startBy = w.arrived + patience
-		w.expiry = time.AfterFunc(patience, func() {
+		w.expiry = time.AfterFunc(maxWait, func() {
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			q.removeLocked(w, q.rejectionLocked("no slot became free within %v", patience.Round(time.Millisecond)))
+			q.removeLocked(w, q.rejectionLocked("no slot became free within %v", maxWait.Round(time.Millisecond)))
 		})
 	}
 	q.lanes.push(w)
@@ -316,10 +316,10 @@ func (s Slot) Release(idle time.Duration) {
 		budget:      s.waited + s.left,
 		late:        held-idle >= s.left-s.left/10,
 	}, q.pressureLocked(now))
-	q.dispatchLocked()
 	if q.waiting.Load() > 0 {
 		q.shedLocked(now)
 	}
+	q.dispatchLocked()
 }
 
 // Abandon frees the slot of work that has not run, so that its duration means nothing.

@@ -9,6 +9,7 @@ import (
 type round struct {
 	samples int
 	late    int
+	fastest time.Duration
 
 	// These are sums. x is the binary logarithm of a sample's concurrency, and y that of its duration.
 	concurrency int
@@ -19,6 +20,9 @@ type round struct {
 }
 
 func (r *round) add(s sample) {
+	if r.samples == 0 || s.took < r.fastest {
+		r.fastest = s.took
+	}
 	r.samples++
 	if s.late {
 		r.late++
@@ -39,29 +43,34 @@ func (r *round) result() point {
 	n := float64(r.samples)
 	meanY := r.y / n
 	deviation := math.Sqrt(max(r.yy/n-meanY*meanY, 0))
-	return point{
+	elasticity, margin := r.elasticity(deviation)
+	p := point{
 		concurrency: float64(r.concurrency) / n,
 		latency:     max(timeOf(meanY*octave), 1),
 		spread:      math.Exp2(deviation),
-		uncertainty: math.Exp2(2 * deviation / math.Sqrt(n)),
 		budget:      r.budget / time.Duration(r.samples),
 		mostlyLate:  r.late*8 >= r.samples*7,
-		flat:        r.isFlat(deviation),
+		flat:        math.Abs(elasticity)+margin < flatElasticity,
 	}
+	p.unloaded = scale(p.latency, math.Exp2(2*deviation/math.Sqrt(n))) // plus two standard errors
+	if steady := margin < flatElasticity; steady && elasticity > steepElasticity {
+		p.unloaded = r.fastest
+	}
+	return p
 }
 
-// isFlat reports whether the round's own samples show that the latency does not follow the concurrency. That is
-// typical of a burst of work that only sleeps. deviation is the standard deviation of y.
-func (r *round) isFlat(deviation float64) bool {
+// elasticity returns how the latency follows the concurrency within the round, give or take margin. It is known only
+// after a burst, whose samples have different concurrencies. deviation is the standard deviation of y.
+func (r *round) elasticity(deviation float64) (elasticity, margin float64) {
 	const minVariance = 0.2 // of x; about that of the concurrencies 15 to 40
 	n := float64(r.samples)
 	variance := r.xx/n - r.x/n*r.x/n
 	if variance < minVariance {
-		return false
+		return 0, math.Inf(1)
 	}
-	elasticity := (r.xy/n - r.x/n*r.y/n) / variance
-	standardError := deviation / math.Sqrt(variance*n)
-	return math.Abs(elasticity)+2*standardError < flatElasticity
+	elasticity = (r.xy/n - r.x/n*r.y/n) / variance
+	residual := max(deviation*deviation-elasticity*elasticity*variance, 0)
+	return elasticity, 2 * math.Sqrt(residual/(variance*(n-2)))
 }
 
 // point is the result of a round: one point on the curve of latency against concurrency.
@@ -71,11 +80,12 @@ type point struct {
 	latency time.Duration
 	// spread is the factor by which a sample typically differs from latency: one standard deviation.
 	spread float64
-	// uncertainty is the factor by which latency may differ from the true mean: two standard errors.
-	uncertainty float64
-	budget      time.Duration
-	mostlyLate  bool
-	flat        bool // see round.isFlat
+	// unloaded is at least the latency without queueing.
+	unloaded   time.Duration
+	budget     time.Duration
+	mostlyLate bool
+	// flat means that the round's own samples show a latency that does not follow the concurrency.
+	flat bool
 }
 
 // endangersDeadlines reports whether the work that starts last would need much of its time, if the latency is due

@@ -32,19 +32,29 @@ type Rejection struct {
 // Error implements error.
 func (r *Rejection) Error() string { return r.Reason }
 
-// patienceLocked returns how long work can wait, and still expect to finish by its deadline.
-func (q *Queue) patienceLocked(work Work) time.Duration {
+// maxWait returns the longest time for which work that arrives now may wait. It keeps a tenth of its time for running.
+func (work Work) maxWait() time.Duration {
 	if work.MaxWait > 0 {
 		return work.MaxWait
 	}
-	left := time.Until(work.Deadline)
-	needed := min(max(2*q.pace.hold(q.Stats().Limit), left/10), left*9/10)
-	return left - needed
+	return time.Until(work.Deadline) * 9 / 10
+}
+
+// patienceLocked returns how much longer w can wait, and still expect to finish by its deadline.
+func (q *Queue) patienceLocked(w *Waiter, now time.Duration) time.Duration {
+	patience := w.startBy - now
+	if w.work.MaxWait > 0 {
+		return patience
+	}
+	deadline := w.work.Deadline.Sub(q.created)
+	needed := min(2*q.pace.hold(q.Stats().Limit), w.startBy-w.arrived)
+	return min(patience, deadline-now-needed)
 }
 
 // reserveLocked counts the memory of a new waiter, or returns why it must not wait.
-func (q *Queue) reserveLocked(w *Waiter, patience time.Duration) error {
+func (q *Queue) reserveLocked(w *Waiter) error {
 	stats := q.Stats()
+	patience := q.patienceLocked(w, w.arrived)
 	// A queue that stays full would serve all work at the last moment, and any delay would make it late.
 	if q.overload.sustained(w.arrived) {
 		patience /= 2
@@ -72,14 +82,10 @@ func (q *Queue) reserveLocked(w *Waiter, patience time.Duration) error {
 
 // checkWaitLocked returns a *Rejection if work at the end of its flow would wait for longer than patience.
 func (q *Queue) checkWaitLocked(work Work, now, patience time.Duration) error {
-	stats := q.Stats()
-	pressure := q.pressureLocked(now)
-	// After a stall, the latencies look like those of an overload, but nothing has to wait for long.
-	backlogged := pressure.rejecting || stats.Waiting > 0 && now-q.busySince >= minBacklog
-	saturated := stats.Limit == q.max || q.policy.saturated(pressure)
-	if !backlogged || !saturated {
+	if !q.overloadedLocked(now) {
 		return nil
 	}
+	stats := q.Stats()
 	ahead := q.lanes.ahead(work) + stats.Running - stats.Limit + 1
 	if wait := q.pace.timeFor(ahead, stats.Limit); wait > patience {
 		return q.rejectionLocked("it would wait about %v for a slot, and miss its deadline", wait.Round(time.Millisecond))
@@ -87,12 +93,30 @@ func (q *Queue) checkWaitLocked(work Work, now, patience time.Duration) error {
 	return nil
 }
 
+// overloadedLocked reports whether the queue can trust its predictions.
+func (q *Queue) overloadedLocked(now time.Duration) bool {
+	pressure := q.pressureLocked(now)
+	// After a stall, the latencies look like those of an overload, but nothing has to wait for long.
+	backlogged := pressure.rejecting || pressure.waiting > 0 && now-q.busySince >= minBacklog
+	return backlogged && (q.Stats().Limit == q.max || q.policy.saturated(pressure))
+}
+
 // shedLocked rejects the waiters that have arrived before the queue knew that they would be late.
 func (q *Queue) shedLocked(now time.Duration) {
+	if !q.overloadedLocked(now) {
+		return
+	}
+	for q.waiting.Load() > 0 {
+		first := q.lanes.next()
+		if first.expiry == nil || q.patienceLocked(first, now) >= 0 {
+			break
+		}
+		q.removeLocked(first, q.rejectionLocked("it has too little time left to run"))
+	}
 	for _, w := range q.lanes.tails() {
 		for w != nil && w.expiry != nil {
 			// The margin keeps the noise of the prediction from rejecting what it has just admitted.
-			err := q.checkWaitLocked(w.work, now, (w.startBy-now)*5/4)
+			err := q.checkWaitLocked(w.work, now, q.patienceLocked(w, now)*5/4)
 			if err == nil {
 				break
 			}

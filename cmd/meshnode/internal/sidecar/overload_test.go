@@ -131,13 +131,13 @@ func TestBackgroundWorkDoesNotDelayTheCallsOfAnotherKind(t *testing.T) {
 		if e.store == nil {
 			return // Messages need one.
 		}
-		const jobs = 500
+		const jobs = 1000
 		for i := range jobs {
 			_, err := computeJob.Send(e.Context(), n, fmt.Sprint(i), new("20ms"), rpc.After(time.Second))
 			e.must(err)
 		}
 		l := &openLoop{e: e, node: n}
-		calls := l.offer(time.Millisecond, 50, 15*time.Second)
+		calls := l.offer(time.Millisecond, 50, 25*time.Second)
 		l.calls.Wait()
 
 		slices.Sort(calls.latencies)
