@@ -111,11 +111,21 @@ func (cc *clientCall) run(ctx context.Context) error {
 	if err != nil || cc.finishedAt == 0 {
 		cc.finishedAt = c.router.Now()
 	}
-	cc.stats.RecordCall(call.Dest.Kind, err, cc.finishedAt-cc.began)
-	if trace := stats.TraceOf(call.Metadata); trace != "" {
-		cc.stats.Took.SetExemplar(cc.finishedAt-cc.began, trace, time.Now())
-	}
+	cc.record(err)
 	return err
+}
+
+// record counts a call that has ended, unless it delivers a message or a timer. Those have metrics of their own. They
+// routinely wait for a slot or return to the store, so a backlog would look like slow and failing calls.
+func (cc *clientCall) record(err error) {
+	if cc.origin == wire.Background || cc.origin == wire.Follower {
+		return
+	}
+	took := cc.finishedAt - cc.began
+	cc.stats.RecordCall(cc.call.Dest.Kind, err, took)
+	if trace := stats.TraceOf(cc.call.Metadata); trace != "" {
+		cc.stats.Took.SetExemplar(took, trace, time.Now())
+	}
 }
 
 // addLatencyToTimeout implements outbound.PlusLatency.
