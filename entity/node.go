@@ -31,6 +31,7 @@ func envOf(n *node.Node) runtime.Env {
 		SetConcurrency:     inside.SetConcurrency,
 		ResetService:       inside.ResetService,
 		ReportTransactions: inside.ReportTransactions,
+		ReportBacklog:      inside.ReportBacklog,
 	}
 }
 

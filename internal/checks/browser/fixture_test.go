@@ -46,6 +46,12 @@ func manyMembers(n int) *overview.Mesh {
 		m.Methods = append(m.Methods, overview.Method{Name: name, Traffic: part})
 	}
 	m.Services = []overview.Service{{Name: "cart", Members: n}, {Name: "order", Members: n}}
+	m.BacklogKnown = true
+	m.Loads = []overview.Load{
+		{Service: "cart", Waiting: 1200, WaitP99: 1900, Shed: 310},
+		{Service: "confirmation-mail", BackgroundRunning: 96, BackgroundWaiting: 12, Backlog: 10_000, BacklogAge: 192},
+		{Service: "order", WaitP99: 2},
+	}
 	return m
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/store"
@@ -49,26 +50,34 @@ func (s *stats) collect(sink *metrics.Sink) {
 }
 
 const (
-	// backlogTTL limits the queries that scrapes cause.
+	// backlogTTL limits the queries that scrapes and polls cause.
 	backlogTTL = 5 * time.Second
 	// backlogWait is how long a scrape waits for a query before it reports the previous result.
 	backlogWait = 250 * time.Millisecond
+	// backlogMaxAge is the age from which a poll no longer gets the previous result. Unlike scrapes, polls may be days apart.
+	backlogMaxAge = 3 * backlogTTL
 	// maxKindLabels bounds the series of the backlog, because senders choose the names of kinds.
 	maxKindLabels = 200
 	// otherKinds is the label of all further kinds.
 	otherKinds = "other"
 )
 
-// backlogGauges reports the store's backlog. It queries the store only when it is scraped.
+// backlogGauges reports the store's backlog. It queries the store only when it is scraped or polled.
 type backlogGauges struct {
 	ctx    context.Context
 	store  *storeclient.Client
-	latest atomic.Pointer[store.Backlog] // nil if the latest query failed
+	latest atomic.Pointer[backlogReading] // nil if the latest query failed
 
 	mu   sync.Mutex
 	next time.Time // the earliest time of the next query
 	// labels has each value of the label kind that was reported. It keeps a series at 0 after its backlog has gone.
 	labels map[string]bool
+}
+
+// backlogReading is the result of a query, and when it arrived.
+type backlogReading struct {
+	store.Backlog
+	at time.Time
 }
 
 func (g *backlogGauges) refresh() {
@@ -85,7 +94,7 @@ func (g *backlogGauges) refresh() {
 	go func() {
 		defer close(done)
 		if backlog, err := g.store.Backlog(g.ctx); err == nil {
-			g.latest.Store(&backlog)
+			g.latest.Store(&backlogReading{Backlog: backlog, at: time.Now()})
 		} else {
 			g.latest.Store(nil)
 		}
@@ -94,6 +103,20 @@ func (g *backlogGauges) refresh() {
 	case <-done:
 	case <-time.After(backlogWait):
 	}
+}
+
+// activity returns adminrpc.ActivityReply.Backlog.
+func (g *backlogGauges) activity() *adminrpc.Backlog {
+	g.refresh()
+	b := g.latest.Load()
+	if b == nil || time.Since(b.at) > backlogMaxAge {
+		return nil
+	}
+	backlog := new(adminrpc.Backlog)
+	for _, k := range b.Kinds {
+		backlog.Kinds = append(backlog.Kinds, adminrpc.KindBacklog{Kind: k.Kind, Due: k.Due, Age: b.Now.Sub(k.Oldest)})
+	}
+	return backlog
 }
 
 func (g *backlogGauges) collect(s *metrics.Sink) {
@@ -117,7 +140,7 @@ func (g *backlogGauges) collect(s *metrics.Sink) {
 	s.Family("meshnode_queue_dead_letters", "Dead letters in the store, up to 10,000. Each stays until you retry or drop it.")
 	s.Gauge(float64(b.Dead))
 
-	labels, kinds := g.byLabel(b)
+	labels, kinds := g.byLabel(&b.Backlog)
 	s.Family("meshnode_queue_kind_due_messages", "Messages and timers of one kind or service that are ready and that no node has claimed, up to 10,000. A kind appears with its first backlog, and all beyond the first 200 count as other. Aggregate with max.", "kind")
 	for _, label := range labels {
 		s.Gauge(float64(kinds[label].due), label)

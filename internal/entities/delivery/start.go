@@ -7,6 +7,7 @@ import (
 	"github.com/meshnode/meshnode/internal/base/membudget"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/node"
@@ -23,6 +24,8 @@ type Config struct {
 	Metrics   *metrics.Registry
 	// Memory counts the claimed messages.
 	Memory *membudget.Account
+	// ReportBacklog, if not nil, adds the store's backlog to the node's activity.
+	ReportBacklog func(read func() *adminrpc.Backlog)
 }
 
 // Start serves the methods of package queue on n, and delivers the store's messages until n stops.
@@ -35,6 +38,10 @@ func Start(ctx context.Context, n *node.Node, cfg Config) {
 	n.OnDrain(d.drain)
 	cfg.Metrics.Add(s.collect)
 	cfg.Metrics.Add(d.stats.collect)
-	cfg.Metrics.Add((&backlogGauges{ctx: ctx, store: cfg.Store}).collect)
+	gauges := &backlogGauges{ctx: ctx, store: cfg.Store}
+	cfg.Metrics.Add(gauges.collect)
+	if cfg.ReportBacklog != nil {
+		cfg.ReportBacklog(gauges.activity)
+	}
 	go d.run()
 }

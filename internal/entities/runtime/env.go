@@ -8,6 +8,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/entities/chunks"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
@@ -40,6 +41,8 @@ type Env struct {
 	SetConcurrency func(service string, slots int)
 	// ReportTransactions adds the metrics of calls with participants to the node's activity.
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
+	// ReportBacklog adds the store's backlog to the node's activity.
+	ReportBacklog func(read func() *adminrpc.Backlog)
 }
 
 // Storage tells the cluster where this node keeps state, and compares that with the other members.

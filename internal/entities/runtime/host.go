@@ -89,6 +89,8 @@ func (h *Host) useStore(s store.Store, idFile string) {
 		Policy:    env.Policy,
 		Memory:    env.Memory.Account(membudget.Messages),
 		Metrics:   env.Metrics,
+
+		ReportBacklog: env.ReportBacklog,
 	})
 	backup.Serve(n, s)
 	h.loans = loan.Serve(env.Lifetime, n, loan.Config{

@@ -12,9 +12,11 @@ import (
 var Activity = rpc.NewMethod[ActivityRequest, ActivityReply]("mesh.Activity", rpc.Idempotent(), rpc.Requires(rpc.RoleRead))
 
 type (
-	// ActivityRequest selects the events to return.
+	// ActivityRequest selects what to return.
 	ActivityRequest struct {
 		After uint64 `json:"after,omitempty"` // only events with a greater Seq
+		// Backlog asks for ActivityReply.Backlog. That may query the store, so ask only one member.
+		Backlog bool `json:"backlog,omitempty"`
 	}
 	// ActivityReply is a snapshot of a node. Its counters count from the node's creation.
 	ActivityReply struct {
@@ -41,7 +43,33 @@ type (
 		Transactions CallCounts `json:"transactions"`
 		// HotKeys has the ten busiest keys of each service by calls, and the ten by handler time.
 		HotKeys []HotKey `json:"hot_keys,omitempty"`
+		// Loads has the kinds and services whose work has waited, was shed, or runs in the background. It is sorted by name.
+		Loads    []ServiceLoad `json:"loads,omitempty"`
+		HasStore bool          `json:"has_store,omitempty"`
+		// Backlog is nil unless it was requested, and the node's store has answered recently.
+		Backlog *Backlog `json:"backlog,omitempty"`
 		admin.Versions
+	}
+	// ServiceLoad describes the admission queues of one kind or service on a node.
+	ServiceLoad struct {
+		Service string `json:"service"`
+		Waiting int    `json:"waiting,omitempty"` // calls that wait for a slot
+		Shed    uint64 `json:"shed,omitempty"`    // calls that were not executed because of overload
+		// Waited is the histogram of the time spent waiting for a slot and for the entity's turn. It covers the
+		// calls that had to wait, and were not shed.
+		Waited            []TimeCount `json:"waited,omitempty"`
+		BackgroundRunning int         `json:"background_running,omitempty"` // messages and timers that hold a slot
+		BackgroundWaiting int         `json:"background_waiting,omitempty"` // claimed ones that wait for a slot
+	}
+	// Backlog lists the kinds and services that have due messages or timers in the store. All nodes report the same one.
+	Backlog struct {
+		Kinds []KindBacklog `json:"kinds,omitempty"`
+	}
+	// KindBacklog describes the due messages and timers of one kind or service that no node has claimed.
+	KindBacklog struct {
+		Kind string        `json:"kind"`
+		Due  int           `json:"due"`    // saturates as queue.KindStatus.Due does
+		Age  time.Duration `json:"age_ns"` // for how long the oldest has been due
 	}
 	// MethodActivity counts the calls of one method.
 	MethodActivity struct {

@@ -67,6 +67,8 @@ type Node struct {
 	InterceptStep rpc.ServerInterceptor
 	// ReportTransactions adds the metrics of calls with participants to the node's activity.
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
+	// ReportBacklog makes read the source of adminrpc.ActivityReply.Backlog.
+	ReportBacklog func(read func() *adminrpc.Backlog)
 
 	attached sync.Map // (*T)(nil) → func() T
 }

@@ -29,6 +29,11 @@ type (
 		Methods []Method `json:"methods"` // methods with traffic, sorted by name
 		// Transactions has the runs on borrowed participants as calls, conflicts as errors, and the wait for loans as latency.
 		Transactions Rates `json:"transactions"`
+		// Loads has the kinds and services with work that waits, is shed or runs in the background. Those that shed
+		// the most calls come first, then those with the oldest backlog.
+		Loads []Load `json:"loads"`
+		// BacklogKnown reports whether Loads includes the backlog. It is false without a store, and while the store is down.
+		BacklogKnown bool `json:"backlog_known"`
 		// Services lists the services that members serve, sorted by name.
 		Services []Service         `json:"services"`
 		HotKeys  []adminrpc.HotKey `json:"hot_keys"`         // by service, then by calls
@@ -56,6 +61,19 @@ type (
 	Service struct {
 		Name    string `json:"name"`
 		Members int    `json:"members"`
+	}
+	// Load describes the waiting work of one kind or service, summed over all members.
+	Load struct {
+		Service string `json:"service"`
+		Waiting int    `json:"waiting"` // calls that wait for a slot
+		// WaitP99 covers the wait for a slot and for the entity's turn, of the calls that had to wait. It is 0 if none had to.
+		WaitP99           float64 `json:"wait_p99_ms"`
+		Shed              float64 `json:"shed_s"`             // calls per second that were not executed because of overload
+		BackgroundRunning int     `json:"background_running"` // messages and timers that hold a slot
+		BackgroundWaiting int     `json:"background_waiting"` // claimed ones that wait for a slot
+		// Backlog counts the due messages and timers that no node has claimed, up to 10,000. It is a few seconds old.
+		Backlog    int     `json:"backlog"`
+		BacklogAge float64 `json:"backlog_age_s"` // for how long the oldest of them has been due
 	}
 	// Method is the traffic of one method.
 	Method struct {

@@ -38,6 +38,7 @@ type Poller struct {
 	cfg      Config
 	byMember map[string]history
 	events   timeline
+	backlog  backlogSource
 }
 
 type history struct {
@@ -89,7 +90,11 @@ func (p *Poller) Poll(ctx context.Context) (*Mesh, error) {
 	for i := range known.Members {
 		m.Members[i].MemberInfo = known.Members[i]
 	}
-	served := p.aggregate(m, p.queryAll(ctx, m))
+	p.backlog.guess(m.Members)
+	results := p.queryAll(ctx, m)
+	m.Loads, m.BacklogKnown = p.sumLoads(results)
+	p.backlog.update(results, m.BacklogKnown)
+	served := p.aggregate(m, results)
 	if err := p.addPlacement(ctx, m, contact, served); err != nil {
 		return nil, err
 	}
@@ -119,6 +124,7 @@ func (p *Poller) queryAll(ctx context.Context, m *Mesh) []result {
 				a := &results[i]
 				name := m.Members[i].Name
 				req := adminrpc.ActivityRequest{After: p.byMember[name].forBoot(m.Members[i].Boot).seq}
+				req.Backlog = name == p.backlog.member
 				a.reply, a.err = adminrpc.Activity.Call(ctx, p.cfg.Caller, &req, p.options(rpc.Peer(name))...)
 				if a.err == nil && !validReply(a.reply, name) {
 					a.reply, a.err = nil, rpc.Errorf(rpc.Internal, "its answer makes no sense")

@@ -14,6 +14,9 @@ import (
 // maxMethods caps the methods and the services in a Mesh. A normal cluster stays far below it.
 const maxMethods = 2000
 
+// minRateSeconds is the shortest interval that has rates. It keeps them finite.
+const minRateSeconds = 1e-6
+
 func isBuiltin(method string) bool {
 	service := wire.ServiceOf(method)
 	return strings.HasPrefix(service+".", "mesh.")
@@ -61,7 +64,7 @@ func (e *methodSum) traffic() Traffic { return Traffic{Served: e.served.rates(),
 // member served, excluding built-in methods.
 func (s *trafficSum) add(now, before *adminrpc.ActivityReply) (served float64) {
 	seconds := now.AgeSeconds - before.AgeSeconds
-	if seconds < 1e-6 { // avoid infinite rates
+	if seconds < minRateSeconds {
 		return 0
 	}
 	s.proxy.add(&now.Proxy, &before.Proxy, seconds)
@@ -146,8 +149,12 @@ func (t *tally) add(now, before *adminrpc.CallCounts, seconds float64) {
 			t.failed[code] += float64(n) / seconds
 		}
 	}
-	earlier := before.Took
-	for _, b := range now.Took {
+	t.addTimes(now.Took, before.Took)
+}
+
+// addTimes adds the growth of a histogram.
+func (t *tally) addTimes(now, earlier []adminrpc.TimeCount) {
+	for _, b := range now {
 		for len(earlier) > 0 && earlier[0].Below < b.Below {
 			earlier = earlier[1:]
 		}

@@ -183,6 +183,11 @@ func (s *service) activity(ctx context.Context, req *adminrpc.ActivityRequest) (
 	}
 	reply.Ready, reply.Why = s.Router.Readiness(v)
 	reply.Services = s.Announcer.Services()
+	reply.Loads = s.Server.LoadActivity()
+	reply.HasStore = s.Stats.HasStore()
+	if req.Backlog { // last, so that its wait does not skew the rates
+		reply.Backlog = s.Stats.Backlog()
+	}
 	return reply, nil
 }
 

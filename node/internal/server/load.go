@@ -6,8 +6,10 @@ import (
 	"sync"
 
 	"github.com/meshnode/meshnode/internal/call/rpcstate"
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
+	"github.com/meshnode/meshnode/node/internal/stats"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -94,6 +96,29 @@ func (s *Server) Loads() (all []Load) {
 		}
 		if l.backgroundQueue.Used() {
 			all = append(all, Load{Service: service, Background: true, Stats: l.backgroundQueue.Stats(), Shed: l.background.shed.Load(), Wait: &l.background.wait})
+		}
+	}
+	return all
+}
+
+// LoadActivity returns adminrpc.ActivityReply.Loads.
+func (s *Server) LoadActivity() (all []adminrpc.ServiceLoad) {
+	s.loads.mu.Lock()
+	defer s.loads.mu.Unlock()
+	for _, service := range slices.Sorted(maps.Keys(s.loads.all)) {
+		l := s.loads.all[service]
+		background := l.backgroundQueue.Stats()
+		one := adminrpc.ServiceLoad{
+			Service:           service,
+			Waiting:           l.callQueues.Stats().Waiting,
+			Shed:              l.calls.shed.Load(),
+			Waited:            stats.TimesOf(&l.calls.wait),
+			BackgroundRunning: background.Running,
+			BackgroundWaiting: background.Waiting,
+		}
+		hasQueuedCalls := one.Waiting > 0 || one.Shed > 0 || len(one.Waited) > 0
+		if hasQueuedCalls || background.Running+background.Waiting > 0 {
+			all = append(all, one)
 		}
 	}
 	return all

@@ -4,6 +4,7 @@ package stats
 import (
 	"sync/atomic"
 
+	"github.com/meshnode/meshnode/internal/node/adminrpc"
 	"github.com/meshnode/meshnode/internal/traffic/hotkeys"
 )
 
@@ -102,6 +103,7 @@ type Stats struct {
 	proxied      atomic.Pointer[Method] // nil without a proxy
 	Methods      Methods
 	transactions atomic.Pointer[transactionMetrics]
+	backlog      atomic.Pointer[func() *adminrpc.Backlog] // nil without a store
 	counts       [counterCount]atomic.Uint64
 }
 

@@ -18,7 +18,7 @@ func (ms *Methods) Collect(s *metrics.Sink) {
 	all := ms.sorted()
 	const (
 		calls     = "meshnode_calls_total"
-		callsHelp = "Calls by method and code. The role client counts outgoing calls, once each regardless of retries; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
+		callsHelp = "Calls by method and code. The role client counts outgoing calls, once each regardless of retries, but no deliveries of messages or timers; the role server counts calls served by this node's handlers. An increase of codes other than OK means failures."
 	)
 	s.Family(calls, callsHelp, "role", "method", "code", "destination")
 	for _, m := range all {
@@ -54,7 +54,7 @@ func (m *Method) activity() adminrpc.MethodActivity {
 	one := adminrpc.MethodActivity{Method: m.name}
 	m.Served.Each(func(code string, n uint64) { addCalls(&one.Served, code, n) })
 	m.eachOutgoing(func(_ rpc.DestKind, code string, n uint64) { addCalls(&one.Made, code, n) })
-	one.Served.Took, one.Made.Took = timesOf(&m.Running), timesOf(&m.Took)
+	one.Served.Took, one.Made.Took = TimesOf(&m.Running), TimesOf(&m.Took)
 	return one
 }
 
@@ -104,11 +104,25 @@ func (s *Stats) TransactionActivity() adminrpc.CallCounts {
 	if t == nil {
 		return adminrpc.CallCounts{}
 	}
-	return adminrpc.CallCounts{Calls: t.Runs.Load(), Failed: map[string]uint64{"conflict": t.Conflicts.Load()}, Took: timesOf(t.Wait)}
+	return adminrpc.CallCounts{Calls: t.Runs.Load(), Failed: map[string]uint64{"conflict": t.Conflicts.Load()}, Took: TimesOf(t.Wait)}
 }
 
-// timesOf returns the non-empty buckets of a histogram.
-func timesOf(h *metrics.Histogram) (times []adminrpc.TimeCount) {
+// ReportBacklog makes Backlog call read.
+func (s *Stats) ReportBacklog(read func() *adminrpc.Backlog) { s.backlog.Store(&read) }
+
+// HasStore reports whether ReportBacklog was called.
+func (s *Stats) HasStore() bool { return s.backlog.Load() != nil }
+
+// Backlog returns adminrpc.ActivityReply.Backlog. It may wait briefly for the store.
+func (s *Stats) Backlog() *adminrpc.Backlog {
+	if read := s.backlog.Load(); read != nil {
+		return (*read)()
+	}
+	return nil
+}
+
+// TimesOf returns the non-empty buckets of a histogram.
+func TimesOf(h *metrics.Histogram) (times []adminrpc.TimeCount) {
 	var s metrics.Snapshot
 	h.Snapshot(&s)
 	for i, n := range s.Counts {

@@ -27,6 +27,13 @@ rate of calls that a member serves, excluding built-in methods. RUNNING is the n
 its in-flight calls and streams, including built-in ones. Unhealthy members are listed
 first, then the busiest.
 
+A table of kinds and services appears while their work waits, is shed or runs in the
+background (docs/how-to/overload.md). WAITING counts the calls that wait for a slot, and
+WAIT P99 covers those that had to wait. SHED/S is the rate of calls that overload has kept
+from running. BACKGROUND counts the running messages and timers. BACKLOG counts the due
+ones that no node has claimed, up to 10,000, and AGE is that of the oldest. The store is
+asked for these two every 5 s.
+
 --keys shows the ten busiest keys of each service instead, by calls or by time. They are
 estimated from a sample of the last 5 to 10 s. TIME/S is the time that a key's calls spend
 in handlers per second, including the wait in an entity's mailbox.
@@ -115,6 +122,7 @@ func topOnce(a *cli.App, mesh *overview.Mesh, view topView) error {
 const (
 	topMethods = 4
 	topKeys    = 3
+	topLoads   = 3
 	topEvents  = 5
 )
 
@@ -125,10 +133,14 @@ func topLines(m *overview.Mesh, rows int) []render.Line {
 	methods := slices.DeleteFunc(overview.Busiest(m.Methods), func(m overview.Method) bool { return m.Own })
 	tail := topCalls(methods[:min(len(methods), topMethods)])
 	events := topEvents
+	if len(m.Loads) > 0 {
+		tail = slices.Concat([]render.Line{{}}, loadTable(m, max(topLoads, rows/8)), tail)
+		events -= topLoads
+	}
 	if len(m.HotKeys) > 0 {
 		hottest := sortedKeys(m, byCalls)[:min(len(m.HotKeys), topKeys)]
 		tail = slices.Concat(tail, []render.Line{{}}, keyTable(hottest))
-		events -= topKeys
+		events = max(events-topKeys, 1)
 	}
 	tail = append(tail, render.Line{})
 	for _, e := range slices.Backward(m.Events[max(len(m.Events)-events, 0):]) {

@@ -55,3 +55,43 @@ func TestTopOutputFitsScreen(t *testing.T) {
 		}
 	}
 }
+
+func topText(m *overview.Mesh, rows int) string {
+	var text strings.Builder
+	for _, line := range topLines(m, rows) {
+		text.WriteString(line.Text + "\n")
+	}
+	return text.String()
+}
+
+func TestTopShowsKindsOnlyWithLoad(t *testing.T) {
+	m := &overview.Mesh{Cluster: "shop", Agree: true, BacklogKnown: true}
+	if text := topText(m, defaultRows-1); strings.Contains(text, "KIND") {
+		t.Errorf("without load:\n%s", text)
+	}
+
+	m.Loads = []overview.Load{
+		{Service: "cart", Waiting: 1200, WaitP99: 1900, Shed: 310},
+		{Service: "mail\x1b[31m-with-a-very-long-name", BackgroundRunning: 96, Backlog: 10_000, BacklogAge: 192},
+		{Service: "order", WaitP99: 2},
+		{Service: "search", WaitP99: 1},
+	}
+	for i := range 10 { // fill all other sections
+		m.Members = append(m.Members, overview.Member{})
+		m.Methods = append(m.Methods, overview.Method{Name: fmt.Sprint("cart.", i)})
+		m.HotKeys = append(m.HotKeys, adminrpc.HotKey{Key: "alice"})
+		m.Events = append(m.Events, overview.Event{Kind: adminrpc.EventLeft, Member: "a"})
+	}
+	text := topText(m, defaultRows-1)
+	words := strings.Join(strings.Fields(text), " ")
+	for _, want := range []string{"cart 1,200 1.90 s 310 0 0 - ", " 0 - 0 96 10,000 3m12s … and 2 more", "alice"} {
+		if !strings.Contains(words, want) {
+			t.Errorf("%q is missing:\n%s", want, text)
+		}
+	}
+	for line := range strings.Lines(text) {
+		if len([]rune(line)) > 80 || strings.Contains(line, "\x1b") {
+			t.Errorf("%q", line)
+		}
+	}
+}

@@ -9,7 +9,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/coder/websocket"
 	"github.com/rs/zerolog"
@@ -73,7 +75,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 	extension.Of(a).ReportTransactions = func(_, _ *metrics.Counter, wait *metrics.Histogram) { wait.Observe(0) }
 	durable := entity.NewHost(a, entity.WithStore(s))
 	host := app.NewHost(runtime.HostOf(durable))
-	count.Handle(entity.NewHost(a), func(_ *entity.Context, state, req *int) (*int, error) { return req, nil })
+	count.Handle(entity.NewHost(a), addSlowly)
 	app, err := sidecar.New(sidecar.Config{URL: "http://127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
@@ -104,6 +106,7 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		t.Fatal(err)
 	}
 	runWorkflows(t, a, durable)
+	makeCallWait(t, a, count)
 	front := httptest.NewUnstartedServer(nil).Listener
 	requests.Start(front)
 	defer requests.Close()
@@ -125,6 +128,26 @@ func scrapeAllMetrics(t *testing.T) (text string) {
 		text = w.Body.String()
 	}
 	return text
+}
+
+// addSlowly holds its entity's turn long enough for another call to arrive.
+func addSlowly(_ *entity.Context, _, req *int) (*int, error) {
+	time.Sleep(10 * time.Millisecond)
+	return req, nil
+}
+
+// makeCallWait makes pairs of calls to one key, until one has waited for the other.
+func makeCallWait(t *testing.T, n *node.Node, method entity.Method[int, int, int]) {
+	clitest.WaitFor(t, func() bool {
+		var calls sync.WaitGroup
+		for range 2 {
+			calls.Go(func() { _, _ = method.Call(t.Context(), n, "k", new(1)) })
+		}
+		calls.Wait()
+		var text strings.Builder
+		_ = extension.Of(n).Metrics.WriteText(&text)
+		return strings.Contains(text.String(), "meshnode_slots_wait_seconds")
+	})
 }
 
 // runWorkflows completes a run of two workflows, whose metrics share their families.

@@ -6,6 +6,7 @@ import { Entities } from "./entities";
 import { Events } from "./events";
 import { plural, time } from "./format";
 import { Keys } from "./keys";
+import { Overload } from "./load";
 import { Messages } from "./messages";
 import { retry, start, state } from "./state";
 import { Store } from "./store";
@@ -135,6 +136,7 @@ function Content({ view, words }: { view: string; words: URLSearchParams }) {
         </p>
       )}
       {link === "live" && <UnhealthyApps members={mesh.members} />}
+      {link === "live" && <Overload loads={mesh.loads ?? []} />}
       {view === "cluster" && <Cluster {...state} mesh={mesh} />}
       {view === "keys" && <Keys mesh={mesh} words={words} />}
       {view === "traffic" && <Traffic {...state} mesh={mesh} />}

@@ -3,6 +3,7 @@ import { Chart } from "./chart";
 import { Bar, Name } from "./cluster";
 import { millis, rate } from "./format";
 import { HotKeys } from "./hotkeys";
+import { Loads } from "./load";
 import { Balancing, Rollouts } from "./placement";
 import type { State } from "./state";
 import type { Mesh } from "./types";
@@ -36,6 +37,7 @@ export function Traffic({ mesh, points }: State & { mesh: Mesh }) {
           ]}
         />
       </div>
+      <Loads mesh={mesh} />
       <section class="panel">
         <header>
           <h2>Methods</h2>

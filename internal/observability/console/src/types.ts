@@ -85,7 +85,21 @@ export interface Plan {
   overrides?: { partition: number; member: string; reason: string; share: number }[];
 }
 
+// Load is the waiting work of a kind or service.
+export interface Load {
+  service: string;
+  waiting: number;
+  wait_p99_ms: number;
+  shed_s: number;
+  background_running: number;
+  background_waiting: number;
+  backlog: number;
+  backlog_age_s: number;
+}
+
 export interface Mesh {
+  loads?: Load[]; // the worst first
+  backlog_known: boolean;
   rollouts?: Rollout[];
   plans?: Record<string, Plan>;
   planner?: string;

@@ -1,0 +1,53 @@
+package inspectcmd
+
+import (
+	"fmt"
+
+	"github.com/meshnode/meshnode/cmd/meshnode/internal/render"
+	"github.com/meshnode/meshnode/internal/observability/overview"
+)
+
+// lateBacklogSeconds is the age from which a backlog is highlighted. The alert MeshnodeDeliveriesLate uses the same.
+const lateBacklogSeconds = 60
+
+// loadTable renders the waiting work of kinds and services in a heading and at most limit rows.
+func loadTable(m *overview.Mesh, limit int) []render.Line {
+	shown := m.Loads
+	if len(shown) > limit {
+		shown = shown[:limit-1]
+	}
+	t := render.NewTable("KIND", ">WAITING", ">WAIT P99", ">SHED/S", ">BACKGROUND", ">BACKLOG", ">AGE")
+	for _, l := range shown {
+		var backlog, age string
+		if m.BacklogKnown {
+			backlog = render.Thousands(l.Backlog)
+		}
+		if l.Backlog > 0 {
+			age = render.Age(l.BacklogAge)
+		}
+		t.Add(
+			render.Truncate(render.OneLine(l.Service), 22),
+			render.Thousands(l.Waiting),
+			render.Millis(l.WaitP99),
+			render.Rate(l.Shed),
+			render.Thousands(l.BackgroundRunning),
+			render.Dash(backlog),
+			render.Dash(age),
+		)
+	}
+	lines := t.Colored(func(i int) string { return loadColor(&shown[i]) })
+	if more := len(m.Loads) - len(shown); more > 0 {
+		lines = append(lines, render.Line{Text: fmt.Sprintf("… and %s more", render.Thousands(more)), Color: render.Dim})
+	}
+	return lines
+}
+
+func loadColor(l *overview.Load) string {
+	switch {
+	case l.Shed > 0:
+		return render.Red
+	case l.BacklogAge > lateBacklogSeconds:
+		return render.Yellow
+	}
+	return ""
+}

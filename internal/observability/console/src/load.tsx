@@ -1,0 +1,88 @@
+import { Name } from "./cluster";
+import { age, count, list, millis, rate } from "./format";
+import type { Load, Mesh } from "./types";
+
+const lateAfter = 60; // in seconds, as in the alert MeshnodeDeliveriesLate
+const maxBacklog = 10_000; // where the store stops counting
+
+const isShedding = (load: Load) => load.shed_s > 0;
+const isLate = (load: Load) => load.backlog_age_s > lateAfter;
+
+// Overload names the kinds and services that shed calls, or whose messages are late.
+export function Overload({ loads }: { loads: Load[] }) {
+  const shedding = loads.filter(isShedding).map((load) => load.service);
+  const late = loads.filter(isLate).map((load) => load.service);
+  if (shedding.length + late.length === 0) return null;
+  return (
+    <p class="problem" role="alert" data-overload>
+      {shedding.length > 0 && `Calls to ${list(shedding)} are being shed. `}
+      {late.length > 0 && `Messages to ${list(late)} are over a minute late. `}
+      <a href="#traffic">See the load</a>
+    </p>
+  );
+}
+
+// Loads shows the waiting work of each kind and service. It is absent while there is none.
+export function Loads({ mesh }: { mesh: Mesh }) {
+  if (!mesh.loads?.length) return null;
+  return (
+    <section class="panel">
+      <h2>Load by kind or service</h2>
+      <table>
+        <thead>
+          <tr>
+            <th scope="col">Kind</th>
+            <th scope="col" class="number roomy">
+              Calls waiting
+            </th>
+            <th scope="col" class="number">
+              Wait p99
+            </th>
+            <th scope="col" class="number">
+              Shed/s
+            </th>
+            <th scope="col" class="number roomy">
+              Background
+            </th>
+            <th scope="col" class="number">
+              Backlog
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {mesh.loads.map((load) => (
+            <LoadRow key={load.service} load={load} backlogKnown={mesh.backlog_known} />
+          ))}
+        </tbody>
+      </table>
+      <p class="hint">
+        A call is shed if it could not finish in time. Background: the messages and timers that are
+        running. Backlog: the due ones that wait in the store, and the age of the oldest.
+      </p>
+    </section>
+  );
+}
+
+function LoadRow({ load, backlogKnown }: { load: Load; backlogKnown: boolean }) {
+  const backlog = count(load.backlog) + (load.backlog >= maxBacklog ? "+" : "");
+  return (
+    <tr data-load={load.service}>
+      <th scope="row">
+        <b>
+          <Name of={load.service} />
+        </b>
+      </th>
+      <td class="number roomy">{count(load.waiting)}</td>
+      <td class="number">{millis(load.wait_p99_ms)}</td>
+      <td class={`number${isShedding(load) ? " bad" : ""}`}>{rate(load.shed_s)}</td>
+      <td class="number roomy">
+        {count(load.background_running)}
+        {load.background_waiting > 0 && <small>{count(load.background_waiting)} waiting</small>}
+      </td>
+      <td class={`number${isLate(load) ? " bad" : ""}`}>
+        {backlogKnown ? backlog : "–"}
+        {load.backlog > 0 && <small>{age(load.backlog_age_s)} old</small>}
+      </td>
+    </tr>
+  );
+}
