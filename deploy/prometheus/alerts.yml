@@ -1,4 +1,5 @@
 # Alerts for a mesh. docs/how-to/respond-to-alerts.md explains how to respond to each.
+# A short spike stays in a rate for its whole window. So the alerts about load have a window that is well below their `for`.
 groups:
   - name: meshnode
     rules:
@@ -39,8 +40,8 @@ groups:
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeapprestarts
       - alert: MeshnodeProxyErrors
         expr: |
-          sum by (job, instance) (rate(meshnode_proxy_problems_total{status=~"5.."}[5m]))
-            / sum by (job, instance) (rate(meshnode_proxy_responses_total[5m])) > 0.01
+          sum by (job, instance) (rate(meshnode_proxy_problems_total{status=~"5.."}[2m]))
+            / sum by (job, instance) (rate(meshnode_proxy_responses_total[2m])) > 0.01
         for: 5m
         labels:
           severity: critical
@@ -86,8 +87,8 @@ groups:
       # A workflow's Result waits for its run and returns that run's error, so the next two alerts ignore it.
       - alert: MeshnodeCallsFail
         expr: |
-          sum by (job, method) (rate(meshnode_calls_total{role="client", code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted"}[5m]))
-            / sum by (job, method) (rate(meshnode_calls_total{role="client"}[5m])) > 0.05
+          sum by (job, method) (rate(meshnode_calls_total{role="client", code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted"}[2m]))
+            / sum by (job, method) (rate(meshnode_calls_total{role="client"}[2m])) > 0.05
             unless on (job, method) label_replace(meshnode_workflow_executions, "method", "${1}.Result", "workflow", "(.+)")
         for: 5m
         labels:
@@ -107,8 +108,22 @@ groups:
           summary: '1 % of the calls of {{ $labels.method }} take longer than {{ $value | humanizeDuration }}.'
           description: 'The p99 latency is above 1 s. Adjust this threshold to your latency target.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecallsslow
+      - alert: MeshnodeCallsShed
+        expr: sum by (job, service) (rate(meshnode_slots_shed_total{class="call"}[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.service }} sheds {{ $value | humanize }} calls a second.'
+          description: 'These calls could not finish in time, so they were not executed.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecallsshed
+      # meshnode_shed_total also counts calls that the previous alert reports.
       - alert: MeshnodeOverloaded
-        expr: rate(meshnode_shed_total[5m]) + rate(meshnode_calls_over_limit_total[5m]) > 0
+        expr: |
+          (
+            rate(meshnode_shed_total[2m]) + rate(meshnode_calls_over_limit_total[2m]) > 0
+              unless on (job, instance) rate(meshnode_slots_shed_total{class="call"}[2m]) > 0
+          ) or rate(meshnode_calls_over_limit_total[2m]) > 0
         for: 5m
         labels:
           severity: warning
@@ -116,6 +131,27 @@ groups:
           summary: '{{ $labels.instance }} refuses {{ $value | humanize }} calls a second.'
           description: 'The node is overloaded and is shedding load.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeoverloaded
+      - alert: MeshnodeMemoryFull
+        expr: sum by (job, instance, kind) (increase(meshnode_entities_memory_full_total[10m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} has no memory left for {{ $labels.kind }}.'
+          description: 'Calls that would create or grow an in-memory entity fail.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodememoryfull
+      - alert: MeshnodeOverMemory
+        expr: |
+          sum by (job, instance) (meshnode_memory_used_bytes) > on (job, instance) meshnode_memory_limit_bytes
+            or on (job, instance) sum by (job, instance) (
+              meshnode_memory_used_bytes{consumer="in_memory"} > meshnode_memory_share_bytes
+            )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} is over its memory budget.'
+          description: 'It holds data that it cannot evict, and may be killed for lack of memory.'
+          runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeovermemory
       - alert: MeshnodePanics
         expr: increase(meshnode_panics_total[10m]) > 0
         labels:
@@ -220,13 +256,16 @@ groups:
           summary: 'The store has {{ $value }} dead letters.'
           description: 'These messages and timers are not retried until an operator requests it.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeadletters
+      # With hundreds of kinds, the store may omit some. Only the total then shows their backlog.
       - alert: MeshnodeDeliveriesLate
-        expr: max by (job) (meshnode_queue_oldest_due_seconds) > 60
+        expr: |
+          max by (job, kind) (meshnode_queue_kind_oldest_due_seconds) > 60
+            or on (job) label_replace(max by (job) (meshnode_queue_oldest_due_seconds) > 60, "kind", "other", "", "")
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'A message or timer has waited {{ $value | humanizeDuration }} for delivery.'
+          summary: 'A message or timer of {{ $labels.kind }} has waited {{ $value | humanizeDuration }} for delivery.'
           description: 'The nodes do not keep up with the messages that are due.'
           runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliverieslate
       - alert: MeshnodeDeliveriesFailing

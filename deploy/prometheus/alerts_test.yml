@@ -1,5 +1,5 @@
 # Tests of the alerts: promtool test rules deploy/prometheus/alerts_test.yml
-# Node a is healthy, node c has an unhealthy app, and node b has every other problem. The alerts are checked after an hour.
+# In the first test, node a is healthy, node c has an unhealthy app, and node b has every other problem. The alerts are checked after an hour.
 rule_files:
   - alerts.yml
 
@@ -336,9 +336,9 @@ tests:
       - eval_time: 1h
         alertname: MeshnodeDeliveriesLate
         exp_alerts:
-          - exp_labels: {job: meshnode, severity: warning}
+          - exp_labels: {job: meshnode, kind: other, severity: warning}
             exp_annotations:
-              summary: 'A message or timer has waited 1h 0m 0s for delivery.'
+              summary: 'A message or timer of other has waited 1h 0m 0s for delivery.'
               description: 'The nodes do not keep up with the messages that are due.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliverieslate
       - eval_time: 1h
@@ -389,3 +389,135 @@ tests:
               summary: 'Runs of checkout have paused.'
               description: 'They cannot continue without a fix.'
               runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnoderunspaused
+
+  # The kind cart is overloaded on two nodes, of which b also reaches a limit. The kind mail only has a backlog.
+  - interval: 1m
+    input_series:
+      - series: 'meshnode_slots_shed_total{job="meshnode", instance="a", service="cart", class="call"}'
+        values: 0+120x20
+      - series: 'meshnode_shed_total{job="meshnode", instance="a"}'
+        values: 0+120x20
+      - series: 'meshnode_calls_over_limit_total{job="meshnode", instance="a"}'
+        values: 0+0x20
+      - series: 'meshnode_queue_kind_oldest_due_seconds{job="meshnode", instance="a", kind="mail"}'
+        values: 0+60x20
+      - series: 'meshnode_slots_shed_total{job="meshnode", instance="b", service="cart", class="call"}'
+        values: 0+120x20
+      - series: 'meshnode_shed_total{job="meshnode", instance="b"}'
+        values: 0+120x20
+      - series: 'meshnode_calls_over_limit_total{job="meshnode", instance="b"}'
+        values: 0+60x20
+      - series: 'meshnode_queue_kind_oldest_due_seconds{job="meshnode", instance="b", kind="mail"}'
+        values: 0+60x20
+      - series: 'meshnode_slots_shed_total{job="meshnode", instance="a", service="mail", class="background"}'
+        values: 0+600x20
+      - series: 'meshnode_queue_kind_oldest_due_seconds{job="meshnode", instance="a", kind="cart"}'
+        values: 1+0x20
+      - series: 'meshnode_queue_oldest_due_seconds{job="meshnode", instance="a"}'
+        values: 0+60x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MeshnodeCallsShed
+        exp_alerts:
+          - exp_labels: {job: meshnode, service: cart, severity: warning}
+            exp_annotations:
+              summary: 'cart sheds 4 calls a second.'
+              description: 'These calls could not finish in time, so they were not executed.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodecallsshed
+      - eval_time: 10m
+        alertname: MeshnodeOverloaded
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b refuses 1 calls a second.'
+              description: 'The node is overloaded and is shedding load.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeoverloaded
+      - eval_time: 10m
+        alertname: MeshnodeDeliveriesLate
+        exp_alerts:
+          - exp_labels: {job: meshnode, kind: mail, severity: warning}
+            exp_annotations:
+              summary: 'A message or timer of mail has waited 10m 0s for delivery.'
+              description: 'The nodes do not keep up with the messages that are due.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodedeliverieslate
+
+  # A spike of two minutes, from the tenth on, triggers nothing.
+  - interval: 1m
+    input_series:
+      - series: 'meshnode_slots_shed_total{job="meshnode", instance="a", service="cart", class="call"}'
+        values: 0+0x10 6000 12000+0x10
+      - series: 'meshnode_shed_total{job="meshnode", instance="b"}'
+        values: 0+0x10 6000 12000+0x10
+      - series: 'meshnode_calls_over_limit_total{job="meshnode", instance="b"}'
+        values: 0+0x22
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="OK"}'
+        values: 0+600x22
+      - series: 'meshnode_calls_total{job="meshnode", instance="a", role="client", method="cart.Add", code="ResourceExhausted"}'
+        values: 0+0x10 6000 12000+0x10
+      - series: 'meshnode_proxy_responses_total{job="meshnode", instance="a", status="200"}'
+        values: 0+600x22
+      - series: 'meshnode_proxy_responses_total{job="meshnode", instance="a", status="503"}'
+        values: 0+0x10 6000 12000+0x10
+      - series: 'meshnode_proxy_problems_total{job="meshnode", instance="a", status="503"}'
+        values: 0+0x10 6000 12000+0x10
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: MeshnodeCallsShed
+      - eval_time: 16m
+        alertname: MeshnodeOverloaded
+      - eval_time: 16m
+        alertname: MeshnodeCallsFail
+      - eval_time: 16m
+        alertname: MeshnodeProxyErrors
+
+  # The cache of a is full, which is normal. Node b has taken over too many in-memory entities, and the store of c is too large.
+  - interval: 1m
+    input_series:
+      - series: 'meshnode_memory_used_bytes{job="meshnode", instance="a", consumer="states"}'
+        values: 700+0x20
+      - series: 'meshnode_memory_share_bytes{job="meshnode", instance="a", consumer="states"}'
+        values: 700+0x20
+      - series: 'meshnode_memory_used_bytes{job="meshnode", instance="a", consumer="in_memory"}'
+        values: 300+0x20
+      - series: 'meshnode_memory_share_bytes{job="meshnode", instance="a", consumer="in_memory"}'
+        values: 500+0x20
+      - series: 'meshnode_memory_used_bytes{job="meshnode", instance="b", consumer="in_memory"}'
+        values: 600+0x20
+      - series: 'meshnode_memory_share_bytes{job="meshnode", instance="b", consumer="in_memory"}'
+        values: 500+0x20
+      - series: 'meshnode_memory_used_bytes{job="meshnode", instance="c", consumer="store"}'
+        values: 1100+0x20
+      - series: 'meshnode_memory_share_bytes{job="meshnode", instance="c", consumer="store"}'
+        values: 250+0x20
+      - series: 'meshnode_memory_limit_bytes{job="meshnode", instance="a"}'
+        values: 1000+0x20
+      - series: 'meshnode_memory_limit_bytes{job="meshnode", instance="b"}'
+        values: 1000+0x20
+      - series: 'meshnode_memory_limit_bytes{job="meshnode", instance="c"}'
+        values: 1000+0x20
+      - series: 'meshnode_entities_memory_full_total{job="meshnode", instance="a", kind="room"}'
+        values: 3+0x20
+      - series: 'meshnode_entities_memory_full_total{job="meshnode", instance="b", kind="room"}'
+        values: 0+0x5 1+0x15
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MeshnodeMemoryFull
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, kind: room, severity: critical}
+            exp_annotations:
+              summary: 'b has no memory left for room.'
+              description: 'Calls that would create or grow an in-memory entity fail.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodememoryfull
+      - eval_time: 10m
+        alertname: MeshnodeOverMemory
+        exp_alerts:
+          - exp_labels: {job: meshnode, instance: b, severity: warning}
+            exp_annotations:
+              summary: 'b is over its memory budget.'
+              description: 'It holds data that it cannot evict, and may be killed for lack of memory.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeovermemory
+          - exp_labels: {job: meshnode, instance: c, severity: warning}
+            exp_annotations:
+              summary: 'c is over its memory budget.'
+              description: 'It holds data that it cannot evict, and may be killed for lack of memory.'
+              runbook_url: https://github.com/meshnode/meshnode/blob/main/docs/how-to/respond-to-alerts.md#meshnodeovermemory
