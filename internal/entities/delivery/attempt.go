@@ -180,7 +180,9 @@ func (a *attempt) receipt(header *Header) queuerpc.Receipt {
 }
 
 // handlerTimeout returns how long the handler of a message may take.
-func handlerTimeout(policy entityrpc.Method) time.Duration { return max(policy.Timeout, attemptTimeout) }
+func handlerTimeout(policy entityrpc.Method) time.Duration {
+	return max(policy.Timeout, attemptTimeout)
+}
 
 // callTimeout adds the wait for a slot, of which the owner takes the unused part off the deadline.
 func callTimeout(policy entityrpc.Method) time.Duration {

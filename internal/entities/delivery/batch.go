@@ -147,7 +147,7 @@ func (a *attempt) leaseFollowers(ctx context.Context, followers []*attempt) bool
 
 // link makes a batch of a and its followers.
 func (a *attempt) link(followers []*attempt) {
-	a.batch = rand.Uint64() //nolint:forbidigo // an id, which must differ between processes with the same seed
+	a.batch = rand.Uint64()                   //nolint:forbidigo // an id, which must differ between processes with the same seed
 	a.renewAt = time.Now().Add(renewInterval) // leaseFollowers has renewed all leases
 	last := a
 	for i, f := range followers {

@@ -386,6 +386,16 @@
       old: cmp.Or(f.header.Timeout, defaultTimeout)
       new: cmp.Or(f.header.Timeout, rolloutTimeout)
 
+- name: suspects-never-run-alone
+  why: Suspects always resume together, as they do after the first crash.
+  package: entity
+  test: TestPoisonIsFoundAmongBystanders
+  reports: the message to bystander.* is a dead letter
+  edits:
+    - file: internal/entities/delivery/suspect.go
+      old: takeTurn(ctx, a.node, current.maxGroup())
+      new: takeTurn(ctx, a.node, anyGroup)
+
 - name: outcome-stored-separately
   why: The node that has completed a message can store its outcome afterwards.
   package: entity
