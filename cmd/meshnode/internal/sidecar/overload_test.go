@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshnode/meshnode/entity"
 	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 )
@@ -150,6 +151,22 @@ func TestBackgroundWorkDoesNotDelayTheCallsOfAnotherKind(t *testing.T) {
 	})
 }
 
+// A burst arrives before its method's slots can be limited, so only the window keeps it out of the app's socket.
+func TestBurstDoesNotDelayTheCallsOfAnotherKind(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.startSDKWith("a", 1, oneLine(overloadKinds))
+		l := &openLoop{e: e, node: a.Node}
+		for i := range 1000 {
+			l.calls.Go(func() { _, _ = computeJob.Call(e.Context(), a, fmt.Sprint(i), new("10ms")) })
+		}
+		calls := l.offer(time.Millisecond, 20, 5*time.Second)
+		l.calls.Wait()
+		if slowest := slices.Max(append(calls.latencies, 0)); calls.failed > 0 || slowest > 250*time.Millisecond {
+			e.Errorf("%d calls have failed, and the slowest call took %v", calls.failed, slowest)
+		}
+	})
+}
+
 func TestAppThatComputesForSecondsStaysHealthy(t *testing.T) {
 	forBothStores(t, func(e *entityTest) {
 		a := e.startSDKWith("a", 1, oneLine(overloadKinds))
@@ -164,14 +181,22 @@ func TestAppThatComputesForSecondsStaysHealthy(t *testing.T) {
 				}
 			}
 		})
-		(&openLoop{e: e, node: a.Node}).offerAndWait(1500*time.Millisecond, 2, 30*time.Second)
+		l.offer(1500*time.Millisecond, 2, 30*time.Second)
 		if l.calls.Wait(); e.starts.Load() != 1 {
 			e.Errorf("the app was started %d times", e.starts.Load())
 		}
 	})
 }
 
-func (l *openLoop) offerAndWait(work time.Duration, perSecond float64, d time.Duration) {
-	l.offer(work, perSecond, d)
-	l.calls.Wait()
+func TestReplacedAppCountsAsARestart(t *testing.T) {
+	forBothStores(t, func(e *entityTest) {
+		a := e.startSDK("a", 1)
+		a.call("Block", "k", "")
+		testkit.Eventually(e, 15*time.Second, "the metric shows the restart", func() bool {
+			var text strings.Builder
+			e.must(a.WriteMetrics(&text))
+			return strings.Contains(text.String(), "meshnode_app_restarts_total 1\n")
+		})
+		e.expect(a.call("Pid", "k", ""), "2")
+	})
 }

@@ -747,3 +747,43 @@
     - file: internal/entities/engine/methods.go
       old: if needsRun {
       new: if needsRun && method.Query {
+
+- name: entity-calls-need-no-slot
+  why: The mailbox already sheds the calls that would be late.
+  package: entity
+  test: TestSpikeKeepsItsGoodputAndEnds
+  reports: the goodput is
+  edits:
+    - file: internal/entities/runtime/kind.go
+      old: "\tinbound.UseQueue(h)\n"
+      new: ""
+
+- name: nested-query-waits-for-a-slot
+  why: All calls of a method should be treated alike.
+  package: entity
+  test: TestNestedQueryPassesWaitingCalls
+  reports: 'got .* after'
+  edits:
+    - file: node/internal/rpcwire/meta.go
+      old: return wire.Nested
+      new: return wire.Ordinary
+
+- name: app-window-has-no-limit
+  why: The slots already limit the calls in an app.
+  package: cmd/meshnode/internal/sidecar
+  test: TestBurstDoesNotDelayTheCallsOfAnotherKind
+  reports: the slowest call
+  edits:
+    - file: internal/traffic/admission/startwindow.go
+      old: '{ return w.size }'
+      new: '{ return w.size + maxLimit }'
+
+- name: busy-app-fails-its-health-check
+  why: An app that cannot answer a health check within a second is not healthy.
+  package: cmd/meshnode/internal/sidecar
+  test: TestSpikeKeepsItsGoodputAndEnds
+  reports: the node was unready
+  edits:
+    - file: cmd/meshnode/internal/sidecar/watch.go
+      old: m.app.responses.Load() != responses
+      new: m.app.responses.Load() < responses
