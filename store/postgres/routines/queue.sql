@@ -11,7 +11,7 @@ CREATE OR REPLACE FUNCTION meshnode.ready_kinds(
   max_kinds bigint,
   OUT kinds bytea[],
   OUT heads bigint[]) -- when the first message of each is ready
-LANGUAGE plpgsql STABLE SET enable_sort = off AS $$
+LANGUAGE plpgsql STABLE SET enable_sort = off SET enable_incremental_sort = off AS $$
 DECLARE
   head record;
   low bytea := start;
