@@ -163,7 +163,7 @@ func (n *Node) wire(seed uint64, hooks *simhook.Hooks) (err error) {
 		Name: cfg.Name, TLS: cfg.TLS != nil, Interceptors: cfg.Interceptors.Server, Admission: adaptive, Spill: cfg.Calls.Spill,
 		Handoffs: &n.handoffs, Invoke: n.Invoke, Budget: n.budget, Codec: codec, Guard: n.guard, Stats: n.stats, Log: n.log,
 		Announce: n.announcer.AddService,
-		Memory: n.memory.Account(membudget.Calls),
+		Memory:   n.memory.Account(membudget.Calls),
 		GatewayLimits: mprpc.Limits{
 			MaxMessage: limits.Transport.MaxBody,
 			MaxCalls:   min(limits.Transport.MaxCalls, mprpc.DefaultMaxCalls),

@@ -49,8 +49,8 @@ type cluster struct {
 	serve func(*node.Node, store.Store)
 	keys  atomic.Int64
 
-	realLimits bool // see simhook.Hooks.StoreRealLimits
-	memory int64 // node.Limits.Memory
+	realLimits bool  // see simhook.Hooks.StoreRealLimits
+	memory     int64 // node.Limits.Memory
 
 	mu     sync.Mutex
 	disks  map[string]*faulty.FS
