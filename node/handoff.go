@@ -84,6 +84,9 @@ type Arrival struct {
 // timeout of Stop discards state. Calls wait meanwhile, and fail without being executed at their
 // deadline. Keyed streams fail with Unavailable.
 //
+// Each call of the service needs a key, or fails with InvalidArgument. Declare methods for any or all
+// nodes, such as one that reports statistics, in another service.
+//
 // Call OnHandoff once for a service, before Start, on all nodes that serve it. A crash loses the
 // state of the node's partitions. docs/how-to/state-handoff.md has the details.
 func (n *Node) OnHandoff(service string, h Handoff) error {

@@ -27,6 +27,10 @@ func Deduplicate(h *rpc.Handler, storeClock func() time.Time) {
 	rpcstate.OfHandler(h).StoreClock = storeClock
 }
 
+// CheckKeyItself declares that h refuses a call without a key if it needs one. Otherwise the node does that for each
+// method of a service that hands off state. Call it before h is registered.
+func CheckKeyItself(h *rpc.Handler) { rpcstate.OfHandler(h).ChecksKey = true }
+
 // Describe returns the Info of work that no caller has sent, such as a workflow's step. key is the
 // result of Info.Key.
 func Describe(info rpc.Info, key string) *rpc.Info {

@@ -9,6 +9,8 @@ type HandlerState struct {
 	Mailbox bool
 	// Queue means that its calls pass through an admission queue, instead of adaptive admission.
 	Queue bool
+	// ChecksKey means that it decides by itself whether a call needs a key, even if its service hands off state.
+	ChecksKey bool
 	// StoreClock is set if it deduplicates calls by their id. It returns the time on which ids expire.
 	StoreClock func() time.Time
 }

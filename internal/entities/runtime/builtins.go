@@ -5,15 +5,24 @@ import (
 	"errors"
 	"time"
 
+	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// keyChecking registers handlers that need no key, or that check it in Kind.admit.
+type keyChecking struct{ rpc.Registrar }
+
+func (r keyChecking) Register(h *rpc.Handler) error {
+	inbound.CheckKeyItself(h)
+	return r.Registrar.Register(h)
+}
+
 // serveBuiltins registers the methods of entityrpc.Methods. None of them decodes the state.
 func (k *Kind) serveBuiltins() error {
-	registrar := visibility.Hiding(k.node)
+	registrar := visibility.Hiding(keyChecking{k.node})
 	k.builtin.List.Handle(registrar, k.list)
 	k.builtin.Inspect.Handle(registrar, k.maxBody, k.inspect)
 	k.builtin.InspectRows.Handle(registrar, k.maxBody, k.inspectRows)

@@ -179,6 +179,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 		return reply, visibility.Hide(err)
 	}}
 	inbound.UseQueue(h)
+	inbound.CheckKeyItself(h)
 	if !m.Query {
 		inbound.UseMailboxes(h)
 	}

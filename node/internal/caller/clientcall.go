@@ -99,6 +99,11 @@ func (cc *clientCall) run(ctx context.Context) error {
 	if err := rpcwire.CheckMetadata(call); err != nil {
 		return err
 	}
+	if call.Dest.Kind != rpc.ToKey && c.server != nil { // covers local calls, and lets Notify report it
+		if refused := c.server.RefuseKeyless(call.Spec); refused != nil {
+			return refused
+		}
+	}
 	c.budget.Deposit(cc.began)
 	err := cc.deliver(ctx)
 	if err != nil {

@@ -43,6 +43,28 @@ func (s *Server) EnterNested(ctx context.Context, v *routing.View, service uint6
 	return ok
 }
 
+// RefuseKeyless returns the error for a call without a key, or nil if the method allows that. In a service that hands
+// off state, such a call would pass no gate, and change state that this node does not own or is exporting.
+func (s *Server) RefuseKeyless(spec *rpc.Spec) *rpc.Error {
+	if s.cfg.Handoffs.Of(spec.ServiceID()) == nil {
+		return nil
+	}
+	if h := s.handlers.find(spec.Name()); h == nil || h.ChecksKey {
+		return nil
+	}
+	return rpc.Errorf(rpc.InvalidArgument, "%s needs a key, because the state of the service %s moves with its keys; "+
+		"call it with a key (rpc.Key), or declare it in another service if it is meant for any or all nodes", spec.Name(), spec.Service())
+}
+
+// admitKeyless is RefuseKeyless for a call from a peer. It rejects the call if it returns false.
+func (s *Server) admitKeyless(in *transport.Incoming, h *handler) bool {
+	refused := s.RefuseKeyless(h.Spec)
+	if refused != nil {
+		_ = in.Reply(uint64(refused.Code), s.refusal(s.router.View(), "%s", refused.Message), nil)
+	}
+	return refused == nil
+}
+
 // MayTakeOver reports whether this node may serve calls of a service for an unreachable owner.
 func (s *Server) MayTakeOver(service uint64) bool {
 	h := s.cfg.Handoffs.Of(service)

@@ -140,7 +140,7 @@ func (s *Server) admit(in *transport.Incoming, h *handler, key *Key) bool {
 		return false
 	}
 	if in.Meta.Partition == wire.NoPartition {
-		return true
+		return s.admitKeyless(in, h)
 	}
 	if refusal := s.validateKey(in.Meta); refusal != nil {
 		_ = in.Reply(uint64(rpc.InvalidArgument), refusal, nil)
