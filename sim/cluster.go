@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/pprof"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -127,9 +128,16 @@ func (c *Cluster) Start(ctx context.Context) error {
 	return nil
 }
 
-// Add adds a node, starts it and returns its index. It does not wait until the node is ready.
+// Add adds a node, starts it and returns its index. It does not wait until the node is ready; see AwaitReady.
+// If no other node is running, there is no cluster to join: the error wraps ErrDown, and the new node stays down.
 func (c *Cluster) Add() (int, error) {
 	m := c.add()
+	c.mu.Lock()
+	anyRunning := slices.ContainsFunc(c.members, func(other *Member) bool { return other.node != nil })
+	c.mu.Unlock()
+	if !anyRunning {
+		return m.Index, fmt.Errorf("sim: %s has no node to join through; boot one first: %w", m.Name, ErrDown)
+	}
 	return m.Index, c.Boot(m.Index)
 }
 
@@ -254,19 +262,29 @@ func (c *Cluster) hooks(m *Member) *simhook.Hooks {
 }
 
 // seedsLocked returns the seeds of m's new process: up to Config.Seeds addresses of other nodes,
-// node 0 and then the first that were ever booted. Node 0's first process bootstraps and has none.
+// node 0 and then the first that were ever booted. Each of them that is down gets a running node as a
+// substitute, at the end of the list. Node 0's first process bootstraps and has none.
 func (c *Cluster) seedsLocked(m *Member) []string {
 	if m.Index == 0 && m.process == 1 {
 		return nil
 	}
 	var seeds []string
+	down := 0
 	for _, other := range c.members {
-		if len(seeds) == c.cfg.Seeds {
-			break
+		everBooted := other.Index == 0 || other.process > 0
+		switch {
+		case other == m || !everBooted:
+			continue
+		case len(seeds) < c.cfg.Seeds:
+			if other.node == nil {
+				down++
+			}
+		case down > 0 && other.node != nil:
+			down--
+		default:
+			continue
 		}
-		if other != m && (other.Index == 0 || other.process > 0) {
-			seeds = append(seeds, hostPort(other.host.Addr()))
-		}
+		seeds = append(seeds, hostPort(other.host.Addr()))
 	}
 	return seeds
 }

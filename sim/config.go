@@ -37,7 +37,8 @@ type Config struct {
 	// Stagger is the time between the starts of two nodes. 0: 20 ms; negative: all nodes
 	// start at once.
 	Stagger time.Duration
-	// Seeds limits a node's seeds, which are the first other nodes that were started. 0: three.
+	// Seeds limits a node's seeds, which are the first other nodes that were started. For each of them that is down
+	// when the node starts, it also gets a running node. 0: three.
 	Seeds int
 	// Setup registers the handlers of a node. It is called before each start of the node, also
 	// after a restart. i is the node's index. If Setup panics, that start fails with an error. May

@@ -234,3 +234,27 @@ func TestStoppedTimerIsNoLeak(t *testing.T) {
 		}
 	})
 }
+
+func TestNodesJoinAfterTheSeedsAreGone(t *testing.T) {
+	sim.Test(t, local(5), func(t *testing.T, c *sim.Cluster) {
+		for i := range 3 {
+			if err := c.Stop(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		added, err := c.Add()
+		if err := errors.Join(err, c.RestartElsewhere(4), c.Restart(0)); err != nil {
+			t.Fatal(err)
+		}
+		c.MustConverge(t, time.Minute)
+		if names := c.Node(added).Members().Names(); len(names) != 4 {
+			t.Errorf("the members are %v", names)
+		}
+		for i := range c.Len() {
+			c.Crash(i)
+		}
+		if _, err := c.Add(); !errors.Is(err, sim.ErrDown) {
+			t.Errorf("without a running node: %v", err)
+		}
+	})
+}

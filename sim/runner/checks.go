@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/sim"
 	"github.com/meshnode/meshnode/sim/scenario"
 )
 
@@ -172,11 +174,17 @@ func (r *run) startUnreachable(ctx context.Context, ev *scenario.Event) {
 	})
 }
 
+// defaultSeeds is the default of Scenario.Seeds.
+const defaultSeeds = 3
+
 // seedName is the DNS name that all nodes use as their seed with scenario.JoinName.
 const seedName = "mesh.internal"
 
 // seeds sets the seeds of a node that is about to start, as Scenario.Join says.
 func (r *run) seeds(i int, cfg *node.Config) {
+	if configured := cmp.Or(r.scenario.Seeds, defaultSeeds); i < r.scenario.Nodes && len(cfg.Seeds) > configured {
+		cfg.Seeds = cfg.Seeds[:configured] // without substitutes, so that a scenario can test the loss of the seeds
+	}
 	switch {
 	case r.scenario.Join == scenario.JoinFirst && i == 0:
 		cfg.Seeds = nil
@@ -188,6 +196,17 @@ func (r *run) seeds(i int, cfg *node.Config) {
 		r.cluster.SetDNS(seedName, time.Millisecond, all...)
 		cfg.Seeds = []string{seedName + ":7101"}
 		cfg.Join.Bootstrap = false
+	}
+}
+
+// addNode starts a new node, even if it has to wait for the others to restart.
+func (r *run) addNode() {
+	i, err := r.cluster.Add()
+	if errors.Is(err, sim.ErrDown) {
+		err = r.cluster.Boot(i)
+	}
+	if err != nil {
+		r.check.fail(invAlive, "a new node cannot start: %v", err)
 	}
 }
 

@@ -97,9 +97,7 @@ func (r *run) apply(ev *scenario.Event) (undo func()) {
 	case "stop":
 		return r.stopNodes(ev)
 	case "add":
-		if _, err := r.cluster.Add(); err != nil {
-			r.check.fail(invAlive, "a new node cannot start: %v", err)
-		}
+		r.addNode()
 	case "impostor":
 		each(r.startDuplicate)
 	case "isolate":

@@ -114,7 +114,7 @@ func (r *run) config() sim.Config {
 	s.Link.Apply(&link)
 	return sim.Config{
 		Nodes: s.Nodes + s.Workload.Clients, Seed: s.Seed, Profile: s.Profile, Link: link, Zones: s.Zones,
-		Table: router.Params{Partitions: s.Partitions}, Stagger: s.Stagger.D(), Seeds: s.Seeds,
+		Table: router.Params{Partitions: s.Partitions}, Stagger: s.Stagger.D(), Seeds: cmp.Or(s.Seeds, defaultSeeds),
 		Setup: r.work.serve, Logger: r.opts.Logger, Trace: r.trace.network,
 		Node: func(i int, cfg *node.Config) {
 			cfg.Observer = r.isClient(i)

@@ -33,7 +33,8 @@ type Scenario struct {
 	Partitions uint32 `yaml:"partitions,omitempty"`
 	// Stagger is the time between the starts of two nodes. 0 means 20 ms.
 	Stagger Duration `yaml:"stagger,omitempty"`
-	// Seeds is how many of the first nodes each node knows as seeds. 0 means 3.
+	// Seeds is how many of the first nodes each node knows as seeds. A node that is added later also
+	// gets a running node for each of them that is down. 0 means 3.
 	Seeds int `yaml:"seeds,omitempty"`
 	// Join is how nodes find each other. By default, each node knows the addresses of the first
 	// nodes, except its own. With "first", the first node never has any seeds. With "name", all
