@@ -40,6 +40,11 @@ type Report struct {
 	// Timed partitions have a LogTime, and this is its mean.
 	Timed   int     `json:"timed"`
 	LogTime float64 `json:"time"`
+	// LogTimeDeviation is the standard deviation of their LogTime.
+	LogTimeDeviation float64 `json:"deviation"`
+	// Shedding partitions had calls rejected. Shed is the mean fraction of such calls, over all partitions with calls.
+	Shedding int     `json:"shedding"`
+	Shed     float64 `json:"shed"`
 }
 
 // Plausible reports whether all numbers are in range, and the named member owns what it reports on.
@@ -48,20 +53,29 @@ func (r *Report) Plausible(table *router.Table, member string) bool {
 	plausible := func(u Usage) bool {
 		return within(u.Calls, 1e8) && within(u.LogTime, 40) && within(u.Bytes, 1e15) && u.Samples >= 0
 	}
-	return len(r.Listed) <= 2*maxListed+placement.MaxEntries && plausible(r.Rest) && within(r.LogTime, 40) &&
-		within(float64(r.Timed), float64(table.Params().Partitions)) && (r.Rest.Calls == 0 || len(table.Owned(member)) > len(r.Listed)) &&
+	partitions := float64(table.Params().Partitions)
+	paceIsPlausible := within(r.LogTimeDeviation, 40) && within(r.Shed, 1) && within(float64(r.Shedding), partitions)
+	return paceIsPlausible && len(r.Listed) <= 2*maxListed+placement.MaxEntries && plausible(r.Rest) && within(r.LogTime, 40) &&
+		within(float64(r.Timed), partitions) && (r.Rest.Calls == 0 || len(table.Owned(member)) > len(r.Listed)) &&
 		!slices.ContainsFunc(r.Listed, func(u Usage) bool { return !plausible(u) || table.Owner(u.Partition) != member })
 }
 
 // busy reports whether the load is worth balancing: 10 calls a second, or a handler that runs a tenth of the time.
 func (r *Report) busy() bool {
 	calls := r.Rest.Calls
-	nanos := r.Rest.Calls * math.Exp(r.LogTime)
 	for _, u := range r.Listed {
 		calls += u.Calls
+	}
+	return calls >= 10 || r.handlerSeconds() >= 0.1
+}
+
+// handlerSeconds returns the time in handlers per second.
+func (r *Report) handlerSeconds() float64 {
+	nanos := r.Rest.Calls * math.Exp(r.LogTime)
+	for _, u := range r.Listed {
 		nanos += u.Calls * math.Exp(u.LogTime)
 	}
-	return calls >= 10 || nanos >= 1e8
+	return nanos / float64(time.Second)
 }
 
 // Meter counts the sampled calls of one service by partition, for one window. Times are durations since
@@ -97,6 +111,30 @@ func (m *Meter) Add(now time.Duration, partition uint32, took time.Duration, wei
 	m.cells[partition] = c
 }
 
+// summarizePace sets the fields of r that describe the member rather than its keys. Each partition counts once,
+// however busy it is.
+func (m *Meter) summarizePace(r *Report, owned []Usage) {
+	called := 0
+	squares := 0.0 // of the deviations from the mean, by Welford's method
+	for _, u := range owned {
+		c := m.cells[u.Partition]
+		if c.samples > 0 {
+			called++
+			r.Shed += (float64(c.samples-c.timed)/float64(c.samples) - r.Shed) / float64(called)
+		}
+		if c.timed < c.samples {
+			r.Shedding++
+		}
+		if c.timed > 0 {
+			r.Timed++
+			deviation := u.LogTime - r.LogTime
+			r.LogTime += deviation / float64(r.Timed)
+			squares += deviation * (u.LogTime - r.LogTime)
+		}
+	}
+	r.LogTimeDeviation = math.Sqrt(max(squares, 0) / float64(max(r.Timed-1, 1)))
+}
+
 // Report summarizes the partitions that the named member owns. bytes has the sizes of their in-memory states.
 func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, bytes map[uint32]int) Report {
 	r := Report{Table: table.Fingerprint()}
@@ -110,11 +148,10 @@ func (m *Meter) Report(table *router.Table, member string, plan placement.Plan, 
 		u := Usage{Partition: p, Calls: calls / m.window.Seconds(), Samples: c.samples, Bytes: float64(max(bytes[p], 0))}
 		if c.timed > 0 {
 			u.LogTime = c.logTimes / float64(c.timed)
-			r.Timed++
-			r.LogTime += (u.LogTime - r.LogTime) / float64(r.Timed)
 		}
 		all = append(all, u)
 	}
+	m.summarizePace(&r, all)
 	busy := func(u Usage) float64 { return u.Calls * math.Exp(cmp.Or(u.LogTime, r.LogTime)) }
 	slices.SortStableFunc(all, func(a, b Usage) int { return cmp.Compare(busy(b), busy(a)) })
 	overridden := plan.Router(nil, 0).Overrides

@@ -16,6 +16,7 @@ type model struct {
 	byName     map[string]*member
 	partitions []partition
 	listed     []*partition // those that a report has listed, the heaviest first
+	speeds map[string]speed // of the slow members
 	shares     float64      // of all members; unlike their loads, a saturated hot partition does not inflate it
 }
 
@@ -24,6 +25,8 @@ type member struct {
 	canary   bool
 	reported bool
 	busy     bool // see Report.busy
+	capacity float64 // its weight times its speed
+	tooSlow bool // for its present load
 	load     float64
 	noise    float64 // the standard error of the measured load
 	share    float64 // the load that it should have; 0 without a report
@@ -38,11 +41,15 @@ type partition struct {
 }
 
 func newModel(in *Input) *model {
-	m := &model{byName: map[string]*member{}, partitions: make([]partition, in.Table.Params().Partitions)}
+	m := &model{byName: map[string]*member{}, speeds: map[string]speed{}, partitions: make([]partition, in.Table.Params().Partitions)}
 	usual := usualTime(in.Reports)
 	for _, one := range in.Table.Members() {
 		r, reported := in.Reports[one.Name]
 		owner := &member{Member: one, canary: slices.Contains(in.Canaries, one.Name), reported: reported, busy: r.busy()}
+		owner.capacity = one.Weight
+		if s, slow := in.History.speeds[one.Name]; slow && !reported {
+			m.speeds[one.Name] = s
+		}
 		m.members = append(m.members, owner)
 		m.byName[one.Name] = owner
 		owned := in.Table.Owned(one.Name)
@@ -64,8 +71,10 @@ func newModel(in *Input) *model {
 		p.owner.load += p.load
 	}
 	slices.SortStableFunc(m.listed, func(a, b *partition) int { return cmp.Compare(b.load, a.load) })
-	m.divide(false)
-	m.divide(true)
+	for _, canary := range []bool{false, true} {
+		m.estimateSpeeds(in, canary)
+		m.divide(canary)
+	}
 	return m
 }
 
@@ -77,11 +86,7 @@ func usualTime(reports map[string]Report) float64 {
 			times = append(times, r.LogTime)
 		}
 	}
-	slices.Sort(times)
-	if len(times) == 0 {
-		return 0
-	}
-	return times[(len(times)-1)/2]
+	return lowerMedian(times)
 }
 
 // relativeCost returns how many typical calls one call to a partition is worth. Handler time includes
@@ -102,26 +107,26 @@ func relativeCost(u Usage, r *Report, usual float64) float64 {
 }
 
 // divide sets the shares on one side of the rollout. Each hot partition uses up one member, the largest first,
-// and the other members divide the remaining load by weight.
+// and the other members divide the remaining load by capacity.
 func (m *model) divide(canary bool) {
 	side := slices.DeleteFunc(slices.Clone(m.members), func(one *member) bool { return one.canary != canary || !one.reported })
-	slices.SortStableFunc(side, func(a, b *member) int { return cmp.Compare(b.Weight, a.Weight) })
-	var load, weight float64
+	slices.SortStableFunc(side, func(a, b *member) int { return cmp.Compare(b.capacity, a.capacity) })
+	var load, capacity float64
 	for _, one := range side {
 		load += one.load
-		weight += one.Weight
+		capacity += one.capacity
 	}
 	free := side
 	for _, p := range m.listed {
-		if p.owner.canary == canary && len(free) > 1 && p.samples >= minMoveSamples && p.load > load/weight*free[0].Weight {
+		if p.owner.canary == canary && len(free) > 1 && p.samples >= minMoveSamples && p.load > load/capacity*free[0].capacity {
 			p.hot = true
 			load -= p.load
-			weight -= free[0].Weight
+			capacity -= free[0].capacity
 			free = free[1:]
 		}
 	}
 	for _, one := range side {
-		one.share = max(load, 0) / weight * one.Weight
+		one.share = max(load, 0) / capacity * one.capacity
 		m.shares += one.share
 	}
 }
@@ -139,26 +144,26 @@ func (m *model) hotLoad(owner *member) float64 {
 	return 0
 }
 
-// utilization returns the load per weight that a member would have with extra load.
-func (m *member) utilization(extra float64) float64 { return (m.load + extra) / m.Weight }
+// utilization returns the load per capacity that a member would have with extra load.
+func (m *member) utilization(extra float64) float64 { return (m.load + extra) / m.capacity }
 
 // negligible returns a load that is not worth a move. It exceeds the rounding error of the member's load.
 func (m *member) negligible() float64 { return max(minGain*m.share, 1e-9*m.load) }
 
-// relativeLoads returns the load of each member that has reported, relative to the mean for its weight.
+// relativeLoads returns the load of each member that has reported, relative to the mean for its capacity.
 func (m *model) relativeLoads() map[string]float64 {
 	loads := map[string]float64{}
-	weight := 0.0
+	capacity := 0.0
 	total := 0.0
 	for _, one := range m.members {
 		if one.reported {
-			weight += one.Weight
+			capacity += one.capacity
 			total += one.load
 		}
 	}
 	for _, one := range m.members {
 		if one.reported {
-			loads[one.Name] = max(one.load, 0) / cmp.Or(total, 1) * weight / one.Weight
+			loads[one.Name] = max(one.load, 0) / cmp.Or(total, 1) * capacity / one.capacity
 		}
 	}
 	return loads

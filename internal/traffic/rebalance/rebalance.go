@@ -1,6 +1,7 @@
 // Package rebalance evens out the load of a service. Each member measures its partitions with a Meter, and
 // Next, a pure function, turns their reports into the next plan. It moves the few busy partitions with
-// overrides, and the many quiet ones by lowering a member's weight.
+// overrides, and the many quiet ones by lowering a member's weight. A member that is slower than the others gets a
+// smaller share; see speed.go.
 package rebalance
 
 import (
@@ -62,6 +63,7 @@ type History struct {
 	cooldown map[uint32]int // by partition, the rounds until it may move again
 	unneeded map[any]int    // by partition or member name, for how many rounds its entry has not been needed
 	flaps    flapDamping
+	speeds map[string]speed // of the slow members
 }
 
 // Decision is the result of a round.
@@ -71,7 +73,7 @@ type Decision struct {
 	Moved   int            `json:"moved"` // partitions
 	Bytes   int64          `json:"bytes"` // of in-memory state in them
 	// Before and After are the measured and the expected load of each member that has reported. 1 is the
-	// mean for its weight.
+	// mean for its weight and speed.
 	Before map[string]float64 `json:"before"`
 	After  map[string]float64 `json:"after"`
 	// Hot are the partitions that alone exceed a member's share.
@@ -96,6 +98,7 @@ func Next(in Input) (Decision, History) {
 		model: newModel(&in), in: &in, weights: map[string]int{}, overrides: map[uint32]placement.Override{},
 		history: History{cooldown: map[uint32]int{}, unneeded: map[any]int{}, flaps: in.History.flaps.nextRound()},
 	}
+	r.history.speeds = r.speeds
 	maps.Copy(r.weights, in.Plan.Weights)
 	for _, o := range in.Plan.Overrides {
 		r.overrides[o.Partition] = o
@@ -145,7 +148,10 @@ func (r *round) overrideOf(p *partition) placement.Override {
 // exceeds reports whether a member's load is above a threshold by that many standard errors, and moves could
 // lower it. They cannot if nearly all of it is one hot partition, and no member is larger.
 func (r *round) exceeds(m *member, threshold, stdErrors float64) bool {
-	larger := func(o *member) bool { return o.Weight > m.Weight && r.mayReceive(o, m) }
+	larger := func(o *member) bool { return o.capacity > m.capacity && r.mayReceive(o, m) }
+	if m.tooSlow { // which does not depend on how well its calls were counted
+		stdErrors = 0
+	}
 	overloaded := m.busy && m.load-stdErrors*m.noise > threshold*m.share
 	return overloaded && (m.load-r.hotLoad(m) > m.negligible() || slices.ContainsFunc(r.members, larger))
 }
@@ -216,7 +222,7 @@ func (r *round) destination(p *partition, heaviest bool) *member {
 		if hasRoom && to.Zone == from.Zone && (near == nil || to.utilization(p.load) < near.utilization(p.load)) {
 			near = to
 		}
-		makesRoom := p.load > pinAbove*from.share && (!heaviest || to.Weight > from.Weight) && to.utilization(p.load)*startAbove < from.utilization(0)
+		makesRoom := p.load > pinAbove*from.share && (!heaviest || to.capacity > from.capacity) && to.utilization(p.load)*startAbove < from.utilization(0)
 		if (hasRoom || makesRoom) && (anywhere == nil || to.utilization(p.load) < anywhere.utilization(p.load)) {
 			anywhere = to
 		}

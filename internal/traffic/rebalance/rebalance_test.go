@@ -23,6 +23,7 @@ type cluster struct {
 	bytes map[uint32]int
 	took  func(partition uint32, load float64) float64 // in ms; load is the owner's, relative to the mean
 	burst func(at time.Duration) uint32                // the partition that gets every third call
+	limits map[string]float64 // by member, the load above which it sheds calls
 	lie   func(reports map[string]Report)
 }
 
@@ -72,7 +73,11 @@ func (c *cluster) measure() {
 		if c.burst != nil && i%3 == 0 {
 			p = c.burst(at)
 		}
-		meter.Add(at, p, time.Duration(1e6*c.took(p, loads[c.Table.Owner(p)])*c.rand.ExpFloat64()), 1)
+		took := time.Duration(1e6 * c.took(p, loads[c.Table.Owner(p)]) * c.rand.ExpFloat64())
+		if limit, limited := c.limits[c.Table.Owner(p)]; limited && c.rand.Float64()*loads[c.Table.Owner(p)] > limit {
+			took = Shed
+		}
+		meter.Add(at, p, took, 1)
 	}
 	c.Reports = map[string]Report{}
 	for _, m := range c.Table.Members() {
@@ -266,6 +271,8 @@ func TestImplausibleReports(t *testing.T) {
 		{Rest: Usage{Bytes: math.Inf(1)}},
 		{LogTime: 1e3},
 		{Timed: -1},
+		{Shed: 2},
+		{LogTimeDeviation: math.NaN()},
 		{Listed: []Usage{{Partition: 1 << 30}}},
 		{Listed: []Usage{{Partition: c.Table.Owned("n1")[0]}}},
 	} {
