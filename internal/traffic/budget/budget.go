@@ -1,4 +1,5 @@
 // Package budget limits how much load retries may add. It is a token bucket: each call deposits a
+// fraction of a token, and each retry withdraws a whole one.
 //
 // The idea comes from Finagle's RetryBudget. Retries may add a fixed share of the calls to the
 // load, however many calls fail. A small constant rate comes on top, so that a node with few calls
@@ -72,11 +73,19 @@ func (b *Budget) Deposit(now time.Duration) {
 
 // Withdraw takes the token for one retry and reports whether there was one. It uses tokens from
 // calls first, the oldest ones before the others.
-func (b *Budget) Withdraw(now time.Duration) bool {
+func (b *Budget) Withdraw(now time.Duration) bool { return b.withdraw(now, 0) }
+
+// WithdrawSpare is Withdraw for an attempt that only saves time, such as a hedge. It leaves half of the initial
+// tokens for retries, without which calls would fail.
+func (b *Budget) WithdrawSpare(now time.Duration) bool {
+	return b.withdraw(now, Rate*Saved.Seconds()/2)
+}
+
+func (b *Budget) withdraw(now time.Duration, keep float64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.advanceLocked(now)
-	if b.leftLocked() < 1 {
+	if b.leftLocked() < keep+1 {
 		return false
 	}
 	need := 1.0

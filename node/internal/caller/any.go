@@ -9,6 +9,7 @@ import (
 	"github.com/meshnode/meshnode/internal/traffic/balance"
 	"github.com/meshnode/meshnode/internal/traffic/outlier"
 	"github.com/meshnode/meshnode/node/internal/routing"
+	"github.com/meshnode/meshnode/node/internal/rpcwire"
 	"github.com/meshnode/meshnode/node/internal/server"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport"
@@ -94,7 +95,7 @@ func (cc *clientCall) toSelf(ctx context.Context, node *balance.Node) (outcome, 
 	start := cc.caller.router.Now()
 	f, err := cc.local(ctx, server.Key{})
 	now := cc.caller.router.Now()
-	node.End(now, now-start, isFailure(err))
+	node.End(now, now-start, isFailure(err) || isOverload(err))
 	return f, err
 }
 
@@ -167,6 +168,12 @@ func isFailure(err error) bool {
 	return code == rpc.Unavailable || code == rpc.DeadlineExceeded
 }
 
+// isOverload reports whether err is a rejection with a retry delay. Without a delay, it may be the caller's quota.
+func isOverload(err error) bool {
+	e, ok := err.(*rpc.Error)
+	return ok && e.Code == rpc.ResourceExhausted && e.RetryAfter > 0
+}
+
 // recordOutcome updates the peer's load and health with an attempt that began at Router.Now start.
 func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *transport.Reply, err error) {
 	now := cc.caller.router.Now()
@@ -182,14 +189,19 @@ func (cc *clientCall) recordOutcome(t *attempt, start time.Duration, reply *tran
 		}
 	}
 	failed := code == rpc.Unavailable || code == rpc.DeadlineExceeded
+	// A refusal is quick. As a latency, it would attract calls to the overloaded peer, and make the others outliers.
+	overloaded := code == rpc.ResourceExhausted && isOverload(rpcwire.ErrorOf(reply))
 	switch {
 	case !t.counted:
 	case keyed: // keyed latency depends on the keys, so it must not affect balancing
 		t.peer.Load.Done()
 	default:
-		t.peer.Load.End(now, now-start, failed)
+		t.peer.Load.End(now, now-start, failed || overloaded)
 	}
 	took := now - start
+	if overloaded {
+		took = outlier.Untimed
+	}
 	if keyed { // its handler may wait on purpose until the deadline, as a workflow's Result does
 		failed = code == rpc.Unavailable
 		took = outlier.Untimed

@@ -51,6 +51,9 @@ func (cc *clientCall) hedgeDelay() time.Duration {
 	if cc.hedge != nil && cc.hedge.first == cc { // this is the first of the two attempts
 		return 0
 	}
+	if cc.answer != nil && cc.answer.Code == rpc.ResourceExhausted { // the retry is load enough
+		return 0
+	}
 	if after != rpc.HedgeP95 {
 		return after
 	}
@@ -195,7 +198,8 @@ func (cc *clientCall) sendHedge(ctx context.Context) error {
 }
 
 func (cc *clientCall) chargeHedge() bool {
-	if cc.caller.askBudget() == denied {
+	if !cc.caller.budget.WithdrawSpare(cc.caller.router.Now()) {
+		cc.caller.stats.Add(stats.BudgetExhausted)
 		return false
 	}
 	cc.caller.stats.Add(stats.Hedges)

@@ -151,7 +151,8 @@ func (cc *clientCall) retryErrors(ctx context.Context, err error) error {
 		if do == finish {
 			return err
 		}
-		wait := e.after + cc.caller.jitter(backoff)
+		// Calls that were refused together must not return together, however long the delay is.
+		wait := e.after + cc.caller.jitter(max(backoff, e.after/2))
 		if wait >= time.Until(cc.deadline) {
 			return err
 		}
