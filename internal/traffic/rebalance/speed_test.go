@@ -45,7 +45,7 @@ func TestSlowMemberLosesLoadUntilItRecovers(t *testing.T) {
 			c.slowDown(5)
 			c.run(5)
 			c.wantLoad(0.1, 0.3)
-			c.run(speedMemory + 10) // it regains what it has lost because of its queue
+			c.run(testkit.Size(speedMemory+10, 4*speedMemory)) // it regains what it has lost because of its queue
 			c.wantLoad(0.1, 0.3)
 			c.wantStill(speedMemory + 5)
 			c.slowDown(1)
