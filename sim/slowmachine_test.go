@@ -95,7 +95,7 @@ func checkRelief(t *testing.T, c *sim.Cluster) {
 			changes++
 		}
 	}
-	if changes > testkit.Size(1, 6) { // it may regain what it has lost while calls were queueing
+	if changes > testkit.Size(1, 6) { // few calls reach it, so the measurements are noisy
 		t.Errorf("its partitions have changed %d more times", changes)
 	}
 }

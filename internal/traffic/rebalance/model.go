@@ -15,18 +15,18 @@ type model struct {
 	members    []*member // by name
 	byName     map[string]*member
 	partitions []partition
-	listed     []*partition // those that a report has listed, the heaviest first
-	speeds map[string]speed // of the slow members
-	shares     float64      // of all members; unlike their loads, a saturated hot partition does not inflate it
+	listed     []*partition     // those that a report has listed, the heaviest first
+	speeds     map[string]speed // of the slow members
+	shares     float64          // of all members; unlike their loads, a saturated hot partition does not inflate it
 }
 
 type member struct {
 	router.Member
 	canary   bool
 	reported bool
-	busy     bool // see Report.busy
+	busy     bool    // see Report.busy
 	capacity float64 // its weight times its speed
-	tooSlow bool // for its present load
+	tooSlow  bool    // for its present load
 	load     float64
 	noise    float64 // the standard error of the measured load
 	share    float64 // the load that it should have; 0 without a report

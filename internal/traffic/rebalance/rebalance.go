@@ -63,7 +63,7 @@ type History struct {
 	cooldown map[uint32]int // by partition, the rounds until it may move again
 	unneeded map[any]int    // by partition or member name, for how many rounds its entry has not been needed
 	flaps    flapDamping
-	speeds map[string]speed // of the slow members
+	speeds   map[string]speed // of the slow members
 }
 
 // Decision is the result of a round.

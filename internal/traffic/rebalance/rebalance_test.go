@@ -16,15 +16,15 @@ import (
 // cluster feeds random calls through meters and rounds.
 type cluster struct {
 	Input
-	t     *testing.T
-	rand  *rand.Rand
-	rates []float64 // by partition, its part of the calls
-	calls int       // per member and round
-	bytes map[uint32]int
-	took  func(partition uint32, load float64) float64 // in ms; load is the owner's, relative to the mean
-	burst func(at time.Duration) uint32                // the partition that gets every third call
-	limits map[string]float64 // by member, the load above which it sheds calls
-	lie   func(reports map[string]Report)
+	t      *testing.T
+	rand   *rand.Rand
+	rates  []float64 // by partition, its part of the calls
+	calls  int       // per member and round
+	bytes  map[uint32]int
+	took   func(partition uint32, load float64) float64 // in ms; load is the owner's, relative to the mean
+	burst  func(at time.Duration) uint32                // the partition that gets every third call
+	limits map[string]float64                           // by member, the load above which it sheds calls
+	lie    func(reports map[string]Report)
 }
 
 func newCluster(t *testing.T, size int, skew float64, edit ...func(int, *router.Member)) *cluster {

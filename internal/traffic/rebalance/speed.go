@@ -16,6 +16,8 @@ const (
 	slowAbove     = 2.5
 	shedAbove     = 0.03
 	shedVersusAll = 3
+	// A member regains no load while its calls take this many times longer than usual.
+	recoveredBelow = 1.5
 	// A member whose calls take this fraction of the usual time has room to spare.
 	fastBelow = 0.5
 	// minVotes is how many partitions must agree. With fewer, an expensive one would look like a slow machine.
@@ -67,11 +69,10 @@ func (s speed) next(p pace) (_ speed, relieve bool) {
 		target = max(trialStep*p.load, minSpeed)
 	}
 
-	stillSlow := p.time > slowAbove/speedTolerance && 1/p.time < s.factor*speedTolerance*speedTolerance
 	switch {
 	case target < 1:
 		return speed{factor: min(target, s.factor)}, true
-	case stillSlow:
+	case p.time > recoveredBelow:
 		return speed{factor: s.factor}, false
 	case s.unconfirmed >= speedMemory || p.time < fastBelow:
 		s.factor = min(s.factor*speedTolerance, 1)
@@ -92,17 +93,18 @@ func (m *model) estimateSpeeds(in *Input, canary bool) {
 			logTimes = append(logTimes, r.LogTime)
 		}
 	}
-	if len(side) == 0 {
-		return
-	}
-	slices.Sort(loads)
-	usualLoad := loads[len(loads)/2] // the upper median: of two members, the fast one has more load
+	usualLoad := lowerMedian(loads)
 	usualLogTime := lowerMedian(logTimes)
 	usualShed := lowerMedian(sheds)
 
 	for _, one := range side {
 		r := in.Reports[one.Name]
-		p := pace{load: one.load / one.Weight / cmp.Or(usualLoad, 1), time: 1}
+		load := one.load / one.Weight
+		reference := usualLoad
+		if len(side) == 2 && load == usualLoad { // it would be compared with itself
+			reference = slices.Max(loads)
+		}
+		p := pace{load: load / cmp.Or(reference, 1), time: 1}
 		p.sheds = r.Shedding >= minVotes && r.Shed > shedAbove+shedVersusAll*usualShed
 		p.busy = r.handlerSeconds() >= minHandlerSeconds
 		if r.Timed >= minVotes {

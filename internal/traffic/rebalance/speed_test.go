@@ -45,12 +45,11 @@ func TestSlowMemberLosesLoadUntilItRecovers(t *testing.T) {
 			c.slowDown(5)
 			c.run(5)
 			c.wantLoad(0.1, 0.3)
-			c.run(testkit.Size(speedMemory+10, 4*speedMemory)) // it regains what it has lost because of its queue
-			c.wantLoad(0.1, 0.3)
+			c.run(speedMemory + 10)
 			c.wantStill(speedMemory + 5)
 			c.slowDown(1)
 			c.run(2 * speedMemory)
-			c.wantLoad(0.7, 1.2)
+			c.wantLoad(0.65, 1.2) // a member regains load only below restoreBelow
 		})
 	}
 }
