@@ -47,7 +47,7 @@ import (
 // Protocol is the version of everything that members must agree on above the framing: gossip
 // metadata, key hashing, ownership tables and the methods that members call on each other. Nodes
 // with different versions refuse to join each other. Clients are not affected.
-const Protocol = 9
+const Protocol = 10
 
 // Node is one member of the mesh. Create it with New, register handlers, and start it with Start or
 // Run. All methods are safe for concurrent use.

@@ -180,7 +180,7 @@ func TestDistantNodesServeDurableEntities(t *testing.T) {
 		sim.TestEntities(t, d.config(4), serveWallets, func(t *testing.T, c *sim.Cluster) {
 			d.start(t, c)
 			leader := storeLeader(t, c)
-			useWallets(t, c, testkit.Size(5*time.Second, time.Minute))
+			useWallets(t, c, testkit.Size(5*time.Second, time.Minute), node.DefaultCallTimeout)
 			if got := sumOfCounter(c, "failovers"); got > 0 {
 				t.Errorf("%d failovers", got)
 			}
@@ -192,19 +192,20 @@ func TestDistantNodesServeDurableEntities(t *testing.T) {
 }
 
 // useWallets makes durable calls, transactions and messages, and checks that each has taken effect once.
-func useWallets(t *testing.T, c *sim.Cluster, duration time.Duration, opts ...rpc.CallOption) {
+func useWallets(t *testing.T, c *sim.Cluster, duration, writeTimeout time.Duration) {
 	callSteadily(t, c, duration, func(n *node.Node, i int) (err error) {
-		ctx := t.Context()
+		ctx, cancel := context.WithTimeout(t.Context(), writeTimeout)
+		defer cancel()
 		key := fmt.Sprint(c.Now(), "-", i)
 		switch i % 3 {
 		case 0:
-			_, err = deposit.Call(ctx, n, key, &struct{}{}, opts...)
+			_, err = deposit.Call(ctx, n, key, &struct{}{})
 		case 1:
-			_, err = pay.Call(ctx, n, "payer of "+key, &transfer{To: key}, opts...)
+			_, err = pay.Call(ctx, n, "payer of "+key, &transfer{To: key})
 		case 2:
 			var id string
 			if id, err = deposit.Send(ctx, n, key, &struct{}{}); err == nil {
-				waiting, cancel := context.WithTimeout(ctx, 10*time.Second)
+				waiting, cancel := context.WithTimeout(t.Context(), 2*writeTimeout)
 				defer cancel()
 				_, err = deposit.Await(waiting, n, id)
 			}
@@ -212,7 +213,7 @@ func useWallets(t *testing.T, c *sim.Cluster, duration time.Duration, opts ...rp
 		if err != nil {
 			return err
 		}
-		total, err := balance.Call(ctx, n, key, &struct{}{})
+		total, err := balance.Call(t.Context(), n, key, &struct{}{})
 		if err == nil && *total != 1 {
 			return fmt.Errorf("the balance is %d", *total)
 		}
@@ -240,7 +241,7 @@ func TestTimeoutsFollowASuddenRiseOfLatency(t *testing.T) {
 			time.AfterFunc(rise-c.Now(), func() { d.apply(c) })
 			var takeovers atomic.Int64
 			var durable sync.WaitGroup
-			durable.Go(func() { useWallets(t, c, 7*time.Second, rpc.Timeout(node.DefaultCallTimeout+10*d.roundTrip)) })
+			durable.Go(func() { useWallets(t, c, 7*time.Second, node.DefaultCallTimeout+10*d.roundTrip) })
 			callSteadily(t, c, 7*time.Second, func(n *node.Node, i int) error {
 				undecidable := c.Now() < rise+3*d.roundTrip
 				err := callOwner(t.Context(), plainCall, n, i)
@@ -278,7 +279,7 @@ func TestDeadDistantOwnerFailsOverInProportion(t *testing.T) {
 func TestDistantVotersElectANewLeader(t *testing.T) {
 	d := distance{roundTrip: 300 * time.Millisecond, all: true}
 	sim.TestEntities(t, d.config(3), serveWallets, func(t *testing.T, c *sim.Cluster) {
-		useWallets(t, c, time.Second)
+		useWallets(t, c, time.Second, node.DefaultCallTimeout)
 		leader := storeLeader(t, c)
 		var survivor *node.Node
 		for i := range c.Len() {

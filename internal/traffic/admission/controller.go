@@ -33,8 +33,6 @@ const (
 	// flatElasticity is the elasticity below which the latency counts as independent of the concurrency. It is 0 for
 	// handlers that sleep, and 1 for those that queue.
 	flatElasticity = 0.25
-	// steepElasticity is the elasticity above which a queue explains most of the latency.
-	steepElasticity = 0.6
 	// maxRampPause limits how long the ramp of background work waits for the next completion.
 	maxRampPause = time.Second
 	// minRaise is the least ratio of a raised target to the latency.
@@ -96,6 +94,8 @@ type controller struct {
 
 	// limited means that the ramp has stopped, because the latency showed queueing.
 	limited bool
+	// cpuBusy means that the latest ramp has found no CPU to spare.
+	cpuBusy bool
 	// rampPause is how much longer the ramp of background work waits, because work is completing.
 	rampPause time.Duration
 }
@@ -122,6 +122,7 @@ func (c *controller) rampInterval() time.Duration {
 }
 
 func (c *controller) ramp(spareCPU bool) {
+	c.cpuBusy = !spareCPU
 	switch {
 	case c.rampPause > 0 && !c.optimistic: // observe has better evidence
 		c.rampPause -= c.tuning.rampInterval
@@ -161,6 +162,9 @@ func (c *controller) evaluate(p point, now pressure) {
 	case c.gain >= unsaturatedGain:
 		c.relax(now)
 	case c.optimistic && !c.limited && !p.endangersDeadlines(now):
+	case c.optimistic && !c.isOverloaded(now) && p.safeLatency() > c.target && !p.mostlyLate:
+		c.limited = true
+		c.setSlots(math.Ceil(p.concurrency * max(float64(p.safeLatency())/float64(p.latency), minGain)))
 	case c.gain < 1:
 		c.limited = true
 		c.setSlots(min(float64(c.slots), wanted)) // The round may be from before the latest cut.
@@ -168,6 +172,12 @@ func (c *controller) evaluate(p point, now pressure) {
 		c.limited = true
 		c.setSlots(math.Ceil(wanted))
 	}
+}
+
+// isOverloaded tells an overload from calls that have only become slower, which are just kept within their deadlines.
+// Their concurrency rises with their latency too, but then stays below that generous limit.
+func (c *controller) isOverloaded(now pressure) bool {
+	return now.rejecting || now.waiting > 0 && (c.limited || c.cpuBusy)
 }
 
 // measureTarget lowers the target after a fast round. One that was merely lucky must not count for ever, so a round

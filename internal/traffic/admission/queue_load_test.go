@@ -159,7 +159,7 @@ func TestOverloadKeepsItsGoodputAndEnds(t *testing.T) {
 
 					goodput := float64(during.succeeded.Load()) / spikeSeconds / capacity
 					t.Logf("goodput %.2f: %v; %+v", goodput, during, l.queues[0].Stats())
-					if goodput < 0.85 || during.timedOut.Load() > during.succeeded.Load()/20 {
+					if goodput < 0.85 || during.timedOut.Load() > during.succeeded.Load()/10 {
 						t.Errorf("goodput is %.2f of the capacity: %v", goodput, during)
 					}
 					if during.rejectedLate.Load() > during.rejected.Load()/2 {

@@ -53,7 +53,7 @@ func (r *round) result() point {
 		flat:        math.Abs(elasticity)+margin < flatElasticity,
 	}
 	p.unloaded = scale(p.latency, math.Exp2(2*deviation/math.Sqrt(n))) // plus two standard errors
-	if steady := margin < flatElasticity; steady && elasticity > steepElasticity {
+	if steady := margin < flatElasticity; steady && isProportional(elasticity) {
 		p.unloaded = r.fastest
 	}
 	return p
@@ -93,6 +93,12 @@ type point struct {
 func (p point) endangersDeadlines(now pressure) bool {
 	return scale(p.latency, max(float64(now.running+now.waiting)/p.concurrency, 1)) >= p.budget/dangerDivisor
 }
+
+// safeLatency returns a latency with which work still meets its deadline, also after a wait.
+func (p point) safeLatency() time.Duration { return p.budget * 2 / 5 }
+
+// isProportional reports whether a queue explains an elasticity. A higher one means that the work has become slower.
+func isProportional(elasticity float64) bool { return elasticity > 0.6 && elasticity < 1.5 }
 
 // elasticitySince returns the relative change of the latency, divided by that of the concurrency.
 func (p point) elasticitySince(earlier point) float64 {

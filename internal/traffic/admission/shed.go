@@ -47,7 +47,9 @@ func (q *Queue) patienceLocked(w *Waiter, now time.Duration) time.Duration {
 		return patience
 	}
 	deadline := w.work.Deadline.Sub(q.created)
-	needed := min(2*q.pace.hold(q.Stats().Limit), w.startBy-w.arrived)
+	hold := q.pace.hold(q.Stats().Limit)
+	margin := min(hold, deadline-w.startBy)
+	needed := min(hold+margin, w.startBy-w.arrived)
 	return min(patience, deadline-now-needed)
 }
 

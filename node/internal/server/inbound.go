@@ -225,6 +225,15 @@ func (t *handlerTimer) begin(s *Server, h *handler, info *rpc.Info) {
 
 // stop records the latency and counts the call by status code and by key.
 func (t *handlerTimer) stop(e *rpc.Error) {
+	state := rpcstate.OfInfo(t.info)
+	if state.Origin == wire.Background {
+		if state.Shed {
+			return // The message only goes back to the store.
+		}
+		t.start += state.Waited // No caller feels that wait.
+		state.Waited = 0
+	}
+
 	var elapsed time.Duration
 	if !t.h.Spec.Inline() {
 		elapsed = t.server.router.Now() - t.start
