@@ -33,6 +33,10 @@ const (
 	// flatElasticity is the elasticity below which the latency counts as independent of the concurrency. It is 0 for
 	// handlers that sleep, and 1 for those that queue.
 	flatElasticity = 0.25
+	// A probe divides the limit by probeDivisor. It is worth its cost only between these latencies.
+	probeDivisor    = 4
+	minProbeLatency = 100 * time.Millisecond
+	maxProbeLatency = time.Second
 	// maxRampPause limits how long the ramp of background work waits for the next completion.
 	maxRampPause = time.Second
 	// minRaise is the least ratio of a raised target to the latency.
@@ -45,9 +49,9 @@ const (
 // tuning holds what differs between calls and background work.
 type tuning struct {
 	initial int
-	// Until work completes, the limit doubles every rampInterval, up to rampLimit.
-	rampInterval time.Duration
-	rampLimit    int
+	// Until work completes, the limit doubles every interval, up to rampLimit.
+	interval  time.Duration
+	rampLimit int
 	// slack is the rise in latency that never counts, because it is within the noise of a machine.
 	slack time.Duration
 	// optimistic means that the limit ramps up, and is not cut, unless deadlines are in danger.
@@ -56,17 +60,17 @@ type tuning struct {
 
 var (
 	callTuning = tuning{
-		initial:      32,
-		rampInterval: 10 * time.Millisecond,
-		rampLimit:    maxLimit,
-		slack:        50 * time.Millisecond,
-		optimistic:   true,
+		initial:    32,
+		interval:   10 * time.Millisecond,
+		rampLimit:  maxLimit,
+		slack:      50 * time.Millisecond,
+		optimistic: true,
 	}
 	backgroundTuning = tuning{
-		initial:      4,
-		rampInterval: 25 * time.Millisecond,
-		rampLimit:    40,
-		slack:        20 * time.Millisecond,
+		initial:   4,
+		interval:  25 * time.Millisecond,
+		rampLimit: 40,
+		slack:     20 * time.Millisecond,
 	}
 )
 
@@ -94,15 +98,19 @@ type controller struct {
 
 	// limited means that the ramp has stopped, because the latency showed queueing.
 	limited bool
-	// cpuBusy means that the latest ramp has found no CPU to spare.
+	// probing means that the limit is lowered to measure the target, and probed that this has not changed it much.
+	probing bool
+	probed  bool
+	// cpuBusy means that the latest tick has found no CPU to spare.
 	cpuBusy bool
+	cpu     cpuCap
 	// rampPause is how much longer the ramp of background work waits, because work is completing.
 	rampPause time.Duration
 }
 
 func newController(t tuning) *controller { return &controller{tuning: t, slots: t.initial} }
 
-func (c *controller) limit() int { return c.slots }
+func (c *controller) limit() int { return c.cpu.apply(c.slots) }
 
 func (c *controller) saturated(now pressure) bool {
 	confirmed := c.limited && c.saturatedRounds >= confirmingRounds
@@ -114,18 +122,25 @@ func (c *controller) setCap(slots int) { c.cap = slots }
 // rampEnd returns the highest limit that needs no evidence from completed work.
 func (c *controller) rampEnd() int { return cmp.Or(c.cap, c.rampLimit) }
 
-func (c *controller) rampInterval() time.Duration {
-	if c.limited || c.slots >= c.rampEnd() {
-		return 0
+func (c *controller) canRamp() bool { return !c.limited && c.slots < c.rampEnd() }
+
+func (c *controller) tickInterval() time.Duration {
+	if c.canRamp() || c.rampPause > 0 || c.cpu.slots > 0 {
+		return c.interval
 	}
-	return c.tuning.rampInterval
+	return 0
 }
 
-func (c *controller) ramp(spareCPU bool) {
+func (c *controller) tick(spareCPU bool) {
 	c.cpuBusy = !spareCPU
+	completing := c.rampPause > 0
+	c.rampPause = max(c.rampPause-c.interval, 0)
+	if !c.optimistic {
+		c.cpu.tick(c.interval, c.limit(), completing && !spareCPU)
+	}
+
 	switch {
-	case c.rampPause > 0 && !c.optimistic: // observe has better evidence
-		c.rampPause -= c.tuning.rampInterval
+	case !c.canRamp(), completing: // observe has better evidence
 	case spareCPU:
 		c.slots = min(2*c.slots, c.rampEnd())
 	default:
@@ -134,7 +149,9 @@ func (c *controller) ramp(spareCPU bool) {
 }
 
 func (c *controller) observe(s sample, now pressure) {
-	c.rampPause = min(2*s.took, maxRampPause)
+	if !c.optimistic {
+		c.rampPause = min(2*s.took, maxRampPause)
+	}
 	c.round.add(s)
 	if c.round.samples >= min(max(s.concurrency/2, minRoundSamples), maxRoundSamples) {
 		c.evaluate(c.round.result(), now)
@@ -151,7 +168,15 @@ func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), min
 
 // evaluate applies the result of a round.
 func (c *controller) evaluate(p point, now pressure) {
+	if c.probing && p.concurrency > 1.5*float64(c.slots) {
+		return // The round is from before the probe.
+	}
+	before := c.target
 	c.measureTarget(p, now)
+	if c.probing {
+		c.probing = false
+		c.probed = c.target > before*3/4
+	}
 	if c.gain = c.gainOf(p); c.gain < unsaturatedGain && !p.mostlyLate {
 		c.raiseTarget(p, now)
 		c.gain = c.gainOf(p)
@@ -164,7 +189,15 @@ func (c *controller) evaluate(p point, now pressure) {
 	case c.optimistic && !c.limited && !p.endangersDeadlines(now):
 	case c.optimistic && !c.isOverloaded(now) && p.safeLatency() > c.target && !p.mostlyLate:
 		c.limited = true
-		c.setSlots(math.Ceil(p.concurrency * max(float64(p.safeLatency())/float64(p.latency), minGain)))
+		safe := math.Ceil(p.concurrency * max(float64(p.safeLatency())/float64(p.latency), minGain))
+		if p.latency < p.safeLatency() {
+			safe = max(safe, float64(min(c.slots, c.initial))) // The round's samples may predate the rise.
+		}
+		c.setSlots(safe)
+	case c.shouldProbe(p):
+		c.limited = true
+		c.probing = true
+		c.setSlots(p.concurrency / probeDivisor)
 	case c.gain < 1:
 		c.limited = true
 		c.setSlots(min(float64(c.slots), wanted)) // The round may be from before the latest cut.
@@ -178,6 +211,13 @@ func (c *controller) evaluate(p point, now pressure) {
 // Their concurrency rises with their latency too, but then stays below that generous limit.
 func (c *controller) isOverloaded(now pressure) bool {
 	return now.rejecting || now.waiting > 0 && (c.limited || c.cpuBusy)
+}
+
+// shouldProbe reports whether background work should try a much lower limit for one round. It starts with a burst,
+// so its target may include queueing, which would delay the calls that share its bottleneck.
+func (c *controller) shouldProbe(p point) bool {
+	settled := c.gain > 0.8
+	return !c.optimistic && !c.probed && settled && p.latency > minProbeLatency && p.latency < maxProbeLatency
 }
 
 // measureTarget lowers the target after a fast round. One that was merely lucky must not count for ever, so a round
@@ -218,6 +258,7 @@ func (c *controller) relax(now pressure) {
 	}
 	c.limited = false
 	c.saturatedRounds = 0
+	c.probed = false
 	if !c.optimistic { // Like TCP after an idle period, do not trust a limit that is no longer in use.
 		c.setSlots(float64(min(c.slots, max(4*now.running, c.initial))))
 		c.rampPause = 0

@@ -21,6 +21,10 @@
 //     a timer, while the process has CPU to spare. For background work that ends at 40. For calls it ends only when
 //     the latency shows queueing and their deadlines are in danger, so a method without that trouble is never limited.
 //   - If the latency is high but does not follow the concurrency, the work has become slower, and the target rises.
+//   - Calls that have only become slower also show more concurrency and more latency. So their first limit only keeps
+//     them within their deadlines, and the target applies once calls have to wait even for that.
+//   - Background work starts with a burst, which may already queue. So it tries a quarter of its limit once.
+//   - Background work that computes in the node's process must leave a processor for the calls: see cpuCap.
 //   - A round whose work has mostly timed out halves the limit.
 //
 // The window of an app's process is a Queue too, with a simpler rule: see startWindow.

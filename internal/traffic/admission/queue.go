@@ -2,7 +2,6 @@ package admission
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,9 +10,6 @@ import (
 const (
 	// BackgroundWait is the longest time for which the delivery of a message waits for a slot.
 	BackgroundWait = 10 * time.Second
-
-	// slowScheduler is the scheduling delay that means that the process has no CPU to spare. It is Go's time slice.
-	slowScheduler = 10 * time.Millisecond
 )
 
 // Memory bounds the bytes that wait in the queues of one node.
@@ -60,7 +56,7 @@ type Queue struct {
 	pace      pace
 	overload  overload
 	busySince time.Duration // work has been waiting since then
-	ramping   bool          // the timer for ramp is set
+	ticking   bool          // the timer for tick is set
 }
 
 // policy decides how many slots a Queue has. It does no I/O, and reads no clock.
@@ -72,10 +68,10 @@ type policy interface {
 	saturated(now pressure) bool
 	// setCap tells it the fixed cap on the limit, or 0.
 	setCap(slots int)
-	// rampInterval is how often to call ramp while work waits. It is 0 if only completed work can raise the limit.
-	rampInterval() time.Duration
-	// ramp raises the limit without evidence from completed work.
-	ramp(spareCPU bool)
+	// tickInterval is how often to call tick while work waits. It is 0 if only completed work changes the limit.
+	tickInterval() time.Duration
+	// tick lets the limit change without evidence from completed work.
+	tick(spareCPU bool)
 }
 
 // sample describes one piece of completed work.
@@ -262,7 +258,7 @@ func (q *Queue) dispatchLocked() {
 		w := q.lanes.next()
 		slot, ok := q.take(w.work.Deadline)
 		if !ok {
-			q.scheduleRampLocked()
+			q.scheduleTickLocked()
 			return
 		}
 		w.slot = slot
@@ -272,24 +268,20 @@ func (q *Queue) dispatchLocked() {
 	}
 }
 
-// scheduleRampLocked raises the limit soon, if the policy wants that. Handlers that compute hold up the scheduler,
-// and more of them would starve the node's own goroutines. So it tells the policy whether its turn came promptly.
-func (q *Queue) scheduleRampLocked() {
-	interval := q.policy.rampInterval()
-	if q.ramping || interval == 0 {
+// scheduleTickLocked sets the timer for the policy's next tick, if it wants one.
+func (q *Queue) scheduleTickLocked() {
+	interval := q.policy.tickInterval()
+	if q.ticking || interval == 0 {
 		return
 	}
-	q.ramping = true
-	due := time.Now().Add(interval)
+	q.ticking = true
 	time.AfterFunc(interval, func() {
-		runtime.Gosched() // A timer's goroutine overtakes those that are runnable.
-		spareCPU := time.Since(due) < slowScheduler
-
+		spareCPU := hasSpareCPU()
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		q.ramping = false
-		if q.waiting.Load() > 0 && q.policy.rampInterval() > 0 {
-			q.policy.ramp(spareCPU)
+		q.ticking = false
+		if q.waiting.Load() > 0 {
+			q.policy.tick(spareCPU)
 		}
 		q.dispatchLocked()
 	})

@@ -292,7 +292,7 @@ func TestBackgroundConcurrencyFollowsThroughput(t *testing.T) {
 	}{
 		"one thread":      {1000, 1, 20 * time.Millisecond, 0, 21 * time.Second, 16},
 		"a pool":          {700, 10, time.Second, 0, 80 * time.Second, 80},
-		"a variable pool": {2000, 10, 100 * time.Millisecond, 1, 37 * time.Second, 160},
+		"a variable pool": {2000, 10, 100 * time.Millisecond, 1, 40 * time.Second, 160},
 		"sleeps":          {1000, 1000, 10 * time.Second, 0, 61 * time.Second, 1000},
 		"variable sleeps": {5000, 5000, 3 * time.Second, 0.7, 100 * time.Second, 5000},
 	} {

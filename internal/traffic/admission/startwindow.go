@@ -40,6 +40,6 @@ func (w *startWindow) saturated(pressure) bool { return w.slow }
 
 func (w *startWindow) setCap(int) {}
 
-func (w *startWindow) rampInterval() time.Duration { return 0 }
+func (w *startWindow) tickInterval() time.Duration { return 0 }
 
-func (w *startWindow) ramp(bool) {}
+func (w *startWindow) tick(bool) {}

@@ -45,6 +45,7 @@ type App struct {
 	host      string // of the URL: "host:port"
 	h2c       bool
 	epochs    map[string]Epochs // by service; set by Register, before the node starts
+	dialer    *dialer           // nil without a URL
 	client    http.Client
 	active    atomic.Int64  // in-flight HTTP requests and steps
 	responses atomic.Uint64 // counts those to HTTP requests, except health checks
@@ -78,8 +79,12 @@ func New(cfg Config) (*App, error) {
 	}
 	a := &App{cfg: cfg, host: u.Host, changed: make(chan struct{}, 1)}
 	a.cfg.URL = "http://" + u.Host
+	a.dialer = newDialer(cfg.Network, a.active.Load)
+	if cfg.Health != "" && u.Scheme == "http" {
+		a.dialer.harmless.Store(new(a.cfg.URL + cfg.Health))
+	}
 	pool := &http.Transport{
-		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return cfg.Network.Dial(ctx, addr) },
+		DialContext:         a.dialer.dial,
 		MaxIdleConnsPerHost: 1024, IdleConnTimeout: idleTimeout, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
 	a.client = http.Client{
@@ -150,7 +155,9 @@ func (a *App) call(ctx context.Context, method string, body []byte) ([]byte, err
 	if err != nil {
 		return nil, rpc.Errorf(rpc.InvalidArgument, "%s takes JSON or msgpack: %v", method, err)
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, a.cfg.URL+"/"+url.PathEscape(method), bytes.NewReader(text))
+	requestCtx, done := a.dialer.forCall(ctx)
+	defer done()
+	r, err := http.NewRequestWithContext(requestCtx, http.MethodPost, a.cfg.URL+"/"+url.PathEscape(method), bytes.NewReader(text))
 	if err != nil {
 		return nil, rpc.Errorf(rpc.Internal, "%v", err)
 	}

@@ -44,6 +44,9 @@ func (e *entities) discover(ctx context.Context) error {
 	}
 	switch {
 	case err == nil && len(kinds) > 0:
+		if !e.app.h2c {
+			e.app.dialer.harmless.Store(new(e.app.cfg.URL + appproto.ManifestPath))
+		}
 		return e.declare(kinds)
 	case err != nil && err != appproto.ErrNoManifest:
 		return fmt.Errorf("invalid manifest: %w", err)
@@ -76,7 +79,9 @@ func (e *entities) post(ctx context.Context, req *appproto.Request) (*appproto.R
 		return nil, err
 	}
 	defer e.app.Track()()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, e.app.cfg.URL+"/"+url.PathEscape(req.Method), bytes.NewReader(req.Body(version)))
+	requestCtx, done := e.app.dialer.forCall(ctx)
+	defer done()
+	r, err := http.NewRequestWithContext(requestCtx, http.MethodPost, e.app.cfg.URL+"/"+url.PathEscape(req.Method), bytes.NewReader(req.Body(version)))
 	if err != nil {
 		return nil, err
 	}
