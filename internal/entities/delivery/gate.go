@@ -15,6 +15,8 @@ const (
 	maxPostponement = 5 * time.Minute
 	// latencySamples is the number of deliveries over which a gate averages their latency.
 	latencySamples = 8
+	// concurrencySamples is the same for their concurrency.
+	concurrencySamples = 64
 )
 
 // gate limits the concurrent deliveries to one destination, and predicts how long its other messages wait. It is
@@ -26,9 +28,12 @@ type gate struct {
 	inFlight int
 	held     []*ticket // in the order in which they pass
 
-	latency  time.Duration // the moving average from passing to leaving; 0 before the first
-	progress time.Time     // when a delivery last completed, or the gate last ceased to be idle
-	horizon  time.Time     // when the gate is predicted to have room for all messages that it has postponed
+	latency time.Duration // the moving average from passing to leaving; 0 before the first
+	// concurrency is the moving average of inFlight when tickets pass. Unlike inFlight, it does not collapse
+	// with the window, so it matches the latency.
+	concurrency float64
+	progress    time.Time // when a delivery last completed, or the gate last ceased to be idle
+	horizon     time.Time // when the gate is predicted to have room for all messages that it has postponed
 }
 
 func (g *gate) isIdle() bool { return g.inFlight == 0 && len(g.held) == 0 }
@@ -48,6 +53,7 @@ func (g *gate) pass() *ticket {
 	g.held[0] = nil
 	g.held = g.held[1:]
 	g.inFlight++
+	g.concurrency += (float64(g.inFlight) - g.concurrency) / concurrencySamples
 	return t
 }
 
@@ -77,7 +83,7 @@ func (g *gate) observe(latency time.Duration, now time.Time) {
 // spacing predicts the time between two deliveries by Little's law. It grows while none completes, so a
 // destination that is silent counts as slow.
 func (g *gate) spacing(now time.Time) time.Duration {
-	return max(g.latency, g.stalledFor(now)) / time.Duration(max(g.inFlight, 1))
+	return max(g.latency, g.stalledFor(now)) / time.Duration(max(g.inFlight, int(g.concurrency), 1))
 }
 
 // stalledFor returns for how long the gate has had work, and has completed none.

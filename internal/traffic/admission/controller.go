@@ -158,7 +158,8 @@ func (c *controller) observe(s sample, now pressure) {
 		c.round = round{}
 	}
 	// Growth does not wait for the end of a round, which may come only a whole latency later.
-	if c.gain >= unsaturatedGain {
+	crowdsOutCalls := !c.optimistic && c.cpuBusy && c.slots >= c.rampEnd() && s.took < maxRampPause
+	if c.gain >= unsaturatedGain && !crowdsOutCalls {
 		gain := min(c.gain, float64(c.target)/float64(max(s.took, 1)))
 		c.setSlots(max(float64(c.slots), math.Round(gain*float64(s.concurrency))))
 	}
@@ -265,6 +266,12 @@ func (c *controller) relax(now pressure) {
 	}
 }
 
+// mayBeNoise reports whether the latency of background work is too close to the target to justify raising that. Its
+// rounds are short, so it loses little if the limit has to fall to the minimum first.
+func (c *controller) mayBeNoise(p point) bool {
+	return !c.optimistic && p.latency < min(8*c.target, maxProbeLatency)
+}
+
 // raiseTarget accepts the latency of a saturated round as normal, if a lower limit would not reduce it. So work that
 // has become slower, or a slower mix of work, is not mistaken for overload.
 func (c *controller) raiseTarget(p point, now pressure) {
@@ -278,7 +285,7 @@ func (c *controller) raiseTarget(p point, now pressure) {
 		return
 	case change < comparable && change > 1/comparable:
 		return
-	case change < 1 && now.waiting == 0, p.elasticitySince(earlier) >= flatElasticity:
+	case change < 1 && now.waiting == 0, c.mayBeNoise(p), p.elasticitySince(earlier) >= flatElasticity:
 		c.reference = p
 		return
 	}

@@ -12,6 +12,9 @@ const (
 	guaranteedBytes = 256 << 10
 	// minBackgroundWaiters may wait for background slots, however few of those there are.
 	minBackgroundWaiters = 64
+	// Up to maxBriefWaiters may, if they are expected to get them within briefWait.
+	maxBriefWaiters = 1024
+	briefWait       = 500 * time.Millisecond
 
 	// minBacklog is how long work must have been waiting before the queue trusts its prediction.
 	minBacklog = 250 * time.Millisecond
@@ -64,7 +67,9 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 	if err := q.checkWaitLocked(w.work, w.arrived, patience); err != nil {
 		return err
 	}
-	if w.work.MaxWait > 0 && stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters) {
+	crowded := stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters)
+	brief := q.pace.samples > 0 && stats.Waiting < maxBriefWaiters && q.pace.timeFor(stats.Waiting, stats.Limit) < briefWait
+	if w.work.MaxWait > 0 && crowded && !brief {
 		return q.rejectionLocked("%d others wait for its %d slots", stats.Waiting, stats.Limit)
 	}
 
