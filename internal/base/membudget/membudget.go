@@ -51,7 +51,7 @@ var accountShares = [...]struct {
 	consumer Consumer
 	share    int64
 }{
-	{InMemory, 6}, // twice this still fits, as when a node takes over all entities of another
+	{InMemory, 6}, // beside an idle store, twice this fits, as after taking over another node's entities
 	{Store, 4},
 	{Calls, 1},
 	{Commits, 1},

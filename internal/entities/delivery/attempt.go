@@ -88,6 +88,11 @@ func (a *attempt) deliverWhenAccepted(header *Header) {
 		if rejection == nil {
 			return
 		}
+		// While a repeated suspect waits, it would hold up the other groups, and a crash would count against it.
+		if a.endTurn != nil && m.Crashes > 0 {
+			a.postponeUnsent(rejection.RetryAfter)
+			return
+		}
 		a.throttle.reject(&a.ticket, rejection.RetryAfter)
 	}
 }

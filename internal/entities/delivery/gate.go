@@ -117,11 +117,11 @@ func (g *gate) evictExcess(slack int, now time.Time, postpone func(*ticket, time
 // schedule returns the delay of an evicted ticket. Postponed messages return one by one at the gate's pace, so
 // that most are postponed only once.
 //
-// The gate may become faster, so no message is postponed for longer than it has waited already. Under that limit,
+// The gate may become faster, so no message is postponed for more than a quarter of its wait so far. Under that limit,
 // the number of its postponements grows only with the logarithm of its wait.
 func (g *gate) schedule(t *ticket, spacing time.Duration, now time.Time) time.Duration {
 	delay := max(g.horizon.Sub(now), holdTime) + spacing
-	limit := min(max(now.Sub(t.due), 2*holdTime), maxPostponement)
+	limit := min(max(now.Sub(t.due)/4, 2*holdTime), maxPostponement)
 	if delay > limit {
 		return limit/2 + time.Duration(t.jitter%uint64(limit/2))
 	}

@@ -9,6 +9,9 @@ import (
 const (
 	minLimit = 2
 	maxLimit = 1 << 16
+	// Background work that can take less than quickWork keeps minQuickLimit slots.
+	quickWork     = 10 * time.Millisecond
+	minQuickLimit = 64
 	// yieldDivisor gives the share of its slots that background work keeps while calls wait.
 	yieldDivisor = 4
 
@@ -28,8 +31,8 @@ const (
 	// maxSpread limits how far below its mean the latency of a round's faster samples is taken to be.
 	maxSpread = 3.0
 
-	// comparable is the factor by which the concurrency of two rounds must differ to tell its effect on the latency.
-	comparable = 3.0
+	// minConcurrencyRatio is the factor by which the concurrency of two rounds must differ to tell its effect on the latency.
+	minConcurrencyRatio = 3.0
 	// flatElasticity is the elasticity below which the latency counts as independent of the concurrency. It is 0 for
 	// handlers that sleep, and 1 for those that queue.
 	flatElasticity = 0.25
@@ -81,9 +84,9 @@ var (
 // the concurrency, or if no lower concurrency is possible.
 type controller struct {
 	tuning
-	slots int
-	cap   int // the user's; 0 if there is none
-	round round
+	slots    int
+	maxSlots int // the user's; 0 if there is none
+	round    round
 
 	// target is the latency that the limit aims for. It is 0 before the first round.
 	target time.Duration
@@ -98,9 +101,13 @@ type controller struct {
 
 	// limited means that the ramp has stopped, because the latency showed queueing.
 	limited bool
-	// probing means that the limit is lowered to measure the target, and probed that this has not changed it much.
+	// quick means that some work has taken less than quickWork, and that none since has been slow for a
+	// reason of its own.
+	quick bool
+	// probing means that the limit is lowered to measure the target.
 	probing bool
-	probed  bool
+	// probed means that the latest probe has lowered the target by less than a quarter.
+	probed bool
 	// cpuBusy means that the latest tick has found no CPU to spare.
 	cpuBusy bool
 	cpu     cpuCap
@@ -117,10 +124,10 @@ func (c *controller) saturated(now pressure) bool {
 	return confirmed && (c.gain < unsaturatedGain || now.rejecting)
 }
 
-func (c *controller) setCap(slots int) { c.cap = slots }
+func (c *controller) setCap(slots int) { c.maxSlots = slots }
 
 // rampEnd returns the highest limit that needs no evidence from completed work.
-func (c *controller) rampEnd() int { return cmp.Or(c.cap, c.rampLimit) }
+func (c *controller) rampEnd() int { return cmp.Or(c.maxSlots, c.rampLimit) }
 
 func (c *controller) canRamp() bool { return !c.limited && c.slots < c.rampEnd() }
 
@@ -165,13 +172,24 @@ func (c *controller) observe(s sample, now pressure) {
 	}
 }
 
-func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), minLimit), maxLimit) }
+func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), c.minSlots()), maxLimit) }
+
+// minSlots keeps a node from starving when several share a store, which then accounts for all of the latency. Whichever
+// has the lowest target would yield to the others.
+func (c *controller) minSlots() int {
+	if c.quick && !c.optimistic {
+		return minQuickLimit
+	}
+	return minLimit
+}
 
 // evaluate applies the result of a round.
 func (c *controller) evaluate(p point, now pressure) {
 	if c.probing && p.concurrency > 1.5*float64(c.slots) {
 		return // The round is from before the probe.
 	}
+	loaded := now.waiting > 0 || c.limited
+	c.quick = p.fastest < quickWork || c.quick && loaded && p.latency < maxProbeLatency
 	before := c.target
 	c.measureTarget(p, now)
 	if c.probing {
@@ -188,6 +206,7 @@ func (c *controller) evaluate(p point, now pressure) {
 	case c.gain >= unsaturatedGain:
 		c.relax(now)
 	case c.optimistic && !c.limited && !p.endangersDeadlines(now):
+		// The calls meet their deadlines, so they stay unlimited.
 	case c.optimistic && !c.isOverloaded(now) && p.safeLatency() > c.target && !p.mostlyLate:
 		c.limited = true
 		safe := math.Ceil(p.concurrency * max(float64(p.safeLatency())/float64(p.latency), minGain))
@@ -218,7 +237,7 @@ func (c *controller) isOverloaded(now pressure) bool {
 // so its target may include queueing, which would delay the calls that share its bottleneck.
 func (c *controller) shouldProbe(p point) bool {
 	settled := c.gain > 0.8
-	return !c.optimistic && !c.probed && settled && p.latency > minProbeLatency && p.latency < maxProbeLatency
+	return !c.optimistic && !c.probed && !c.quick && settled && p.latency > minProbeLatency && p.latency < maxProbeLatency
 }
 
 // measureTarget lowers the target after a fast round. One that was merely lucky must not count for ever, so a round
@@ -276,14 +295,14 @@ func (c *controller) mayBeNoise(p point) bool {
 // has become slower, or a slower mix of work, is not mistaken for overload.
 func (c *controller) raiseTarget(p point, now pressure) {
 	earlier := c.reference
-	atMinimum := p.concurrency <= minLimit && c.gain < 1
+	atMinimum := c.gain < 1 && p.concurrency <= minLimit
 	change := p.concurrency / earlier.concurrency
 	switch {
 	case atMinimum, p.flat:
 	case earlier.concurrency == 0:
 		c.reference = p
 		return
-	case change < comparable && change > 1/comparable:
+	case change < minConcurrencyRatio && change > 1/minConcurrencyRatio:
 		return
 	case change < 1 && now.waiting == 0, c.mayBeNoise(p), p.elasticitySince(earlier) >= flatElasticity:
 		c.reference = p

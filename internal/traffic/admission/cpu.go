@@ -12,8 +12,7 @@ const (
 	// A cpuCap halves after this many busy ticks in a row, and doubles after capRecovery without them.
 	busyTicks   = 2
 	capRecovery = time.Second
-	// maxComputing is the number of handlers per processor from which they cannot all be computing, or the
-	// latency would have limited them.
+	// Above maxComputing slots per processor, the handlers must be mostly waiting, so the cap does not apply.
 	maxComputing = 8
 )
 
@@ -30,7 +29,7 @@ func hasSpareCPU() bool {
 // Invariant: one slot is always left.
 type cpuCap struct {
 	slots int // 0: none
-	busy  int // the latest ticks that were
+	busy  int // consecutive ticks without spare CPU
 	// quiet is the time since the cap has last changed.
 	quiet time.Duration
 }

@@ -9,8 +9,8 @@
 // The queue predicts each wait by Little's law, and rejects work that would miss its deadline. While rejections go
 // on, it allows only half of that wait. Waiters are served by lane, and the flows of a lane take turns.
 //
-// A controller sets the number of slots. It has a target, which is twice the lowest latency that it has seen. After
-// each round of 8 to 32 completions, the limit becomes the round's concurrency times target/latency, but at most twice
+// A controller sets the number of slots. It has a target, which is twice the latency without queueing, plus 50 ms for
+// calls or 20 ms for background work. After each round of 8 to 32 completions, the limit becomes the round's concurrency times target/latency, but at most twice
 // and at least half of it. While the latency stays flat, the throughput grows with the concurrency, and the limit
 // doubles. Once the throughput has peaked, the latency follows the concurrency, and the limit settles at about twice
 // what that peak needs. Nodes that share a bottleneck see the same latency, and so settle together. This is the window

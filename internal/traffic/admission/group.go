@@ -48,10 +48,10 @@ func (g *Group) Of(name string) *Queue {
 
 func (g *Group) find(name string) *Queue {
 	queues := *g.queues.Load()
-	if q := queues[name]; q != nil || len(queues) <= maxGroupQueues {
+	if q := queues[name]; q != nil || len(queues) < maxGroupQueues {
 		return q
 	}
-	return queues[""]
+	return queues[""] // nil until Of creates it
 }
 
 // Len returns the number of queues.

@@ -10,6 +10,9 @@ import (
 const (
 	// BackgroundWait is the longest time for which the delivery of a message waits for a slot.
 	BackgroundWait = 10 * time.Second
+
+	// yieldInterval is how often background work checks whether calls still wait.
+	yieldInterval = 100 * time.Millisecond
 )
 
 // Memory bounds the bytes that wait in the queues of one node.
@@ -27,7 +30,8 @@ type Work struct {
 	Flow string
 	// Bytes is the size of its request.
 	Bytes int
-	// Deadline is when it must be complete. Work without one waits for as long as it takes, and is never rejected.
+	// Deadline is when it must be complete. Work without one waits for as long as it takes, is never
+	// rejected, and does not count towards the Memory.
 	Deadline time.Time
 	// MaxWait, if set, is the part of the time until Deadline that is meant for waiting.
 	MaxWait time.Duration
@@ -36,7 +40,7 @@ type Work struct {
 // Queue hands out a limited number of slots. Work that finds none waits, unless it would then miss its deadline.
 // Create it with NewCallQueue, NewBackgroundQueue or NewWindow. It is safe for concurrent use.
 //
-// Invariant: work waits only while all slots are taken, and no work gets a slot ahead of work that waits.
+// Invariant: work waits only while all slots are taken or it yields to calls, and no work gets a slot ahead of work that waits.
 type Queue struct {
 	// These three let work pass without mu while nothing waits. Only running changes without it.
 	running atomic.Int64
@@ -50,7 +54,7 @@ type Queue struct {
 
 	mu        sync.Mutex
 	policy    policy
-	max       int // the fixed cap on the limit; 0 if there is none
+	maxSlots  int // the fixed cap on the limit; 0 if there is none
 	lanes     lanes
 	bytes     int // of the waiters
 	pace      pace
@@ -124,7 +128,7 @@ func newQueue(p policy, memory Memory) *Queue {
 func (q *Queue) SetMax(slots int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.max = slots
+	q.maxSlots = slots
 	q.policy.setCap(slots)
 	q.dispatchLocked()
 }
@@ -247,8 +251,8 @@ func (q *Queue) removeLocked(w *Waiter, err error) {
 // dispatchLocked applies the policy's limit, and gives the free slots to waiters.
 func (q *Queue) dispatchLocked() {
 	limit := q.policy.limit()
-	if q.max > 0 {
-		limit = min(limit, q.max)
+	if q.maxSlots > 0 {
+		limit = min(limit, q.maxSlots)
 	}
 	if int64(limit) != q.limit.Load() {
 		q.limit.Store(int64(limit))
@@ -263,6 +267,9 @@ func (q *Queue) dispatchLocked() {
 		}
 		w.slot = slot
 		w.slot.waited = slot.began - w.arrived
+		if w.work.MaxWait > 0 { // The unused wait is not available for running.
+			w.slot.left -= max(w.work.MaxWait-w.slot.waited, 0)
+		}
 		q.lanes.served(w)
 		q.removeLocked(w, nil)
 	}
@@ -271,6 +278,9 @@ func (q *Queue) dispatchLocked() {
 // scheduleTickLocked sets the timer for the policy's next tick, if it wants one.
 func (q *Queue) scheduleTickLocked() {
 	interval := q.policy.tickInterval()
+	if yielding := q.yields != nil && q.running.Load() < q.limit.Load(); yielding && interval == 0 {
+		interval = yieldInterval
+	}
 	if q.ticking || interval == 0 {
 		return
 	}

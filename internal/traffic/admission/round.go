@@ -47,6 +47,7 @@ func (r *round) result() point {
 	p := point{
 		concurrency: float64(r.concurrency) / n,
 		latency:     max(timeOf(meanY*octave), 1),
+		fastest:     r.fastest,
 		spread:      math.Exp2(deviation),
 		budget:      r.budget / time.Duration(r.samples),
 		mostlyLate:  r.late*8 >= r.samples*7,
@@ -78,6 +79,7 @@ type point struct {
 	concurrency float64
 	// latency is the geometric mean, which a few slow samples hardly move.
 	latency time.Duration
+	fastest time.Duration
 	// spread is the factor by which a sample typically differs from latency: one standard deviation.
 	spread float64
 	// unloaded is at least the latency without queueing.

@@ -64,7 +64,7 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 	if q.overload.sustained(w.arrived) {
 		patience /= 2
 	}
-	if err := q.checkWaitLocked(w.work, w.arrived, patience); err != nil {
+	if err := q.checkWaitLocked(q.lanes.ahead(w.work), w.arrived, patience); err != nil {
 		return err
 	}
 	crowded := stats.Waiting >= max(2*stats.Limit, minBackgroundWaiters)
@@ -87,14 +87,14 @@ func (q *Queue) reserveLocked(w *Waiter) error {
 	return nil
 }
 
-// checkWaitLocked returns a *Rejection if work at the end of its flow would wait for longer than patience.
-func (q *Queue) checkWaitLocked(work Work, now, patience time.Duration) error {
+// checkWaitLocked returns a *Rejection if work behind that many others would wait for longer than patience.
+func (q *Queue) checkWaitLocked(ahead int, now, patience time.Duration) error {
 	if !q.overloadedLocked(now) {
 		return nil
 	}
 	stats := q.Stats()
-	ahead := q.lanes.ahead(work) + stats.Running - stats.Limit + 1
-	if wait := q.pace.timeFor(ahead, stats.Limit); wait > patience {
+	releases := ahead + stats.Running - stats.Limit + 1
+	if wait := q.pace.timeFor(releases, stats.Limit); releases > 0 && wait > patience {
 		return q.rejectionLocked("it would wait about %v for a slot, and miss its deadline", wait.Round(time.Millisecond))
 	}
 	return nil
@@ -105,7 +105,7 @@ func (q *Queue) overloadedLocked(now time.Duration) bool {
 	pressure := q.pressureLocked(now)
 	// After a stall, the latencies look like those of an overload, but nothing has to wait for long.
 	backlogged := pressure.rejecting || pressure.waiting > 0 && now-q.busySince >= minBacklog
-	return backlogged && (q.Stats().Limit == q.max || q.policy.saturated(pressure))
+	return backlogged && (q.Stats().Limit == q.maxSlots || q.policy.saturated(pressure))
 }
 
 // shedLocked rejects the waiters that have arrived before the queue knew that they would be late.
@@ -123,7 +123,8 @@ func (q *Queue) shedLocked(now time.Duration) {
 	for _, w := range q.lanes.tails() {
 		for w != nil && w.expiry != nil {
 			// The margin keeps the noise of the prediction from rejecting what it has just admitted.
-			err := q.checkWaitLocked(w.work, now, q.patienceLocked(w, now)*5/4)
+			others := q.lanes.ahead(w.work) - 1
+			err := q.checkWaitLocked(others, now, q.patienceLocked(w, now)*5/4)
 			if err == nil {
 				break
 			}

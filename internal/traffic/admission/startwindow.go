@@ -18,8 +18,8 @@ const (
 // Invariant: minStartWindow <= size <= maxStartWindow.
 type startWindow struct {
 	size int
-	// slow means that the latest call gives the window no room to grow.
-	slow bool
+	// cannotGrow means that the latest call gives the window no room to grow.
+	cannotGrow bool
 }
 
 func newStartWindow() *startWindow { return &startWindow{size: initialStartWindow} }
@@ -33,10 +33,10 @@ func (w *startWindow) observe(s sample, _ pressure) {
 	} else {
 		w.size = max(w.size, min(fitting, 2*s.concurrency, maxStartWindow))
 	}
-	w.slow = fitting < 2*s.concurrency || w.size == maxStartWindow
+	w.cannotGrow = fitting < 2*s.concurrency || w.size == maxStartWindow
 }
 
-func (w *startWindow) saturated(pressure) bool { return w.slow }
+func (w *startWindow) saturated(pressure) bool { return w.cannotGrow }
 
 func (w *startWindow) setCap(int) {}
 

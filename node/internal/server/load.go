@@ -85,7 +85,7 @@ type Load struct {
 	Wait *metrics.Histogram
 }
 
-// Loads returns the load of each service that has used a slot, sorted by its name.
+// Loads returns the load of each service that has queues for calls, or has run background work, sorted by its name.
 func (s *Server) Loads() (all []Load) {
 	s.loads.mu.Lock()
 	defer s.loads.mu.Unlock()

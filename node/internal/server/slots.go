@@ -46,7 +46,7 @@ func (s *Server) handleInSlot(ctx *callContext, h *handler, req any, bytes int) 
 		}
 	}
 	if state.Origin == wire.Background && !deadline.IsZero() {
-		ctx.call.Shorten(deadline.Add(waited))
+		ctx.call.Shorten(deadline.Add(min(waited, admission.BackgroundWait)))
 	}
 
 	state.HoldsSlot = true

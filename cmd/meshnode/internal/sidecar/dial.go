@@ -21,6 +21,8 @@ const (
 	busyRequests = 4
 	// acceptTimeout limits such a test.
 	acceptTimeout = 10 * time.Second
+	// retestAfter is how long an app that has closed a connection is expected to close the next too.
+	retestAfter = 10 * time.Second
 )
 
 // dialer opens the connections for an app's calls.
@@ -35,8 +37,8 @@ type dialer struct {
 	inFlight func() int64
 	// harmless is the URL of that request. It is nil if none is known.
 	harmless atomic.Pointer[string]
-	// closes means that the app does not keep connections open, so that it accepts all requests in their order.
-	closes     atomic.Bool
+	// closedAt is when the app has last closed a tested connection. It is nil if it never has.
+	closedAt   atomic.Pointer[time.Time]
 	unaccepted chan struct{} // has an element for each test
 }
 
@@ -44,37 +46,56 @@ func newDialer(network transport.Network, inFlight func() int64) *dialer {
 	return &dialer{network: network, inFlight: inFlight, unaccepted: make(chan struct{}, maxUnaccepted)}
 }
 
-// needKey is the context key of a request's need for a connection: a context that is done once the request has one,
-// or has ended. http.Transport passes only values to a dialer.
+// closes reports whether the app does not keep connections open. It then accepts all requests in their order.
+func (d *dialer) closes() bool {
+	at := d.closedAt.Load()
+	return at != nil && time.Since(*at) < retestAfter
+}
+
+// need is a request's wait for a connection. It is done once the request has one, or has ended.
+type need struct {
+	context.Context
+	satisfy context.CancelFunc
+}
+
+// needKey is the context key of a request's latest need, as an *atomic.Pointer[need]. A request that gets a stale
+// connection needs another, and http.Transport passes only values to a dialer.
 type needKey struct{}
 
 // forCall returns the context for the request of a call. Call done when the request has ended.
 func (d *dialer) forCall(ctx context.Context) (_ context.Context, done func()) {
-	if d.inFlight() < busyRequests || d.harmless.Load() == nil || d.closes.Load() {
+	if d.inFlight() < busyRequests || d.harmless.Load() == nil || d.closes() {
 		return ctx, func() {}
 	}
-	need, satisfied := context.WithCancel(ctx)
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { satisfied() }})
-	return context.WithValue(ctx, needKey{}, need), satisfied
+	request, done := context.WithCancel(ctx)
+	latest := new(atomic.Pointer[need])
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) {
+			waiting, satisfy := context.WithCancel(request)
+			latest.Store(&need{waiting, satisfy})
+		},
+		GotConn: func(httptrace.GotConnInfo) { latest.Load().satisfy() },
+	}
+	return context.WithValue(httptrace.WithClientTrace(ctx, trace), needKey{}, latest), done
 }
 
 var errNotNeeded = errors.New("the request no longer needs a connection")
 
 // dial implements http.Transport.DialContext.
 func (d *dialer) dial(ctx context.Context, _, addr string) (net.Conn, error) {
-	need, forCall := ctx.Value(needKey{}).(context.Context)
+	latest, forCall := ctx.Value(needKey{}).(*atomic.Pointer[need])
 	if !forCall {
 		return d.network.Dial(ctx, addr)
 	}
 	select {
 	case d.unaccepted <- struct{}{}:
 		defer func() { <-d.unaccepted }()
-	case <-need.Done():
+	case <-latest.Load().Done():
 		return nil, errNotNeeded
 	}
 
 	conn, err := d.network.Dial(ctx, addr)
-	if err != nil || d.closes.Load() || d.awaitAccepted(ctx, conn) {
+	if err != nil || d.closes() || d.awaitAccepted(ctx, conn) {
 		return conn, err
 	}
 	_ = conn.Close()
@@ -96,7 +117,7 @@ func (d *dialer) awaitAccepted(ctx context.Context, conn net.Conn) bool {
 		return false
 	}
 	if response.Close {
-		d.closes.Store(true)
+		d.closedAt.Store(new(time.Now()))
 		return false
 	}
 	_, err = io.Copy(io.Discard, response.Body)

@@ -7,6 +7,7 @@ import re
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, NamedTuple, cast
 
 from .._client.transport import problem_error
@@ -114,17 +115,13 @@ class Connection(asyncio.Protocol):
         """Queue the start of a call. call is None if the line has not been parsed yet."""
         self._queued.add(id)
         name = None if call is None else str(call.get("method"))
-        self._scheduler.add(lane, Task(name, lambda: self._guard(self._start, id, call, line)))
+        start = partial(self._guard, self._start, id, call, line)
+        self._scheduler.add(lane, Task(name, lambda: id not in self._queued, start))
 
     def _start(self, id: int, call: dict[str, Any] | None, line: bytes) -> None:
-        if id in self._queued:  # otherwise it was canceled
-            self._queued.remove(id)
-            self.calls[id] = _Call(self, id, loads(line)["call"] if call is None else call, line)
-            self._unreported.append(id)
-
-    def _answer(self, message: dict[str, Any]) -> None:
-        if call := self.calls.get(message["id"]):
-            call.answer(message)
+        self._queued.remove(id)
+        self.calls[id] = _Call(self, id, loads(line)["call"] if call is None else call, line)
+        self._unreported.append(id)
 
     def _end_turn(self, slow: bool) -> None:
         self._unreported = [id for id in self._unreported if self._is_silent(id)]
@@ -160,7 +157,8 @@ class Connection(asyncio.Protocol):
             self._enqueue(id, "nested" if call.get("nested") else "call", call, line)
         elif "seq" in message and id in self.calls:
             name = f"{self.calls[id].method} resumes"
-            self._scheduler.add("nested", Task(name, lambda: self._guard(self._answer, message)))
+            answer = partial(self._guard, self.calls[id].answer, message)
+            self._scheduler.add("nested", Task(name, lambda: id not in self.calls, answer))
         elif "cancel" in message and id in self.calls:
             self.calls[id].cancel()
         elif "cancel" in message and id in self._queued:

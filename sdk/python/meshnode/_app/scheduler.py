@@ -13,6 +13,8 @@ _SLOW_TURN_PER_TASK = 0.0005
 # A small call takes several turns of the loop, and perhaps a thread, so it gets this pause between
 # two large ones, in seconds.
 _LARGE_PAUSE = 0.001
+# Handlers run only after their turn has been filled, so it cannot end early if they become slow.
+_MAX_TURN_TASKS = 16
 # Callers choose the names of methods, so they must not pile up.
 _MAX_QUICK_NAMES = 1000
 
@@ -26,6 +28,8 @@ class Task(NamedTuple):
 
     # Tasks with the same name are expected to take about the same time. A large call has none.
     name: str | None
+    # A canceled task does nothing, and so says nothing about its name.
+    is_canceled: Callable[[], bool]
     # It makes the handler run in the next iteration of the event loop.
     run: Callable[[], None]
 
@@ -70,7 +74,13 @@ class Scheduler:
     def _start_turn(self) -> None:
         began = time.perf_counter()
         names: list[str | None] = []
-        while tasks := self._lanes["nested"] or self._lanes["call"]:
+        while len(names) < _MAX_TURN_TASKS:
+            tasks = self._lanes["nested"] or self._lanes["call"]
+            if not tasks:
+                break
+            if tasks[0].is_canceled():
+                tasks.popleft()
+                continue
             quick = tasks[0].name in self._quick_names
             if names and not quick:
                 break

@@ -119,10 +119,14 @@ export class Connection implements Output {
   /** Starts the call that `create` returns when it is its turn, unless it is canceled before. */
   #enqueue(id: number, lane: Lane, name: string | undefined, create: () => Call) {
     this.#queued.add(id);
-    const run = () => {
-      if (this.#queued.delete(id)) this.#guard(() => this.#start(create()));
-    };
-    this.#scheduler.add(lane, { name, run });
+    this.#scheduler.add(lane, {
+      name,
+      isCanceled: () => !this.#queued.has(id),
+      run: () => {
+        this.#queued.delete(id);
+        this.#guard(() => this.#start(create()));
+      },
+    });
   }
 
   #receive(line: string) {
@@ -134,8 +138,11 @@ export class Connection implements Output {
     } else if (message.seq) {
       const call = this.#calls.get(message.id);
       if (!call) return;
-      const run = () => this.#guard(() => this.#calls.get(call.id)?.answer(message));
-      this.#scheduler.add("nested", { name: `${call.envelope.method} resumes`, run });
+      this.#scheduler.add("nested", {
+        name: `${call.envelope.method} resumes`,
+        isCanceled: () => call.finished,
+        run: () => this.#guard(() => call.answer(message)),
+      });
     } else if (message.cancel) {
       this.#cancel(message.id);
     } else if (message.welcome) {

@@ -10,6 +10,8 @@ const maxQuickNames = 1000;
 export interface Task {
   /** Tasks with the same name are expected to take about the same time. */
   name?: string;
+  /** A canceled task does nothing, and so says nothing about its name. */
+  isCanceled(): boolean;
   run(): void;
 }
 
@@ -68,6 +70,10 @@ export class Scheduler {
   #startTurn() {
     this.#turnBegan = performance.now();
     for (let lane = this.#nextLane(); lane.length > 0; lane = this.#nextLane()) {
+      if (lane[0]!.isCanceled()) {
+        lane.shift();
+        continue;
+      }
       const quick = this.#quickNames.has(lane[0]!.name);
       if (!quick && this.#turn.length > 0) break;
       const task = lane.shift()!;
