@@ -173,7 +173,7 @@ func TestReadinessIncludesTheStoreRelativeToPeers(t *testing.T) {
 				}
 
 				own.Set(fault)
-				time.Sleep(15 * time.Second)
+				time.Sleep(16 * time.Second) // two checks with their pauses and timeouts, and the grace, take up to 15
 				wantReadiness(t, c, "other members can use the store")
 				h.depositAll(c, 3)
 

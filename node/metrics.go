@@ -19,7 +19,7 @@ func (n *Node) collectApp(s *metrics.Sink) {
 	}
 	s.Family("meshnode_app_healthy", "1 while the node's app is healthy, otherwise 0. Nodes without an app do not have this metric.")
 	s.Gauge(oneIf(app.Healthy))
-	s.Family("meshnode_app_restarts_total", "Times that the node's app exited and had to be restarted. A steady increase means a crash loop.")
+	s.Family("meshnode_app_restarts_total", "Times that the node's app exited or hung, and had to be restarted. A steady increase means a crash loop.")
 	s.Counter(app.Restarts)
 	s.Family("meshnode_app_processes", "Processes of the app that are connected to the node; 0 for an app without an SDK. Fewer than --app-workers means that one is down.")
 	s.Gauge(float64(app.Processes))

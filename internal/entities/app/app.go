@@ -229,7 +229,7 @@ func (k *kind) invoke(r *runtime.Run, req *appproto.Request) (*appproto.Response
 		case down:
 			return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is not running, or does not respond", k.name, k.host.node.Name()))
 		case ctx.Err() != nil:
-			return nil, &appproto.Fault{Cause: appproto.Timeout, Message: fmt.Sprintf("no response within %v", timeout.Round(10*time.Millisecond))}
+			return nil, &appproto.Fault{Cause: appproto.Timeout, Message: fmt.Sprintf("no response within %v, which was the time left for the call", timeout.Round(10*time.Millisecond))}
 		}
 		return nil, err
 	}

@@ -167,7 +167,8 @@ func (f *failure) isHandlersFault() bool {
 	case rpc.Unavailable, rpc.NotOwner, rpc.Canceled, rpc.Aborted, rpc.Unimplemented:
 		return false
 	}
-	return f.ran && f.err.RetryAfter <= 0
+	memoryFull := f.err.Code == rpc.ResourceExhausted && string(f.err.Detail) == entityrpc.MemoryFull
+	return f.ran && f.err.RetryAfter <= 0 && !memoryFull
 }
 
 // isPermanent reports whether a retry would fail in the same way.

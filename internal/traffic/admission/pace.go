@@ -27,8 +27,11 @@ func (p *pace) timeFor(n, limit int) time.Duration {
 	return time.Duration(float64(n) * p.held / max(p.concurrency, float64(limit)))
 }
 
-// overloadAfter is how long rejections must go on, and how close together, for an overload to be more than a burst.
-const overloadAfter = time.Second
+// An overload is more than a burst once rejections have gone on for overloadAfter, at most maxRejectionGap apart.
+const (
+	overloadAfter   = time.Second
+	maxRejectionGap = 500 * time.Millisecond
+)
 
 // overload tracks the latest series of rejections. The zero value has none.
 type overload struct {
@@ -49,5 +52,5 @@ func (o *overload) sustained(now time.Duration) bool {
 }
 
 func (o *overload) recent(now time.Duration) bool {
-	return o.latest > 0 && now-o.latest <= overloadAfter
+	return o.latest > 0 && now-o.latest <= maxRejectionGap
 }

@@ -95,7 +95,8 @@ func (q *Queue) checkWaitLocked(ahead int, now, patience time.Duration) error {
 	stats := q.Stats()
 	releases := ahead + stats.Running - stats.Limit + 1
 	if wait := q.pace.timeFor(releases, stats.Limit); releases > 0 && wait > patience {
-		return q.rejectionLocked("it would wait about %v for a slot, and miss its deadline", wait.Round(time.Millisecond))
+		return q.rejectionLocked("it would wait about %v for a slot, but may wait only %v",
+			wait.Round(time.Millisecond), max(patience, 0).Round(time.Millisecond))
 	}
 	return nil
 }
@@ -118,7 +119,8 @@ func (q *Queue) shedLocked(now time.Duration) {
 		if first.expiry == nil || q.patienceLocked(first, now) >= 0 {
 			break
 		}
-		q.removeLocked(first, q.rejectionLocked("it has too little time left to run"))
+		q.removeLocked(first, q.rejectionLocked("it has waited for %v, and has too little time left to run",
+			(now-first.arrived).Round(time.Millisecond)))
 	}
 	for _, w := range q.lanes.tails() {
 		for w != nil && w.expiry != nil {

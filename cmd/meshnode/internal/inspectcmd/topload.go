@@ -20,7 +20,7 @@ func loadTable(m *overview.Mesh, limit int) []render.Line {
 	for _, l := range shown {
 		var backlog, age string
 		if m.BacklogKnown {
-			backlog = render.Thousands(l.Backlog)
+			backlog = render.Thousands(l.Backlog + l.BackgroundWaiting)
 		}
 		if l.Backlog > 0 {
 			age = render.Age(l.BacklogAge)
