@@ -119,7 +119,7 @@ func (c *conn) control(text []byte) error {
 		late := line.Late
 		_ = c.violation(lateEffect, "%.128s for key %.128q: %.500s", late.Method, late.Key, late.Detail)
 	default:
-		return c.violation(invalidLine, `%.64q: want a call's "id", "started", "pong", "drain" or "late"`, text)
+		return c.violation(invalidLine, `%.64q: want a call's "id", a list in "started", "pong", "drain" or "late"`, text)
 	}
 	return nil
 }

@@ -101,6 +101,10 @@ type controller struct {
 
 	// limited means that the ramp has stopped, because the latency showed queueing.
 	limited bool
+	// timingOut means that the latest round was mostly late.
+	timingOut bool
+	// healthy is the concurrency of the latest round without queueing.
+	healthy float64
 	// quick means that some work has taken less than quickWork, and that none since has been slow for a
 	// reason of its own.
 	quick bool
@@ -159,6 +163,9 @@ func (c *controller) observe(s sample, now pressure) {
 	if !c.optimistic {
 		c.rampPause = min(2*s.took, maxRampPause)
 	}
+	if c.timingOut && !s.late && s.took < s.budget/2 {
+		c.resume()
+	}
 	c.round.add(s)
 	if c.round.samples >= min(max(s.concurrency/2, minRoundSamples), maxRoundSamples) {
 		c.evaluate(c.round.result(), now)
@@ -172,6 +179,15 @@ func (c *controller) observe(s sample, now pressure) {
 	}
 }
 
+// resume follows the first work that finishes in time after an outage. Growing from the minimum would take many
+// rounds, so it returns to a limit that has worked.
+func (c *controller) resume() {
+	c.timingOut = false
+	c.round = round{}
+	c.saturatedRounds = 0
+	c.setSlots(max(float64(c.slots), float64(c.initial), 2*c.healthy))
+}
+
 func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), c.minSlots()), maxLimit) }
 
 // minSlots keeps a node from starving when several share a store, which then accounts for all of the latency. Whichever
@@ -179,6 +195,9 @@ func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), c.m
 func (c *controller) minSlots() int {
 	if c.quick && !c.optimistic {
 		return minQuickLimit
+	}
+	if c.timingOut && !c.optimistic { // Some handlers may hang at any concurrency, and the others must get past them.
+		return c.rampLimit / 4
 	}
 	return minLimit
 }
@@ -188,6 +207,7 @@ func (c *controller) evaluate(p point, now pressure) {
 	if c.probing && p.concurrency > 1.5*float64(c.slots) {
 		return // The round is from before the probe.
 	}
+	c.timingOut = p.mostlyLate
 	loaded := now.waiting > 0 || c.limited
 	c.quick = p.fastest < quickWork || c.quick && loaded && p.latency < maxProbeLatency
 	before := c.target
@@ -204,6 +224,7 @@ func (c *controller) evaluate(p point, now pressure) {
 	c.saturatedRounds++
 	switch wanted := p.concurrency * c.gain; {
 	case c.gain >= unsaturatedGain:
+		c.healthy = p.concurrency
 		c.relax(now)
 	case c.optimistic && !c.limited && !p.endangersDeadlines(now):
 		// The calls meet their deadlines, so they stay unlimited.

@@ -25,7 +25,7 @@
 //     them within their deadlines, and the target applies once calls have to wait even for that.
 //   - Background work starts with a burst, which may already queue. So it tries a quarter of its limit once.
 //   - Background work that computes in the node's process must leave a processor for the calls: see cpuCap.
-//   - A round whose work has mostly timed out halves the limit.
+//   - A round whose work has mostly timed out halves the limit. The next work that finishes in time restores it.
 //
 // The window of an app's process is a Queue too, with a simpler rule: see startWindow.
 //

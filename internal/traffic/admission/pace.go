@@ -7,12 +7,19 @@ type pace struct {
 	held        float64 // how long work holds its slot, in nanoseconds
 	concurrency float64 // the slots that were taken meanwhile
 	samples     int
+	late        int // consecutive samples that have timed out
 }
 
 // paceSamples is about the number of samples that the averages cover.
 const paceSamples = 32
 
-func (p *pace) observe(held time.Duration, concurrency int) {
+func (p *pace) observe(held time.Duration, concurrency int, late bool) {
+	if !late && p.late >= minRoundSamples {
+		p.samples = 0 // An outage has ended, so its timeouts predict nothing.
+	}
+	if p.late++; !late {
+		p.late = 0
+	}
 	p.samples = min(p.samples+1, paceSamples)
 	weight := 1 / float64(p.samples)
 	p.held += weight * (float64(held) - p.held)

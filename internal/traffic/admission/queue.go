@@ -311,12 +311,13 @@ func (s Slot) Release(idle time.Duration) {
 	}
 	defer q.mu.Unlock()
 
-	q.pace.observe(held, s.concurrency)
+	late := held-idle >= s.left-s.left/10
+	q.pace.observe(held, s.concurrency, late)
 	q.policy.observe(sample{
 		concurrency: s.concurrency,
 		took:        held - idle,
 		budget:      s.waited + s.left,
-		late:        held-idle >= s.left-s.left/10,
+		late:        late,
 	}, q.pressureLocked(now))
 	if q.waiting.Load() > 0 {
 		q.shedLocked(now)

@@ -241,22 +241,27 @@ func TestSlowIsNotOverloaded(t *testing.T) {
 }
 
 func TestGoodputReturnsAfterADependencyHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		stops := time.Now().Add(10 * time.Second)
-		returns := stops.Add(30 * time.Second)
-		l := newTraffic(1, func(ctx context.Context, _ float64) bool {
-			if time.Now().After(stops) && !sleep(ctx, time.Until(returns)) {
-				return false
+	for _, c := range []struct {
+		healthyFor, work time.Duration
+		rate             float64
+	}{{10 * time.Second, 100 * time.Millisecond, 200}, {10 * time.Second, time.Second, 100}, {0, time.Second, 30}} {
+		synctest.Test(t, func(t *testing.T) {
+			stops := time.Now().Add(c.healthyFor)
+			returns := stops.Add(30 * time.Second)
+			l := newTraffic(1, func(ctx context.Context, _ float64) bool {
+				if time.Now().After(stops) && !sleep(ctx, time.Until(returns)) {
+					return false
+				}
+				return sleep(ctx, c.work)
+			})
+			l.offer(c.rate, time.Until(returns)+5*time.Second)
+			after := l.offer(c.rate, 10*time.Second)
+			l.finish()
+			if after.failed() > 0 {
+				t.Errorf("%+v: %v", c, after)
 			}
-			return sleep(ctx, 100*time.Millisecond)
 		})
-		l.offer(200, time.Until(returns)+5*time.Second)
-		after := l.offer(200, 10*time.Second)
-		l.finish()
-		if after.failed() > 0 {
-			t.Error(after)
-		}
-	})
+	}
 }
 
 // drain runs jobs through a background queue. It returns how long that took, and the highest concurrency in the
@@ -309,6 +314,9 @@ func TestBackgroundConcurrencyFollowsThroughput(t *testing.T) {
 					if took > c.within || concurrency > c.maxConcurrency {
 						t.Errorf("%s: want at most %v and %d", history, c.within, c.maxConcurrency)
 					}
+					// The queue must first unlearn the fast work.
+					c.within += c.within / 8
+					c.maxConcurrency = max(c.maxConcurrency, 3*minQuickLimit)
 					for range 200 {
 						drain(q, 1, func(float64) { time.Sleep(time.Millisecond) })
 					}

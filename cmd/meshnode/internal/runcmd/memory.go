@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
@@ -32,7 +33,7 @@ const (
 func ParseMemoryLimit(text string) (int64, error) {
 	bytes, err := humanize.ParseBytes(text)
 	switch {
-	case err != nil || bytes > maxMemoryLimit:
+	case err != nil || bytes > maxMemoryLimit || strings.Contains(text, ","): // It would read 1,5GiB as 15.
 		return 0, errors.New("want a size from 64MiB to 16TiB, such as 512MiB or 4GiB")
 	case bytes < minMemoryLimit:
 		return 0, fmt.Errorf("that is only %s; want at least 64MiB", humanize.IBytes(bytes))

@@ -60,8 +60,8 @@ class Entity(Generic[S]):
             raise ValueError(f'{kind}: storage {storage}: want "durable" or "memory"')
         if schema < 1:
             raise ValueError(f"{kind}: schema {schema}: want an integer from 1")
-        if concurrency is not None and not (isinstance(concurrency, int) and concurrency >= 1):
-            raise ValueError(f"{kind}: concurrency {concurrency}: want an integer from 1")
+        if concurrency is not None and not (type(concurrency) is int and concurrency >= 1):
+            raise ValueError(f"{kind}: concurrency {concurrency!r}: want an integer from 1")
         if schema > 1 and migrate is None:
             raise ValueError(f"{kind}: schema {schema} needs a migrate function")
         self.kind = kind
