@@ -153,6 +153,11 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 			n++
 		}
 	}
+	flag := func(key byte, set bool) {
+		if set {
+			number(key, 1)
+		}
+	}
 	text := func(key byte, b []byte) {
 		if len(b) > 0 {
 			dst = appendBytes(append(dst, key), b)
@@ -181,21 +186,13 @@ func appendMetaWith(dst []byte, m *Meta, timeout time.Duration, length uint64) [
 	number(keyCaller, uint64(m.Caller))
 	text(keyCallerName, m.CallerName)
 	text(keySession, m.Session)
-	if m.Refused {
-		number(keyRefused, 1)
-	}
-	if m.Consumed {
-		number(keyConsumed, 1)
-	}
+	flag(keyRefused, m.Refused)
+	flag(keyConsumed, m.Consumed)
 	number(keyBrokenBoot, m.Victim)
 	number(keyStoreTime, m.StoreTime)
-	if m.Aborted {
-		number(keyAborted, 1)
-	}
+	flag(keyAborted, m.Aborted)
 	number(keyHTTPStatus, uint64(m.HTTPStatus))
-	if m.Public {
-		number(keyPublic, 1)
-	}
+	flag(keyPublic, m.Public)
 	for _, p := range m.User {
 		dst = appendBytes(appendBytes(dst, p.Key), p.Value)
 	}

@@ -98,9 +98,7 @@ func (f *runFlags) add(cmd *cobra.Command) {
 	f.app.proxy.add(cmd)
 	cli.GroupFlags(cmd, "Proxy")
 
-	flags.BoolVar(&c.Limits.Admission.Adaptive, "adaptive-admission", false, "reject the excess calls of plain services at once, instead of queueing them")
-	cli.Flag(cmd, &c.Limits.Memory, "memory-limit", "", "",
-		"keep the node, without its app, within this `size`, such as 2GiB; defaults to GOMEMLIMIT, then half of the container's or machine's memory", ParseMemoryLimit)
+	addLoadLimits(cmd, &c.Limits)
 	cli.Flag(cmd, &c.Limits.ShutdownDelay, "shutdown-delay", "", "0s",
 		"on shutdown, keep serving for this `duration` while /readyz fails, so that load balancers can react", cli.ParseDuration)
 	cli.Flag(cmd, &c.Limits.DrainTimeout, "drain-timeout", "", "20s",
@@ -257,4 +255,11 @@ func parseWeight(text string) (float64, error) {
 		return 0, fmt.Errorf("want a number from %v to %v", router.MinWeight, router.MaxWeight)
 	}
 	return w, nil
+}
+
+// addLoadLimits adds the flags that bound the load and the memory.
+func addLoadLimits(cmd *cobra.Command, limits *node.Limits) {
+	cmd.Flags().BoolVar(&limits.Admission.Adaptive, "adaptive-admission", false, "reject the excess calls of plain services at once, instead of queueing them")
+	cli.Flag(cmd, &limits.Memory, "memory-limit", "", "",
+		"keep the node, without its app, within this `size`, such as 2GiB; defaults to GOMEMLIMIT, then half of the container's or machine's memory", ParseMemoryLimit)
 }

@@ -169,7 +169,8 @@ export function entity<
     throw new RangeError(`${kind}: schema ${schema}: want an integer from 1`);
   }
   if (concurrency !== undefined && !(Number.isInteger(concurrency) && concurrency >= 1)) {
-    throw new RangeError(`${kind}: concurrency ${JSON.stringify(concurrency)}: want an integer from 1`);
+    const value = JSON.stringify(concurrency);
+    throw new RangeError(`${kind}: concurrency ${value}: want an integer from 1`);
   }
   if (schema > 1 && !migrate) {
     throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
