@@ -11,6 +11,9 @@ const (
 	holdTime = time.Second
 	// maxHeld limits the messages that wait at one gate, however fast it is.
 	maxHeld = 512
+	// A gate that passes a message every briskSpacing postpones none. It only lags behind the others because they
+	// share the store, and would be idle later.
+	briskSpacing = 25 * time.Millisecond
 	// maxPostponement bounds how long a message is postponed for a saturated gate.
 	maxPostponement = 5 * time.Minute
 	// latencySamples is the number of deliveries over which a gate averages their latency.
@@ -107,6 +110,9 @@ func (g *gate) evictExcess(slack int, now time.Time, postpone func(*ticket, time
 		return
 	}
 	spacing := g.spacing(now)
+	if spacing < briskSpacing && g.latency > 0 && g.stalledFor(now) < holdTime {
+		return
+	}
 	for _, t := range g.held[keep:] {
 		postpone(t, g.schedule(t, spacing, now))
 	}

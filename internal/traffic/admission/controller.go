@@ -9,9 +9,10 @@ import (
 const (
 	minLimit = 2
 	maxLimit = 1 << 16
-	// Background work that can take less than quickWork keeps minQuickLimit slots.
-	quickWork     = 10 * time.Millisecond
-	minQuickLimit = 64
+	// Background work that can take less than quickWork gets quickLimit slots, while its latency is below quickLatency.
+	quickWork    = 10 * time.Millisecond
+	quickLimit   = 256
+	quickLatency = 500 * time.Millisecond
 	// yieldDivisor gives the share of its slots that background work keeps while calls wait.
 	yieldDivisor = 4
 
@@ -172,7 +173,7 @@ func (c *controller) observe(s sample, now pressure) {
 		c.round = round{}
 	}
 	// Growth does not wait for the end of a round, which may come only a whole latency later.
-	crowdsOutCalls := !c.optimistic && c.cpuBusy && c.slots >= c.rampEnd() && s.took < maxRampPause
+	crowdsOutCalls := c.quick && c.slots >= quickLimit/2 && s.took < quickLatency
 	if c.gain >= unsaturatedGain && !crowdsOutCalls {
 		gain := min(c.gain, float64(c.target)/float64(max(s.took, 1)))
 		c.setSlots(max(float64(c.slots), math.Round(gain*float64(s.concurrency))))
@@ -190,12 +191,7 @@ func (c *controller) resume() {
 
 func (c *controller) setSlots(slots float64) { c.slots = min(max(int(slots), c.minSlots()), maxLimit) }
 
-// minSlots keeps a node from starving when several share a store, which then accounts for all of the latency. Whichever
-// has the lowest target would yield to the others.
 func (c *controller) minSlots() int {
-	if c.quick && !c.optimistic {
-		return minQuickLimit
-	}
 	if c.timingOut && !c.optimistic { // Some handlers may hang at any concurrency, and the others must get past them.
 		return c.rampLimit / 4
 	}
@@ -209,7 +205,7 @@ func (c *controller) evaluate(p point, now pressure) {
 	}
 	c.timingOut = p.mostlyLate
 	loaded := now.waiting > 0 || c.limited
-	c.quick = p.fastest < quickWork || c.quick && loaded && p.latency < maxProbeLatency
+	c.quick = !c.optimistic && p.latency < quickLatency && (p.fastest < quickWork || c.quick && loaded)
 	before := c.target
 	c.measureTarget(p, now)
 	if c.probing {
@@ -223,6 +219,9 @@ func (c *controller) evaluate(p point, now pressure) {
 
 	c.saturatedRounds++
 	switch wanted := p.concurrency * c.gain; {
+	case c.quick && (now.waiting > 0 || c.gain < unsaturatedGain):
+		// The latency is that of the store, which all nodes share. Those with the lowest targets would starve.
+		c.setSlots(min(max(2*p.concurrency, float64(c.slots)), quickLimit))
 	case c.gain >= unsaturatedGain:
 		c.healthy = p.concurrency
 		c.relax(now)
@@ -258,7 +257,7 @@ func (c *controller) isOverloaded(now pressure) bool {
 // so its target may include queueing, which would delay the calls that share its bottleneck.
 func (c *controller) shouldProbe(p point) bool {
 	settled := c.gain > 0.8
-	return !c.optimistic && !c.probed && !c.quick && settled && p.latency > minProbeLatency && p.latency < maxProbeLatency
+	return !c.optimistic && !c.probed && settled && p.latency > minProbeLatency && p.latency < maxProbeLatency
 }
 
 // measureTarget lowers the target after a fast round. One that was merely lucky must not count for ever, so a round

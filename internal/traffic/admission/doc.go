@@ -23,6 +23,7 @@
 //   - If the latency is high but does not follow the concurrency, the work has become slower, and the target rises.
 //   - Calls that have only become slower also show more concurrency and more latency. So their first limit only keeps
 //     them within their deadlines, and the target applies once calls have to wait even for that.
+//   - Quick background work mostly waits for the store. It gets up to 256 slots, whatever its target.
 //   - Background work starts with a burst, which may already queue. So it tries a quarter of its limit once.
 //   - Background work that computes in the node's process must leave a processor for the calls: see cpuCap.
 //   - A round whose work has mostly timed out halves the limit. The next work that finishes in time restores it.

@@ -316,7 +316,7 @@ func TestBackgroundConcurrencyFollowsThroughput(t *testing.T) {
 					}
 					// The queue must first unlearn the fast work.
 					c.within += c.within / 8
-					c.maxConcurrency = max(c.maxConcurrency, 3*minQuickLimit)
+					c.maxConcurrency = max(c.maxConcurrency, quickLimit)
 					for range 200 {
 						drain(q, 1, func(float64) { time.Sleep(time.Millisecond) })
 					}

@@ -99,12 +99,11 @@ func readMemorySources(setting int64, log zerolog.Logger) memorySources {
 func hasGoLimit() bool { return os.Getenv("GOMEMLIMIT") != "" }
 
 // limitMemory completes cfg.Limits.Memory. Unless GOMEMLIMIT is set, that is also the soft limit of the Go runtime,
-// until undo is called.
-func limitMemory(cfg *node.Config) (undo func()) {
+// until undo is called. source says where it comes from.
+func limitMemory(cfg *node.Config) (source string, undo func()) {
 	sources := readMemorySources(cfg.Limits.Memory, cfg.Logger)
 	limit, source := sources.limit()
 	cfg.Limits.Memory = limit
-	cfg.Logger.Info().Int64("limit_bytes", limit).Str("source", source).Msg("memory limit chosen")
 
 	if available, _ := sources.available(); available > 0 && limit > available {
 		cfg.Logger.Warn().Int64("limit_bytes", limit).Int64("available_bytes", available).
@@ -120,7 +119,7 @@ func limitMemory(cfg *node.Config) (undo func()) {
 		debug.SetMemoryLimit(limit)
 	}
 	ballast := newBallast()
-	return func() {
+	return source, func() {
 		runtime.KeepAlive(ballast)
 		debug.SetMemoryLimit(previous)
 	}

@@ -54,7 +54,7 @@ func TestGoLimitFollowsUnlessItIsSet(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(goLimit))
 	for variable, want := range map[string]int64{"": 3 * gib, "5GiB": goLimit} {
 		t.Setenv("GOMEMLIMIT", variable)
-		undo := limitMemory(&node.Config{Limits: node.Limits{Memory: 3 * gib}})
+		_, undo := limitMemory(&node.Config{Limits: node.Limits{Memory: 3 * gib}})
 		if got := debug.SetMemoryLimit(-1); got != want {
 			t.Errorf("GOMEMLIMIT=%s: the runtime's limit is %d; want %d", variable, got, want)
 		}

@@ -94,7 +94,6 @@ func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
 	for _, variable := range f.unknownEnv {
 		cfg.Logger.Warn().Str("variable", variable).Msg("ignoring an unknown environment variable")
 	}
-	defer limitMemory(&cfg)()
 	err = runConfig(ctx, a, f, &cfg)
 	if err != nil && f.log.JSON(a.Stderr) && !cli.IsUsage(err) {
 		cfg.Logger.Error().Err(err).Msg("node failed")
@@ -122,10 +121,13 @@ func runConfig(ctx context.Context, a *cli.App, f *runFlags, cfg *node.Config) (
 	}
 	defer traces.close()
 	f.http.traced, f.app.proxy.traced = traces.handler, traces.extractor()
+	memorySource, undoMemoryLimit := limitMemory(cfg)
+	defer undoMemoryLimit()
 	n, err := node.New(*cfg)
 	if err != nil {
 		return badConfig(err)
 	}
+	cfg.Logger.Info().Int64("limit_bytes", cfg.Limits.Memory).Str("source", memorySource).Msg("memory limit chosen")
 	return serveNode(ctx, a, f, n, cfg, port.listening)
 }
 
