@@ -136,14 +136,10 @@ test("the cached values of large states are evicted sooner", async (t) => {
 test("the error of a nested query is passed on", async (t) => {
   const { node } = await connect(t, x);
   const error = { status: 404, detail: "no such item", data: [1] };
-  node.send(call(1, "Ask"), { id: 1, seq: 1, error });
-  assert.deepEqual(
-    [await node.next(), await node.next()],
-    [
-      { id: 1, seq: 1, query: { method: "y.Get", key: "k" } },
-      { id: 1, error },
-    ],
-  );
+  node.send(call(1, "Ask"));
+  assert.deepEqual(await node.next(), { id: 1, seq: 1, query: { method: "y.Get", key: "k" } });
+  node.send({ id: 1, seq: 1, error });
+  assert.deepEqual(await node.next(), { id: 1, error });
 });
 
 test("a client in a handler waits for the commit, even if the handler does not await it", async (t) => {
