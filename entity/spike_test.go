@@ -130,7 +130,12 @@ func TestSpikeKeepsItsGoodputAndEnds(t *testing.T) {
 				const capacity, spike = 2 * poolCapacity, 10 * time.Second
 				before := a.offer(0.7*capacity, 3*time.Second)
 				during := a.offer(4*capacity, spike)
-				a.offer(0.7*capacity, 5*time.Second)
+				settle := 5 * time.Second
+				if name == "nested query" {
+					// Both nodes use both pools, so the one with fewer slots must wait for the other's queue to drain.
+					settle = 12 * time.Second
+				}
+				a.offer(0.7*capacity, settle)
 				after := a.offer(0.7*capacity, 3*time.Second)
 				a.calls.Wait()
 
