@@ -325,7 +325,7 @@ func (s Slot) Release(idle time.Duration) {
 	q.dispatchLocked()
 }
 
-// Abandon frees the slot of work that has not run, so that its duration means nothing.
+// Abandon frees the slot of work that has not run. Unlike Release, it records no latency sample.
 func (s Slot) Abandon() {
 	q := s.queue
 	q.running.Add(-1)

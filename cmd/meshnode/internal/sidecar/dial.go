@@ -52,7 +52,8 @@ func (d *dialer) closes() bool {
 	return at != nil && time.Since(*at) < retestAfter
 }
 
-// need is a request's wait for a connection. It is done once the request has one, or has ended.
+// need is a context that is canceled once a request has got a connection, or has ended. A dial for that request
+// can then be skipped.
 type need struct {
 	context.Context
 	satisfy context.CancelFunc
