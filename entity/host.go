@@ -47,14 +47,27 @@ func Retention(d time.Duration) HostOption {
 	return func(h *Host) { h.cfg.Retention = d }
 }
 
+// Faults makes the host do on every call what a crash does rarely. Use it in tests and during development, never in
+// production:
+//
+//   - A durable kind's handler, and a workflow's step, run a second time after they have succeeded, with the same id.
+//     Only the second outcome counts. So an outside effect without an idempotency key happens twice.
+//   - Cache always computes its value again.
+//   - A workflow's function is replayed after each operation, and its run pauses if it is not deterministic.
+//
+// A handler runs only once if it has sent chunks, or has used a third of its timeout. sim.Config.Faults turns this
+// option on for all hosts of a simulation.
+func Faults() HostOption { return func(h *Host) { h.cfg.Faults = true } }
+
 // NewHost creates a host for n. Register all methods with it before the node starts. At most one host of
-// a node may have a store. NewHost panics if it gets other options without one.
+// a node may have a store. NewHost panics if it gets RememberStore or Retention without one.
 func NewHost(n *node.Node, opts ...HostOption) *Host {
 	h := &Host{kinds: map[*kind]*runtime.Kind{}}
+	h.cfg.Faults = simulatesFaults(n)
 	for _, o := range opts {
 		o(h)
 	}
-	if h.cfg.Store == nil && h.cfg != (runtime.HostConfig{}) {
+	if h.cfg.Store == nil && (h.cfg.IDFile != "" || h.cfg.Retention != 0) {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
 	env := envOf(n)

@@ -35,6 +35,12 @@ func envOf(n *node.Node) runtime.Env {
 	}
 }
 
+// simulatesFaults reports whether n belongs to a simulation with sim.Config.Faults.
+func simulatesFaults(n *node.Node) bool {
+	hooks := extension.Of(n).Hooks
+	return hooks != nil && hooks.Faults
+}
+
 func sinksOf(n *node.Node) *chunks.Sinks {
 	return extension.Attach(n, func() *chunks.Sinks { return chunks.NewSinks(n) })
 }

@@ -253,7 +253,7 @@ func (c *Cluster) processLogger(process *simnet.Stack) zerolog.Logger {
 }
 
 func (c *Cluster) hooks(m *Member) *simhook.Hooks {
-	h := &simhook.Hooks{Tables: c.tables}
+	h := &simhook.Hooks{Tables: c.tables, Faults: c.cfg.Faults}
 	h.Skew = func() time.Duration { return time.Duration(m.skew.Load()) }
 	if c.onView != nil {
 		h.Published = func(old, next *router.Table) { c.onView(m.Index, old, next) }

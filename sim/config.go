@@ -47,6 +47,9 @@ type Config struct {
 	// Node may modify the configuration of node i before each start, for example to set Rebalance or
 	// AppVersion. Name, Bind, Seeds and Network are already set. Do not change Network. May be nil.
 	Node func(i int, cfg *node.Config)
+	// Faults runs the handlers of entities and the steps of workflows twice, drops caches, and replays workflows after
+	// each operation, as crashes would. See entity.Faults.
+	Faults bool
 	// Logger receives the logs of all nodes. Zero: nothing is logged.
 	Logger zerolog.Logger
 	// Trace is called for every event on the network. It must not use the cluster. May be nil.

@@ -76,6 +76,9 @@ func (x *execution) collectAttempts(now instant) {
 		} else if r.err != nil {
 			r.Outcome = &Outcome{Error: wf.FailureOf(r.err)}
 		}
+		if r.Error == nil && r.Invalid == "" && x.discardsResult(o.Op) {
+			continue
+		}
 		x.w.stepTime.Observe(time.Duration(max(now.wall-a.began.Load(), 0)) * time.Millisecond)
 		if r.Error != nil {
 			x.w.stepFailures.Add(1)

@@ -77,6 +77,7 @@ type Workflow struct {
 	stepQueues    atomic.Pointer[admission.Group] // by the name of the step
 	queued        atomic.Int64                    // steps that wait for a slot
 	draining      atomic.Bool
+	faults        bool               // see entity.Faults
 	journals      *membudget.Account // counts those that are being replayed
 	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
 
@@ -101,6 +102,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		executions: map[string]*execution{}, active: map[string]bool{}, workers: workerpool.New(func(f func()) { f() }), waiters: map[string][]chan *wf.Entry{},
 		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
+	w.faults = h.InjectsFaults()
 	w.journals = env.Memory.Account(membudget.Workflows)
 	w.overShare = make(chan struct{}, 1)
 	w.kind, err = h.AddKind(runtime.KindConfig{
@@ -171,7 +173,7 @@ func (w *Workflow) syncCron() {
 
 // reserve returns an execution that has not begun, but that a probe finds.
 func (w *Workflow) reserve(key string) *execution {
-	x := &execution{w: w, key: key, id: rand.Text(), owner: w.ownerOf(key), wake: make(chan struct{}, 1), attempts: map[wf.Op]*attempt{}}
+	x := &execution{w: w, key: key, id: rand.Text(), owner: w.ownerOf(key), wake: make(chan struct{}, 1), attempts: map[wf.Op]*attempt{}, discarded: map[wf.Op]bool{}}
 	x.ctx, x.stop = context.WithCancel(w.ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -60,7 +60,9 @@ type execution struct {
 	lastCommit     int64 // in store time
 	renewAt        int64 // the store time of the next renewal
 	faults, losses int
-	halt           *release // why it must end as soon as no step runs
+	discarded      map[wf.Op]bool // the steps whose first result an injected fault has discarded
+	replayedAt     int            // the length of the journal at the latest load
+	halt           *release       // why it must end as soon as no step runs
 
 	mu       sync.Mutex
 	received int64              // the latest item.Seq that it has heard of
@@ -91,9 +93,8 @@ func (x *execution) run() {
 		}
 		x.decide(now)
 		until, rel := x.plan(now)
-		wrote := len(x.m.changes) > 0
 		x.commit(rel)
-		if x.m.over || wrote && x.w.cfg.Load().Replay && len(x.attempts) == 0 {
+		if x.m.over {
 			x.dropInstance()
 		}
 		x.renew()
@@ -228,6 +229,7 @@ func (x *execution) load() {
 		}
 	}
 	m, patches := replay(journal)
+	x.replayedAt = m.entries
 	x.instance = x.w.cfg.Load().Open(x.key)
 	if x.advance(m, Turn{Seed: m.seed, Patches: patches}) {
 		x.m = m // until now, the old one has taken the outcomes of running steps
@@ -291,7 +293,10 @@ func (x *execution) decide(now instant) {
 		x.readInbox()
 	}
 	for x.instance != nil && !x.m.over && x.ctx.Err() == nil {
-		if len(x.m.events) > 0 {
+		if len(x.m.events) > 0 && x.forcesReplay() {
+			x.dropInstance()
+			return
+		} else if len(x.m.events) > 0 {
 			x.advance(x.m, Turn{})
 			continue
 		}

@@ -46,6 +46,20 @@ func Address(event []byte, audience ...Condition) ([]byte, error) {
 
 // Deliver is the inverse of Address, if the subscriber belongs to the audience. A malformed envelope reaches nobody.
 func Deliver(addressed []byte, to *rpc.Identity) (event []byte, ok bool) {
+	return unwrap(addressed, func(s Selector, name []byte) bool { return s.admits(name, to) })
+}
+
+// CutAudience is the inverse of Address.
+func CutAudience(addressed []byte) (event []byte, audience []Condition) {
+	event, _ = unwrap(addressed, func(s Selector, name []byte) bool {
+		audience = append(audience, Condition{Selector: s, Name: string(name)})
+		return true
+	})
+	return event, audience
+}
+
+// unwrap returns the event in an envelope, if accept returns true for each of its conditions.
+func unwrap(addressed []byte, accept func(s Selector, name []byte) bool) (event []byte, ok bool) {
 	if len(addressed) == 0 || addressed[0] != envelope {
 		return addressed, true
 	}
@@ -55,7 +69,7 @@ func Deliver(addressed []byte, to *rpc.Identity) (event []byte, ok bool) {
 			return b[1:], true
 		}
 		size, n := binary.Uvarint(b[1:])
-		if n <= 0 || size > uint64(len(b)-1-n) || !selector.admits(b[1+n:][:size], to) {
+		if n <= 0 || size > uint64(len(b)-1-n) || !accept(selector, b[1+n:][:size]) {
 			break
 		}
 		b = b[1+n:][size:]

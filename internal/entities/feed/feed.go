@@ -46,6 +46,18 @@ type Hub struct {
 	transientSize int
 	// written has the *feed that have entries, with the least recently written first. Some may have none any more.
 	written list.List
+	// observer may be nil.
+	observer Observer
+}
+
+// Observer sees each event of a Hub, in the form of entityrpc.Address. It must not block, or use the Hub.
+type Observer func(key string, event []byte, transient bool)
+
+// Observe sets the hub's one observer.
+func (h *Hub) Observe(o Observer) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.observer = o
 }
 
 // NewHub returns an empty hub, which is part of a node's budget.
@@ -176,6 +188,9 @@ func (h *Hub) Publish(key string, b *Batch) {
 	h.advanceLocked(f, b.From)
 	for i, data := range b.Events {
 		h.appendLocked(f, b.after(i+1), data)
+		if h.observer != nil {
+			h.observer(key, data, false)
+		}
 	}
 	keep, limit := f.share(len(b.Events))
 	h.trimLocked(key, f, func() bool { return len(f.entries) > keep && h.size > limit })

@@ -41,6 +41,9 @@ func (h *Hub) Emit(key string, data []byte) {
 	defer h.budget.Trim() // This runs after the unlock.
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if h.observer != nil {
+		h.observer(key, data, true)
+	}
 	f := h.feedLocked(key)
 	t := &f.transient
 	if t.last.Epoch == 0 {

@@ -229,7 +229,8 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 		out, err := c.relayInOrder(needed)
 		return c.machine.relayed(out != nil), out, err
 	}
-	result := r.execute()
+	result := c.execute()
+	r = c.run
 	if inbound.Of(c.Info).Refused() {
 		return 0, nil, cmp.Or(r.effects.Err, c.kind.redirect(&c.Call))
 	}

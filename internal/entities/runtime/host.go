@@ -36,6 +36,7 @@ type HostConfig struct {
 	Store     store.Store // nil if the node serves only in-memory kinds
 	IDFile    string
 	Retention time.Duration
+	Faults    bool
 }
 
 // Host runs the kinds of one node. It is safe for concurrent use.
@@ -47,6 +48,7 @@ type Host struct {
 	loans     *loan.Service       // nil without a store
 	relays    *relay.Service      // nil without a store
 	retention time.Duration
+	faults    bool
 	byName    sync.Map // kind name → *Kind
 	methods   sync.Map // full name → *Method, from Kind.Handle
 
@@ -57,7 +59,7 @@ type Host struct {
 // NewHost returns a host for n, which must not have started. With a store, n also delivers messages and
 // timers, and serves backups.
 func NewHost(n *node.Node, env Env, cfg HostConfig) *Host {
-	h := &Host{node: n, env: env, retention: cmp.Or(cfg.Retention, DefaultRetention)}
+	h := &Host{node: n, env: env, retention: cmp.Or(cfg.Retention, DefaultRetention), faults: cfg.Faults}
 	env.Metrics.Add(h.collect)
 	if cfg.Store != nil {
 		h.useStore(cfg.Store, cfg.IDFile)
@@ -125,6 +127,7 @@ type stats struct {
 	emitted             atomic.Uint64
 	rejected            atomic.Uint64
 	shed                atomic.Uint64
+	faults              atomic.Uint64
 	rollbacks           atomic.Uint64
 	deduplicated        atomic.Uint64
 	relayed             atomic.Uint64
@@ -163,6 +166,7 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_memory_full_total", "Calls refused because they would grow an in-memory entity beyond the node's share for those. Alert on any increase, and raise the memory limit or add nodes.", func(k *Kind) uint64 { return k.stats.MemoryFull.Load() }},
 		{"meshnode_entities_shed_total", "Calls shed because they could not meet their deadline, or that timed out in a mailbox. An increase indicates a hot key or slow handlers.", func(k *Kind) uint64 { return k.stats.shed.Load() }},
 		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", func(k *Kind) uint64 { return k.stats.rollbacks.Load() }},
+		{"meshnode_entities_faults_injected_total", "Handlers and steps that ran a second time because faults are turned on. It must be 0 in production.", func(k *Kind) uint64 { return k.stats.faults.Load() }},
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
 		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema. If it rises after a deploy, this node still runs old code.", func(k *Kind) uint64 { return k.stats.relayed.Load() }},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},

@@ -27,7 +27,14 @@ func (c *call) query() (reply any, err error) {
 		r.call = c
 		r.input = s
 		r.txn = t
-		if needed = r.newerSchemas(); needed == nil {
+		switch needed = r.newerSchemas(); {
+		case needed != nil:
+		case c.kind.runsTwice():
+			r = r.twice(func(r *Run) bool {
+				err = r.invoke()
+				return err == nil
+			})
+		default:
 			err = r.invoke()
 		}
 	}

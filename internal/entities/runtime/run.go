@@ -122,6 +122,18 @@ func (r *Run) SendChunk(chunk []byte) error {
 // Streamed reports whether the caller may have received a chunk.
 func (r *Run) Streamed() bool { return r.chunks.Used() }
 
+// execute runs the handler. It may replace c.run.
+func (c *call) execute() (last result) {
+	if !c.kind.runsTwice() {
+		return c.run.execute()
+	}
+	c.run.twice(func(r *Run) bool {
+		last = r.execute()
+		return r.effects.Err == nil
+	})
+	return last
+}
+
 // execute runs a method's handler, and completes its effects.
 func (r *Run) execute() result {
 	if err := r.handle(); err != nil {
@@ -184,6 +196,9 @@ func (r *Run) invoke() (err error) {
 		return err
 	}
 	r.call.req = nil // the handler may modify it
+	if r.call.kind.host.faults {
+		r.input.Cache = nil
+	}
 	defer func() {
 		r.mu.Lock()
 		r.returned = true

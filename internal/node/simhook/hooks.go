@@ -25,6 +25,8 @@ type Hooks struct {
 	StoreFormat int
 	// StoreRealLimits gives the built-in store the memtable and the log that it has on a real disk.
 	StoreRealLimits bool
+	// Faults gives the node's entity hosts the option entity.Faults.
+	Faults bool
 }
 
 // Wall reads the node's wall clock. The result has no monotonic reading.

@@ -53,6 +53,10 @@ a command that calls one, or why the app is unhealthy and its last lines of outp
 --once fails if an app exits or is not healthy when that wait ends. --watch restarts the
 apps when you save a file. The nodes keep running, so entities keep their state.
 
+With --faults, every handler and step runs twice, as it may after a crash. An outside
+effect without an idempotency key then happens twice on your machine, and not first in
+production. Caches are dropped, and workflows are replayed after each operation.
+
 Pages on localhost can connect as users, who may do what --policy allows. Without
 --jwt-issuer, POST claims such as {"sub":"alice"} to /v1/dev/token to get a token.
 
@@ -78,6 +82,8 @@ type devFlags struct {
 	memoryLimit     int64 // of each node, in bytes
 	once, verbose   bool
 	tls, test       bool
+	faults          bool
+	harness         string // the time at which the node of an SDK's Harness starts
 	project         string
 	program         string
 	origins         []string
@@ -100,6 +106,9 @@ func Commands(a *cli.App) []*cobra.Command {
 		Example: devExample,
 		Args:    cli.NoArgs,
 		RunE: cli.Action(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+			if f.harness != "" {
+				return runHarness(ctx, a, cmd, f)
+			}
 			if err := f.load(a, cmd); err != nil {
 				return err
 			}
@@ -115,7 +124,10 @@ func Commands(a *cli.App) []*cobra.Command {
 	cli.Flag(cmd, &f.basePort, "base-port", "", "7101", "`port` of the first node; 0 picks free ports", cli.ParseCount(0, 65535))
 	flags.BoolVar(&f.once, "once", false, "verify convergence and routing, then exit")
 	flags.BoolVar(&f.test, "test", false,
-		"for test fixtures: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
+		"to test an app without an SDK: run one node on free ports with a temporary store, print its URL when the app is ready, and exit when stdin closes")
+	flags.StringVar(&f.harness, "harness", "", "run the node of an SDK's Harness, whose clock starts at this `time`")
+	_ = flags.MarkHidden("harness") // it exists
+	flags.BoolVar(&f.faults, "faults", false, "run handlers and steps twice, drop caches and replay workflows, as crashes would")
 	flags.BoolVar(&f.tls, "tls", false, "enable TLS with a temporary CA")
 	flags.Var(&cli.List{Items: &f.origins, Check: runcmd.CheckOrigin, Commas: true}, "http-origin",
 		"allow cross-origin requests from this `origin`, such as http://localhost:5173, which need no token unless you give --jwt-issuer; repeatable or comma-separated")
@@ -245,6 +257,9 @@ func newCluster(ctx context.Context, a *cli.App, reserved *freeport.Set, f *devF
 		p.args = append(p.args, "--memory-limit", strconv.FormatInt(f.memoryLimit, 10))
 		if f.test {
 			p.args = append(p.args, "--log-level", "error")
+		}
+		if f.faults {
+			p.args = append(p.args, "--dev-faults")
 		}
 		if f.policy != "" {
 			p.args = append(p.args, "--policy", f.policy)

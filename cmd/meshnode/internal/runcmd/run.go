@@ -86,6 +86,9 @@ func Commands(a *cli.App) []*cobra.Command {
 }
 
 func runNode(ctx context.Context, a *cli.App, f *runFlags) error {
+	if f.store.faults && !f.http.users.jwt.Dev {
+		return cli.Usagef("--dev-faults repeats outside effects, so it is only for the nodes of 'meshnode dev --faults'")
+	}
 	defer sidecar.ReapZombies()()
 	cfg, err := nodeConfig(ctx, a, f)
 	if err != nil {

@@ -36,6 +36,9 @@ func (f *UserFlags) Check() error {
 	return nil
 }
 
+// Rate returns --user-rate.
+func (f *UserFlags) Rate() int { return f.rate }
+
 // DevArgs returns the arguments of run for a node of dev.
 func (f *UserFlags) DevArgs() []string {
 	args := []string{"--jwt-dev", "--user-rate", strconv.Itoa(f.rate)}

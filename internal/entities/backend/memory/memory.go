@@ -53,6 +53,7 @@ type Backend struct {
 	takenOver sync.Map                // partition → *shard
 	readers   sync.Map                // has the *backend.Call of each running query, for interrupt
 	start     time.Time
+	skipped   atomic.Int64       // the time.Duration by which Skip has advanced the clock
 	evicted   time.Time          // when Evict last scanned all shards
 	stampID   stamp              // the low bits of this node's stamps
 	memory    *membudget.Account // shared with the node's other in-memory kinds
@@ -102,8 +103,8 @@ func New(cfg backend.Config, opts Options) (*Backend, error) {
 	})
 }
 
-func (b *Backend) Now() time.Time  { return time.Now() }
-func (b *Backend) Wall() time.Time { return time.Now() }
+func (b *Backend) Now() time.Time  { return time.Now().Add(time.Duration(b.skipped.Load())) }
+func (b *Backend) Wall() time.Time { return b.Now() }
 
 // LookUp finds nothing, because in-memory kinds do not deduplicate calls.
 func (b *Backend) LookUp(*backend.Call) (*backend.Outcome, error) { return nil, nil }

@@ -49,7 +49,8 @@ type timer struct {
 	tick
 	entity *entity
 	alarm  *time.Timer
-	began  bool // its latest call has got its turn
+	due    time.Time // of the alarm; later than At after a failure
+	began  bool      // its latest call has got its turn
 }
 
 // beginTickLocked returns the timer with the pending tick, or nil.
@@ -71,15 +72,15 @@ func (e *entity) setTimerLocked(change backend.Timer) {
 		return
 	}
 	if change.At.IsZero() {
-		change.At = time.Now().Add(change.Delay)
+		change.At = e.shard.Now().Add(change.Delay)
 	}
 	e.armLocked(tick{rand.Text() + ":" + change.Name, change})
 }
 
 func (e *entity) armLocked(next tick) {
-	t := &timer{tick: next, entity: e}
+	t := &timer{tick: next, entity: e, due: next.At}
 	ref := weak.Make(t) // a pending timer must not keep a stopped node in memory
-	t.alarm = time.AfterFunc(time.Until(t.At), func() {
+	t.alarm = time.AfterFunc(t.due.Sub(e.shard.Now()), func() {
 		if t := ref.Value(); t != nil {
 			t.fire()
 		}
@@ -117,6 +118,37 @@ func (b *Backend) Timers(c *backend.Call) (timers []entityrpc.Timer, err error) 
 	return timers, nil
 }
 
+// eachTimer calls f for the timers of all entities that this node owns, with their lock held.
+func (b *Backend) eachTimer(f func(*timer)) {
+	for i := range b.shards {
+		b.shards[i].Load().each(func(e *entity) {
+			for _, t := range e.timers {
+				f(t)
+			}
+		})
+	}
+}
+
+// NextTimer returns when the next timer fires, or the zero time. It visits all entities, so it is only for tests.
+func (b *Backend) NextTimer() (next time.Time) {
+	b.eachTimer(func(t *timer) {
+		if next.IsZero() || t.due.Before(next) {
+			next = t.due
+		}
+	})
+	return next
+}
+
+// Skip advances the clock of the timers by d. It is only for tests on a single node.
+func (b *Backend) Skip(d time.Duration) {
+	b.skipped.Add(int64(d))
+	b.eachTimer(func(t *timer) {
+		if t.alarm.Stop() {
+			t.alarm.Reset(t.due.Sub(b.Now()))
+		}
+	})
+}
+
 // fire makes the timer's call. After a failure, it retries the tick or skips it.
 func (t *timer) fire() {
 	e := t.entity
@@ -134,7 +166,7 @@ func (t *timer) fire() {
 	if e.timers[t.Name] != t || sh.cfg.Lifetime.Err() != nil {
 		return
 	}
-	late := time.Since(t.At)
+	late := sh.Now().Sub(t.At)
 	outage := !t.began || rpc.NotExecuted(err) || rpc.CodeOf(err) == rpc.Unavailable // such as an app that is down
 	again := outage || dispatch.IsTransient(rpc.CodeOf(err)) && !dispatch.TooLarge(err) && late <= timerExpiry
 	if !t.began && rpc.CodeOf(err) == rpc.Unimplemented {
@@ -146,7 +178,9 @@ func (t *timer) fire() {
 	switch next := t.Timer; {
 	case again:
 		t.began = false
-		t.alarm.Reset(min(max(late, minTimerBackoff), maxTimerBackoff))
+		backoff := min(max(late, minTimerBackoff), maxTimerBackoff)
+		t.due = sh.Now().Add(backoff)
+		t.alarm.Reset(backoff)
 	case t.Periodic == "" || !t.began || next.Advance(sh) != nil:
 		e.setTimerLocked(backend.Timer{Name: t.Name})
 	default:
