@@ -63,13 +63,13 @@ func Faults() HostOption { return func(h *Host) { h.cfg.Faults = true } }
 // a node may have a store. NewHost panics if it gets RememberStore or Retention without one.
 func NewHost(n *node.Node, opts ...HostOption) *Host {
 	h := &Host{kinds: map[*kind]*runtime.Kind{}}
-	h.cfg.Faults = simulatesFaults(n)
 	for _, o := range opts {
 		o(h)
 	}
 	if h.cfg.Store == nil && (h.cfg.IDFile != "" || h.cfg.Retention != 0) {
 		panic("entity: RememberStore and Retention need WithStore")
 	}
+	h.cfg.Faults = h.cfg.Faults || simulatesFaults(n)
 	env := envOf(n)
 	h.holder = runtime.NewHost(n, env, h.cfg).Holder()
 	h.catalog = env.Catalog
