@@ -88,6 +88,7 @@ type controller struct {
 	slots    int
 	maxSlots int // the user's; 0 if there is none
 	round    round
+	evidence evidence
 
 	// target is the latency that the limit aims for. It is 0 before the first round.
 	target time.Duration
@@ -166,6 +167,10 @@ func (c *controller) observe(s sample, now pressure) {
 	}
 	if c.timingOut && !s.late && s.took < s.budget/2 {
 		c.resume()
+	}
+	s, counts := c.evidence.weigh(s, c.target)
+	if !counts {
+		return
 	}
 	c.round.add(s)
 	if c.round.samples >= min(max(s.concurrency/2, minRoundSamples), maxRoundSamples) {
@@ -267,9 +272,11 @@ func (c *controller) measureTarget(p point, now pressure) {
 	if c.target == 0 { // The first round may already be queueing, so it gets no benefit of the doubt.
 		measured = min(measured, c.targetFor(p.latency))
 	}
+	// Slow calls complete long after the fast ones that began with them, and at a concurrency that was healthy.
+	isOtherWork := c.optimistic && !c.limited && p.concurrency*minConcurrencyRatio < c.healthy && !p.mostlyLate
 	unloaded := p.concurrency <= 2*c.measuredAt && now.waiting == 0 && !c.limited
 	switch {
-	case c.target == 0 || measured < c.target:
+	case c.target == 0 || measured < c.target || isOtherWork:
 		c.target = measured
 		c.measuredAt = p.concurrency
 	case unloaded && !p.mostlyLate:

@@ -26,6 +26,7 @@
 //   - Quick background work mostly waits for the store. It gets up to 256 slots, whatever its target.
 //   - Background work starts with a burst, which may already queue. So it tries a quarter of its limit once.
 //   - Background work that computes in the node's process must leave a processor for the calls: see cpuCap.
+//   - Work that has waited for its entity, or has returned early, hides a queue: see evidence.
 //   - A round whose work has mostly timed out halves the limit. The next work that finishes in time restores it.
 //
 // The window of an app's process is a Queue too, with a simpler rule: see startWindow.

@@ -88,6 +88,9 @@ type sample struct {
 	budget time.Duration
 	// late means that it has run until about its deadline.
 	late bool
+	// idle is the argument of Release, and expired is late with that time included.
+	idle    time.Duration
+	expired bool
 }
 
 // pressure describes the work that wants slots.
@@ -311,13 +314,16 @@ func (s Slot) Release(idle time.Duration) {
 	}
 	defer q.mu.Unlock()
 
-	late := held-idle >= s.left-s.left/10
+	almostAll := s.left - s.left/10
+	late := held-idle >= almostAll
 	q.pace.observe(held, s.concurrency, late)
 	q.policy.observe(sample{
 		concurrency: s.concurrency,
 		took:        held - idle,
 		budget:      s.waited + s.left,
 		late:        late,
+		idle:        idle,
+		expired:     held >= almostAll,
 	}, q.pressureLocked(now))
 	if q.waiting.Load() > 0 {
 		q.shedLocked(now)

@@ -58,6 +58,8 @@ type traffic struct {
 	handler func(ctx context.Context, random float64) bool // random has a standard normal distribution
 	random  *rand.Rand
 	calls   sync.WaitGroup
+	// mailboxes stand for entities, which serve one call at a time. It may be empty.
+	mailboxes []chan struct{}
 }
 
 func newTraffic(nodes int, handler func(context.Context, float64) bool) *traffic {
@@ -81,6 +83,10 @@ func (l *traffic) offer(rate float64, d time.Duration) *outcomes {
 func (l *traffic) call(o *outcomes) {
 	q := l.queues[l.random.IntN(len(l.queues))]
 	random := l.random.NormFloat64()
+	mailbox := make(chan struct{}, 1)
+	if len(l.mailboxes) > 0 {
+		mailbox = l.mailboxes[l.random.IntN(len(l.mailboxes))]
+	}
 	l.calls.Go(func() {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
@@ -93,8 +99,14 @@ func (l *traffic) call(o *outcomes) {
 			}
 			return
 		}
-		defer slot.Release(0)
-		if l.handler(ctx, random) {
+		admitted := time.Now()
+		select {
+		case mailbox <- struct{}{}:
+			defer func() { <-mailbox }()
+		case <-ctx.Done():
+		}
+		defer slot.Release(time.Since(admitted))
+		if ctx.Err() == nil && l.handler(ctx, random) {
 			o.succeeded.Add(1)
 		} else {
 			o.timedOut.Add(1)
