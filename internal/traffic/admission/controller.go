@@ -116,7 +116,9 @@ type controller struct {
 	probed bool
 	// cpuBusy means that the latest tick has found no CPU to spare.
 	cpuBusy bool
-	cpu     cpuCap
+	// starvedTicks is positive if one of the latest starvationMemory ticks has.
+	starvedTicks int
+	cpu          cpuCap
 	// rampPause is how much longer the ramp of background work waits, because work is completing.
 	rampPause time.Duration
 }
@@ -141,11 +143,17 @@ func (c *controller) tickInterval() time.Duration {
 	if c.canRamp() || c.rampPause > 0 || c.cpu.slots > 0 {
 		return c.interval
 	}
+	if c.optimistic {
+		return cpuInterval
+	}
 	return 0
 }
 
 func (c *controller) tick(spareCPU bool) {
 	c.cpuBusy = !spareCPU
+	if c.starvedTicks = max(c.starvedTicks-1, 0); c.cpuBusy {
+		c.starvedTicks = starvationMemory
+	}
 	completing := c.rampPause > 0
 	c.rampPause = max(c.rampPause-c.interval, 0)
 	if !c.optimistic {
@@ -325,7 +333,10 @@ func (c *controller) raiseTarget(p point, now pressure) {
 	atMinimum := c.gain < 1 && p.concurrency <= minLimit
 	change := p.concurrency / earlier.concurrency
 	switch {
-	case atMinimum, p.flat:
+	case atMinimum:
+	case c.optimistic && c.starvedTicks > 0 && now.waiting > 0:
+		return // Handlers that share the processors all end at about the same time, which only looks flat.
+	case p.flat:
 	case earlier.concurrency == 0:
 		c.reference = p
 		return

@@ -9,6 +9,9 @@ const (
 	// slowYield is the time for a turn through the scheduler that means that all processors are busy. A handler that
 	// computes keeps its processor for 10 ms.
 	slowYield = 5 * time.Millisecond
+	// While calls wait, the CPU is checked every cpuInterval. A shortage is remembered for starvationMemory checks.
+	cpuInterval      = 100 * time.Millisecond
+	starvationMemory = 10
 	// A cpuCap halves after this many busy ticks in a row, and doubles after capRecovery without them.
 	busyTicks   = 2
 	capRecovery = time.Second

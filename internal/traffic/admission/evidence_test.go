@@ -72,3 +72,17 @@ func TestQuickMessagesDoNotHideTheQueueOfTheOthers(t *testing.T) {
 		}
 	})
 }
+
+func TestFlatLatencyProvesNothingWithoutSpareCPU(t *testing.T) {
+	for _, spareCPU := range []bool{true, false} {
+		c := newController(callTuning)
+		c.target = 100 * time.Millisecond
+		c.limited = true
+		c.tick(spareCPU)
+		c.evaluate(point{concurrency: 40, latency: time.Second, unloaded: time.Second, spread: 1, budget: callTimeout, flat: true},
+			pressure{running: 40, waiting: 100})
+		if raised := c.target > time.Second; raised != spareCPU {
+			t.Errorf("with spare CPU %v, the target is %v", spareCPU, c.target)
+		}
+	}
+}
