@@ -2,11 +2,10 @@ import { readFileSync } from "node:fs";
 import { connect, type NetConnectOpts } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App } from "./app/app.js";
-import { Connection } from "./app/connection.js";
+import { Connection, helloOf } from "./app/connection.js";
 import { register } from "./app/process.js";
 import { type Entity, rejectOptions } from "./entity/entity.js";
 
-const protocol = 2;
 const fatalReasons = ["wrong-secret", "unsupported-protocol", "invalid-hello"];
 const minBackoff = 50; // milliseconds
 const maxBackoff = 1000;
@@ -60,15 +59,8 @@ export async function serve(
   }
   const app = new App(entities);
   const worker = Number(process.env.MESHNODE_APP_WORKER) || undefined;
-  const hello = JSON.stringify({
-    hello: {
-      protocol,
-      secret: secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret,
-      worker,
-      kinds: app.kinds(),
-    },
-  });
-  const dialer = new Dialer(app, socket, hello);
+  const text = secret.startsWith("@") ? readFileSync(secret.slice(1), "utf8") : secret;
+  const dialer = new Dialer(app, socket, helloOf(app, text, worker));
   await new Promise<void>((resolve, reject) => dialer.start(resolve).then(resolve, reject));
   const closed = dialer.stopped.then(); // a promise without a handler yet
   return { closed, close: () => dialer.drain().then(() => closed) };

@@ -1,3 +1,5 @@
+import { clearInterval, setInterval } from "../common/timers.js";
+
 const maxEntries = 1000;
 const maxSize = 64 << 20; // characters of JSON
 const maxIdle = 300_000; // milliseconds

@@ -1,7 +1,8 @@
-import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 import { EntityError } from "../common/errors.js";
 import { parse } from "../common/json.js";
 import { shared } from "../common/shared.js";
+import { clearTimeout, setTimeout } from "../common/timers.js";
 import type { Result } from "../entity/host.js";
 import { Run } from "../entity/run.js";
 import { Instances } from "../workflow/instances.js";
@@ -11,6 +12,7 @@ import { Call, canceled, type Output } from "./call.js";
 import { watchRejections } from "./process.js";
 import { type Lane, Scheduler } from "./scheduler.js";
 
+const protocol = 2;
 const maxLine = 64 << 20;
 const largeLine = 64 << 10;
 const newline = 10;
@@ -21,6 +23,11 @@ const reportDelay = 1;
 export interface Closure {
   reason?: string;
   detail?: string;
+}
+
+/** Returns the first line of an app's connections, without its newline. */
+export function helloOf(app: App, secret: string, worker?: number): string {
+  return JSON.stringify({ hello: { protocol, secret, worker, kinds: app.kinds() } });
 }
 
 /**
@@ -44,13 +51,18 @@ export class Connection implements Output {
 
   constructor(
     private readonly app: App,
-    private readonly socket: Socket,
+    private readonly socket: Duplex,
     private readonly onWelcome: () => void,
   ) {
     socket.on("data", (data: Buffer) => this.#guard(() => this.#read(data)));
     socket.on("error", (error) => this.close({ detail: error.message || String(error) }));
     socket.on("end", () => this.close({ detail: "the node has closed the connection" }));
     this.closed = new Promise((resolve) => socket.on("close", () => resolve(this.#closure!)));
+  }
+
+  /** Whether any call is unfinished. */
+  get isBusy(): boolean {
+    return this.#calls.size + this.#queued.size > 0;
   }
 
   /** Sends a line at the end of this turn of the event loop. */

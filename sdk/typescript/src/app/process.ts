@@ -2,13 +2,18 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { isError } from "../common/errors.js";
 import { type Scope, shared } from "../common/shared.js";
 
+/** Lets the tasks of this process find the handler that they belong to. */
+export function prepareProcess() {
+  shared.current ??= new AsyncLocalStorage<Scope>();
+}
+
 /**
  * Has a server drained on SIGTERM, until you call the result. The first server also prepares the
  * process.
  */
 export function register(drain: () => Promise<void>): () => void {
   if (!shared.register) {
-    shared.current ??= new AsyncLocalStorage<Scope>();
+    prepareProcess();
     shared.register = drainOnSignal();
     process.prependListener("uncaughtException", surviveLateEffect);
   }

@@ -1,3 +1,5 @@
+import { setImmediate } from "../common/timers.js";
+
 // A turn is slow if it takes longer than this, in milliseconds.
 const slowTurn = 2;
 const slowTurnPerTask = 0.5;

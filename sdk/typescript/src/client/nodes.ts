@@ -1,4 +1,5 @@
 import { CallError } from "../common/errors.js";
+import { shared } from "../common/shared.js";
 import type { ClientOptions } from "./options.js";
 import { Socket } from "./socket.js";
 import { Token } from "./token.js";
@@ -30,16 +31,20 @@ export class Nodes {
   closed = false;
   #monitors: Monitor[] = []; // empty if there is no other address to move to
   #token: Token;
+  #fetch: typeof fetch;
+  #hasDefaultAddress: boolean;
 
   constructor(options: ClientOptions) {
     // The app's token is valid only at its own node, so other addresses do not get it.
     const env = options.addresses ? {} : (globalThis.process?.env ?? {});
     this.#token = new Token(options.token ?? env.MESHNODE_APP_TOKEN);
+    this.#fetch = options.fetch ?? ((url, request) => fetch(url, request));
+    this.#hasDefaultAddress = !options.addresses;
     const addresses = options.addresses ?? (env.MESHNODE_HTTP || devAddress);
     this.addresses = [addresses].flat().map(baseUrl);
     if (this.addresses.length === 0) throw new TypeError("addresses is empty");
     if (this.addresses.length > 1) {
-      this.#monitors = this.addresses.map((address) => new Monitor(address));
+      this.#monitors = this.addresses.map((address) => new Monitor(address, this.#fetch));
     }
 
     const inBrowser = "document" in globalThis || "importScripts" in globalThis;
@@ -71,7 +76,9 @@ export class Nodes {
     const token = await pending;
     if (token) headers.set("authorization", `Bearer ${token}`);
     const { signal } = watchdog.watch(this.#monitors[index]);
-    const response = await fetch(this.addresses[index] + path, { method, headers, body, signal });
+    const harness = this.#hasDefaultAddress ? shared.harness?.() : undefined;
+    const { address, fetch } = harness ?? { address: this.addresses[index], fetch: this.#fetch };
+    const response = await fetch(address + path, { method, headers, body, signal });
     this.setClock(Number(response.headers.get("mesh-store-time")));
     if (response.status === 401) this.#token.discard(token);
     if (!response.ok) throw await errorOf(response);

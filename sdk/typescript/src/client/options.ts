@@ -4,7 +4,7 @@ import type { SocketConstructor } from "./socket.js";
 export interface ClientOptions {
   /**
    * The URLs of nodes. The client moves to the next when one fails, or is silent for two seconds.
-   * The default is $MESHNODE_HTTP, or else that of `meshnode dev`.
+   * The default is $MESHNODE_HTTP, or else that of `meshnode dev`; in a test, it is the harness.
    */
   addresses?: string | string[];
   /**
@@ -17,6 +17,8 @@ export interface ClientOptions {
    * browsers.
    */
   socket?: boolean | SocketConstructor;
+  /** Makes the requests over HTTP. The default is the global `fetch`. */
+  fetch?: typeof fetch;
   /** The default of each call's `timeout`. */
   timeout?: number;
   /**

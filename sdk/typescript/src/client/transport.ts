@@ -62,7 +62,10 @@ export class Monitor {
   #waiting = new Set<() => void>();
   #running = false;
 
-  constructor(private readonly address: string) {}
+  constructor(
+    private readonly address: string,
+    private readonly fetch: typeof globalThis.fetch,
+  ) {}
 
   /** Calls `abort` if the node goes silent before the result is called. */
   add(abort: () => void): () => void {
@@ -87,7 +90,8 @@ export class Monitor {
     }, probeTick);
     // Any other failure is a sign of life: a draining node refuses connections, but completes its
     // calls.
-    await fetch(`${this.address}/livez`, { signal: silent.signal })
+    const { address, fetch } = this;
+    await fetch(`${address}/livez`, { signal: silent.signal })
       .then((response) => response.text())
       .catch(() => {});
     clearInterval(timer);

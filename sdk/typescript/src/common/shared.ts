@@ -9,15 +9,23 @@ export interface Scope {
   absorb(error: Error, isRejection: boolean): boolean;
 }
 
+/** How a client reaches the node of a test's harness. */
+export interface Endpoint {
+  address: string;
+  fetch: typeof fetch;
+}
+
 /**
- * What exists once per process, even if a bundler loads the SDK twice. It is empty until `serve` is
- * called.
+ * What exists once per process, even if a bundler loads the SDK twice. It is empty until `serve` or
+ * a harness starts.
  */
 interface Shared {
   /** An AsyncLocalStorage with the scope of the current task. */
   current?: { getStore(): Scope | undefined; run<T>(scope: Scope, task: () => T): T };
   /** Registers a server to be drained on SIGTERM, and returns the function that removes it. */
   register?: (drain: () => Promise<void>) => () => void;
+  /** Returns the harness of the current task, for a client without addresses. */
+  harness?: () => Endpoint | undefined;
 }
 
 /** Returns the run whose handler the current task belongs to. */

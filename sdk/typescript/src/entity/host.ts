@@ -13,7 +13,7 @@ export interface Envelope {
   state: unknown;
 }
 
-/** The node of one call, or the harness. Values are passed as JSON text. */
+/** The node of one call. Values are passed as JSON text. */
 export interface Host {
   /** Reports whether the call's state had exactly this text. */
   isStored(state: string): boolean;

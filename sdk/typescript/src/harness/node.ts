@@ -1,182 +1,188 @@
-// The harness's model of the node's transactions. The cases of sdk/conformance keep the two alike.
-import type { App, Route } from "../app/app.js";
-import { EntityError, isDeliberate, problemOf } from "../common/errors.js";
-import { stringify } from "../common/json.js";
-import type { Caller } from "../entity/context.js";
-import type { Entity } from "../entity/entity.js";
-import { keysIn } from "../entity/participants.js";
-import { Table } from "./rows.js";
+// The test's side of docs/reference/harness-protocol.md.
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import type { Socket } from "node:net";
+import { Duplex, type Readable } from "node:stream";
+import type { App } from "../app/app.js";
+import { Connection, helloOf } from "../app/connection.js";
+import { parse, stringify } from "../common/json.js";
+import { clearInterval, setInterval } from "../common/timers.js";
+import { checkGreeting, findBinary, unusable } from "./binary.js";
+import { endpointOf, open, within } from "./endpoints.js";
+import { Stopwatch } from "./stopwatch.js";
 
-const maxParticipants = 100;
-const maxKey = 1024; // bytes
-const maxCommit = 16 << 20;
+const controlPrefix = `{"harness":`;
+const reportInterval = 4; // milliseconds
+/** The id under which the node's start waits, like a command. */
+const startId = 0;
 
-const codes: Record<number, string> = {
-  401: "Unauthenticated",
-  403: "PermissionDenied",
-  404: "NotFound",
-  408: "DeadlineExceeded",
-  409: "AlreadyExists",
-  412: "FailedPrecondition",
-  413: "ResourceExhausted",
-  429: "ResourceExhausted",
-  499: "Canceled",
-  501: "Unimplemented",
-  502: "Unavailable",
-  503: "Unavailable",
-  504: "DeadlineExceeded",
-};
-
-/** An entity at one version. It never changes. */
-export interface Snapshot {
-  readonly state?: { text: string; schema: number };
-  readonly rows: Table;
-  readonly version: number;
+interface Waiter {
+  resolve(reply: any): void;
+  reject(error: Error): void;
 }
 
 /**
- * The effects of one call on its entity and its participants. Invariant: only its own runs see them
- * before `commit`.
+ * The process of a harness's node, whose app is this process.
+ *
+ * Invariant: once the node is ready, a report of the elapsed time precedes all that is written.
  */
-export class Draft {
-  #deleted = new Set<object>();
-  #stateSizes = new Map<object, number>(); // only an entity's last state counts
-  #size = 0;
-  #actions: (() => void)[] = [];
-  #turn: Promise<unknown> = Promise.resolve();
+export class TestNode {
+  readonly endpoint = endpointOf(() => this.#failure);
+  /** Resolves once the node serves the app. */
+  readonly ready: Promise<void>;
+  #binary = findBinary();
+  #child: ChildProcessWithoutNullStreams;
+  #exited: Promise<unknown>;
+  #socket: Duplex;
+  #connection: Connection;
+  #waiters = new Map<number, Waiter>();
+  #lastId = startId;
+  #greeted = false;
+  #startupLog = "";
+  #failure?: Error;
+  #stopwatch?: Stopwatch; // set once the node is ready
+  #reports?: NodeJS.Timeout;
+  #handlerHasRun = false; // since the latest report
 
-  constructor(
-    private readonly snapshots: Map<object, Snapshot>,
-    readonly caller?: Partial<Caller>,
-  ) {}
-
-  snapshot(entity: object): Snapshot {
-    return this.snapshots.get(entity)!;
-  }
-
-  /** Runs a call to a participant after the earlier ones. */
-  inTurn(call: () => Promise<unknown>): Promise<unknown> {
-    this.#turn = this.#turn.then(call, call);
-    return this.#turn;
-  }
-
-  /**
-   * Adds a run's result and rows, and returns the entity's new snapshot. If it throws, it has added
-   * nothing.
-   */
-  stage(
-    entity: object,
-    name: string,
-    { state, schema, reply, ...effects }: any,
-    rows: Table,
-  ): Snapshot {
-    const before = this.snapshot(entity);
-    const written = state === undefined ? undefined : { text: stringify(state), schema };
-    const writes = written !== undefined || rows.changed;
-    if (
-      this.#deleted.has(entity) &&
-      !effects.delete &&
-      (writes || effects.publish || effects.timers?.length)
-    ) {
-      throw new EntityError(
-        412,
-        `this transaction has deleted ${name}, so it cannot write it again; ` +
-          "reset its state instead",
-      );
-    }
-    const oldSize = this.#stateSizes.get(entity) ?? 0;
-    const newSize = written ? Buffer.byteLength(written.text) : oldSize;
-    const size = this.#size + newSize - oldSize + rows.size + Buffer.byteLength(stringify(effects));
-    if (size > maxCommit) {
-      throw new EntityError(
-        429,
-        `the commit is too large: ${size} bytes with ${name}; want at most ${maxCommit}`,
-      );
-    }
-    this.#size = size;
-    this.#stateSizes.set(entity, newSize);
-    if (effects.delete) {
-      this.#deleted.add(entity);
-      this.snapshots.set(entity, { rows: new Table(), version: 0 });
-    } else if (writes) {
-      this.snapshots.set(entity, {
-        state: written ?? before.state,
-        rows,
-        version: before.version + 1,
-      });
-    }
-    return this.snapshot(entity);
-  }
-
-  onCommit(action: () => void) {
-    this.#actions.push(action);
-  }
-
-  commit() {
-    for (const action of this.#actions) action();
-  }
-}
-
-/** Returns the distinct participants that a request names, or throws the node's error. */
-export function participantsOf(
-  app: App,
-  { name, entity: own, handler }: Route,
-  ownKey: string,
-  request: any,
-): [Entity, key: string][] {
-  const found = new Map<string, [Entity, string]>();
-  for (const participant of handler.participants ?? []) {
-    const { field, kind } = participant;
-    const entity = app.entity(kind);
-    if (!entity) {
-      throw new EntityError(
-        501,
-        `${name} has participants of the kind ${kind}, which the harness does not serve; ` +
-          "add it to the option entities",
-      );
-    }
-    if (entity.storage === "memory") {
-      throw new EntityError(
-        412,
-        `${name} has participants of the kind ${kind}, which is in memory; make it durable`,
-      );
-    }
-    for (const key of keysIn(request, participant) ?? []) {
-      if (typeof key !== "string" || !key || Buffer.byteLength(key) > maxKey) {
-        throw new EntityError(
-          400,
-          `${name}: the field "${field}" must hold the key of a participant, ` +
-            `or a list of keys; a key is a string of 1 to ${maxKey} bytes`,
-        );
-      }
-      if (entity === own && key === ownKey && !handler.query) {
-        throw new EntityError(
-          400,
-          `${name}: ${kind} "${key}" cannot be its own participant; name another key`,
-        );
-      }
-      found.set(`${kind} ${key}`, [entity, key]);
-    }
-  }
-  if (found.size > maxParticipants) {
-    throw new EntityError(
-      400,
-      `${name} has ${found.size} participants; ` +
-        `want at most ${maxParticipants}, so use several calls or messages`,
+  constructor(app: App, args: string[]) {
+    this.#socket = new Duplex({
+      read() {},
+      write: (data, _, done) => {
+        this.#write(data);
+        done();
+      },
+    });
+    this.#connection = new Connection(app, this.#socket, () => {});
+    void this.#connection.closed.then(({ detail }) =>
+      this.#fail(new Error(`the node has disconnected the test's handlers: ${detail}`)),
     );
+
+    this.#child = spawn(this.#binary, args, { windowsHide: true });
+    this.#exited = new Promise((resolve) => this.#child.on("close", resolve));
+    this.#child.on("error", (error) =>
+      this.#fail(unusable(this.#binary, `cannot be run (${error.message})`)),
+    );
+    this.#child.on("close", () => this.#fail(this.#exitError()));
+    this.#child.stdin.on("error", () => {}); // the exit explains it
+    eachLine(this.#child.stdout, (line) => this.#receive(line));
+    eachLine(this.#child.stderr, (line) => this.#log(line));
+    this.ready = this.#await(startId);
+    this.#write(`${helloOf(app, "harness")}\n`);
   }
-  return [...found.values()];
+
+  /** Sends a command, and returns its reply. */
+  async command(op: string, members: object = {}): Promise<any> {
+    if (this.#failure) throw this.#failure;
+    const id = ++this.#lastId;
+    this.#write(`${controlPrefix}${stringify({ id, op, ...members }, op)}}\n`);
+    return this.#await(id);
+  }
+
+  /** Cancels the running handlers, and waits for the node's exit. */
+  async close() {
+    this.#fail(new Error("the harness is closed"));
+    this.#keepProcessAlive(true);
+    await this.#exited;
+  }
+
+  #await(id: number): Promise<any> {
+    this.#keepProcessAlive(true);
+    return new Promise((resolve, reject) => this.#waiters.set(id, { resolve, reject }));
+  }
+
+  /** A harness that a test has not closed must not keep its process from exiting. */
+  #keepProcessAlive(keep: boolean) {
+    for (const handle of [this.#child, ...(this.#child.stdio as unknown as Socket[])]) {
+      handle[keep ? "ref" : "unref"]?.();
+    }
+  }
+
+  #write(data: string | Buffer) {
+    if (this.#failure) return;
+    const { stdin } = this.#child;
+    stdin.cork();
+    this.#reportTime();
+    stdin.write(data);
+    stdin.uncork();
+  }
+
+  #reportTime() {
+    if (!this.#stopwatch) return;
+    const ms = this.#stopwatch.read(this.#handlerHasRun);
+    this.#handlerHasRun = this.#connection.isBusy;
+    this.#child.stdin.write(`${controlPrefix}{"op":"elapsed","ms":${ms}}}\n`);
+  }
+
+  #receive(line: string) {
+    if (this.#failure) return;
+    try {
+      const control = line.startsWith(controlPrefix) ? parse(line).harness : undefined;
+      if (!this.#greeted) {
+        checkGreeting(this.#binary, control);
+        this.#greeted = true;
+      } else if (control) {
+        this.#answer(control);
+      } else {
+        if (!this.#handlerHasRun) this.#reportTime(); // that time is not the next handler's
+        this.#handlerHasRun = true;
+        within(this.endpoint, () => this.#socket.emit("data", Buffer.from(`${line}\n`)));
+      }
+    } catch (error) {
+      this.#fail(error as Error);
+    }
+  }
+
+  #answer({ id = startId, address, reply, error }: Record<string, any>) {
+    if (id === startId) {
+      this.endpoint.address = address;
+      open.add(this.endpoint);
+      this.#stopwatch = new Stopwatch();
+      this.#reports = setInterval(() => this.#reportTime(), reportInterval).unref();
+    }
+    const waiter = this.#waiters.get(id)!;
+    this.#waiters.delete(id);
+    this.#keepProcessAlive(this.#waiters.size > 0);
+    if (error) {
+      waiter.reject(new Error(error));
+    } else {
+      waiter.resolve(reply);
+    }
+  }
+
+  #log(line: string) {
+    if (this.#stopwatch) {
+      console.error(`meshnode: ${line}`);
+    } else {
+      this.#startupLog += `\n${line}`;
+    }
+  }
+
+  #exitError(): Error {
+    if (!this.#greeted) return unusable(this.#binary, "is another program, or an older version");
+    if (!this.#stopwatch) return new Error(`the harness cannot start:${this.#startupLog}`);
+    const { exitCode, signalCode } = this.#child;
+    return new Error(`the harness's node has exited with ${signalCode ?? exitCode}`);
+  }
+
+  /** Stops the node. Only the first error counts. */
+  #fail(error: Error) {
+    if (this.#failure) return;
+    this.#failure = error;
+    open.delete(this.endpoint);
+    clearInterval(this.#reports);
+    this.#connection.close({});
+    if (this.#child.pid) this.#child.kill("SIGKILL"); // it has nothing to save
+    for (const waiter of this.#waiters.values()) waiter.reject(error);
+    this.#waiters.clear();
+  }
 }
 
-/**
- * Returns a handler's error as another entity gets it. That hides an unexpected error's message, so
- * this logs it, as an app does.
- */
-export function failureOf(method: string, error: unknown) {
-  if (!isDeliberate(error)) console.error(`${method} failed:`, error);
-  const problem = problemOf(error);
-  return {
-    ...problem,
-    code: codes[problem.status] ?? (problem.status < 500 ? "InvalidArgument" : "Internal"),
-  };
+/** Unlike node:readline, it splits only at newlines, and not at separators within JSON strings. */
+function eachLine(stream: Readable, receive: (line: string) => void) {
+  let rest = "";
+  stream.setEncoding("utf8").on("data", (text: string) => {
+    const lines = text.split("\n");
+    lines[0] = rest + lines[0];
+    rest = lines.pop()!;
+    for (const line of lines) receive(line);
+  });
 }

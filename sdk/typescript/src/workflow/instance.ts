@@ -6,12 +6,11 @@ import { type Duration, milliseconds } from "../common/duration.js";
 import { Canceled, EffectError, EntityError, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
 import { type Scope, shared } from "../common/shared.js";
+import { setImmediate } from "../common/timers.js";
 import { rejectOptions } from "../entity/entity.js";
 import { validate } from "../entity/schema.js";
 import { StepAttempt } from "./attempt.js";
 import type { Attempt, OperationOptions, StepOptions, Workflow, WorkflowRun } from "./workflow.js";
-
-const { setImmediate } = globalThis; // before a test fakes the timers
 
 /** The end of an operation, or without `op`, the run's start. */
 export interface Event {

@@ -1,5 +1,6 @@
 import type { Call } from "../app/call.js";
 import { watchRejections } from "../app/process.js";
+import { clearTimeout, setTimeout } from "../common/timers.js";
 import { StepAttempt } from "./attempt.js";
 import { Instance } from "./instance.js";
 import type { Workflow } from "./workflow.js";
