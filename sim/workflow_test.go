@@ -209,9 +209,9 @@ func (p *workflowProcess) order(run *workflow.Run, child bool) (string, error) {
 	}
 	first, _ := workflow.Call(run, "count", tally, run.ID(), new(1)) // the result shows any error
 	charge, _ := step("charge")
-	packing := workflow.Go(run, func() (string, error) { return step("pack") })
+	packing := workflow.Branch(run, func(run *workflow.Run) (string, error) { return step("pack") })
 	label, _ := step("label")
-	pack, _ := packing.Get()
+	pack, _ := packing.Result()
 	approval, _, _ := workflow.Signal[string](run, "approved")
 	_ = run.Sleep("nap", 2*time.Second)
 	ship, _ := orderFlow.Call(run, "child", run.ID()+"-child", true)

@@ -15,7 +15,7 @@ import (
 func TestAbandonedSleepDoesNotUseUpACancellation(t *testing.T) {
 	runHarness(t, func(h *harness) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
-			workflow.Go(run, func() (int, error) { return 0, run.Sleep("deadline", time.Hour) })
+			workflow.Branch(run, func(run *workflow.Run) (int, error) { return 0, run.Sleep("deadline", time.Hour) })
 			_, _ = h.step(run, "pay", 5*time.Second, nil, workflow.Shield())
 			return h.step(run, "ship", 0, nil)
 		}, "x")
@@ -29,7 +29,7 @@ func TestShieldedStepOutlastsItsRun(t *testing.T) {
 	runHarness(t, func(h *harness) {
 		aborted := make(chan error, 1)
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
-			workflow.Go(run, func() (int, error) {
+			workflow.Branch(run, func(run *workflow.Run) (int, error) {
 				return workflow.Step(run, "pay", func(ctx *workflow.Attempt) (int, error) {
 					<-time.After(5 * time.Second)
 					aborted <- ctx.Err()
@@ -46,18 +46,20 @@ func TestRetryRepeatsAParallelFailureUnlessItWasCompensated(t *testing.T) {
 	for compensates, want := range map[bool]string{false: "b a a", true: "b a undo"} {
 		runHarness(t, func(h *harness) {
 			h.deploy(func(run *workflow.Run, _ int) (string, error) {
-				b := workflow.Go(run, func() (string, error) { return h.step(run, "b", 5*time.Second, nil) })
+				b := workflow.Branch(run, func(run *workflow.Run) (string, error) { return h.step(run, "b", 5*time.Second, nil) })
 				_ = run.Sleep("stagger", time.Second)
 				_, failed := h.step(run, "a", time.Second, rpc.Errorf(rpc.NotFound, "no"))
 				if compensates {
 					_, _ = h.step(run, "undo", 0, nil)
 				}
-				_, err := b.Get()
+				_, err := b.Result()
 				return "", cmp.Or(failed, err)
 			}, "x")
 			h.wantResult("x", "no")
 			_, err := h.methods.Retry.Call(h.t.Context(), h.n, nil, rpc.Key("x"))
-			h.must(err)
+			if errors.Is(err, rpc.FailedPrecondition) != compensates {
+				h.t.Errorf("with a compensation %v, the retry returns %v", compensates, err)
+			}
 			h.wantResult("x", "no")
 			h.wantSteps(want)
 		})

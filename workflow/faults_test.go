@@ -17,11 +17,11 @@ import (
 )
 
 func TestCrashAroundEachCommit(t *testing.T) {
-	// The commits are the start, a, b with the call's message, its outcome, its result, and c with the end.
+	// The commits are the start, that of a, a, b with the call's message, its outcome, its result, and c with the end.
 	for when, attempts := range map[string][]string{
-		"before": {"a b c", "a a b c", "a b b c", "a b c", "a b c", "a b c c"},
-		"during": {"a b c", "a b c", "a b c", "a b c", "a b c", "a b c"},
-		"after":  {"a a b c", "a b b c", "a b c", "a b c", "a b c c", "a b c"},
+		"before": {"a b c", "a b c", "a a b c", "a b b c", "a b c", "a b c", "a b c c"},
+		"during": {"a b c", "a b c", "a b c", "a b c", "a b c", "a b c", "a b c"},
+		"after":  {"a b c", "a a b c", "a b b c", "a b c", "a b c", "a b c c", "a b c"},
 	} {
 		for i, want := range attempts {
 			t.Run(fmt.Sprint(when, i+1), func(t *testing.T) {
@@ -128,6 +128,7 @@ func TestResultOutlastsAnOutageOfTheStore(t *testing.T) {
 	for _, outage := range []faultstore.Faults{{Down: true}, {Stalled: true}, {Full: true}, {ReadOnly: true}} {
 		runHarness(t, func(h *harness) {
 			h.deploy(h.sequence(time.Second, "a", "b"), "x")
+			h.awaitSteps(1)
 			h.store.Set(outage)
 			<-time.After(45 * time.Second)
 			h.wantSteps("a")
@@ -142,6 +143,7 @@ func TestResultOutlastsAnOutageOfTheStore(t *testing.T) {
 func TestLostCommitLeavesNoGap(t *testing.T) {
 	runHarness(t, func(h *harness) {
 		h.deploy(h.sequence(100*time.Millisecond, "a", "b", "c"), "x")
+		h.awaitSteps(1)
 		h.links["a"].intercept(func(ctx context.Context, txns []store.Txn) ([]store.Outcome, error) {
 			h.links["a"].hook.Store(nil)
 			id := txns[0].Changes[0].Entity
@@ -274,7 +276,7 @@ func TestSignalAndEndCoincideWithTheTimer(t *testing.T) {
 		for i := range 40 {
 			id := fmt.Sprint(i)
 			h.deploy(func(run *workflow.Run, _ int) (string, error) {
-				workflow.Go(run, func() (string, error) { return h.step(run, "long", time.Minute, nil) })
+				workflow.Branch(run, func(run *workflow.Run) (string, error) { return h.step(run, "long", time.Minute, nil) })
 				value, _, err := workflow.Signal[string](run, "go")
 				return value, err
 			}, id)

@@ -249,3 +249,18 @@ func (l *link) Load(ctx context.Context, reads []store.Read) ([]store.Value, err
 	}
 	return l.Store.Load(ctx, reads)
 }
+
+func (h *harness) status(id string) *workflowrpc.Status {
+	h.t.Helper()
+	s, err := h.methods.Status.Call(h.t.Context(), h.n, nil, rpc.Key(id))
+	h.must(err)
+	return s
+}
+
+// journal returns the first page.
+func (h *harness) journal(id string) []workflowrpc.Entry {
+	h.t.Helper()
+	page, err := h.methods.Journal.Call(h.t.Context(), h.n, nil, rpc.Key(id))
+	h.must(err)
+	return *page
+}

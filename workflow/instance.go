@@ -8,18 +8,21 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/meshnode/meshnode/internal/call/panics"
 	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// instance implements engine.Instance with coroutines: the workflow's function, and those that it passes to Go.
+// instance implements engine.Instance with a coroutine for each branch.
 //
 // Invariant: at most one coroutine runs, and only while Advance or Close waits for it. Whoever runs owns the fields that
 // are not safe for concurrent use. A goroutine that uses the Run out of turn finds no current coroutine, and exits.
@@ -29,62 +32,111 @@ type instance struct {
 	main func(*Run, wf.Value) (any, error)
 
 	current atomic.Pointer[coroutine]
-	event   atomic.Pointer[engine.Event] // the latest
-	draws   atomic.Int64                 // of random values since then
-	end     atomic.Pointer[engine.Outcome]
+	event   atomic.Pointer[machine.Event] // the latest
+	end     atomic.Pointer[machine.Outcome]
 	steps   sync.Map // wf.Op → func(*Attempt) (any, error), while it is pending
 	yielded chan struct{}
 	blocked bool // a coroutine has not yielded in time; only Advance and Close use it
 
 	seed       string
 	patches    map[string]bool
-	counts     map[string]int          // occurrences, by type and name
-	results    map[wf.Op]*engine.Event // nil while the operation is pending
+	counts     map[string]int           // occurrences, by type and name
+	results    map[wf.Op]*machine.Event // nil while the operation is pending
 	coroutines []*coroutine
-	finished   int // futures
-	progress   engine.Progress
+	// abandoned has the branches whose result the function has stopped waiting for, and has not asked for since.
+	abandoned map[*branch]bool
+	reaction  machine.Reaction // to the latest event
 }
 
 type coroutine struct {
+	branch *branch
 	ready  func() bool // nil once it has exited
 	resume chan struct{}
 }
 
 func newInstance(id string, log zerolog.Logger, main func(*Run, wf.Value) (any, error)) *instance {
 	return &instance{
-		id: id, log: log, main: main, yielded: make(chan struct{}, 1),
-		patches: map[string]bool{}, counts: map[string]int{}, results: map[wf.Op]*engine.Event{"": nil},
+		id:        id,
+		log:       log,
+		main:      main,
+		yielded:   make(chan struct{}, 1),
+		patches:   map[string]bool{},
+		counts:    map[string]int{},
+		results:   map[wf.Op]*machine.Event{"": nil},
+		abandoned: map[*branch]bool{},
 	}
 }
 
-func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Progress, error) {
-	in.progress = engine.Progress{}
+func (in *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.TurnResult, error) {
 	if turn.Seed != "" {
 		in.seed = turn.Seed
-		for _, name := range turn.Patches {
-			in.patches[name] = true
-		}
-		input := turn.Events[0].Value
-		in.spawn(func() { in.end.CompareAndSwap(nil, outcomeOf(in.main(&Run{in}, input))) })
+		in.start(turn.Events[0].Value)
 	}
+	result := new(engine.TurnResult)
+	began := time.Now()
+	bytes := 0 // of the requests, which a long replay would otherwise pile up
 	for _, e := range turn.Events {
 		if _, pending := in.results[e.Op]; !pending {
 			break
 		}
-		in.results[e.Op] = &e
-		in.progress.Consumed++
-		in.event.Store(&e)
-		in.draws.Store(0)
-		in.blocked = !in.runReady(ctx)
-		if in.blocked {
-			if end := in.end.Load(); end != nil && end.Invalid != "" {
-				return &engine.Progress{End: end}, nil
-			}
-			return nil, ctx.Err()
+		reaction, err := in.react(ctx, &e)
+		if err != nil {
+			return nil, err
+		}
+		result.Reactions = append(result.Reactions, reaction)
+		for _, c := range reaction.Commands {
+			bytes += len(c.Request)
+		}
+		if reaction.End != nil || bytes >= machine.MaxValue || time.Since(began) >= engine.TurnSlice {
+			break
 		}
 	}
-	in.progress.End = in.end.Load()
-	return new(in.progress), nil
+	return result, nil
+}
+
+// start opens the root branch.
+func (in *instance) start(input wf.Value) {
+	root := new(branch)
+	var value any
+	in.open(root, func() (err error) {
+		value, err = in.main(&Run{in}, input)
+		return err
+	}, func() {}, func() {
+		out := outcomeOf(value, root.err)
+		for b := range in.abandoned {
+			if b.operations == 1 && tookSignal(b.last) { // The branch only stood for that signal.
+				out.Unread = append(out.Unread, machine.Unread{Op: b.last.Op, Value: b.last.Value})
+			}
+		}
+		in.end.CompareAndSwap(nil, out)
+	})
+}
+
+// react passes one event to the function.
+func (in *instance) react(ctx context.Context, e *machine.Event) (machine.Reaction, error) {
+	in.reaction = machine.Reaction{}
+	in.results[e.Op] = e
+	in.event.Store(e)
+	for _, name := range e.Patches {
+		if _, known := in.patches[name]; !known {
+			in.patches[name] = true
+		}
+	}
+
+	in.blocked = !in.runReady(ctx)
+	end := in.end.Load()
+	switch {
+	case end != nil && end.Invalid != "":
+		return machine.Reaction{End: end}, nil
+	case in.blocked:
+		return machine.Reaction{}, ctx.Err()
+	}
+	in.reaction.End = end
+	return in.reaction, nil
+}
+
+func (in *instance) command(c machine.Command) {
+	in.reaction.Commands = append(in.reaction.Commands, c)
 }
 
 // runReady resumes the oldest coroutine that is ready, until none is. It returns false if ctx is done first.
@@ -106,7 +158,7 @@ func (in *instance) runReady(ctx context.Context) bool {
 
 // Close lets the coroutines exit one by one, because their deferred functions may share variables.
 func (in *instance) Close() {
-	in.end.CompareAndSwap(nil, &engine.Outcome{})
+	in.end.CompareAndSwap(nil, &machine.Outcome{})
 	go func() {
 		if in.blocked {
 			<-in.yielded
@@ -120,44 +172,78 @@ func (in *instance) Close() {
 	}()
 }
 
-func (in *instance) Step(ctx context.Context, a *engine.Attempt) (*engine.Outcome, error) {
+func (in *instance) Step(ctx context.Context, a *engine.Attempt) (*machine.Outcome, error) {
 	fn, pending := in.steps.Load(a.Op)
 	if !pending {
 		return nil, engine.ErrLost
 	}
-	done := make(chan *engine.Outcome, 1)
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	defer context.AfterFunc(a.Interrupted, func() { stop(context.Cause(a.Interrupted)) })()
+	done := make(chan *machine.Outcome, 1)
 	go panics.GuardTo(func() (any, error) {
 		return outcomeOf(fn.(func(*Attempt) (any, error))(&Attempt{ctx, a.ID, a.Attempt, a.Emit})), nil
 	}, nil, func(out any, err error) {
 		if p, ok := err.(*panics.Error); ok {
 			out = in.outcomeOfPanic(p)
 		}
-		done <- out.(*engine.Outcome)
+		done <- out.(*machine.Outcome)
 	})
 	return <-done, nil
 }
 
 // outcomeOfPanic logs a panic, unless the instance itself has made the goroutine exit.
-func (in *instance) outcomeOfPanic(p *panics.Error) *engine.Outcome {
+func (in *instance) outcomeOfPanic(p *panics.Error) *machine.Outcome {
 	if end := in.end.Load(); p.Exited && end != nil {
-		return &engine.Outcome{Invalid: cmp.Or(end.Invalid, "the goroutine has exited")}
+		return &machine.Outcome{Invalid: cmp.Or(end.Invalid, "the goroutine has exited")}
 	}
+	return outcomeOf(nil, in.errorOfPanic(p))
+}
+
+// panicError is the error of a step or a branch that has panicked.
+type panicError struct {
+	error
+	stack []byte
+}
+
+func (e *panicError) Unwrap() error { return e.error }
+
+func (in *instance) errorOfPanic(p *panics.Error) error {
 	in.log.Error().Str("run", in.id).Str("panic", p.Text()).Bytes("stack", p.Stack).Msg("a workflow or its step panicked")
-	return outcomeOf(nil, rpc.Errorf(rpc.Internal, "panic: %s", p.Text()))
+	return &panicError{error: rpc.Errorf(rpc.Internal, "panic: %s", p.Text()), stack: p.Stack}
+}
+
+// guard turns a panic of a branch's function into its error, so that the branch still ends in order.
+func (in *instance) guard(fn func() error) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = in.errorOfPanic(panics.New(value, nil))
+		}
+	}()
+	return bounded(fn())
+}
+
+// bounded replaces an error whose chain has no end.
+func bounded(err error) error {
+	if err != nil && !panics.Walk(err, func(error) {}) {
+		return errors.New(panics.UnboundedText(err))
+	}
+	return err
 }
 
 // outcomeOf runs users' code: the methods of the value and of the error.
-func outcomeOf(value any, err error) *engine.Outcome {
-	out := new(engine.Outcome)
-	if err != nil && !panics.Walk(err, func(error) {}) {
-		err = errors.New(panics.UnboundedText(err))
-	}
+func outcomeOf(value any, err error) *machine.Outcome {
+	out := new(machine.Outcome)
+	err = bounded(err)
 	if next, ok := errors.AsType[continueError](err); ok {
 		value = next.input
 		out.Continue = true
 	} else if err != nil {
 		out.Error = wf.FailureOf(err)
 		out.Error.Canceled = errors.Is(err, ErrCanceled)
+		if p, ok := errors.AsType[*panicError](err); ok {
+			out.Error.Stack = string(p.stack)
+		}
 		return out
 	}
 	if out.Value, err = rpc.Encode(nil, &value); err != nil {
@@ -166,8 +252,8 @@ func outcomeOf(value any, err error) *engine.Outcome {
 	return out
 }
 
-func (in *instance) spawn(fn func()) {
-	c := &coroutine{ready: func() bool { return true }, resume: make(chan struct{}, 1)}
+func (in *instance) spawn(b *branch, fn func()) {
+	c := &coroutine{branch: b, ready: func() bool { return true }, resume: make(chan struct{}, 1)}
 	in.coroutines = append(in.coroutines, c)
 	go panics.GuardTo(func() (any, error) {
 		in.awaitTurn(c)
@@ -195,7 +281,7 @@ func (in *instance) awaitTurn(c *coroutine) {
 func (in *instance) enter() *coroutine {
 	c := in.current.Swap(nil)
 	if c == nil || in.end.Load() != nil {
-		in.exitInvalid("a step or a goroutine has used the run; operations cannot nest, and run in parallel through workflow.Go")
+		in.exitInvalid("a step or a goroutine has used the run; operations cannot nest, and run in parallel through workflow.Branch")
 	}
 	return c
 }
@@ -205,7 +291,7 @@ func (in *instance) leave(c *coroutine) { in.current.Store(c) }
 
 // exitInvalid pauses the run, unless the function has ended. It exits the goroutine, so that no code can ignore it.
 func (in *instance) exitInvalid(format string, args ...any) {
-	in.end.CompareAndSwap(nil, &engine.Outcome{Invalid: fmt.Sprintf(format, args...)})
+	in.end.CompareAndSwap(nil, &machine.Outcome{Invalid: fmt.Sprintf(format, args...)})
 	runtime.Goexit()
 }
 
@@ -216,26 +302,52 @@ func (in *instance) await(c *coroutine, ready func() bool) {
 	in.awaitTurn(c)
 }
 
-// perform begins an operation, and waits for its end.
-func (in *instance) perform(kind, name string, cmd engine.Command, opts []OpOption, step func(*Attempt) (any, error)) *engine.Event {
+// perform begins an operation in the current branch, and waits for its end.
+func (in *instance) perform(kind, name string, o options, step func(*Attempt) (any, error)) *machine.Event {
 	c := in.enter()
-	for _, o := range opts {
-		o(&cmd)
+	b := c.branch
+	prefix := wf.OpPrefix(kind, name, o.key)
+	in.counts[prefix]++
+	op := wf.Op(prefix + strconv.Itoa(in.counts[prefix]))
+
+	cmd := o.Command
+	cmd.Type = machine.Begin
+	cmd.Op = op
+	cmd.Branch = b.path
+	cmd.Shield = o.Shield || b.isShielded()
+	switch {
+	case o.Shield:
+	case b.isCanceled():
+		cmd.Type = machine.Refuse
+	default:
+		b.pending = op
 	}
-	in.counts[kind+":"+name]++
-	cmd.Op = wf.Op(fmt.Sprintf("%s:%s:%d", kind, name, in.counts[kind+":"+name]))
-	in.results[cmd.Op] = nil
-	in.progress.Commands = append(in.progress.Commands, cmd)
-	in.steps.Store(cmd.Op, step)
-	in.await(c, func() bool { return in.results[cmd.Op] != nil })
-	in.steps.Delete(cmd.Op)
-	defer delete(in.results, cmd.Op)
-	return in.results[cmd.Op]
+	in.command(cmd)
+
+	in.results[op] = nil
+	in.steps.Store(op, step)
+	in.await(c, func() bool { return in.results[op] != nil })
+	in.steps.Delete(op)
+	e := in.results[op]
+	delete(in.results, op)
+	b.noteResult(e)
+	return e
+}
+
+// see decodes the value of the latest event. It also reports what T has made of that, so that the run pauses if a deploy
+// renames or removes a field whose value the run has seen.
+func see[T any](in *instance, v wf.Value) (T, error) {
+	value, err := decode[T](v)
+	if err == nil && len(v) > 0 {
+		in.reaction.Seen, _ = rpc.Encode(nil, &value) // Without it, the value counts as unchanged.
+	}
+	return value, err
 }
 
 // random derives 32 bytes from the latest event, so that a new draw in the code changes none after the next operation.
 func (in *instance) random() []byte {
 	defer in.leave(in.enter())
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s:%s:%d", in.seed, in.event.Load().Op, in.draws.Add(1)))
+	in.reaction.Draws++
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s:%s:%d", in.seed, in.event.Load().Op, in.reaction.Draws))
 	return sum[:]
 }

@@ -30,7 +30,7 @@ func TestStepCostsOneCommitAtAnyPosition(t *testing.T) {
 			return fmt.Sprint(costs[10][:3], costs[5000][:3]), nil
 		}, "x")
 		<-time.After(time.Second) // asking for the result would add reads
-		h.wantResult("x", "[1 1 0] [1 1 0]")
+		h.wantResult("x", "[1 2 0] [1 2 0]")
 	})
 }
 
@@ -52,17 +52,12 @@ func TestSleepingRunCostsNothing(t *testing.T) {
 
 // fanOut runs the most operations that may be pending, and returns the sum of their results.
 func fanOut(run *workflow.Run, op func() (int, error)) (string, error) {
-	futures, sum := make([]*workflow.Future[int], 1000), 0
-	for i := range futures {
-		futures[i] = workflow.Go(run, op)
+	results, err := workflow.All(run, make([]int, 1000), 0, func(*workflow.Run, int) (int, error) { return op() })
+	sum := 0
+	for _, n := range results {
+		sum += n
 	}
-	for _, f := range futures {
-		n, err := f.Get()
-		if sum += n; err != nil {
-			return "", err
-		}
-	}
-	return fmt.Sprint(sum), nil
+	return fmt.Sprint(sum), err
 }
 
 func TestLongQueueWaitsInTheStore(t *testing.T) {

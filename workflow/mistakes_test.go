@@ -23,12 +23,16 @@ func TestMistakePausesUntilItIsFixed(t *testing.T) {
 			{"large", "the limit is 1000000", func(run *workflow.Run) { step(run, func() any { return strings.Repeat("x", 1e6) }) }},
 			{"nested", "cannot nest", func(run *workflow.Run) { step(run, func() any { return run.Sleep("nap", 0) }) }},
 			{"random", "has used the run", func(run *workflow.Run) { step(run, func() any { return run.UUID() }) }},
-			{"goroutine", "workflow.Go", func(run *workflow.Run) {
+			{"goroutine", "workflow.Branch", func(run *workflow.Run) {
 				time.AfterFunc(time.Second, func() { _ = run.Sleep("nap", 0) })
 				_, _ = h.step(run, "a", 2*time.Second, nil)
 			}},
 			{"unnamed", "1 to 256 bytes", func(run *workflow.Run) { _ = run.Sleep("", 0) }},
-			{"deadlock", "is not a step", func(run *workflow.Run) { workflow.Race(run) }},
+			{"deadlock", "is not a step", func(run *workflow.Run) {
+				var self *workflow.Future[int]
+				self = workflow.Branch(run, func(*workflow.Run) (int, error) { return self.Result() })
+				_, _ = self.Result()
+			}},
 			{"blocked", "outside its steps", func(*workflow.Run) { <-h.t.Context().Done() }},
 		} {
 			h.deploy(func(run *workflow.Run, _ int) (string, error) { c.fn(run); return "unnoticed", nil }, c.id)
@@ -76,11 +80,11 @@ func TestFunctionThatCatchesEverything(t *testing.T) {
 		}, "x")
 		h.awaitStatus("x", "waiting", "sleep:nap:1")
 		h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
-		h.awaitStatus("x", "waiting", "sleep:nap:2")
+		h.awaitStatus("x", "paused", "has caught the cancellation")
 		_, err := h.methods.Cancel.Call(h.t.Context(), h.n, &workflowrpc.Cancel{Force: true}, rpc.Key("x"))
 		h.must(err)
 		h.wantResult("x", workflow.ErrCanceled.Error())
-		h.wantSteps("caught")
+		h.wantSteps("")
 	})
 }
 

@@ -4,23 +4,43 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
-// ErrCanceled is the error of the operations that a cancellation interrupts: all that are pending, or else the next one.
-// It waits for those with Shield, and for calls to entities that were already sent. An interrupted step may have had its effect.
-// Later operations work again, so the function can compensate before it returns the error.
-var ErrCanceled = errors.New("workflow: the run was canceled")
-
-// Run is the context of a workflow's function. Only that function and those passed to Go may use it, and no step.
+// ErrCanceled is the error of the operations of a canceled run or branch; test for it with errors.Is. A cancellation
+// lasts: no further operation starts there unless it has a Shield, however often the function ignores the error.
 //
-// Operations have names of 1 to 256 bytes. The journal matches them by name and occurrence, so a loop may repeat one.
+// A wait ends at once. A running step is told through its context, and is not retried. It, a call that was sent, and a
+// child are awaited, and return their result if they succeed nevertheless.
+var ErrCanceled = engine.ErrCanceled
+
+// ErrShutdown is the context.Cause of an Attempt whose node is about to stop. If the step then fails, it runs again on
+// another node, and that attempt does not count.
+var ErrShutdown = engine.ErrShutdown
+
+// StepError is the error of a step that has failed or was canceled. It wraps an *rpc.Error, or ErrCanceled.
+type StepError struct {
+	Err error
+	// StepID is the Attempt.ID.
+	StepID string
+	// Unknown means that an attempt was lost or has timed out. It may have taken effect, or still may, even after a
+	// compensation. Use StepID to ask the outside system, or to void the effect there.
+	Unknown bool
+}
+
+func (e *StepError) Error() string { return e.Err.Error() }
+func (e *StepError) Unwrap() error { return e.Err }
+
+// Run is the context of a workflow's function and of its branches. An operation belongs to the branch that performs it.
+// No step and no other goroutine may use it.
+//
+// Operations have names of 1 to 256 bytes. The journal matches them by name, Key and occurrence.
 type Run struct{ in *instance }
 
 // ID returns the run's id.
@@ -37,7 +57,8 @@ func (r *Run) Random() float64 {
 // UUID returns a random UUID that is the same in each execution.
 func (r *Run) UUID() string {
 	b := r.in.random()
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	b[6] = b[6]&0x0f | 0x40 // version 4
+	b[8] = b[8]&0x3f | 0x80 // the variant of RFC 9562
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
@@ -47,15 +68,31 @@ func (r *Run) Patched(name string) bool {
 	defer r.in.leave(r.in.enter())
 	if _, known := r.in.patches[name]; !known {
 		r.in.patches[name] = !r.in.event.Load().Replay
-		if r.in.patches[name] {
-			r.in.progress.Patches = append(r.in.progress.Patches, name)
+		if r.in.reaction.Patches == nil {
+			r.in.reaction.Patches = map[string]bool{}
 		}
+		r.in.reaction.Patches[name] = r.in.patches[name]
 	}
 	return r.in.patches[name]
 }
 
+// SetProgress sets the value that Workflow.Progress returns, of at most 16 KiB. It is stored with the next operation.
+func (r *Run) SetProgress(value any) {
+	encoded, err := rpc.Encode(nil, &value)
+	defer r.in.leave(r.in.enter())
+	if err != nil {
+		r.in.exitInvalid("the progress cannot be encoded: %v", err)
+	}
+	r.in.reaction.Progress = encoded
+}
+
+// CloseInbox makes further signals fail with FailedPrecondition, until the run continues as new. Signal then returns
+// those that were acknowledged before, and after them returns at once without one. Drain them, to miss none.
+func (r *Run) CloseInbox() { r.in.perform(wf.OpClose, "inbox", optionsOf([]OpOption{Shield()}), nil) }
+
 // ContinueAsNew returns an error for the function to return. The run then starts over with this input and an empty
-// journal, and keeps its signals. An endless loop needs that, because a journal holds 50,000 entries or 64 MiB.
+// journal, and keeps its signals. An endless loop needs that, because a journal holds 200,000 entries or 64 MiB, and
+// an operation takes two. A canceled run ends instead.
 func (r *Run) ContinueAsNew(input any) error { return continueError{input} }
 
 type continueError struct{ input any }
@@ -63,23 +100,46 @@ type continueError struct{ input any }
 func (continueError) Error() string { return "workflow: continue as new" }
 
 // OpOption configures an operation.
-type OpOption func(*engine.Command)
+type OpOption func(*options)
+
+type options struct {
+	machine.Command
+	key string
+}
+
+func optionsOf(opts []OpOption) (o options) {
+	for _, apply := range opts {
+		apply(&o)
+	}
+	return o
+}
+
+// Key tells apart the operations of a loop, such as by the id of their item, in up to 512 bytes. Without it they are
+// matched by their position, so a loop in another order would get the results of other items.
+func Key(key string) OpOption { return func(o *options) { o.key = key } }
+
+// Join lets Workflow.Call wait for a child that exists already. Others may wait for it too, so it is never canceled.
+func Join() OpOption { return func(o *options) { o.Join = true } }
 
 // Timeout limits a wait for a signal, or each attempt of a step. The defaults are none, and 5 minutes.
 func Timeout(d time.Duration) OpOption {
-	return func(c *engine.Command) { c.Timeout = new(d.Milliseconds()) }
+	return func(c *options) { c.Timeout = new(d.Milliseconds()) }
 }
 
 // Retries sets how many attempts of a step may fail, and the delay after the first. That doubles with each, up to a
 // minute or 64 times its value, and is jittered down by up to half. The defaults are 12 and 100 ms.
 func Retries(attempts int, backoff time.Duration) OpOption {
-	return func(c *engine.Command) { c.Attempts, c.Backoff = max(attempts, 1), max(backoff.Milliseconds(), 1) }
+	return func(c *options) {
+		c.Attempts = max(attempts, 1)
+		c.Backoff = max(backoff.Milliseconds(), 1)
+	}
 }
 
-// Shield keeps a cancellation from interrupting the operation. Use it where you must know the outcome, and to compensate.
-func Shield() OpOption { return func(c *engine.Command) { c.Shield = true } }
+// Shield keeps a cancellation from refusing or interrupting an operation or a Branch. Every compensation needs it.
+func Shield() OpOption { return func(c *options) { c.Shield = true } }
 
-// Attempt is the context of one attempt of a step. It is done at the step's timeout, or when its result is no longer needed.
+// Attempt is the context of one attempt of a step. It is done at the step's timeout, or with the context.Cause ErrCanceled
+// or ErrShutdown.
 type Attempt struct {
 	context.Context
 	// ID is the same in all attempts of a step, and differs between steps and runs. Pass it to external systems as an
@@ -99,11 +159,11 @@ func (a *Attempt) Emit(event any) error {
 	return a.emit(data)
 }
 
-// Step runs fn at least once, and records its result. It retries errors and panics, and returns the last as an *rpc.Error.
+// Step runs fn at least once, and records its result. It retries errors and panics, and returns the last in a *StepError.
 // To fail for good, return an error with the code InvalidArgument, NotFound, AlreadyExists, FailedPrecondition,
 // PermissionDenied or Unauthenticated. fn runs on its own goroutine, and must pass on what it learns only by returning it.
 func Step[T any](run *Run, name string, fn func(ctx *Attempt) (T, error), opts ...OpOption) (T, error) {
-	return resultOf[T](run, run.in.perform(wf.OpStep, name, engine.Command{}, opts, func(a *Attempt) (any, error) { return fn(a) }))
+	return resultOf[T](run, run.in.perform(wf.OpStep, name, optionsOf(opts), func(a *Attempt) (any, error) { return fn(a) }))
 }
 
 // Call calls an entity's method or query, and records the reply. It is a message with a reply, so a durable entity applies
@@ -115,7 +175,8 @@ func Call[Req, Reply any](run *Run, name string, method interface{ RPC() rpc.Met
 	return call[Reply](run, name, &wf.Target{Method: method.RPC().Name(), Key: key}, cmp.Or(req, new(Req)), opts)
 }
 
-// Call starts a run of w as a child, unless one has this id, and waits for its result. Canceling the parent cancels it.
+// Call starts a run of w as a child, and waits for its result. With an empty id it gets a unique one. If another run has
+// the id, the error is AlreadyExists, unless you pass Join. A cancellation goes on to the child, and waits for its end.
 func (w Workflow[In, Out]) Call(parent *Run, name, id string, input In, opts ...OpOption) (Out, error) {
 	return call[Out](parent, name, &wf.Target{Workflow: w.name, Key: id}, &input, opts)
 }
@@ -125,81 +186,49 @@ func call[T any](run *Run, name string, target *wf.Target, req any, opts []OpOpt
 	if err != nil {
 		run.in.exitInvalid("the request of the call %q cannot be encoded: %v", name, err)
 	}
-	return resultOf[T](run, run.in.perform(wf.OpCall, name, engine.Command{Target: target, Request: body}, opts, nil))
+	o := optionsOf(opts)
+	o.Target = target
+	o.Request = body
+	return resultOf[T](run, run.in.perform(wf.OpCall, name, o, nil))
 }
 
 // Sleep waits for d. Its only error is ErrCanceled.
 func (r *Run) Sleep(name string, d time.Duration, opts ...OpOption) error {
-	return errorOf(r.in.perform(wf.OpSleep, name, engine.Command{Timeout: new(d.Milliseconds())}, opts, nil))
+	o := optionsOf(opts)
+	o.Timeout = new(d.Milliseconds())
+	return errorOf(r.in.perform(wf.OpSleep, name, o, nil))
 }
 
-// Signal waits for the next signal with this name, which may have arrived earlier. ok is false after a Timeout. The error
-// is ErrCanceled, or InvalidArgument if the value does not fit T. Only one wait for a name may be pending.
+// Signal waits for the next signal with this name, which may have arrived earlier. ok is false after a Timeout, or if the
+// inbox is closed and has none. The error is ErrCanceled, or InvalidArgument if the value does not fit T. Several waits
+// for one name are served in their order.
 func Signal[T any](run *Run, name string, opts ...OpOption) (value T, ok bool, err error) {
-	e := run.in.perform(wf.OpSignal, name, engine.Command{}, opts, nil)
-	if value, err = decode[T](e.Value); err != nil {
+	e := run.in.perform(wf.OpSignal, name, optionsOf(opts), nil)
+	if value, err = see[T](run.in, e.Value); err != nil {
+		run.in.reaction.Seen, _ = rpc.Encode(nil, "it does not fit") // A replay must find the same.
 		return value, false, rpc.Errorf(rpc.InvalidArgument, "the value of the signal %q does not fit: %v", name, err)
 	}
 	return value, len(e.Value) > 0, errorOf(e)
 }
 
-func errorOf(e *engine.Event) error {
-	switch {
-	case e.Error == nil:
+func errorOf(e *machine.Event) error {
+	if e.Error == nil {
 		return nil
-	case e.Error.Canceled:
-		return ErrCanceled
 	}
-	return e.Error.Err()
+	err := ErrCanceled
+	if !e.Error.Canceled {
+		err = e.Error.Err()
+	}
+	if e.Op.Type() == wf.OpStep {
+		return &StepError{Err: err, StepID: e.Error.StepID, Unknown: e.Error.Unknown}
+	}
+	return err
 }
 
-func resultOf[T any](run *Run, e *engine.Event) (T, error) {
-	value, err := decode[T](e.Value)
+func resultOf[T any](run *Run, e *machine.Event) (T, error) {
+	value, err := see[T](run.in, e.Value)
 	if err != nil {
 		run.in.exitInvalid("the recorded result of %s does not fit its type: %v", e.Op, err)
 	}
 	return value, errorOf(e)
-}
-
-// Future is the result of a function that Go has started.
-type Future[T any] struct {
-	in    *instance
-	rank  int // among the futures that have finished, from 1; 0 until this one has
-	value T
-	err   error
-}
-
-// Go runs fn beside its caller, so that their operations overlap. The two take turns at those operations, in a
-// deterministic order, so they need no locks. When the workflow's function returns, fn stops and its steps are canceled.
-func Go[T any](run *Run, fn func() (T, error)) *Future[T] {
-	defer run.in.leave(run.in.enter())
-	f := &Future[T]{in: run.in}
-	run.in.spawn(func() {
-		f.value, f.err = fn()
-		run.in.finished++
-		f.rank = run.in.finished
-	})
-	return f
-}
-
-// Get waits for the future's result.
-func (f *Future[T]) Get() (T, error) {
-	f.in.await(f.in.enter(), func() bool { return f.rank > 0 })
-	return f.value, f.err
-}
-
-func (f *Future[T]) finishedAs() int { return f.rank }
-
-// Race waits for the first of some futures, and returns its index. The others go on.
-func Race(run *Run, futures ...interface{ finishedAs() int }) int {
-	winner := -1
-	run.in.await(run.in.enter(), func() bool {
-		for i, f := range futures {
-			if f.finishedAs() > 0 && (winner < 0 || f.finishedAs() < futures[winner].finishedAs()) {
-				winner = i
-			}
-		}
-		return winner >= 0
-	})
-	return winner
 }

@@ -15,6 +15,9 @@
 // crash, a move or a long wait, the function runs again from its start, and gets the recorded results. So outside its
 // steps it must be deterministic: no I/O, goroutines, iteration over maps, clocks or random numbers other than those of Run.
 //
+// Concurrency is structured: every operation belongs to a Branch, and no branch ends before its operations. Race and All
+// cancel the branches that they no longer need, and wait for them.
+//
 // Values pass through rpc.Encode, also in the first execution, and have at most 1 MB. A run pauses, and says why, if one
 // cannot be encoded, or if the code no longer matches its journal. docs/how-to/run-workflows.md has the details.
 package workflow
@@ -98,7 +101,7 @@ func (w Workflow[In, Out]) Handle(h *entity.Host, fn func(run *Run, input In) (O
 	log := ratelog.Limit(host.Node().Logger(), 5)
 	cfg := engine.Config{Open: func(id string) engine.Instance {
 		return newInstance(id, log, func(run *Run, input wf.Value) (any, error) {
-			in, err := decode[In](input)
+			in, err := see[In](run.in, input)
 			if err != nil {
 				return nil, rpc.Errorf(rpc.InvalidArgument, "the input does not fit: %v", err)
 			}
@@ -140,7 +143,7 @@ func callOrSend[Req any](ctx context.Context, c rpc.Caller, m rpc.Method[Req, wf
 }
 
 // Signal passes a value to the run's next wait for that name. A run keeps up to 1,024 signals or 8 MiB; then the error is
-// ResourceExhausted. It is FailedPrecondition if the run is completed or canceled.
+// ResourceExhausted. It is FailedPrecondition if the run is completed or canceled, or has closed its inbox.
 func (w Workflow[In, Out]) Signal(ctx context.Context, c rpc.Caller, id, name string, value any) error {
 	body, err := rpc.Encode(nil, &value)
 	if err == nil {
@@ -149,7 +152,19 @@ func (w Workflow[In, Out]) Signal(ctx context.Context, c rpc.Caller, id, name st
 	return err
 }
 
-// Cancel asks a run to stop, unless it has ended or was asked before. See ErrCanceled.
+// SignalWithStart is Signal, but first starts the run if there is none, in the same commit.
+func (w Workflow[In, Out]) SignalWithStart(ctx context.Context, c rpc.Caller, id, name string, value any, input In) (err error) {
+	signal := &wf.Signal{Name: name, Start: new(wf.SignalStart)}
+	if signal.Value, err = rpc.Encode(nil, &value); err != nil {
+		return err
+	}
+	if signal.Start.Input, err = rpc.Encode(nil, &input); err != nil {
+		return err
+	}
+	return callOrSend(ctx, c, w.methods.Signal, id, signal)
+}
+
+// Cancel asks a run to stop, unless it has ended. See ErrCanceled.
 func (w Workflow[In, Out]) Cancel(ctx context.Context, c rpc.Caller, id string) error {
 	return callOrSend(ctx, c, w.methods.Cancel, id, nil)
 }
@@ -164,6 +179,15 @@ func (w Workflow[In, Out]) Status(ctx context.Context, c rpc.Caller, id string) 
 	return s.Status, s.Detail, nil
 }
 
+// Progress stores the latest value of Run.SetProgress in the variable that v points to. Without one, that stays as it is.
+func (w Workflow[In, Out]) Progress(ctx context.Context, c rpc.Caller, id string, v any) error {
+	s, err := w.methods.Status.Call(ctx, c, nil, rpc.Key(id))
+	if err != nil || len(s.Progress) == 0 {
+		return err
+	}
+	return rpc.Decode(s.Progress, v)
+}
+
 // Result waits for the run's end, or until ctx is done. The error of a failed run has the text of the function's. It is
 // ErrCanceled for a canceled run, and FailedPrecondition for one that is still paused after a wait of up to 30 s.
 func (w Workflow[In, Out]) Result(ctx context.Context, c rpc.Caller, id string) (out Out, _ error) {
@@ -176,9 +200,26 @@ func (w Workflow[In, Out]) Result(ctx context.Context, c rpc.Caller, id string) 
 	return decode[Out](result)
 }
 
-// Subscribe iterates over the events that a run's steps emit, like entity.Events.Subscribe.
+// Subscribe iterates over the events that a run's steps emit, like entity.Events.Subscribe. It ends with the run.
 func Subscribe[E, In, Out any](ctx context.Context, c rpc.Caller, w Workflow[In, Out], id, after string) iter.Seq2[entity.Notice[E], error] {
-	return entity.NewEvents[E](entity.New[struct{}](w.name)).Subscribe(ctx, c, id, after)
+	return func(yield func(entity.Notice[E], error) bool) {
+		for raw, err := range entity.NewEvents[wf.Value](entity.New[struct{}](w.name)).Subscribe(ctx, c, id, after) {
+			if err == nil && !raw.Transient && wf.HasEndedAt(raw.Seq) {
+				return
+			}
+			if raw.Event != nil && !raw.Transient { // A retry has resumed the run.
+				continue
+			}
+			notice := entity.Notice[E]{ID: raw.ID, Seq: raw.Seq, Transient: raw.Transient, Gap: raw.Gap, Missed: raw.Missed}
+			if raw.Event != nil {
+				notice.Event = new(E)
+				err = rpc.Decode(*raw.Event, notice.Event)
+			}
+			if !yield(notice, err) || err != nil {
+				return
+			}
+		}
+	}
 }
 
 // decode returns the zero value if v is absent, or T holds nothing.

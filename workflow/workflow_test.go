@@ -37,9 +37,11 @@ func TestOperationsRunOnce(t *testing.T) {
 func TestRaceReplaysWithItsWinner(t *testing.T) {
 	withAndWithoutReplay(t, func(h *harness) {
 		h.deploy(func(run *workflow.Run, _ int) (string, error) {
-			slow := workflow.Go(run, func() (string, error) { return h.step(run, "s", 2*time.Second, nil) })
-			fast := workflow.Go(run, func() (string, error) { return h.step(run, "s", time.Second, nil) })
-			return fmt.Sprint(workflow.Race(run, slow, fast)), run.Sleep("nap", time.Minute)
+			first, _ := workflow.Race(run, workflow.Branches[string]{
+				"0": func(run *workflow.Run) (string, error) { return h.step(run, "s", 2*time.Second, nil) },
+				"1": func(run *workflow.Run) (string, error) { return h.step(run, "s", time.Second, nil) },
+			})
+			return first.Name, run.Sleep("nap", time.Minute)
 		}, "x")
 		h.wantResult("x", "1")
 		h.wantSteps("s s")
@@ -52,7 +54,7 @@ func TestCanceledRunCompensates(t *testing.T) {
 			_, err := h.step(run, "charge", 5*time.Second, nil, workflow.Shield())
 			if err == nil {
 				_, err = h.step(run, "ship", 0, nil)
-				_, _ = h.step(run, "refund", 0, nil)
+				_, _ = h.step(run, "refund", 0, nil, workflow.Shield())
 			}
 			return "", err
 		}, "x")
@@ -76,8 +78,8 @@ func TestContinueAsNewKeepsSignals(t *testing.T) {
 			h.must(h.job.Signal(h.t.Context(), h.n, "x", "n", n))
 		}
 		h.wantResult("x", "123")
-		if s, err := h.methods.Status.Call(h.t.Context(), h.n, nil, rpc.Key("x")); err != nil || s.Entries != 4 {
-			h.t.Errorf("the status is %+v, %v; want 4 entries", s, err)
+		if s, err := h.methods.Status.Call(h.t.Context(), h.n, nil, rpc.Key("x")); err != nil || s.Entries != 6 {
+			h.t.Errorf("the status is %+v, %v; want 6 entries", s, err)
 		}
 	})
 }
@@ -155,25 +157,16 @@ func TestLeaveLetsAStepFinish(t *testing.T) {
 	})
 }
 
-func TestCancelOutlastsContinueAsNew(t *testing.T) {
+func TestCanceledRunCannotContinueAsNew(t *testing.T) {
 	withAndWithoutReplay(t, func(h *harness) {
-		h.deploy(func(run *workflow.Run, round int) (string, error) {
-			if round == 0 {
-				_, _ = h.step(run, "charge", time.Second, nil, workflow.Shield())
-			} else if err := run.Sleep(fmt.Sprint("nap", round), time.Hour); round == 2 {
-				return "", err
-			} else if _, err := h.step(run, "refund", time.Second, nil); err != nil {
-				return "interrupted", nil
-			}
-			return "", run.ContinueAsNew(round + 1)
+		h.deploy(func(run *workflow.Run, _ int) (string, error) {
+			_, _ = h.step(run, "charge", time.Second, nil, workflow.Shield())
+			return "", run.ContinueAsNew(0)
 		}, "x")
-		for i := range 2 { // the second request repeats the first
-			h.awaitSteps(i + 1)
-			h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
-		}
-		h.awaitStatus("x", "waiting", "nap2")
+		h.awaitSteps(1)
 		h.must(h.job.Cancel(h.t.Context(), h.n, "x"))
 		h.wantResult("x", workflow.ErrCanceled.Error())
+		h.wantSteps("charge")
 	})
 }
 

@@ -17,11 +17,14 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 // Result is the outcome of a call. Only Reply is invalid if the call has failed.
 type Result struct {
 	Reply []byte // empty if it is absent
+	// Bytes means that Reply is a workflow's binary result, which JSON cannot tell from a string.
+	Bytes bool
 	// StoreTime is the store's time in Unix seconds if the node had to replace the client's call id, or "". The
 	// client needs it to give later ids a valid expiry.
 	StoreTime string
@@ -35,12 +38,15 @@ func (v *Invoker) Call(ctx context.Context, who *auth.Principal, a Admitted) (Re
 	if err != nil {
 		return Result{}, err
 	}
-	if v.awaitsRun(ctx, a.req.Method) {
+	awaitsRun := v.awaitsRun(ctx, a.req.Method)
+	if awaitsRun {
 		err = v.invokeUntilClosing(ctx, call)
 	} else {
 		err = v.Node.Invoke(ctx, call)
 	}
-	return v.resultOf(call, a.req), problem.FromCall(err)
+	result := v.resultOf(call, a.req)
+	result.Bytes = awaitsRun && wire.IsBin(result.Reply)
+	return result, problem.FromCall(err)
 }
 
 // CallStreamed makes a call, and passes the chunks of its reply to each.

@@ -91,6 +91,9 @@ func (api *API) callUnary(w http.ResponseWriter, r *route.Request, admitted invo
 	if err != nil {
 		return err
 	}
+	if result.Bytes {
+		w.Header().Set("Mesh-Reply", "bytes")
+	}
 	writeReply(w, out, result.Reply)
 	return nil
 }

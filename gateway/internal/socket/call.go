@@ -135,6 +135,9 @@ func (s *socket) call(op *operation, line *callLine, req *invoke.Request, admitt
 	if result.StoreTime != "" {
 		op.extra += `,"store_time":` + result.StoreTime
 	}
+	if result.Bytes {
+		op.extra += `,"bytes":true`
+	}
 	return result.Reply, err
 }
 

@@ -29,6 +29,8 @@ type Message struct {
 	Timeout  time.Duration     `json:"timeout_ns,omitempty"`
 	Delay    time.Duration     `json:"delay_ns,omitempty"` // counts from the commit, on the store's clock
 	Metadata map[string]string `json:"metadata,omitempty"`
+	// Unordered lets it overtake the earlier messages to its key. Only the node that stores it decides that.
+	Unordered bool `json:"-"`
 }
 
 // Ref names a stored message in a request to Service.

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"time"
@@ -11,9 +12,11 @@ import (
 	"github.com/meshnode/meshnode/internal/codec/jsonpack"
 	"github.com/meshnode/meshnode/internal/entities/appproto"
 	"github.com/meshnode/meshnode/internal/entities/engine"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/transport/wire"
 )
 
 func (h *Host) serveWorkflowLocked(declared appproto.Kind, app appproto.App) error {
@@ -44,23 +47,57 @@ type instance struct {
 	gone              bool // the app has dropped it
 }
 
-func (i *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.Progress, error) {
-	p := new(engine.Progress)
-	err := i.call(ctx, "Advance", &appproto.Request{Run: indexRun(0)}, turn, p)
+func (i *instance) Advance(ctx context.Context, turn *engine.Turn) (*engine.TurnResult, error) {
+	result := new(engine.TurnResult)
+	err := i.call(ctx, "Advance", &appproto.Request{Run: indexRun(0)}, turn, result)
 	if invalid, ok := err.(invalidReply); ok {
-		return &engine.Progress{End: &engine.Outcome{Invalid: invalid.Error()}}, nil
+		return &engine.TurnResult{Reactions: []machine.Reaction{{End: &machine.Outcome{Invalid: invalid.Error()}}}}, nil
 	}
-	i.gone = err == nil && p.End != nil && !turn.Events[len(turn.Events)-1].Replay
-	return p, err
+	for _, r := range result.Reactions {
+		if r.End != nil {
+			i.gone = r.End.Invalid == ""
+			decodeBytes(r.End)
+		}
+	}
+	return result, err
 }
 
-func (i *instance) Step(ctx context.Context, a *engine.Attempt) (*engine.Outcome, error) {
-	out := new(engine.Outcome)
+func (i *instance) Step(ctx context.Context, a *engine.Attempt) (*machine.Outcome, error) {
+	defer context.AfterFunc(a.Interrupted, func() { i.interrupt(ctx, a) })()
+	out := new(machine.Outcome)
 	err := i.call(ctx, "Step", &appproto.Request{Step: string(a.Op), Metadata: a.Trace, Run: stepRun{emit: a.Emit}}, a, out)
 	if invalid, ok := err.(invalidReply); ok {
-		return &engine.Outcome{Invalid: invalid.Error()}, nil
+		return &machine.Outcome{Invalid: invalid.Error()}, nil
 	}
+	decodeBytes(out)
 	return out, err
+}
+
+// interrupt tells a step to stop. Canceling its call would do that too, but would lose its outcome.
+func (i *instance) interrupt(ctx context.Context, a *engine.Attempt) {
+	request := map[string]string{"op": string(a.Op), "reason": "canceled"}
+	if context.Cause(a.Interrupted) == engine.ErrShutdown {
+		request["reason"] = "shutdown"
+	}
+	for i.call(ctx, "Interrupt", &appproto.Request{Run: indexRun(0)}, request, new(any)) != nil {
+		if !pause.For(ctx, time.Second) { // The app may only be busy.
+			return
+		}
+	}
+}
+
+// decodeBytes replaces the base64 of a binary outcome by its bytes.
+func decodeBytes(out *machine.Outcome) {
+	if !out.Bytes {
+		return
+	}
+	var text string
+	err := rpc.Decode(out.Value, &text)
+	data, invalid := base64.StdEncoding.DecodeString(text)
+	if err != nil || invalid != nil {
+		out.Invalid = "a value of bytes is not base64"
+	}
+	out.Value = wire.AppendBin(nil, data)
 }
 
 func (i *instance) Close() {

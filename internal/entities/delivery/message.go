@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -15,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -57,11 +59,20 @@ func NewMessage(msg messages.Message, header Header) (store.Message, error) {
 	return m, outcomeOf(&m, header.ReplyTo).checkRoom()
 }
 
+// Overtakes reports whether a message to a method must be Unordered: a run's signals must not delay its cancellation.
+func Overtakes(ctx context.Context, catalog *entityrpc.Catalog, method string) bool {
+	if !strings.HasSuffix(method, ".Cancel") {
+		return false
+	}
+	kind := catalog.KindOf(ctx, method)
+	return kind != nil && kind.Workflow
+}
+
 func storedForm(msg *messages.Message, header Header) store.Message {
 	header.Metadata, header.Timeout, header.Size = msg.Metadata, max(msg.Timeout, 0), 1+len(msg.Body)
 	return store.Message{
 		ID: msg.ID, Target: store.EntityID{Kind: wire.ServiceOf(msg.Method), Key: msg.Key},
-		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0,
+		Method: msg.Method, Body: msg.Body, Header: header.Encode(), Delay: max(msg.Delay, 0), Ordered: msg.Delay <= 0 && !msg.Unordered,
 	}
 }
 

@@ -34,7 +34,7 @@ func outcomeOf(m *store.Message, to *queuerpc.ReplyTo) *Outcome {
 // Message returns the message that delivers o, in the trace of the given metadata. Like a timer, it comes from a member,
 // so the access policy cannot deny it. Its id is random, or a client could suppress it by using the id first.
 func (o *Outcome) Message(metadata map[string]string) store.Message {
-	msg := messages.Message{ID: rand.Text(), Method: o.To.Method, Key: o.To.Key, Body: o.encode(false)}
+	msg := messages.Message{ID: rand.Text(), Method: o.To.Method, Key: o.To.Key, Body: o.encode(false), Unordered: o.To.Unordered}
 	if len(msg.Body) > o.To.Limit || wire.Scan(msg.Body, wire.MaxBodyDepth) != nil {
 		msg.Body = o.encode(true)
 	}

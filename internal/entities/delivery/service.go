@@ -16,6 +16,7 @@ import (
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/call/visibility"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
 	"github.com/meshnode/meshnode/internal/storage/storeclient"
 	"github.com/meshnode/meshnode/queue"
@@ -41,6 +42,7 @@ type service struct {
 	store     *storeclient.Client
 	retention time.Duration
 	policy    *policy.Enforcer
+	catalog   *entityrpc.Catalog
 	audit     zerolog.Logger
 	quotas    quotas
 
@@ -81,6 +83,7 @@ func (s *service) add(ctx context.Context, req *messages.Message) (*struct{}, er
 		sender = new(info.Caller)
 		ContinueTrace(req, info.Metadata)
 	}
+	req.Unordered = Overtakes(ctx, s.catalog, req.Method)
 	m, err := NewMessage(*req, Header{Caller: sender, Retention: s.retention})
 	if err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ type Config struct {
 // Start serves the methods of package queue on n, and delivers the store's messages until n stops.
 // ctx is done when n closes. Call Start once, before n starts.
 func Start(ctx context.Context, n *node.Node, cfg Config) {
-	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, audit: n.Logger()}
+	s := &service{store: cfg.Store, retention: cfg.Retention, policy: cfg.Policy, catalog: cfg.Catalog, audit: n.Logger()}
 	s.register(n)
 	serveTurns(n)
 	d := newDispatcher(ctx, n, cfg)

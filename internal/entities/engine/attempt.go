@@ -12,31 +12,40 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/inbound"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
-	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 )
 
 // The values of attempt.began before the step runs.
-const attemptQueued, attemptWithdrawn = 0, -1
+const (
+	attemptQueued    = 0
+	attemptWithdrawn = -1
+)
 
 // attempt is one attempt of a step, on its own goroutine.
 type attempt struct {
 	Attempt
 	instance Instance
-	shield   bool
-	cancel   context.CancelFunc
-	began    atomic.Int64 // the wall time, attemptQueued or attemptWithdrawn
+	// interrupt tells the step to stop, and abandon also stops waiting for its outcome.
+	interrupt context.CancelCauseFunc
+	abandon   context.CancelFunc
+	// duringDrain means that the node had begun to leave when the attempt was queued.
+	duringDrain bool
+	// began is the wall time, attemptQueued or attemptWithdrawn.
+	began atomic.Int64
 	// result is set once: by the step, or by its timeout.
 	result atomic.Pointer[attemptResult]
 }
 
-// withdraw takes the attempt out of the queue, and returns false if it is no longer there.
-func (a *attempt) withdraw() bool { return a.began.CompareAndSwap(attemptQueued, attemptWithdrawn) }
+func (a *attempt) isRunning() bool { return a.began.Load() > 0 }
 
+// attemptResult holds the results of Instance.Step.
 type attemptResult struct {
-	*Outcome
-	err error
+	outcome *machine.Outcome
+	err     error
+	// order ranks the ends of all attempts, so that the step which ends first also wins a race.
+	order uint64
 }
 
 func (x *execution) steps() (all []wf.Step) {
@@ -49,125 +58,135 @@ func (x *execution) steps() (all []wf.Step) {
 }
 
 func (x *execution) remove(a *attempt) {
-	a.cancel()
+	a.abandon()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	delete(x.attempts, a.Op)
 }
 
-// collectAttempts passes the attempts that have ended to the machine. One that was lost or has not started
-// does not count.
-func (x *execution) collectAttempts(now instant) {
-	for _, o := range slices.Clone(x.m.pending) {
-		a := x.attempts[o.Op]
-		if a == nil || a.result.Load() == nil {
-			continue
-		}
+// withdraw takes a step's attempt out of the queue, if it has one. It returns false if that is running already.
+func (x *execution) withdraw(op wf.Op) bool {
+	a := x.attempts[op]
+	if a == nil {
+		return true
+	}
+	withdrawn := a.began.CompareAndSwap(attemptQueued, attemptWithdrawn)
+	if withdrawn {
 		x.remove(a)
-		r := *a.result.Load()
-		if r.err == ErrBusy {
-			continue
+	}
+	return withdrawn
+}
+
+// collectAttempts passes the attempts that have ended to the machine.
+func (x *execution) collectAttempts() {
+	var ended []*attempt
+	for _, a := range x.attempts {
+		if a.result.Load() != nil {
+			ended = append(ended, a)
 		}
-		if errors.Is(r.err, ErrLost) {
-			if a.instance == x.instance {
-				x.lose(r.err)
-			}
-			continue
-		} else if r.err != nil {
-			r.Outcome = &Outcome{Error: wf.FailureOf(r.err)}
+	}
+	slices.SortFunc(ended, func(a, b *attempt) int { return cmp.Compare(a.result.Load().order, b.result.Load().order) })
+	for _, a := range ended {
+		x.remove(a)
+		if step, pending := x.m.Step(a.Op); pending {
+			x.collect(a, step)
 		}
-		if r.Error == nil && r.Invalid == "" && x.discardsResult(o.Op) {
-			continue
+	}
+	x.closeRetired()
+}
+
+// collect records how an attempt has ended. One that is not the step's own fault does not count.
+func (x *execution) collect(a *attempt, step machine.Step) {
+	now := x.w.now()
+	r := a.result.Load()
+	out := r.outcome
+	switch {
+	case r.err == ErrBusy:
+		return
+	case errors.Is(r.err, ErrLost):
+		x.m.Lost(now, a.Op, "the attempt was lost, if it had started: "+r.err.Error())
+		if a.instance == x.instance {
+			x.lose(r.err)
 		}
-		x.w.stepTime.Observe(time.Duration(max(now.wall-a.began.Load(), 0)) * time.Millisecond)
-		if r.Error != nil {
-			x.w.stepFailures.Add(1)
-		}
-		if err := x.m.attempted(now, o, a.began.Load(), r.Outcome); err != nil {
-			x.halt = &release{status: wf.Paused, detail: err.Error()}
+		return
+	case r.err != nil: // It has timed out, or has crashed or blocked its process.
+		out = &machine.Outcome{Error: wf.FailureOf(r.err)}
+		out.Error.Unknown = true
+	case out.Error != nil && context.Cause(a.Interrupted) == ErrShutdown:
+		x.m.Lost(now, a.Op, "the attempt was stopped, because its node has shut down")
+		return
+	case x.discardsResult(step, out):
+		x.w.kind.CountFault()
+		x.m.Lost(now, a.Op, "the result was discarded, because faults are turned on")
+		return
+	}
+
+	x.w.stepTime.Observe(time.Duration(max(now.Wall-a.began.Load(), 0)) * time.Millisecond)
+	if out.Error != nil && !step.Canceled {
+		x.w.stepFailures.Add(1)
+	}
+	if err := x.m.Attempted(now, a.Op, a.began.Load(), out); err != nil {
+		x.halt = &release{status: wf.Paused, detail: err.Error()}
+	}
+}
+
+// updateAttempts starts the steps that are due, and tells those that are canceled. Call it after a commit.
+func (x *execution) updateAttempts(now machine.Instant) {
+	// The commit may have revealed a cancellation, which the machine must see first.
+	cancelIsNew := x.cancelRequested && !x.m.IsCanceled()
+	mayStart := x.halt == nil && x.instance != nil && !cancelIsNew && x.ctx.Err() == nil
+	for step := range x.m.Steps(now) {
+		switch a := x.attempts[step.Op]; {
+		case a == nil && mayStart && !step.Canceled:
+			x.start(step)
+		case a == nil:
+		case x.halt != nil && x.withdraw(step.Op):
+			pause.Wake(x.wake)
+		case step.Canceled:
+			a.interrupt(ErrCanceled)
 		}
 	}
 }
 
-// updateAttempts starts the steps that are due, and cancels those that are no longer needed.
-func (x *execution) updateAttempts(now instant) {
-	unneeded := maps.Clone(x.attempts)
-	for _, o := range x.m.pending {
-		if a := x.attempts[o.Op]; a != nil && (x.halt == nil || !a.withdraw()) {
-			delete(unneeded, o.Op)
-		} else if o.Op.Type() == wf.OpStep && o.due <= now.store && x.halt == nil && x.instance != nil && x.ctx.Err() == nil {
-			x.start(o)
-		}
+func (x *execution) start(step machine.Step) {
+	a := &attempt{
+		Attempt:     Attempt{Op: step.Op, ID: x.m.StepID(step.Op), Attempt: step.Attempt, Trace: x.trace},
+		instance:    x.instance,
+		duringDrain: x.w.draining.Load(),
 	}
-	for _, a := range unneeded {
-		x.remove(a)
-		pause.Wake(x.wake)
-	}
-}
-
-func (x *execution) start(o *operation) {
-	ctx, cancel := context.WithCancel(x.ctx)
-	a := &attempt{Attempt: Attempt{Op: o.Op, ID: x.m.stepID(o.Op), Attempt: o.failures + 1, Trace: x.trace}, instance: x.instance, shield: o.Shield, cancel: cancel}
+	var ctx context.Context
+	ctx, a.abandon = context.WithCancel(x.ctx)
+	a.Interrupted, a.interrupt = context.WithCancelCause(x.w.shutdown)
 	a.Emit = func(event []byte) error { return x.emit(ctx, event) }
+	place := x.w.steps.enter(step.Op.Name())
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.attempts[o.Op] = a
-	timeout := o.attemptTimeout()
-	x.w.workers.Submit(func() { x.runAttempt(ctx, a, timeout) })
-}
-
-func (o *operation) attemptTimeout() time.Duration {
-	if o.Timeout == nil {
-		return defaultTimeout * time.Millisecond
-	}
-	return time.Duration(min(max(*o.Timeout, 1), maxDelay)) * time.Millisecond
-}
-
-// awaitSlots blocks until a step may run: the throughput of steps with its name grows with one more, and the workflow
-// is below its cap. release is nil if ctx ends first.
-func (w *Workflow) awaitSlots(ctx context.Context, step string) (release func()) {
-	w.queued.Add(1)
-	defer w.queued.Add(-1)
-	slot, err := w.stepQueues.Load().Of(step).Acquire(ctx, admission.Work{Lane: admission.BackgroundLane})
-	if err != nil {
-		return nil
-	}
-
-	began := time.Now()
-	slots := *w.slots.Load()
-	select {
-	case slots <- struct{}{}:
-	case <-ctx.Done():
-		slot.Abandon()
-		return nil
-	}
-	idle := time.Since(began)
-	return func() {
-		<-slots
-		slot.Release(idle)
-	}
+	x.attempts[step.Op] = a
+	x.w.workers.Submit(func() { x.runAttempt(ctx, a, step, place) })
 }
 
 // runAttempt holds its slots until the step returns, even after its timeout, so that steps which hang cannot pile up.
-func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Duration) {
-	release := x.w.awaitSlots(ctx, a.Op.Name())
+func (x *execution) runAttempt(ctx context.Context, a *attempt, step machine.Step, place *ticket) {
+	defer a.interrupt(nil)
+	release := place.wait(ctx)
 	if release == nil {
 		return
 	}
 	defer release()
-	if ctx.Err() != nil || !a.began.CompareAndSwap(attemptQueued, x.w.now().wall) {
+	if ctx.Err() != nil || !a.began.CompareAndSwap(attemptQueued, x.w.now().Wall) {
 		return
 	}
-	if a.shield { // not even the end of its run aborts it
+	if step.Shield { // Not even a forced end of its run aborts it.
 		ctx = x.w.ctx
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, step.Timeout)
 	defer cancel()
-	finish := func(out *Outcome, err error) {
+	finish := func(out *machine.Outcome, err error) {
 		if ctx.Err() != nil {
-			err = rpc.Errorf(rpc.DeadlineExceeded, "the step has not returned within %v", timeout)
+			err = rpc.Errorf(rpc.DeadlineExceeded, "the step has not returned within %v", step.Timeout)
 		}
-		a.result.CompareAndSwap(nil, &attemptResult{out, err})
+		a.result.CompareAndSwap(nil, &attemptResult{outcome: out, err: err, order: x.w.endedAttempts.Add(1)})
 		pause.Wake(x.wake)
 	}
 	defer context.AfterFunc(ctx, func() { finish(nil, nil) })()
@@ -175,7 +194,7 @@ func (x *execution) runAttempt(ctx context.Context, a *attempt, timeout time.Dur
 }
 
 // step runs an attempt inside the node's interceptor, which can observe its outcome but not change it.
-func (x *execution) step(ctx context.Context, a *attempt, finish func(*Outcome, error)) {
+func (x *execution) step(ctx context.Context, a *attempt, finish func(*machine.Outcome, error)) {
 	intercept := x.w.interceptStep
 	if intercept == nil {
 		finish(a.instance.Step(ctx, &a.Attempt))
@@ -201,7 +220,8 @@ func (x *execution) step(ctx context.Context, a *attempt, finish func(*Outcome, 
 func (x *execution) emit(ctx context.Context, event []byte) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
-	} else if owner := x.w.ownerOf(x.key); owner == x.w.node.Name() || owner == "" {
+	}
+	if owner := x.w.ownerOf(x.key); owner == x.w.node.Name() || owner == "" {
 		return x.w.kind.Emit(x.key, event)
 	}
 	_, _ = x.w.internal.emit.Call(ctx, dispatch.IsolatedCaller{Caller: x.w.node}, &event, rpc.Key(x.key), rpc.Timeout(time.Second))

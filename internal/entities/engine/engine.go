@@ -3,15 +3,14 @@
 //
 //	Start, Signal, Cancel, timer → entity ⇄ execution ⇄ Instance (the function and its steps)
 //
-// machine.go decides what an execution does, and execution.go performs it. methods.go has the entity's handlers.
+// Package machine decides what an execution does. execution.go is its loop, which drives the function (turn.go), the
+// steps (attempt.go) and the entity (commit.go). methods.go, inbox.go, children.go and retry.go have the entity's handlers.
 package engine
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,11 +21,10 @@ import (
 	"github.com/meshnode/meshnode/internal/base/pause"
 	"github.com/meshnode/meshnode/internal/base/workerpool"
 	"github.com/meshnode/meshnode/internal/call/dispatch"
-	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/outbound"
 	"github.com/meshnode/meshnode/internal/call/policy"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
@@ -34,21 +32,23 @@ import (
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
-	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
 // The defaults of Config.
-const defaultExpire, defaultConcurrency = 7 * 24 * time.Hour, 1000
+const (
+	defaultExpire      = 7 * 24 * time.Hour
+	defaultConcurrency = 1000
+)
 
 // Config configures a Workflow. See the options of package workflow.
 type Config struct {
 	Expire      time.Duration
 	Concurrency int
 	Cron        schedule.Schedule // zero: none
-	Replay      bool              // after every commit
+	Replay      bool              // after every operation
 	// InputSchema and ResultSchema are JSON Schemas, or empty.
 	InputSchema, ResultSchema json.RawMessage
 	Caller                    *rpc.Identity // of the runs' calls; nil: a member
@@ -73,10 +73,10 @@ type Workflow struct {
 	log           zerolog.Logger           // rate-limited
 	workers       *workerpool.Pool[func()] // saves growing a stack for each execution and step
 	cfg           atomic.Pointer[Config]
-	slots         atomic.Pointer[chan struct{}]   // has an element for each running step
-	stepQueues    atomic.Pointer[admission.Group] // by the name of the step
-	queued        atomic.Int64                    // steps that wait for a slot
+	steps         stepSlots
+	endedAttempts atomic.Uint64 // see attemptResult.order
 	draining      atomic.Bool
+	shutdown      context.Context    // done, with ErrShutdown, when running steps must stop
 	faults        bool               // see entity.Faults
 	journals      *membudget.Account // counts those that are being replayed
 	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
@@ -84,6 +84,8 @@ type Workflow struct {
 	reached      map[string]*atomic.Uint64 // by status
 	replays      atomic.Uint64
 	stepFailures atomic.Uint64
+	refused      atomic.Uint64
+	unread       atomic.Uint64
 	stepTime     metrics.Histogram
 
 	mu         sync.Mutex
@@ -97,10 +99,20 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	n := h.Node()
 	env := h.Env()
 	w = &Workflow{
-		name: name, node: n, ctx: env.Lifetime, methods: wf.Of(name), log: ratelog.Limit(n.Logger(), 5),
-		maxBody: env.MaxBody, policy: env.Policy, catalog: env.Catalog, interceptStep: env.InterceptStep,
-		executions: map[string]*execution{}, active: map[string]bool{}, workers: workerpool.New(func(f func()) { f() }), waiters: map[string][]chan *wf.Entry{},
-		reached: map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
+		name:          name,
+		node:          n,
+		ctx:           env.Lifetime,
+		methods:       wf.Of(name),
+		log:           ratelog.Limit(n.Logger(), 5),
+		maxBody:       env.MaxBody,
+		policy:        env.Policy,
+		catalog:       env.Catalog,
+		interceptStep: env.InterceptStep,
+		workers:       workerpool.New(func(f func()) { f() }),
+		executions:    map[string]*execution{},
+		active:        map[string]bool{},
+		waiters:       map[string][]chan *wf.Entry{},
+		reached:       map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
 	w.faults = h.InjectsFaults()
 	w.journals = env.Memory.Account(membudget.Workflows)
@@ -117,29 +129,34 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	w.Configure(cfg)
 	context.AfterFunc(w.ctx, w.workers.Close)
 	env.Metrics.Add(w.collect)
-	n.OnDrain(func(ctx context.Context) {
-		w.draining.Store(true)
-		for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {
-		}
-	})
+	shutdown, stopSteps := context.WithCancelCause(context.Background())
+	w.shutdown = shutdown
+	n.OnDrain(func(ctx context.Context) { w.drain(ctx, stopSteps) })
 	if err = w.register(); err == nil {
 		go w.syncCron()
 	}
 	return w, err
 }
 
+// drain waits until all runs have left this node. Running steps get two thirds of the time to finish, and are then told
+// to stop, so that they can still clean up.
+func (w *Workflow) drain(ctx context.Context, stopSteps context.CancelCauseFunc) {
+	w.draining.Store(true)
+	if deadline, ok := ctx.Deadline(); ok {
+		defer time.AfterFunc(time.Until(deadline)*2/3, func() { stopSteps(ErrShutdown) }).Stop()
+	}
+	for w.countExecutions() > 0 && pause.For(ctx, 10*time.Millisecond) {
+	}
+}
+
 // Configure replaces the configuration, after an app was redeployed.
 func (w *Workflow) Configure(cfg Config) {
 	if old := w.cfg.Swap(&cfg); old == nil || old.Concurrency != cfg.Concurrency {
-		w.slots.Store(new(make(chan struct{}, cmp.Or(cfg.Concurrency, defaultConcurrency))))
-		w.stepQueues.Store(admission.NewGroup(func() *admission.Queue {
-			queue := admission.NewBackgroundQueue(nil, nil)
-			queue.SetMax(cfg.Concurrency)
-			return queue
-		}))
+		w.steps.setCap(cfg.Concurrency)
 	}
 	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
 		{Name: "Cancel"},
+		{Name: "Inbox", Query: true},
 		{Name: "Journal", Query: true},
 		{Name: "Result", Query: true, Timeout: w.methods.Result.Spec().Policy().Timeout, ReplySchema: cfg.ResultSchema},
 		{Name: "Retry"},
@@ -149,8 +166,8 @@ func (w *Workflow) Configure(cfg Config) {
 	}})
 }
 
-func (w *Workflow) now() instant {
-	return instant{w.kind.Clock().Now().UnixMilli(), w.kind.Clock().Wall().UnixMilli()}
+func (w *Workflow) now() machine.Instant {
+	return machine.Instant{Store: w.kind.Clock().Now().UnixMilli(), Wall: w.kind.Clock().Wall().UnixMilli()}
 }
 
 func (w *Workflow) ownerOf(key string) string {
@@ -173,18 +190,13 @@ func (w *Workflow) syncCron() {
 
 // reserve returns an execution that has not begun, but that a probe finds.
 func (w *Workflow) reserve(key string) *execution {
-	x := &execution{w: w, key: key, id: rand.Text(), owner: w.ownerOf(key), wake: make(chan struct{}, 1), attempts: map[wf.Op]*attempt{}, discarded: map[wf.Op]bool{}}
+	x := &execution{w: w, key: key, id: rand.Text(), owner: w.ownerOf(key), wake: make(chan struct{}, 1), attempts: map[wf.Op]*attempt{}}
 	x.ctx, x.stop = context.WithCancel(w.ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.executions[x.id], w.active[key] = x, true
+	w.executions[x.id] = x
+	w.active[key] = true
 	return x
-}
-
-// atStepLimit reports whether a further step would be queued on this node.
-func (w *Workflow) atStepLimit() bool {
-	slots := *w.slots.Load()
-	return len(slots) == cap(slots) || w.stepQueues.Load().Stats().Waiting > 0
 }
 
 func (w *Workflow) isActive(key string) bool {
@@ -203,7 +215,9 @@ func (w *Workflow) countExecutions() int {
 // reads whether it is the run's.
 func (w *Workflow) afterCall(t *txn, committed bool) {
 	if t.next != nil {
-		if !committed || t.Execution != t.next.id {
+		if committed && t.Execution == t.next.id {
+			t.next.observe(&t.state)
+		} else {
 			t.next.journal = nil
 		}
 		w.workers.Submit(t.next.run)
@@ -218,7 +232,9 @@ func (w *Workflow) afterCall(t *txn, committed bool) {
 
 // announce reports a committed change of the status.
 func (w *Workflow) announce(t *txn) {
-	key, status := t.run.Key(), t.Status.Status
+	key := t.run.Key()
+	status := t.Status.Status
+	w.refused.Add(uint64(t.refused))
 	if status == t.before.Status.Status {
 		return
 	}
@@ -227,6 +243,7 @@ func (w *Workflow) announce(t *txn) {
 		w.log.Error().Str("workflow", w.name).Str("run", key[:min(len(key), 128)]).Str("status", status).Str("error", t.Detail).Msg("a run has failed or paused; see 'meshnode workflow show'")
 	}
 	if t.ended != nil {
+		w.unread.Add(uint64(t.Signals))
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for _, waiter := range w.waiters[key] {
@@ -273,83 +290,6 @@ func (w *Workflow) serveProbe(_ context.Context, req *probeRequest) (*[]wf.Step,
 	return new(x.steps()), nil
 }
 
-// serveResult waits for a run's end. It also polls, because a previous owner may commit that.
-func (w *Workflow) serveResult(ctx context.Context, serve runtime.Serve) (any, error) {
-	info, _ := rpc.InfoFrom(ctx)
-	ended, expired := make(chan *wf.Entry, 1), time.After(runtime.TimeLeft(ctx))
-	defer w.addWaiter(info.Key(), ended)()
-	defer func(began time.Time) { inbound.Of(info).SetWaited(time.Since(began)) }(time.Now()) // no load to balance
-	t := &txn{w: w, ended: w.awaitLocalEnd(ctx, info.Key(), ended)}
-	serve = t.afterStart(ctx, true, serve)
-	for t.ended == nil {
-		if _, err := serve(t.readEnd); err != nil {
-			return nil, err
-		} else if t.ended != nil {
-			break
-		}
-		var poll <-chan time.Time
-		if runtime.TimeLeft(ctx) > 2*time.Second {
-			poll = time.After(time.Second)
-		}
-		select {
-		case t.ended = <-ended:
-		case <-poll:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-expired:
-			if t.Status.Status == wf.Paused {
-				if info.Caller.Role == rpc.RoleUser {
-					t.Detail = "it needs an operator"
-				}
-				return nil, visibility.Errorf(rpc.FailedPrecondition, "the run %.128q is paused: %s", info.Key(), t.Detail)
-			}
-			return nil, rpc.Errorf(rpc.DeadlineExceeded, "the run %.128q is still %s; ask again", info.Key(), t.Status.Status)
-		}
-	}
-	if t.ended.Error != nil {
-		return nil, errorOf(t.ended.Error)
-	}
-	return new([]byte(t.ended.Value)), nil
-}
-
-// awaitLocalEnd waits briefly for a run that executes on this node, which saves a short one a read of the store.
-func (w *Workflow) awaitLocalEnd(ctx context.Context, key string, ended <-chan *wf.Entry) *wf.Entry {
-	if w.isActive(key) {
-		select {
-		case e := <-ended:
-			return e
-		case <-time.After(min(runtime.TimeLeft(ctx)/2, 250*time.Millisecond)):
-		}
-	}
-	return nil
-}
-
-func (t *txn) readEnd(r *runtime.Run, _ any) (any, error) {
-	waited := t.run != nil
-	if err := cmp.Or(t.begin(r), t.checkExists()); err != nil {
-		return nil, err
-	} else if t.Ended() {
-		t.ended = t.lastEntry()
-	} else if waited && !t.w.kind.Owns(r.Info().Partition) {
-		return nil, r.Refuse(rpc.Errorf(rpc.Unavailable, "the run %.128q has moved", r.Key()))
-	}
-	return nil, t.err
-}
-
-func (w *Workflow) addWaiter(key string, waiter chan *wf.Entry) (remove func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.waiters[key] = append(w.waiters[key], waiter)
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.waiters[key] = slices.DeleteFunc(w.waiters[key], func(c chan *wf.Entry) bool { return c == waiter })
-		if len(w.waiters[key]) == 0 {
-			delete(w.waiters, key)
-		}
-	}
-}
-
 func (w *Workflow) collect(s *metrics.Sink) {
 	s.Family("meshnode_workflow_transitions_total", "Times that a run has reached a status. Alert on any increase of paused; the log has the reason.", "workflow", "status")
 	for status, count := range w.reached {
@@ -360,10 +300,15 @@ func (w *Workflow) collect(s *metrics.Sink) {
 	s.Family("meshnode_workflow_replays_total", "Journals that were read and replayed. It rises after crashes, moves and long waits.", "workflow")
 	s.Counter(w.replays.Load(), w.name)
 	s.Family("meshnode_workflow_steps", "Steps on this node that are running, or queued behind the workflow's limit on concurrent steps.", "workflow", "state")
-	s.Gauge(float64(len(*w.slots.Load())), w.name, "running")
-	s.Gauge(float64(w.queued.Load()), w.name, "queued")
+	running, _ := w.steps.usage()
+	s.Gauge(float64(running), w.name, "running")
+	s.Gauge(float64(w.steps.queued.Load()), w.name, "queued")
 	s.Family("meshnode_workflow_step_failures_total", "Attempts of steps that failed or timed out. An increase means that a system which they call is failing.", "workflow")
 	s.Counter(w.stepFailures.Load(), w.name)
+	s.Family("meshnode_workflow_refused_total", "Operations that did not start because their run or branch was canceled. If one is a compensation, it needs a shield.", "workflow")
+	s.Counter(w.refused.Load(), w.name)
+	s.Family("meshnode_workflow_unread_signals_total", "Signals that were still in the inbox when their run ended. An increase means that a function should close its inbox and drain it.", "workflow")
+	s.Counter(w.unread.Load(), w.name)
 	s.Family("meshnode_workflow_step_seconds", "Duration of the attempts of steps. A graceful leave waits for them, up to the drain timeout.", "workflow")
 	s.Histogram(&w.stepTime, w.name)
 }

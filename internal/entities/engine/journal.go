@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 )
 
@@ -63,17 +64,17 @@ func (m *replayMemory) release() {
 
 // readJournal returns the run's journal, or nil if the execution has ended.
 func (x *execution) readJournal(memory *replayMemory) (journal []wf.Entry) {
-	const pageBytes = maxValue // see readPage
+	const pageBytes = machine.MaxValue // see txn.readJournal
 	for cursor := ""; memory.reserve(x.ctx, pageBytes); {
 		var page []wf.Entry
 		var next string
-		if !x.access(readOnly, func(t *txn) { page, next = readPage[wf.Entry](t, journalList, cursor) }) {
+		if !x.access(readOnly, func(t *txn) { page, next = t.readJournal(cursor) }) {
 			break
 		}
 
 		size := 0
 		for _, entry := range page {
-			size += sizeOf(entry.Value, entry.Error)
+			size += machine.SizeOf(&entry)
 		}
 		memory.add(size - pageBytes)
 

@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
 	"github.com/meshnode/meshnode/internal/entities/schedule"
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
@@ -25,36 +24,20 @@ const (
 	checkInterval = 3 * time.Second
 	// maxLost is the state.Lost at which a run pauses, because it may be what crashes the nodes.
 	maxLost = 5
-	// maxParents keeps the messages of a run's end within one transaction.
-	maxParents = 8
 	// cronKey is the entity whose timer starts the runs of Config.Cron.
 	cronKey = "mesh-cron"
-
-	startChildName, resolveName = ".StartChild", ".Resolve"
 )
 
 // internalMethods are those of a workflow that only members call.
 type internalMethods struct {
-	wake, schedule rpc.Method[struct{}, struct{}]
-	tick           rpc.Method[string, struct{}] // takes the id of the run to start
-	startChild     rpc.Method[childRequest, struct{}]
-	resolve        rpc.Method[callOutcome, struct{}]
-	emit           rpc.Method[[]byte, struct{}]
-	probe          rpc.Method[probeRequest, []wf.Step] // takes no key; NotFound if the execution does not exist
-}
-
-type childRequest struct {
-	Parent parent   `json:"parent"`
-	Input  wf.Value `json:"input,omitempty"`
-}
-
-// callOutcome is a part of entity.Outcome.
-type callOutcome struct {
-	ID        string      `json:"id"`
-	Method    string      `json:"method,omitempty"`
-	Reply     wf.Value    `json:"reply,omitempty"`
-	Error     *wf.Failure `json:"error,omitempty"`
-	Truncated bool        `json:"truncated,omitempty"`
+	wake        rpc.Method[struct{}, struct{}]
+	schedule    rpc.Method[struct{}, struct{}]
+	cancelChild rpc.Method[string, struct{}] // takes the parent.ID
+	tick        rpc.Method[string, struct{}] // takes the id of the run to start
+	startChild  rpc.Method[childRequest, struct{}]
+	resolve     rpc.Method[callOutcome, struct{}]
+	emit        rpc.Method[[]byte, struct{}]
+	probe       rpc.Method[probeRequest, []wf.Step] // takes no key; NotFound if the execution does not exist
 }
 
 func internal[Req, Reply any](name string) rpc.Method[Req, Reply] {
@@ -63,16 +46,18 @@ func internal[Req, Reply any](name string) rpc.Method[Req, Reply] {
 
 func (w *Workflow) register() error {
 	w.internal = internalMethods{
-		wake:       internal[struct{}, struct{}](w.name + ".Wake"),
-		schedule:   internal[struct{}, struct{}](w.name + ".Schedule"),
-		tick:       internal[string, struct{}](w.name + ".Tick"),
-		startChild: internal[childRequest, struct{}](w.name + startChildName),
-		resolve:    internal[callOutcome, struct{}](w.name + resolveName),
-		emit:       internal[[]byte, struct{}](w.name + ".Emit"),
-		probe:      internal[probeRequest, []wf.Step](w.name + ".Probe"),
+		wake:        internal[struct{}, struct{}](w.name + ".Wake"),
+		schedule:    internal[struct{}, struct{}](w.name + ".Schedule"),
+		tick:        internal[string, struct{}](w.name + ".Tick"),
+		startChild:  internal[childRequest, struct{}](w.name + startChildName),
+		cancelChild: internal[string, struct{}](w.name + cancelChildName),
+		resolve:     internal[callOutcome, struct{}](w.name + resolveName),
+		emit:        internal[[]byte, struct{}](w.name + ".Emit"),
+		probe:       internal[probeRequest, []wf.Step](w.name + ".Probe"),
 	}
-	public, own := &w.methods, &w.internal
-	for _, spec := range []*rpc.Spec{public.Signal.Spec(), public.Cancel.Spec(), public.Retry.Spec(), public.Status.Spec(), public.Journal.Spec()} {
+	public := &w.methods
+	own := &w.internal
+	for _, spec := range []*rpc.Spec{public.Signal.Spec(), public.Cancel.Spec(), public.Retry.Spec(), public.Status.Spec(), public.Journal.Spec(), public.Inbox.Spec()} {
 		w.catalog.AddSchemas(spec)
 	}
 	own.probe.Handle(w.node, w.serveProbe)
@@ -82,11 +67,19 @@ func (w *Workflow) register() error {
 	})
 	return errors.Join(
 		handle(w, public.Start, func(t *txn, input *[]byte) (*wf.Status, error) { return &t.Status, t.start(*input) }),
-		handle(w, public.Signal, existing((*txn).signal)), handle(w, public.Cancel, existing((*txn).cancel)),
-		handle(w, public.Retry, existing((*txn).retry)), handle(w, public.Status, existing((*txn).addSteps)),
-		handle(w, public.Journal, (*txn).journal), w.kind.Intercept(runtime.Method{Spec: public.Result.Spec(), Query: true}, w.serveResult),
-		handle(w, own.wake, (*txn).wake), handle(w, own.schedule, (*txn).schedule), handle(w, own.tick, (*txn).tick),
-		handle(w, own.startChild, (*txn).startChild), handle(w, own.resolve, (*txn).resolve),
+		handle(w, public.Signal, (*txn).signal),
+		handle(w, public.Cancel, existing((*txn).cancel)),
+		handle(w, public.Retry, (*txn).retry),
+		handle(w, public.Status, existing((*txn).addSteps)),
+		handle(w, public.Journal, (*txn).journal),
+		handle(w, public.Inbox, (*txn).listInbox),
+		w.kind.Intercept(runtime.Method{Spec: public.Result.Spec(), Query: true}, w.serveResult),
+		handle(w, own.wake, (*txn).wake),
+		handle(w, own.schedule, (*txn).schedule),
+		handle(w, own.tick, (*txn).tick),
+		handle(w, own.startChild, (*txn).startChild),
+		handle(w, own.cancelChild, (*txn).cancelChild),
+		handle(w, own.resolve, (*txn).resolve),
 	)
 }
 
@@ -107,8 +100,12 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 			if err == nil && !method.Query {
 				err = t.save()
 			}
-			if s, ok := any(reply).(*wf.Status); ok && s != nil && r.Info().Caller.Role == rpc.RoleUser { // the rest names nodes and steps, and quotes exceptions
-				return &wf.Status{Status: s.Status, Started: s.Started, Updated: s.Updated, CancelRequested: s.CancelRequested}, cmp.Or(t.err, err)
+			if s, ok := any(reply).(*wf.Status); ok && s != nil {
+				status := *s
+				if !method.Query { // Its reply is stored, and its caller may not be allowed to read.
+					status.Progress = nil
+				}
+				return statusFor(&r.Info().Caller, status), cmp.Or(t.err, err)
 			}
 			return cmp.Or(reply, new(Reply)), cmp.Or(t.err, err)
 		})
@@ -117,6 +114,19 @@ func handle[Req, Reply any](w *Workflow, m rpc.Method[Req, Reply], fn func(*txn,
 		}
 		return reply, err
 	})
+}
+
+// statusFor returns a status as a caller gets it.
+func statusFor(caller *rpc.Identity, s wf.Status) *wf.Status {
+	if s.Ended() {
+		s.Unread = s.Signals
+		s.Signals = 0
+	}
+	if caller.Role != rpc.RoleUser {
+		return &s
+	}
+	// The rest names nodes and steps, and quotes exceptions.
+	return &wf.Status{Status: s.Status, Started: s.Started, Updated: s.Updated, CancelRequested: s.CancelRequested, Progress: s.Progress}
 }
 
 // exists reports whether the entity holds a run.
@@ -143,7 +153,8 @@ func existing[Req any](fn func(*txn, *Req) error) func(*txn, *Req) (*wf.Status, 
 }
 
 func (t *txn) start(input wf.Value) error {
-	switch key, err := t.run.Key(), checkValue(input); {
+	key := t.run.Key()
+	switch err := machine.CheckValue(input); {
 	case key == "" || key == cronKey || !utf8.ValidString(key):
 		return rpc.Errorf(rpc.InvalidArgument, "the id of a run is UTF-8, and is neither empty nor %s", cronKey)
 	case err != nil:
@@ -151,12 +162,12 @@ func (t *txn) start(input wf.Value) error {
 	case t.exists():
 		return nil
 	}
-	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().wall, ID: rand.Text(), Value: slices.Clone(input)}
-	if parent := t.run.Info().Metadata["traceparent"]; parent != "" && len(parent) <= maxName {
+	first := wf.Entry{Type: wf.EntryStart, Time: t.w.now().Wall, ID: rand.Text(), Value: slices.Clone(input), Format: wf.Format}
+	if parent := t.run.Info().Metadata["traceparent"]; parent != "" && len(parent) <= machine.MaxName {
 		t.Trace = map[string]string{"traceparent": parent}
 	}
 	t.Started = first.Time
-	t.apply(change{Entry: first})
+	t.append(&first)
 	t.execute()
 	t.next.journal = []wf.Entry{first}
 	return nil
@@ -167,82 +178,46 @@ func (t *txn) execute() {
 	if t.next == nil {
 		t.next = t.w.reserve(t.run.Key())
 	}
-	t.next.journal, t.next.trace, t.next.faults = nil, t.Trace, t.Faults
-	t.Status.Status, t.Detail, t.Execution, t.Node, t.Commits = wf.Running, "", t.next.id, t.w.node.Name(), 0
+	t.next.journal = nil
+	t.next.trace = t.Trace
+	t.next.faults = t.Faults
+	t.Status.Status = wf.Running
+	t.Detail = ""
+	t.Execution = t.next.id
+	t.Node = t.w.node.Name()
+	t.Commits = 0
 	t.setTimer(schedule.After(checkInterval))
 }
 
-// deliver adds an item to the inbox, and resumes the run if it waits.
-func (t *txn) deliver(it item) {
-	t.receive(it)
-	if t.Status.Status == wf.Waiting {
-		t.execute()
-	}
-}
-
-// final reports whether the run can never continue.
+// final reports whether the run has ended, and is not expected to be retried.
 func (t *txn) final() bool { return t.Ended() && t.Status.Status != wf.Failed }
-
-func (t *txn) signal(s *wf.Signal) error {
-	if len(s.Value) == 0 {
-		s.Value = t.encode(true)
-	}
-	t.Signals, t.Buffered = t.Signals+1, t.Buffered+signalSize(s.Value)
-	switch err := checkValue(s.Value); {
-	case s.Name == "" || len(s.Name) > maxName:
-		return rpc.Errorf(rpc.InvalidArgument, `a signal needs a "name" of 1 to %d bytes, and may have a "value"`, maxName)
-	case err != nil:
-		return rpc.Errorf(rpc.InvalidArgument, "the signal's value %v", err)
-	case t.final():
-		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s, so it takes no signals", t.run.Key(), t.Status.Status)
-	case t.Buffered > maxBuffered:
-		return rpc.Errorf(rpc.ResourceExhausted, "the run %.128q keeps 1,024 signals or 8 MiB for which its function has not waited yet", t.run.Key()).After(time.Second)
-	}
-	t.deliver(item{Name: s.Name, Value: s.Value})
-	return nil
-}
 
 func (t *txn) cancel(c *wf.Cancel) error {
 	switch {
 	case t.Ended():
 	case c.Force:
-		t.apply(change{Entry: wf.Entry{Type: wf.EntryEnd, Time: t.w.now().wall, Error: canceled()}})
-	case !t.CancelRequested: // a second request would interrupt the compensation
-		t.deliver(item{})
-		t.CancelRequested, t.CancelItem = true, t.Received
+		t.append(&wf.Entry{Type: wf.EntryEnd, Time: t.w.now().Wall, Error: machine.Canceled()})
+	default:
+		t.CancelRequested = true
+		t.Received++           // So the execution reads the state before it starts a step or ends.
+		if t.Execution == "" { // Even a paused run may be able to end now.
+			t.execute()
+		}
 	}
-	return nil
-}
-
-func (t *txn) retry(*struct{}) error {
-	t.Lost, t.Faults, t.Postponed = 0, 0, 0
-	switch t.Status.Status {
-	case wf.Completed, wf.Canceled:
-		return rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s; start one with another id", t.run.Key(), t.Status.Status)
-	case wf.Running: // its timer may have become a dead letter
-		t.setTimer(schedule.After(0))
-		return nil
-	case wf.Failed:
-		t.apply(change{Entry: wf.Entry{Type: wf.EntryRetry, Time: t.w.now().wall}})
-	}
-	t.execute()
 	return nil
 }
 
 func (t *txn) addSteps(*struct{}) error {
 	t.Steps, _ = t.w.probe(t.Node, &probeRequest{Execution: t.Execution, Steps: true})
-	if i := slices.IndexFunc(t.Steps, func(s wf.Step) bool { return s.Began == 0 }); i >= 0 && t.w.atStepLimit() {
+	isQueued := func(s wf.Step) bool { return s.Began == 0 && t.w.steps.wouldQueue(s.Op.Name()) }
+	if i := slices.IndexFunc(t.Steps, isQueued); i >= 0 {
 		t.Detail = string(t.Steps[i].Op) + " is queued behind the limit on concurrent steps"
 	}
 	return nil
 }
 
 func (t *txn) journal(req *wf.JournalRequest) (*[]wf.Entry, error) {
-	cursor := ""
-	if req.From > 0 {
-		cursor = strconv.FormatInt(req.From-1, 10)
-	}
-	page, _ := readPage[wf.Entry](t, journalList, cursor)
+	page, _ := t.readJournal(cursorBefore(req.From))
 	return &page, t.checkExists()
 }
 
@@ -257,33 +232,12 @@ func (t *txn) wake(*struct{}) (*struct{}, error) {
 		t.execute()
 	case t.Lost+1 < maxLost:
 		t.Lost++
+		t.AttemptsLost = true
 		t.execute()
 	default:
+		t.AttemptsLost = true
 		t.release(wf.Paused, fmt.Sprintf("%d executions in a row were lost with their nodes, the last on %s; the next step may crash its process", maxLost, t.Node))
 	}
-	return nil, nil
-}
-
-func (t *txn) startChild(req *childRequest) (*struct{}, error) {
-	t.Parents = append(t.Parents, req.Parent)
-	callsItself := req.Parent.Workflow == t.w.name && req.Parent.Key == t.run.Key()
-	if len(t.Parents) > maxParents || callsItself {
-		return nil, rpc.Errorf(rpc.InvalidArgument, "the run %.128q calls itself, or has %d parents already; give the child an id of its own", t.run.Key(), maxParents)
-	} else if t.Ended() {
-		t.answerParents(t.lastEntry())
-	}
-	return nil, t.start(req.Input)
-}
-
-func (t *txn) resolve(out *callOutcome) (*struct{}, error) {
-	childStarted := out.Error == nil && strings.HasSuffix(out.Method, startChildName) // its end follows
-	if !t.exists() || t.final() || childStarted {
-		return nil, nil
-	}
-	if out.Error == nil && (out.Truncated || checkValue(out.Reply) != nil) {
-		out.Reply, out.Error = nil, &wf.Failure{Status: 500, Applied: true, Detail: out.Method + " was applied, but its reply is too large or invalid for a journal"}
-	}
-	t.deliver(item{ID: out.ID, Value: out.Reply, Error: out.Error})
 	return nil, nil
 }
 

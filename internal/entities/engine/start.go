@@ -16,7 +16,10 @@ import (
 )
 
 // These bound the reads that one call causes: how long it polls, and how many of the run's messages it lists.
-const maxStartWait, maxListed = 7 * time.Second, 32
+const (
+	maxStartWait = 7 * time.Second
+	maxListed    = 32
+)
 
 // afterStart wraps serve, so that a call cannot overtake a Start that was sent before it as a message. A handler can
 // therefore send a Start, and return an id that its caller uses at once.
@@ -39,8 +42,11 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	info, _ := rpc.InfoFrom(ctx)
 	key := info.Key()
 	call := inbound.Of(info)
-	switch {
-	case info.Metadata[messages.ReceiptKey] != "": // a message, behind which the Start may be queued
+	switch isMessage := info.Metadata[messages.ReceiptKey] != ""; {
+	case isMessage && info.Method == w.methods.Cancel.Name(): // it overtakes other messages, and is retried if it is early
+		pending, err := w.kind.PendingMessages(ctx, key, maxListed)
+		return err != nil || len(pending) >= maxListed || slices.ContainsFunc(pending, w.startsNow)
+	case isMessage: // a message, behind which the Start may be queued
 		return false
 	case !query && info.Metadata[callid.Metadata] == "": // a one-way call, which would lose its order by waiting
 		return false
@@ -67,9 +73,9 @@ func (w *Workflow) awaitStart(ctx context.Context, query bool) (mayStart bool) {
 	}
 }
 
-// startsNow reports whether m starts a run, and has no delay.
+// startsNow reports whether m may start a run, and has no delay.
 func (w *Workflow) startsNow(m store.Message) bool {
-	return m.Ordered && (m.Method == w.methods.Start.Name() || m.Method == w.internal.startChild.Name())
+	return m.Ordered && slices.Contains([]string{w.methods.Start.Name(), w.methods.Signal.Name(), w.internal.startChild.Name()}, m.Method)
 }
 
 func (w *Workflow) hasRun(ctx context.Context, key string) bool {

@@ -2,12 +2,13 @@ package engine
 
 import (
 	"cmp"
-	"fmt"
+	"slices"
+	"strconv"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/call/panics"
-	"github.com/meshnode/meshnode/internal/call/visibility"
 	"github.com/meshnode/meshnode/internal/entities/backend"
+	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/entities/queuerpc"
@@ -19,32 +20,30 @@ import (
 )
 
 // The collections of a run's entity, and its one timer.
-const journalList, inboxMap, wakeTimer = "journal", "inbox", "wake"
+const (
+	journalList = "journal"
+	inboxMap    = "inbox"
+	wakeTimer   = "wake"
+)
 
 // state is the state of a run's entity.
 //
 // Invariant: Execution is set exactly while the status is Running, and then the timer checks that it still exists. Only
 // that execution appends to the journal. Without one, the timer is set for the next due operation, or for the expiry.
 type state struct {
-	wf.Status  `json:"run"`      // its Status is empty if there is no run
-	Execution  string            `json:"execution,omitempty"`   // random
-	Commits    int               `json:"commits,omitempty"`     // of that execution
-	Lost       int               `json:"lost,omitempty"`        // executions in a row that vanished without a commit
-	Faults     int               `json:"faults,omitempty"`      // see maxFaults; a function that blocks its app also moves its run
-	Postponed  int               `json:"postponed,omitempty"`   // executions in a row that could not proceed
-	Received   int64             `json:"received,omitempty"`    // the latest item.Seq
-	Buffered   int               `json:"buffered,omitempty"`    // the signalSize of the inbox
-	CancelItem int64             `json:"cancel_item,omitempty"` // the item.Seq of a request to cancel that is still in the inbox
-	Trace      map[string]string `json:"trace,omitempty"`
-	Parents    []parent          `json:"parents,omitempty"`
-	Cron       string            `json:"cron,omitempty"` // only in the entity cronKey
-}
-
-// parent is a call of another run that waits for this one's end.
-type parent struct {
-	Workflow string `json:"workflow"`
-	Key      string `json:"key"`
-	ID       string `json:"id"`
+	wf.Status    `json:"run"`      // its Status is empty if there is no run
+	Execution    string            `json:"execution,omitempty"`     // random
+	Commits      int               `json:"commits,omitempty"`       // of that execution
+	Lost         int               `json:"lost,omitempty"`          // executions in a row that vanished without a commit
+	Faults       int               `json:"faults,omitempty"`        // see maxFaults; a function that blocks its app also moves its run
+	Postponed    int               `json:"postponed,omitempty"`     // executions in a row that could not proceed
+	Received     int64             `json:"received,omitempty"`      // the latest machine.Item.Seq; a request to cancel takes one too
+	Buffered     int               `json:"buffered,omitempty"`      // the signalSize of the inbox
+	AttemptsLost bool              `json:"attempts_lost,omitempty"` // with an execution, and the journal does not say so yet
+	Origin       string            `json:"origin,omitempty"`        // of a child; see originOf
+	Trace        map[string]string `json:"trace,omitempty"`
+	Parents      []parent          `json:"parents,omitempty"`
+	Cron         string            `json:"cron,omitempty"` // only in the entity cronKey
 }
 
 // txn is one invocation of a handler on a run's entity. It keeps its first error, which fails the handler.
@@ -58,8 +57,9 @@ type txn struct {
 	mayStart bool
 
 	// These are for after the commit.
-	next  *execution // reserved by an earlier invocation for the same call, or by this one
-	ended *wf.Entry
+	next    *execution // reserved by an earlier invocation for the same call, or by this one
+	ended   *wf.Entry
+	refused int // operations
 }
 
 // begin resets t for an invocation of a handler.
@@ -94,37 +94,42 @@ func (t *txn) encode(v any) []byte {
 	return data
 }
 
-// readRows decodes the rows that read returns.
-func readRows[T any](t *txn, read func(*rows.Txn) ([]rows.Row, error)) (values []T) {
-	t.check(t.run.ReadRows(func(all *rows.Txn) error {
-		found, err := read(all)
-		values = make([]T, len(found))
-		for i, row := range found {
-			err = cmp.Or(err, rpc.Decode(row.Value, &values[i]))
-		}
-		return err
-	}))
-	return values
+// page is rows.Txn.Page, for a collection that may not exist yet.
+func (t *txn) page(name, cursor string, limit, bytes int) (page []rows.Row, next string) {
+	exists := slices.ContainsFunc(t.run.State().Collections.All(), func(c rows.Collection) bool { return c.Name == name })
+	if exists {
+		t.check(t.run.ReadRows(func(all *rows.Txn) (err error) {
+			page, next, err = all.Page(name, cursor, limit, min(bytes, t.w.maxBody/2))
+			return err
+		}))
+	}
+	return page, next
 }
 
-// readPage returns up to a megabyte of a collection from a cursor of rows.Txn.Page, and the next cursor.
-func readPage[T any](t *txn, name, cursor string) (values []T, next string) {
-	values = readRows[T](t, func(all *rows.Txn) (page []rows.Row, err error) {
-		if t.Entries > 0 && (name == journalList || t.Received > 0) { // or the collection does not exist
-			page, next, err = all.Page(name, cursor, entityrpc.PageSize, min(maxValue, t.w.maxBody/2))
-		}
-		return page, err
-	})
-	return values, next
+// readJournal returns up to a megabyte of entries after a cursor, and the next cursor.
+func (t *txn) readJournal(cursor string) (entries []wf.Entry, next string) {
+	page, next := t.page(journalList, cursor, entityrpc.PageSize, machine.MaxValue)
+	entries = make([]wf.Entry, len(page))
+	for i, row := range page {
+		t.check(rpc.Decode(row.Value, &entries[i]))
+	}
+	return entries, next
+}
+
+// cursorBefore returns the cursor of the journal's page that begins at a position.
+func cursorBefore(position int64) string {
+	if position <= 0 {
+		return ""
+	}
+	return strconv.FormatInt(position-1, 10)
 }
 
 // lastEntry returns the end of a run that has ended.
 func (t *txn) lastEntry() *wf.Entry {
-	found := readRows[wf.Entry](t, func(all *rows.Txn) ([]rows.Row, error) { return all.At(journalList, t.Entries-1) })
-	if len(found) == 0 {
-		return new(wf.Entry)
+	if found, _ := t.readJournal(cursorBefore(t.Entries - 1)); len(found) > 0 {
+		return &found[0]
 	}
-	return &found[0]
+	return new(wf.Entry)
 }
 
 func (t *txn) setTimer(when schedule.Schedule) {
@@ -133,54 +138,67 @@ func (t *txn) setTimer(when schedule.Schedule) {
 
 // release ends the execution, and cancels the timer.
 func (t *txn) release(status, detail string) {
-	t.Status.Status, t.Detail, t.Execution, t.Node, t.Commits = status, panics.Truncate(detail), "", "", 0
+	t.Status.Status = status
+	t.Detail = panics.Truncate(detail)
+	t.Execution = ""
+	t.Node = ""
+	t.Commits = 0
 	t.check(t.run.SetTimer(backend.Timer{Name: wakeTimer}))
 }
 
-func inboxKey(seq int64) string { return fmt.Sprintf("%016x", seq) }
-
-// maxBuffered limits the signals that a run keeps, in bytes.
-const maxBuffered = 8 << 20
-
-// signalSize also limits their number, to 1,024.
-func signalSize(v wf.Value) int { return max(len(v), maxBuffered/1024) }
-
-func (t *txn) receive(it item) {
-	t.Received++
-	it.Seq, it.Arrived, it.Error = t.Received, t.w.now().store, bounded(it.Error)
-	t.check(t.run.WriteRows(func(all *rows.Txn) error { return all.Set(inboxMap, inboxKey(it.Seq), t.encode(&it)) }))
+// apply makes a change, with all that follows from it.
+func (t *txn) apply(c *machine.Change) {
+	switch c.Action {
+	case machine.Append:
+		t.append(&c.Entry)
+		if c.Item != nil {
+			t.removeItem(c.Item)
+		}
+		if c.Entry.Type == wf.EntryWait {
+			t.beginOperation(c)
+		}
+	case machine.Discard:
+		t.removeItem(c.Item)
+	case machine.Restore:
+		t.putItem(*c.Item)
+	case machine.CancelChild:
+		t.sendCancelChild(&c.Entry)
+	case machine.SetProgress:
+		t.Progress = c.Entry.Value
+	}
 }
 
-// apply makes a change, with all that follows from it.
-func (t *txn) apply(c change) {
-	t.check(t.run.WriteRows(func(all *rows.Txn) (err error) {
-		if c.item != 0 {
-			t.check(all.Set(inboxMap, inboxKey(c.item), nil))
-		}
-		if c.item == t.CancelItem {
-			t.CancelItem = 0
-		}
-		if c.Type == wf.EntryStart && t.Entries > 0 {
-			t.CancelRequested = t.CancelItem != 0
+// append adds an entry to the journal. A start replaces the journal, and an end ends the run.
+func (t *txn) append(e *wf.Entry) {
+	t.check(t.run.WriteRows(func(all *rows.Txn) error {
+		if continues := e.Type == wf.EntryStart && t.Entries > 0; continues {
+			t.InboxClosed = false
 			t.check(all.Clear(journalList, true))
 		}
-		if c.Type != "" {
-			t.Entries, err = all.Push(journalList, t.encode(&c.Entry))
-			t.Entries, t.Updated, t.Postponed = t.Entries+1, c.Time, 0
-		}
+		position, err := all.Push(journalList, t.encode(e))
+		t.Entries = position + 1
 		return err
 	}))
-	switch {
-	case c.Type == wf.EntryEnd:
-		t.end(&c.Entry)
-	case c.Type == wf.EntryWait && c.Target != nil:
-		if err := t.call(&c.Entry); err != nil {
-			t.receive(item{ID: c.ID, Error: wf.FailureOf(err)})
+	t.Updated = e.Time
+	t.Postponed = 0
+	if e.Refused {
+		t.refused++
+	}
+	if e.Type == wf.EntryEnd {
+		t.end(e)
+	}
+}
+
+// beginOperation has the effect of an operation whose outcome comes through the inbox.
+func (t *txn) beginOperation(c *machine.Change) {
+	switch c.Entry.Op.Type() {
+	case wf.OpCall:
+		if err := t.call(c); err != nil {
+			t.receive(machine.Item{ID: c.Entry.ID, Error: wf.FailureOf(err)})
 		}
-	case c.Target != nil:
-		_ = t.send(messages.Message{Method: c.Target.Workflow + ".Cancel", Key: c.Target.Key}, t.w.cfg.Load().Caller, nil) // fails only if sending the call has failed too
-	case c.Op.Type() == wf.OpSignal && len(c.Value) > 0:
-		t.Signals, t.Buffered = t.Signals-1, t.Buffered-signalSize(c.Value)
+	case wf.OpClose: // Its outcome follows all signals that the run has acknowledged.
+		t.InboxClosed = true
+		t.receive(machine.Item{ID: c.Entry.ID})
 	}
 }
 
@@ -188,23 +206,6 @@ func (t *txn) send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	m.Metadata = t.Trace
 	_, err := t.run.Send(m, sender, replyTo)
 	return err
-}
-
-// call sends the message of a call. Its outcome, or for a child workflow its end, comes to the inbox.
-func (t *txn) call(e *wf.Entry) error {
-	m, sender := messages.Message{ID: e.ID, Method: e.Target.Method, Key: e.Target.Key, Body: e.Value}, t.w.cfg.Load().Caller
-	if sender != nil {
-		for _, ofChild := range []string{".Start", ".Result"} {
-			if denied := t.w.policy.Check(*sender, cmp.Or(e.Target.Method, e.Target.Workflow+ofChild), m.Key); denied != nil {
-				return denied
-			}
-		}
-	}
-	if e.Target.Method == "" {
-		m.Method, m.Body, sender = e.Target.Workflow+startChildName, t.encode(&childRequest{parent{t.w.name, t.run.Key(), e.ID}, e.Value}), nil
-	}
-	replyTo, err := t.run.ReplyTo(t.w.internal.resolve.Name())
-	return cmp.Or(err, t.send(m, sender, replyTo))
 }
 
 func (t *txn) end(e *wf.Entry) {
@@ -219,34 +220,12 @@ func (t *txn) end(e *wf.Entry) {
 	}
 	t.setTimer(schedule.After(cmp.Or(t.w.cfg.Load().Expire, defaultExpire)))
 	t.answerParents(e)
+	t.publishLifecycle()
 }
 
-func (t *txn) answerParents(e *wf.Entry) {
-	for _, p := range t.Parents {
-		out := callOutcome{ID: p.ID, Reply: e.Value}
-		if e.Error != nil {
-			out.Error = wf.FailureOf(errorOf(e.Error))
-			if e.Error.Canceled {
-				out.Error.Detail = fmt.Sprintf("the child %s %.128q was canceled", t.w.name, t.run.Key())
-			}
-		}
-		body := t.encode(&out)
-		if limit := t.w.maxBody; len(body) > limit { // the child must end nevertheless
-			detail := fmt.Sprintf("the child is %s, but its outcome exceeds the %d bytes of a message", t.Status.Status, limit)
-			body = t.encode(&callOutcome{ID: p.ID, Error: &wf.Failure{Status: 500, Detail: detail}})
-		}
-		t.check(t.send(messages.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body}, nil, nil))
+// publishLifecycle tells the subscribers that the run has ended or resumed, so that wf.HasEndedAt holds.
+func (t *txn) publishLifecycle() {
+	if t.Ended() != wf.HasEndedAt(t.run.State().Position.Seq) {
+		t.check(t.run.Publish(t.encode(&wf.Lifecycle{Status: t.Status.Status})))
 	}
-	t.Parents = nil
-}
-
-// errorOf returns the error that others see of a run's failure. None of them may take it for a reason to ask again.
-func errorOf(f *wf.Failure) error {
-	final := *f
-	if f.Canceled {
-		final.Status = wf.StatusCanceled
-	} else if !f.Permanent() || f.Status == wf.StatusCanceled {
-		final.Status = 500
-	}
-	return visibility.Show(final.Err().After(rpc.NeverRetry))
 }

@@ -37,6 +37,8 @@ type ReplyTo struct {
 	// The sender has declared these as []byte, so they are binary even if they happen to be valid MessagePack.
 	RawRequest bool `msgpack:"q,omitempty"`
 	RawReply   bool `msgpack:"r,omitempty"`
+	// Unordered lets the outcome overtake the other messages to the sender.
+	Unordered bool `msgpack:"u,omitempty"`
 	// Request is the message's body. A durable target sets it, with the help of its xxHash.
 	Request     []byte `msgpack:"-"`
 	RequestHash uint64 `msgpack:"h"`

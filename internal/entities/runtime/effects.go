@@ -138,6 +138,7 @@ func (r *Run) Send(m messages.Message, sender *rpc.Identity, replyTo *queuerpc.R
 	case m.Delay > 0 || m.Timeout > 0:
 		return "", rpc.Errorf(rpc.FailedPrecondition, "an in-memory kind cannot delay a message or retry it; set a timer that sends it, or make the kind durable")
 	}
+	m.Unordered = m.Unordered || delivery.Overtakes(r, k.host.env.Catalog, m.Method)
 	delivery.ContinueTrace(&m, r.Info().Metadata)
 	message, err := delivery.NewMessage(m, delivery.Header{Caller: sender, ReplyTo: replyTo})
 	if err == nil {

@@ -5,14 +5,9 @@ package workflowrpc
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
-	"github.com/meshnode/meshnode/internal/call/httpstatus"
 	"github.com/meshnode/meshnode/internal/call/outbound"
-	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/codec/pack"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -36,12 +31,13 @@ const StatusCanceled = 410
 // NotFound if there is no such run.
 type Methods struct {
 	Start   rpc.Method[[]byte, Status] // takes the encoded input; changes nothing if the run exists
-	Signal  rpc.Method[Signal, Status] // FailedPrecondition if the run is completed or canceled
+	Signal  rpc.Method[Signal, Status] // FailedPrecondition if the run is completed or canceled, or has closed its inbox
 	Cancel  rpc.Method[Cancel, Status]
-	Retry   rpc.Method[struct{}, Status] // resumes a failed or paused run
+	Retry   rpc.Method[Retry, Status] // resumes a failed or paused run
 	Status  rpc.Method[struct{}, Status]
 	Result  rpc.Method[struct{}, []byte] // waits until its deadline; see AwaitResult
 	Journal rpc.Method[JournalRequest, []Entry]
+	Inbox   rpc.Method[InboxRequest, Inbox]
 }
 
 // Of returns the methods of a workflow, whose name must pass entityrpc.CheckKind.
@@ -56,10 +52,11 @@ func Of(name string) Methods {
 		Start:   rpc.NewMethod[[]byte, Status](name+"Start", durable, method),
 		Signal:  rpc.NewMethod[Signal, Status](name+"Signal", durable, method),
 		Cancel:  rpc.NewMethod[Cancel, Status](name+"Cancel", durable, method),
-		Retry:   rpc.NewMethod[struct{}, Status](name+"Retry", durable, method, admin),
+		Retry:   rpc.NewMethod[Retry, Status](name+"Retry", durable, method, admin),
 		Status:  rpc.NewMethod[struct{}, Status](name+"Status", durable, query, rpc.Unlimited()),
 		Result:  rpc.NewMethod[struct{}, []byte](name+"Result", durable, query, rpc.Unlimited(), rpc.MethodTimeout(30*time.Second)),
 		Journal: rpc.NewMethod[JournalRequest, []Entry](name+"Journal", durable, query, rpc.Unlimited(), admin),
+		Inbox:   rpc.NewMethod[InboxRequest, Inbox](name+"Inbox", durable, query, rpc.Unlimited(), admin),
 	}
 }
 
@@ -82,7 +79,61 @@ func (m Methods) AwaitResult(ctx context.Context, c rpc.Caller, id string) ([]by
 type Signal struct {
 	Name  string `json:"name"`
 	Value Value  `json:"value,omitempty"` // absent: true
+	// Start, if set, starts the run in the same commit, unless it exists.
+	Start *SignalStart `json:"start,omitempty"`
 }
+
+// SignalStart is the run that a Signal starts.
+type SignalStart struct {
+	Input Value `json:"input,omitempty"`
+}
+
+// Retry is the request of Methods.Retry.
+type Retry struct {
+	// From names the step or call from which a failed or canceled run repeats its operations: an Op, or a name that
+	// only one has. Without it, a failed run repeats only the operations that its failure has ended.
+	From string `json:"from,omitempty"`
+	// DryRun changes nothing, and only returns Status.Repeats.
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Repeat is an operation that a retry undoes. It runs again if the function reaches it again.
+type Repeat struct {
+	Op Op `json:"op"`
+	// Outcome is what it has had: "completed", "failed", "canceled" or "unknown".
+	Outcome string `json:"outcome"`
+	// ID is the id that a step gets. PreviousID is set if it has had another, which is when it has completed.
+	ID         string  `json:"id,omitempty"`
+	PreviousID string  `json:"previous_id,omitempty"`
+	Target     *Target `json:"target,omitempty"` // of a call, so far
+}
+
+// InboxRequest selects a page of the signals that a run has not taken.
+type InboxRequest struct {
+	After string `json:"after,omitempty"` // the Next of the previous page
+}
+
+// Inbox is the reply of Methods.Inbox. Signals with the same name are in their order.
+type Inbox struct {
+	Signals []KeptSignal `json:"signals"`
+	Next    string       `json:"next,omitempty"` // empty on the last page
+}
+
+// KeptSignal is an element of Inbox.
+type KeptSignal struct {
+	Seq   int64  `json:"seq"` // grows with each arrival
+	Name  string `json:"name"`
+	Value Value  `json:"value"`
+}
+
+// Lifecycle is the only event that a run publishes: when it ends, and when a retry resumes it.
+type Lifecycle struct {
+	Status string `json:"status"`
+}
+
+// HasEndedAt reports whether a run has ended, given the sequence number of its latest Lifecycle event. So a
+// subscriber can tell from any notice, even one that opens the subscription or reports a gap.
+func HasEndedAt(seq uint64) bool { return seq%2 == 1 }
 
 // Cancel is the request of Methods.Cancel.
 type Cancel struct {
@@ -102,9 +153,15 @@ type Status struct {
 	Updated         int64  `json:"updated"`           // when its journal last grew
 	Entries         int64  `json:"entries"`           // in its journal
 	Signals         int    `json:"signals,omitempty"` // that it keeps, because its function has not waited for them yet
+	Unread          int    `json:"unread,omitempty"`  // replaces Signals in a reply once the run has ended
+	InboxClosed     bool   `json:"inbox_closed,omitempty"`
+	Progress        Value  `json:"progress,omitempty"` // the latest value that its function has set
 	CancelRequested bool   `json:"cancel_requested,omitempty"`
 	Node            string `json:"node,omitempty"`  // where its execution is
 	Steps           []Step `json:"steps,omitempty"` // only in the reply of Methods.Status
+	// Repeats has the first thousand of the Repeated operations. Both are only in the reply of Methods.Retry.
+	Repeats  []Repeat `json:"repeats,omitempty"`
+	Repeated int      `json:"repeated,omitempty"`
 }
 
 // Ended reports whether the run has a result or an error.
@@ -118,92 +175,3 @@ type Step struct {
 	Attempt int   `json:"attempt"`         // from 1
 	Began   int64 `json:"began,omitempty"` // 0 while it waits because of the limit on concurrent steps
 }
-
-// Op identifies an operation of a run as TYPE:NAME:OCCURRENCE, such as "step:charge:1".
-type Op string
-
-// The types of operations.
-const (
-	OpStep   = "step"
-	OpCall   = "call"
-	OpSleep  = "sleep"
-	OpSignal = "signal"
-)
-
-func (o Op) Type() string {
-	kind, _, _ := strings.Cut(string(o), ":")
-	return kind
-}
-
-func (o Op) Name() string {
-	_, rest, _ := strings.Cut(string(o), ":")
-	return rest[:max(strings.LastIndex(rest, ":"), 0)]
-}
-
-// The types of entries, with the fields that they use besides Time.
-const (
-	EntryStart   = "start"   // Value is the input, and ID is unique to this journal
-	EntryWait    = "wait"    // a sleep, signal or call Op has begun; Delay and Due, or Target, ID and the request as Value
-	EntryAttempt = "attempt" // an attempt of the step Op has failed; Began, Error, Delay and Due
-	EntryResult  = "result"  // Op has ended with Value or Error, or neither if it is a sleep or has timed out; Began
-	EntryPatch   = "patch"   // the run takes the new path of the patch ID
-	EntryEnd     = "end"     // the function has returned Value, or failed with Error
-	EntryRetry   = "retry"   // an operator has resumed the run after its failure
-)
-
-// Entry is a row of a journal.
-type Entry struct {
-	Type   string   `json:"type"`
-	Time   int64    `json:"time"`
-	Op     Op       `json:"op,omitempty"`
-	Value  Value    `json:"value,omitempty"`
-	Error  *Failure `json:"error,omitempty"`
-	Began  int64    `json:"began,omitempty"`    // of a step's attempt
-	Delay  int64    `json:"delay_ms,omitempty"` // until the wait ends, or the next attempt begins
-	Due    int64    `json:"due,omitempty"`      // the end of Delay, in store time; 0: never
-	ID     string   `json:"id,omitempty"`
-	Target *Target  `json:"target,omitempty"`
-}
-
-// Target is the entity's method, or the child workflow, of a call.
-type Target struct {
-	Method   string `json:"method,omitempty"`
-	Workflow string `json:"workflow,omitempty"`
-	Key      string `json:"key"`
-}
-
-// Value is one MessagePack value, or is empty if it is absent.
-type Value = pack.Raw
-
-// Failure is an error in the form that all languages share.
-type Failure struct {
-	Status   int    `json:"status"` // as in HTTP
-	Detail   string `json:"detail"`
-	Data     Value  `json:"data,omitempty"`
-	Canceled bool   `json:"canceled,omitempty"` // the run was canceled
-	Applied  bool   `json:"applied,omitempty"`  // the call has taken effect nevertheless, so it must not be repeated
-	Hidden   bool   `json:"hidden,omitempty"`   // the text is the mesh's, so end users must not see it
-}
-
-// FailureOf converts an error that is not nil.
-func FailureOf(err error) *Failure {
-	e := rpc.AsError(err)
-	return &Failure{Status: httpstatus.Of(e), Detail: e.Message, Data: e.Detail, Hidden: visibility.IsHidden(e)}
-}
-
-// Err is the inverse of FailureOf.
-func (f *Failure) Err() *rpc.Error {
-	e := httpstatus.Errorf(f.Status, "%s", f.Detail)
-	e.Detail = f.Data
-	if f.Hidden {
-		visibility.Restore(e, false)
-	}
-	return e
-}
-
-// Permanent reports whether the status says that a retry would fail in the same way.
-func (f *Failure) Permanent() bool {
-	return f.Status >= 400 && f.Status < httpstatus.ClientClosed && f.Status != 408 && f.Status != 421 && f.Status != 429
-}
-
-func (t *Target) String() string { return fmt.Sprintf("%.128s %.128q", t.Method+t.Workflow, t.Key) }
