@@ -38,9 +38,14 @@ export type { Schema } from "./entity/schema.js";
 export type { IndexValues, Participant, Signatures } from "./entity/types.js";
 export {
   type Attempt,
+  type BranchHandle,
+  type BranchOutcome,
+  type ChildOptions,
   type OperationOptions,
   type RunStatus,
   type StepOptions,
+  type TakenSignal,
+  type Winner,
   type Workflow,
   type WorkflowHandle,
   type WorkflowOptions,

@@ -27,7 +27,7 @@ export class App {
       }
       this.#entities.set(entity.kind, entity);
       if (isWorkflow(entity)) {
-        for (const method of ["Advance", "Step", "Close"]) {
+        for (const method of ["Advance", "Step", "Interrupt", "Close"]) {
           this.#workflows.set(`${entity.kind}.${method}`, entity);
         }
       }

@@ -4,6 +4,7 @@ import type { WorkflowHandle } from "../workflow/workflow.js";
 import type { Client } from "./client.js";
 import type { CallOptions } from "./options.js";
 import { isOverload, isTransient } from "./retry.js";
+import type { Notice } from "./subscription.js";
 
 const resultTimeout = 30_000; // milliseconds, of the query Result
 const runCanceled = 410;
@@ -13,13 +14,24 @@ export function workflowHandle(client: Client, kind: string, id: string): Workfl
     client.call(`${kind}.${method}`, id, request, options);
   return {
     start: (...args) => call("Start", args[0], args[1]),
-    signal: (name, value, options) => call("Signal", { name, value }, options),
+    signal: (name, value, { start, ...options } = {}) => call("Signal", { name, value, start }, options),
     cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
     status: (options) => call("Status", undefined, options),
     result: ({ timeout = Infinity, signal } = {}) =>
       awaitResult((timeout) => call("Result", undefined, { timeout, signal }), timeout),
-    events: (options) => client.subscribe(kind, id, options),
+    events: (options) => untilEnd(client.subscribe(kind, id, options)),
   };
+}
+
+/**
+ * A run publishes one event when it ends, and one when a retry resumes it. So it has ended while
+ * their number is odd.
+ */
+async function* untilEnd(notices: AsyncGenerator<Notice, void>): AsyncGenerator<Notice, void> {
+  for await (const notice of notices) {
+    if (!notice.transient && notice.seq % 2 === 1) return;
+    if (notice.transient || notice.type !== "event") yield notice;
+  }
 }
 
 /**

@@ -136,7 +136,7 @@ export class Requests {
       try {
         const answers = this.#attempt(request, headers, () => left(timeout), index, watchdog);
         for await (const answer of answers) {
-          if ("reply" in answer) return answer.absent ? undefined : answer.reply;
+          if ("reply" in answer) return replyIn(answer);
           if ("error" in answer) {
             const outcome = request.call && !streamed ? "not-executed" : "unknown";
             throw problemError(answer.error, outcome);
@@ -207,6 +207,11 @@ export class Requests {
       operation.close();
     }
   }
+}
+
+function replyIn({ reply, absent, bytes }: { reply: any; absent?: boolean; bytes?: boolean }) {
+  if (bytes) return Uint8Array.from(atob(reply), (character) => character.charCodeAt(0));
+  return absent ? undefined : reply;
 }
 
 /** Returns the headers of a request's first attempt. */

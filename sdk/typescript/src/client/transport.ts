@@ -194,6 +194,7 @@ export async function* answersOf(response: Response): AsyncGenerator<unknown> {
     yield {
       reply: parse(await response.text()),
       absent: response.headers.get("mesh-reply") === "absent",
+      bytes: response.headers.get("mesh-reply") === "bytes",
     };
   }
 }

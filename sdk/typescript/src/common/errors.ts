@@ -22,6 +22,10 @@ export function isError<N extends keyof Errors>(error: any, name: N): error is E
  */
 export class EntityError extends Error {
   override name = "EntityError";
+  /** The `id` of the step whose error this is. */
+  declare stepId?: string;
+  /** Set if an attempt of that step was lost or has timed out, so that it may still take effect. */
+  declare outcome?: "unknown";
 
   constructor(
     readonly status: number,
@@ -46,10 +50,15 @@ export class EffectError extends Error {
 }
 
 /**
- * A workflow's run was canceled. Catch it in the function to compensate, and then throw it again.
+ * A workflow's run, or a branch of it, was canceled. No further operation starts there unless it has
+ * `shield`. Catch it to compensate with such operations, and then throw it again.
  */
 export class Canceled extends Error {
   override name = "Canceled" as const;
+  /** The `id` of the step whose error this is. */
+  declare stepId?: string;
+  /** Set if an attempt of that step was lost or has timed out, so that it may still take effect. */
+  declare outcome?: "unknown";
 }
 
 /** Whether a failed call ran: never, up to an error, or possibly to its commit. */

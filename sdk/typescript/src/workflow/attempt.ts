@@ -1,5 +1,5 @@
 import { stringify } from "../common/json.js";
-import type { Scope } from "../common/shared.js";
+import { type Scope, shared } from "../common/shared.js";
 import type { Attempt } from "./workflow.js";
 
 /**
@@ -34,10 +34,15 @@ export class StepAttempt implements Attempt, Scope {
     return this.#abort.signal;
   }
 
+  /** Tells the step to stop. Its outcome still counts. */
+  interrupt(reason?: Error) {
+    this.#abort ??= new AbortController();
+    shared.current!.run(this, () => this.#abort!.abort(reason)); // the listeners are the step's
+  }
+
   cancel() {
     this.ended = true;
-    this.#abort ??= new AbortController();
-    this.#abort.abort();
+    this.interrupt();
   }
 
   absorb(error: unknown, isRejection: boolean) {

@@ -1,45 +1,29 @@
 // The app's side of "Workflows" in docs/reference/app-connection.md. Outcomes and commands are
 // passed as JSON text.
 import { createHash } from "node:crypto";
-import { format } from "node:util";
-import { type Duration, milliseconds } from "../common/duration.js";
-import { Canceled, EffectError, EntityError, isError } from "../common/errors.js";
+import { Canceled, isError } from "../common/errors.js";
 import { stringify } from "../common/json.js";
-import { type Scope, shared } from "../common/shared.js";
+import { shared } from "../common/shared.js";
 import { setImmediate } from "../common/timers.js";
-import { rejectOptions } from "../entity/entity.js";
 import { validate } from "../entity/schema.js";
-import { StepAttempt } from "./attempt.js";
-import type { Attempt, OperationOptions, StepOptions, Workflow, WorkflowRun } from "./workflow.js";
+import type { StepAttempt } from "./attempt.js";
+import { Branch } from "./branch.js";
+import type { Operation } from "./operation.js";
+import { type Event, encode, failure, success, valueIn } from "./outcome.js";
+import { Run } from "./run.js";
+import type { Workflow } from "./workflow.js";
 
-/** The end of an operation, or without `op`, the run's start. */
-export interface Event {
-  op?: string;
-  value?: unknown;
-  error?: { status: number; detail: string; data?: unknown; canceled?: boolean };
-  time: number;
-  replay?: boolean;
-}
+// A reply to Advance takes no further event after this many milliseconds or characters.
+const turnSlice = 100;
+const maxReply = 1 << 20;
 
-type StepFunction = (attempt: Attempt) => unknown;
-
-/** An operation that has not ended. Only a step has `fn`. */
-interface Pending {
-  resolve(value: unknown): void;
-  reject?(error: Error): void;
-  fn?: StepFunction;
-}
-
-/** A promise that notices its use: `await` calls the `then` of a subclass. */
-class Operation extends Promise<any> {
-  static override readonly [Symbol.species] = Promise;
-  onAwait?: () => void;
-
-  // biome-ignore lint/suspicious/noThenProperty: it is a promise
-  override then(resolved?: any, rejected?: any): Promise<any> {
-    this.onAwait?.();
-    return super.then(resolved, rejected);
-  }
+/** What the function has done since the latest event. Its strings are JSON. */
+interface Reaction {
+  commands: string[];
+  patches: [string, boolean][];
+  draws: number;
+  seen?: string;
+  progress?: string;
 }
 
 /**
@@ -48,280 +32,230 @@ class Operation extends Promise<any> {
  *
  * Invariant: operations begin and settle only during `advance`, and not after the function's end.
  */
-export class Instance implements WorkflowRun, Scope {
-  readonly returned = true;
+export class Instance {
+  readonly root = new Branch(this);
+  /** The branches whose result the function has stopped waiting for, and not asked for since. */
+  readonly abandoned = new Set<Branch>();
   #workflow: Workflow;
   #seed: string;
-  #patches: Map<string, boolean>;
+  #patches = new Map<string, boolean>();
+  #counts = new Map<string, number>(); // by an op without its number
+  #pending = new Map<string, Operation>();
+  #ending = new Set<Branch>(); // their functions have settled
   #event?: Event; // the latest
-  #draws = 0; // of random values since then
-  #counts = new Map<string, number>(); // by type and name
-  #pending = new Map<string | undefined, Pending>();
-  #unawaited = new Set<string>(); // steps
-  #progress?: { commands: string[]; patches: string[] }; // set during advance
+  #reaction?: Reaction;
   #wake?: () => void;
   #end?: string;
 
   constructor(
     workflow: Workflow,
     readonly id: string,
-    { seed, patches = [] }: { seed: string; patches?: string[] },
+    seed: string,
   ) {
     this.#workflow = workflow;
     this.#seed = seed;
-    this.#patches = new Map(patches.map((name) => [name, true]));
-    this.#pending.set(undefined, {
-      resolve: (input) => shared.current!.run(this, () => this.#main(input)),
-    });
   }
 
-  step(
-    name: string,
-    fn: StepFunction,
-    { timeout, attempts, backoff, ...options }: StepOptions = {},
-  ) {
-    if (typeof fn !== "function") this.#invalid(`run.step: want a name and a function`);
-    const members = () => ({
-      timeout_ms: milliseconds(timeout),
-      attempts,
-      backoff_ms: milliseconds(backoff),
-    });
-    return this.#begin("step", name, options, members, fn);
+  get isReacting(): boolean {
+    return this.#reaction !== undefined;
   }
 
-  call(
-    name: string,
-    callee: string | Workflow,
-    key: string,
-    ...[request, options]: [unknown?, OperationOptions?]
-  ) {
-    const method = typeof callee === "string" ? callee : callee.kind;
-    const isMethod = typeof callee === "string" && callee.includes(".");
-    const target = isMethod ? { method, key } : { workflow: method, key };
-    return this.#begin("call", name, options, () => ({ target, request }));
+  /** Whether the function has ended, or has made a mistake. */
+  get hasEnded(): boolean {
+    return this.#end !== undefined;
   }
 
-  sleep(name: string, duration: Duration, options?: OperationOptions) {
-    if (duration === undefined) this.#invalid(`run.sleep: want a name and a duration`);
-    return this.#begin("sleep", name, options, () => ({ timeout_ms: milliseconds(duration) }));
-  }
-
-  signal(name: string, { timeout, ...options }: OperationOptions & { timeout?: Duration } = {}) {
-    return this.#begin("signal", name, options, () => ({ timeout_ms: milliseconds(timeout) }));
-  }
-
-  now() {
-    this.#enter("now");
+  get time(): number {
     return this.#event!.time;
-  }
-
-  random() {
-    return Number(this.#draw("random").readBigUInt64BE() >> 11n) / 2 ** 53;
-  }
-
-  uuid() {
-    const bytes = this.#draw("uuid");
-    bytes[6] = (bytes[6]! & 0x0f) | 0x40;
-    bytes[8] = (bytes[8]! & 0x3f) | 0x80;
-    return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-  }
-
-  patched(name: string) {
-    if (this.#enter("patched") && !this.#patches.has(name)) {
-      this.#patches.set(name, !this.#event!.replay);
-      if (!this.#event!.replay) this.#progress!.patches.push(name);
-    }
-    return this.#patches.get(name) ?? false;
-  }
-
-  continueAsNew(value?: unknown) {
-    this.#enter("continueAsNew");
-    return Promise.resolve(new Continuation(value) as never);
-  }
-
-  /** Whether the node has no more use for it. */
-  get over(): boolean {
-    return this.#end !== undefined && !this.#event?.replay;
   }
 
   /** Returns the reply to Advance. */
   async advance(events: Event[]): Promise<string> {
-    this.#progress = { commands: [], patches: [] };
-    const { commands, patches } = this.#progress;
-    let consumed = 0;
+    const began = performance.now();
+    let reactions = "";
     for (const event of events) {
-      const { op, value, error } = event;
-      const pending = this.#pending.get(op);
-      if (!pending) break;
-      this.#pending.delete(op);
-      this.#event = event;
-      this.#draws = 0;
-      consumed++;
-      if (this.#end) continue;
-      if (error) {
-        pending.reject!(errorOf(error));
-      } else {
-        pending.resolve(value);
-      }
+      if (this.#event && !this.#pending.has(event.op!)) break;
+      reactions += `${reactions && ","}${await this.#react(event)}`;
+      if (this.#end || reactions.length >= maxReply || performance.now() - began >= turnSlice) break;
+    }
+    return `{"reactions":[${reactions}]}`;
+  }
+
+  async #react(event: Event): Promise<string> {
+    const reaction: Reaction = { commands: [], patches: [], draws: 0 };
+    this.#reaction = reaction;
+    this.#event = event;
+    for (const name of event.patches ?? []) {
+      if (!this.#patches.has(name)) this.#patches.set(name, true);
+    }
+    if (!event.op) {
+      void this.root.start(() => this.#main(valueIn(event)));
+    } else if (!this.#end) {
+      this.#pending.get(event.op)!.end(event);
+      this.#pending.delete(event.op);
+    }
+    await this.#runUntilWaiting();
+    this.#reaction = undefined;
+
+    const { commands, patches, draws, seen, progress } = reaction;
+    const members = [
+      commands.length > 0 && `"commands":[${commands.join()}]`,
+      patches.length > 0 && `"patches":${JSON.stringify(Object.fromEntries(patches))}`,
+      draws > 0 && `"draws":${draws}`,
+      seen && `"seen":${seen}`,
+      progress && `"progress":${progress}`,
+      this.#end && `"end":${this.#end}`,
+    ];
+    return `{${members.filter(Boolean).join()}}`;
+  }
+
+  /** Branches end only between the microtasks, when no task of theirs can begin an operation. */
+  async #runUntilWaiting() {
+    while (!this.#end) {
       await new Promise((resolve) => setImmediate(resolve)); // after all microtasks
-      if (!this.#end && this.#pending.size === 0) {
-        await new Promise((resolve) => {
-          this.#wake = () => setImmediate(resolve);
-        });
+      const empty = [...this.#ending].filter((branch) => branch.isEmpty);
+      for (const branch of this.#ending) {
+        if (!branch.isEmpty) branch.cancel(); // a task has outlived its function
       }
-      this.#wake = undefined;
+      for (const branch of empty) {
+        this.#ending.delete(branch);
+        branch.end();
+      }
+      if (this.root.hasEnded) return this.#finish(encode(this.#outcome()));
+      if (empty.length > 0 || this.#end) continue;
+      if (this.#pending.size > 0) return;
+      // With nothing else pending, the order is the same in each execution, whatever it awaits.
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
     }
-    this.#progress = undefined;
-    let reply = `{"consumed":${consumed}`;
-    if (commands.length > 0) reply += `,"commands":[${commands.join()}]`;
-    if (patches.length > 0) reply += `,"patches":${JSON.stringify(patches)}`;
-    return this.#end ? `${reply},"end":${this.#end}}` : `${reply}}`;
-  }
-
-  /** Returns the reply to Step, or undefined unless that step is pending. */
-  async attempt(op: string, attempt: StepAttempt): Promise<string | undefined> {
-    const fn = this.#pending.get(op)?.fn;
-    if (!fn) return undefined;
-    let outcome: string;
-    try {
-      outcome = encode({ value: await shared.current!.run(attempt, () => fn(attempt)) });
-    } catch (error) {
-      outcome = this.#failure(op, error, attempt.ended);
-    }
-    attempt.ended = true;
-    return attempt.invalid ? encode({ invalid: attempt.invalid }) : outcome;
-  }
-
-  /** A branch of the function may fail while that awaits another. */
-  absorb(error: unknown, isRejection: boolean) {
-    if (isRejection) this.#failure("a promise that nothing awaits", error);
-    return isRejection;
   }
 
   async #main(input: unknown) {
     const { run, input: schema } = this.#workflow.workflow;
-    try {
-      const value = await run(this, schema ? await validate(schema, input) : input);
-      const [forgotten] = this.#unawaited;
-      if (forgotten) {
-        this.#invalid(`the function has returned, but never awaited ${forgotten}; await each step`);
-      }
-      this.#finish(
-        encode(value instanceof Continuation ? { value: value.input, continue: true } : { value }),
-      );
-    } catch (error) {
-      this.#finish(this.#failure("the function", error));
-    }
+    if (!schema) return run(new Run(this.root), input);
+    const converted = await validate(schema, input);
+    if (this.#reaction) this.#reaction.seen = comparable(converted);
+    return run(new Run(this.root), converted);
   }
 
-  #begin(
-    type: string,
-    name: string,
-    { shield, ...unknown }: OperationOptions = {},
-    members: () => object,
-    fn?: StepFunction,
-  ): Promise<any> {
-    if (!this.#enter(type)) return new Promise(() => {});
-    const prefix = `${type}:${name}`;
+  #outcome(): object {
+    const outcome = this.root.outcome!;
+    // Such a branch only stood for its signal, which the function has never got.
+    const signals = [...this.abandoned].flatMap((branch) => branch.onlyOperation?.signal ?? []);
+    const unread = signals.length > 0 ? signals : undefined;
+    if (outcome.status === "completed") return { ...success(outcome.value), unread };
+    this.log("the function", outcome.error);
+    return { ...failure(outcome.error), unread };
+  }
+
+  /** Returns the reply to Step, or undefined unless that step is pending. */
+  async attempt(op: string, attempt: StepAttempt): Promise<string | undefined> {
+    const operation = this.#pending.get(op);
+    const fn = operation?.fn;
+    if (!fn) return undefined;
+    operation.attempt = attempt;
+    let outcome: object;
+    try {
+      if (operation.interruption) throw operation.interruption;
+      outcome = success(await shared.current!.run(attempt, () => fn(attempt)));
+    } catch (error) {
+      if (!attempt.ended && !operation.interruption) this.log(op, error);
+      outcome = failure(error);
+    }
+    attempt.ended = true;
+    return encode(attempt.invalid ? { invalid: attempt.invalid } : outcome);
+  }
+
+  /** Serves Interrupt. */
+  interrupt(op: string, reason: string) {
+    const operation = this.#pending.get(op);
+    if (!operation) return;
+    operation.interruption ??=
+      reason === "shutdown"
+        ? new DOMException("the node is shutting down", "AbortError")
+        : new Canceled("the step was canceled");
+    operation.attempt?.interrupt(operation.interruption);
+  }
+
+  nextOp(type: string, name: string, key: unknown): string {
+    const escaped = `${key ?? ""}`.replaceAll("%", "%25").replaceAll(":", "%3A");
+    const prefix = `${type}:${name}:${escaped && `${escaped}#`}`;
     const count = (this.#counts.get(prefix) ?? 0) + 1;
-    const op = `${prefix}:${count}`;
     this.#counts.set(prefix, count);
-    try {
-      rejectOptions(`run.${type}`, unknown);
-      this.#progress!.commands.push(
-        stringify({ op, ...members(), shield: shield || undefined }, type),
-      );
-    } catch (error) {
-      this.#invalid(`${op}: ${(error as Error).message}`);
-    }
-    const operation = new Operation((resolve, reject) =>
-      this.#pending.set(op, { resolve, reject, fn }),
-    );
-    operation.catch(() => {});
-    if (fn) {
-      this.#unawaited.add(op);
-      operation.onAwait = () => this.#unawaited.delete(op);
-    }
-    this.#wake?.();
-    return operation;
+    return prefix + count;
   }
 
-  /** Checks the caller of a method, and reports whether the function goes on. */
-  #enter(method: string): boolean {
-    const scope = shared.current!.getStore();
-    if (scope instanceof StepAttempt) {
-      scope.invalid = `run.${method} was used inside a step; use it before or after the step`;
-      throw new EffectError(scope.invalid);
-    }
-    if (!this.#progress) {
-      this.#invalid(
-        `run.${method} was used after awaiting something that is no operation of the run; ` +
+  /** Throws if the command cannot be encoded. */
+  begin(operation: Operation, command: object) {
+    this.command(command);
+    this.#pending.set(operation.op, operation);
+    operation.branch.add(operation);
+    this.#wake?.();
+  }
+
+  command(command: object) {
+    if (!this.#end) this.#reaction?.commands.push(stringify(command, "call"));
+  }
+
+  endWhenEmpty(branch: Branch) {
+    if (!this.isReacting) {
+      this.invalid(
+        "a branch has ended after awaiting something that is no operation of the run; " +
           "move timers and I/O into a step",
       );
     }
-    return !this.#end;
+    this.#ending.add(branch);
+    this.#wake?.();
   }
 
-  #draw(method: string): Buffer {
-    this.#enter(method);
+  patched(name: string): boolean {
+    if (!this.#patches.has(name)) {
+      const isNew = !this.#event!.replay;
+      this.#patches.set(name, isNew);
+      this.#reaction!.patches.push([name, isNew]);
+    }
+    return this.#patches.get(name)!;
+  }
+
+  /** Returns 32 random bytes. */
+  draw(): Buffer {
+    const number = this.#reaction ? ++this.#reaction.draws : 0;
     return createHash("sha256")
-      .update(`${this.#seed}:${this.#event!.op ?? ""}:${++this.#draws}`)
+      .update(`${this.#seed}:${this.#event!.op ?? ""}:${number}`)
       .digest();
   }
 
-  /**
-   * Pauses the run. It throws nothing, because the function would compensate for a mistake that a
-   * deploy can fix.
-   */
-  #invalid(text: string) {
+  setProgress(value: unknown) {
+    try {
+      this.#reaction!.progress = stringify(value, "progress");
+    } catch (error) {
+      this.invalid(`run.setProgress: ${(error as Error).message}`);
+    }
+  }
+
+  /** Pauses the run. */
+  invalid(text: string) {
     this.#finish(encode({ invalid: text }));
+  }
+
+  /** Logs an exception, unless it is a deliberate one. */
+  log(source: string, error: unknown) {
+    if (isError(error, "Canceled") || isError(error, "EntityError")) return;
+    console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
   }
 
   #finish(outcome: string) {
     this.#end ??= outcome;
     this.#wake?.();
   }
-
-  /**
-   * Returns an exception's outcome. It logs an unexpected one, because the journal has no stacks.
-   */
-  #failure(source: string, error: any, quiet = false): string {
-    if (isError(error, "Canceled")) {
-      return encode({ error: { status: 499, detail: textOf(error.message), canceled: true } });
-    }
-    if (isError(error, "EntityError")) {
-      return encode({
-        error: { status: error.status, detail: textOf(error.message), data: error.data },
-      });
-    }
-    if (!quiet) {
-      console.error(`${this.#workflow.kind} ${JSON.stringify(this.id)}: ${source} failed:`, error);
-    }
-    const hasMessage = error?.message !== undefined;
-    const detail = textOf(hasMessage ? `${error.name ?? "Error"}: ${error.message}` : error);
-    return encode({ error: { status: 500, detail } });
-  }
 }
 
-class Continuation {
-  constructor(readonly input: unknown) {}
-}
-
-function errorOf({ status, detail, data, canceled }: NonNullable<Event["error"]>): Error {
-  return canceled ? new Canceled(detail) : new EntityError(status, detail, data);
-}
-
-function encode(outcome: object): string {
+/** Returns JSON for as much of a schema's output as has such a form, which includes dates. */
+function comparable(value: unknown): string | undefined {
   try {
-    return stringify(outcome, "result");
-  } catch (error) {
-    return JSON.stringify({ invalid: `the result cannot be encoded: ${(error as Error).message}` });
+    return JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}` : part));
+  } catch {
+    return undefined;
   }
-}
-
-/** Returns valid Unicode of a bounded length for anything that can be thrown. */
-function textOf(value: unknown): string {
-  return format("%s", value)
-    .slice(0, 4096)
-    .replace(/\p{Surrogate}/gu, "\ufffd");
 }

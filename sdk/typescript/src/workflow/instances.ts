@@ -14,7 +14,7 @@ const maxIdle = 60_000; // milliseconds
 export class Instances {
   #all = new Map<string, { instance: Instance; calls: number; timer: NodeJS.Timeout }>();
 
-  /** Serves Advance, Step or Close. */
+  /** Serves Advance, Step, Interrupt or Close. */
   serve(workflow: Workflow, call: Call) {
     const { method, key, call_id: id } = call.envelope;
     const request: any = call.envelope.request;
@@ -22,7 +22,7 @@ export class Instances {
     if (name === "Close") {
       this.#drop(id);
     } else if (request.seed) {
-      this.#add(id, new Instance(workflow, key, request));
+      this.#add(id, new Instance(workflow, key, request.seed));
     }
     const held = this.#all.get(id);
     if (!held) return call.finish(`"done":{}`);
@@ -33,7 +33,7 @@ export class Instances {
       held.timer.refresh();
     };
     const finish = (reply?: string) => {
-      if (name === "Advance" && instance.over) this.#drop(id);
+      if (name === "Advance" && instance.root.hasEnded) this.#drop(id);
       call.finish(reply ? `"done":{"reply":${reply}}` : `"done":{}`);
     };
     const fail = (error: unknown) => call.fail(error);
@@ -42,6 +42,9 @@ export class Instances {
       const attempt = new StepAttempt(request.id, request.attempt, emit, call.envelope.metadata);
       call.run = attempt;
       instance.attempt(request.op, attempt).then(finish, fail);
+    } else if (name === "Interrupt") {
+      instance.interrupt(request.op, request.reason);
+      finish("true");
     } else {
       instance.advance(request.events).then(finish, fail);
     }

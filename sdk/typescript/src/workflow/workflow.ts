@@ -1,6 +1,7 @@
 import type { CallOptions, SubscribeOptions } from "../client/options.js";
 import type { Notice } from "../client/subscription.js";
 import type { Duration } from "../common/duration.js";
+import type { Canceled } from "../common/errors.js";
 import { type Entity, entity, rejectOptions } from "../entity/entity.js";
 import type { InputOf, OutputOf, Schema } from "../entity/schema.js";
 import type { Arguments, Empty, ReplyOf, Target, TargetName } from "../entity/types.js";
@@ -21,9 +22,58 @@ export interface WorkflowOptions {
 }
 
 export interface OperationOptions {
-  /** Keeps a cancellation from interrupting the operation. */
+  /**
+   * Tells apart the operations of a loop, such as by the id of their item. Without it they are
+   * matched by their position, so a loop in another order would get the results of other items.
+   */
+  key?: string | number;
+  /** Keeps a cancellation from refusing or interrupting it. Every compensation needs that. */
   shield?: boolean;
 }
+
+export interface ChildOptions extends OperationOptions {
+  /** Accepts a child that exists already. Others may wait for it too, so it is never canceled. */
+  join?: boolean;
+}
+
+/** How a branch has ended. */
+export type BranchOutcome<T = any> =
+  | { status: "completed"; value: T; error?: undefined }
+  | { status: "canceled"; error: Canceled; value?: undefined }
+  | { status: "failed"; error: unknown; value?: undefined };
+
+export interface TakenSignal {
+  name: string;
+  value: any;
+}
+
+export interface BranchHandle<T = any> {
+  /** Waits for its end, and returns its value or throws its error. */
+  result(): Promise<T>;
+  /**
+   * Cancels it, and waits for its end. It throws the branch's error, unless that is Canceled. The
+   * branch may have completed nevertheless, which `result` tells.
+   */
+  cancel(): Promise<void>;
+}
+
+type ValueOf<F> = F extends (run: any) => infer T ? Awaited<T> : never;
+
+/**
+ * The winner of `run.race`. A loser is usually "canceled". It has "completed" if a step or a call
+ * that was under way has still let it finish. Its `signals` are those that it had taken already.
+ */
+export type Winner<Branches> = {
+  [Name in keyof Branches]: {
+    name: Name;
+    value: ValueOf<Branches[Name]>;
+    losers: {
+      [Loser in Exclude<keyof Branches, Name>]: BranchOutcome<ValueOf<Branches[Loser]>> & {
+        signals: TakenSignal[];
+      };
+    };
+  };
+}[keyof Branches];
 
 /**
  * The defaults are 12 `attempts` with a `timeout` of 5 minutes each, and a `backoff` that starts at
@@ -43,7 +93,10 @@ export interface Attempt {
   readonly attempt: number;
   /** Has the `traceparent` of this attempt if the run is traced. A Client passes it on. */
   readonly metadata: Readonly<Record<string, string>>;
-  /** Aborts at the timeout, or once the result is no longer needed. */
+  /**
+   * Aborts at the timeout, on a cancellation, and before the node shuts down. In the last two cases,
+   * a result that the step still returns counts.
+   */
   readonly signal: AbortSignal;
   /**
    * Sends a transient event to all of the run's subscribers. It does nothing after the attempt's
@@ -52,20 +105,26 @@ export interface Attempt {
   readonly emit: (event: unknown) => Promise<void>;
 }
 
-/** The operations of a run. A failed one throws an EntityError, and an interrupted one Canceled. */
+/**
+ * The operations of a run. A failed one throws an EntityError, and a canceled one Canceled. Each
+ * belongs to a branch, and no branch ends before its operations.
+ */
 export interface WorkflowRun<Input = any> {
   readonly id: string;
   /**
-   * Runs `fn` at least once, and records its result. An EntityError with a 4xx status other than
-   * 408 and 429 is not retried.
+   * Runs `fn` at least once, and records its result, which is JSON or a Uint8Array. An
+   * EntityError with a 4xx status other than 408 and 429 is not retried.
    */
   step<T>(name: string, fn: (attempt: Attempt) => T, options?: StepOptions): Promise<Awaited<T>>;
-  /** Starts a child workflow, and returns its result. */
+  /**
+   * Starts a child workflow, and returns its result. With null, it gets a unique id. If another run
+   * has the id, the call fails with status 409, unless you pass `join`.
+   */
   call<I, O>(
     name: string,
     child: Workflow<string, I, O>,
-    id: string,
-    ...args: Arguments<(input: I) => O, OperationOptions>
+    id: string | null | undefined,
+    ...args: Arguments<(input: I) => O, ChildOptions>
   ): Promise<O>;
   /** Calls a method, such as "stock.Reserve", exactly once. */
   call<N extends string>(
@@ -75,12 +134,41 @@ export interface WorkflowRun<Input = any> {
     ...args: Arguments<Target<N>, OperationOptions>
   ): Promise<ReplyOf<Target<N>>>;
   sleep(name: string, duration: Duration, options?: OperationOptions): Promise<void>;
-  /** Returns the next signal's value, true if it has none, or undefined after the timeout. */
+  /**
+   * Returns the next signal's value, or true if it has none. It returns undefined after the
+   * timeout, or if the inbox is closed and has no such signal.
+   */
   signal<T = any>(name: string, options?: OperationOptions & { timeout?: undefined }): Promise<T>;
   signal<T = any>(
     name: string,
     options: OperationOptions & { timeout?: Duration },
   ): Promise<T | undefined>;
+  /**
+   * Makes further signals fail with status 412, until the run continues as new. Then take those that
+   * were acknowledged before, until `signal` returns undefined.
+   */
+  closeInbox(): Promise<void>;
+  /**
+   * Runs `fn` beside its caller. When the caller's function ends, the branch is canceled and
+   * awaited. If it has failed and nobody has asked for its result, the caller fails with its error.
+   * With `shield`, it ignores every cancellation but its own.
+   */
+  branch<T>(fn: (run: WorkflowRun) => T, options?: { shield?: boolean }): BranchHandle<Awaited<T>>;
+  /**
+   * Runs each function in a branch. Once one has ended, it cancels the others, and waits until they
+   * have ended too. It throws if the winner has.
+   */
+  race<B extends Record<string, (run: WorkflowRun) => unknown>>(branches: B): Promise<Winner<B>>;
+  /**
+   * Runs each function in a branch, by default all at once, and returns their values. After a
+   * failure it starts no more, cancels the rest, waits until they have ended, and throws that error.
+   */
+  all<const B extends readonly ((run: WorkflowRun) => unknown)[]>(
+    branches: B,
+    options?: { concurrency?: number },
+  ): Promise<{ -readonly [I in keyof B]: ValueOf<B[I]> }>;
+  /** Sets the `progress` of the run's status, of at most 16 KiB. The next operation stores it. */
+  setProgress(value: unknown): void;
   /** Replaces `Date.now`: returns when the latest operation ended, in Unix milliseconds. */
   now(): number;
   /** Replaces `Math.random`. */
@@ -89,7 +177,7 @@ export interface WorkflowRun<Input = any> {
   uuid(): string;
   /** Is false for runs that passed this point under older code. */
   patched(name: string): boolean;
-  /** Starts over with an empty journal. Return its result. */
+  /** Starts over with an empty journal and the same inbox, unless canceled. Return its result. */
   continueAsNew(
     ...input: undefined extends Input ? [input?: Input] : [input: Input]
   ): Promise<never>;
@@ -103,6 +191,12 @@ export interface RunStatus {
   started: number;
   updated: number;
   entries: number;
+  /** The latest value of `run.setProgress`. Only `status` returns it. */
+  progress?: any;
+  /** How many signals are in its inbox. Once it has ended, they are `unread`. */
+  signals?: number;
+  unread?: number;
+  inbox_closed?: boolean;
   cancel_requested?: boolean;
   node?: string;
   steps?: { op: string; attempt: number; began?: number }[];
@@ -112,7 +206,12 @@ export interface RunStatus {
 export interface WorkflowHandle<Input = any, Result = any> {
   /** Changes nothing if the run exists. */
   start(...args: Arguments<(input: Input) => void, CallOptions>): Promise<RunStatus>;
-  signal(name: string, value?: unknown, options?: CallOptions): Promise<RunStatus>;
+  /** With `start`, it first starts the run if there is none, in the same commit. */
+  signal(
+    name: string,
+    value?: unknown,
+    options?: CallOptions & { start?: { input?: Input } },
+  ): Promise<RunStatus>;
   /** With `force`, the function cannot compensate. */
   cancel(options?: CallOptions & { force?: boolean }): Promise<RunStatus>;
   status(options?: CallOptions): Promise<RunStatus>;
@@ -121,15 +220,15 @@ export interface WorkflowHandle<Input = any, Result = any> {
    * run has failed or stays paused.
    */
   result(options?: Pick<CallOptions, "timeout" | "signal">): Promise<Result>;
-  /** Yields what the steps emit, like `client.subscribe`. */
+  /** Yields what the steps emit, like `client.subscribe`. It ends with the run. */
   events<T = any>(options?: SubscribeOptions): AsyncGenerator<Notice<T>, void>;
 }
 
 type Methods<Input> = {
   Start: (input: Input) => RunStatus;
-  Signal: (request: { name: string; value?: unknown }) => RunStatus;
+  Signal: (request: { name: string; value?: unknown; start?: { input?: Input } }) => RunStatus;
   Cancel: (request?: { force?: boolean }) => RunStatus;
-  Retry: (request?: Empty) => RunStatus;
+  Retry: (request?: { from?: string; dry_run?: boolean }) => RunStatus;
 };
 
 /**

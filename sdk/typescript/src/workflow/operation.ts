@@ -1,0 +1,88 @@
+import type { StepAttempt } from "./attempt.js";
+import type { Branch } from "./branch.js";
+import { type Event, errorOf, valueIn } from "./outcome.js";
+import type { Attempt } from "./workflow.js";
+
+export type StepFunction = (attempt: Attempt) => unknown;
+
+/** A promise that notices its use: `await` calls the `then` of a subclass. */
+class WatchedPromise extends Promise<any> {
+  static override readonly [Symbol.species] = Promise;
+  awaited = false;
+
+  // biome-ignore lint/suspicious/noThenProperty: it is a promise
+  override then(resolved?: any, rejected?: any): Promise<any> {
+    this.awaited = true;
+    return super.then(resolved, rejected);
+  }
+}
+
+/**
+ * A step, a call or a wait.
+ *
+ * Invariant: it rejects only once the operations that were pending beside it have ended. So the
+ * code after a failed Promise.all cannot compensate for something that has yet to happen.
+ */
+export class Operation {
+  readonly promise: WatchedPromise;
+  /** Of a step. */
+  fn?: StepFunction;
+  /** The latest one. */
+  attempt?: StepAttempt;
+  /** Why its attempts should stop. */
+  interruption?: Error;
+  /** Whether the end of its branch would cancel work that the code has asked for. */
+  needsAwait = false;
+  /** The signal that it has taken. */
+  signal?: { op: string; value: unknown };
+  #resolve!: (value: unknown) => void;
+  #reject!: (error: Error) => void;
+  #onEnd: (() => void)[] = [];
+
+  constructor(
+    readonly branch: Branch,
+    readonly op: string,
+    readonly name: string,
+    readonly shield: boolean,
+  ) {
+    this.promise = new WatchedPromise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    this.promise.catch(() => {});
+    this.promise.awaited = false;
+  }
+
+  get isWait(): boolean {
+    return this.op.startsWith("sleep:") || this.op.startsWith("signal:");
+  }
+
+  get isForgotten(): boolean {
+    return this.needsAwait && !this.promise.awaited;
+  }
+
+  end(event: Event) {
+    const beside = this.branch.operations;
+    beside.delete(this);
+    if (!event.error) this.#succeed(event);
+    for (const notify of this.#onEnd) notify(); // earlier failures come first
+    if (!event.error) return;
+
+    const error = errorOf(event.error);
+    let left = beside.size;
+    if (left === 0) this.#reject(error);
+    const countDown = () => {
+      if (--left === 0) this.#reject(error);
+    };
+    for (const other of beside) other.#onEnd.push(countDown);
+  }
+
+  #succeed(event: Event) {
+    const value = valueIn(event);
+    if (this.op.startsWith("signal:") && value !== undefined) {
+      this.signal = { op: this.op, value: event.value };
+      this.branch.noteSignal({ name: this.name, value });
+    }
+    this.#resolve(value);
+  }
+}

@@ -1,0 +1,298 @@
+import { type Duration, milliseconds } from "../common/duration.js";
+import { EffectError } from "../common/errors.js";
+import { shared } from "../common/shared.js";
+import { rejectOptions } from "../entity/entity.js";
+import { StepAttempt } from "./attempt.js";
+import { Branch, unwrap } from "./branch.js";
+import type { Instance } from "./instance.js";
+import { Operation, type StepFunction } from "./operation.js";
+import { Continuation } from "./outcome.js";
+import type {
+  BranchHandle,
+  BranchOutcome,
+  ChildOptions,
+  OperationOptions,
+  StepOptions,
+  Workflow,
+  WorkflowRun,
+} from "./workflow.js";
+
+type BranchFunction = (run: WorkflowRun) => any;
+
+/** What the function awaits once its run has paused. */
+const never = () => new Promise<never>(() => {});
+
+/**
+ * The argument of a workflow's function, or of one of its branches. A mistake in its use pauses the
+ * run and throws nothing, because the function would compensate for what a deploy can fix.
+ */
+export class Run implements WorkflowRun {
+  readonly id: string;
+  #instance: Instance;
+  #own: Branch;
+
+  constructor(branch: Branch) {
+    this.#own = branch;
+    this.#instance = branch.instance;
+    this.id = branch.instance.id;
+  }
+
+  step(name: string, fn: StepFunction, options?: StepOptions) {
+    const { timeout, attempts, backoff, ...rest } = options ?? {};
+    return this.#begin("step", name, rest, (operation) => {
+      if (typeof fn !== "function") throw new TypeError("want a name and a function");
+      operation.fn = fn;
+      operation.needsAwait = true;
+      return { timeout_ms: milliseconds(timeout), attempts, backoff_ms: milliseconds(backoff) };
+    });
+  }
+
+  call(
+    name: string,
+    callee: string | Workflow,
+    key: string | null | undefined,
+    ...[request, options]: [unknown?, ChildOptions?]
+  ) {
+    const { join, ...rest } = options ?? {};
+    return this.#begin("call", name, rest, (operation) => {
+      if (typeof callee === "string" && callee.includes(".")) {
+        if (typeof key !== "string") throw new TypeError("want the entity's key, as a string");
+        rejectOptions("a call of a method", { join });
+        return { target: { method: callee, key }, request };
+      }
+      if (typeof (key ?? "") !== "string") {
+        throw new TypeError("want the child's id before its input, or null for a unique one");
+      }
+      operation.needsAwait = true;
+      const workflow = typeof callee === "string" ? callee : callee.kind;
+      return { target: { workflow, key: key ?? undefined }, request, join };
+    });
+  }
+
+  sleep(name: string, duration: Duration, options?: OperationOptions) {
+    return this.#begin("sleep", name, options ?? {}, () => {
+      if (duration === undefined) throw new TypeError("want a name and a duration");
+      return { timeout_ms: milliseconds(duration) };
+    });
+  }
+
+  signal(name: string, options?: OperationOptions & { timeout?: Duration }) {
+    const { timeout, ...rest } = options ?? {};
+    return this.#begin("signal", name, rest, () => ({ timeout_ms: milliseconds(timeout) }));
+  }
+
+  closeInbox() {
+    return this.#begin("close", "inbox", { shield: true }, () => ({}));
+  }
+
+  branch(fn: BranchFunction, options?: { shield?: boolean }): BranchHandle {
+    const { shield, ...unknown } = options ?? {};
+    const parent = this.#enterWith("branch", [fn], unknown);
+    if (!parent) return { result: never, cancel: never };
+    const branch = new Branch(this.#instance, parent, parent.nextName("branch"), Boolean(shield));
+    void branch.start(() => fn(new Run(branch)));
+    return { result: () => this.#result(branch), cancel: () => this.#cancel(branch) };
+  }
+
+  async #result(branch: Branch) {
+    const waiter = this.#enter("branch(…).result", this.#instance.root);
+    if (!waiter) return never();
+    if (!branch.hasEnded) {
+      // A branch cannot end before its own children anyway.
+      await waiter.join("branch.result", branch.ended, !waiter.contains(branch)).catch((error) => {
+        this.#instance.abandoned.add(branch);
+        throw error;
+      });
+    }
+    branch.observed = true;
+    this.#instance.abandoned.delete(branch);
+    return unwrap(branch.outcome!);
+  }
+
+  async #cancel(branch: Branch) {
+    const waiter = this.#enter("branch(…).cancel", this.#instance.root);
+    if (!waiter) return never();
+    branch.observed = true;
+    branch.cancel();
+    const outcome = await waiter.join("branch.cancel", branch.ended);
+    if (outcome.status === "failed") throw outcome.error;
+  }
+
+  async race(functions: Record<string, BranchFunction>): Promise<any> {
+    const names = Array.isArray(functions) ? [] : Object.keys(functions ?? {});
+    const parent = this.#enterWith("race", Object.values(functions ?? {}));
+    if (names.length === 0) {
+      this.#instance.invalid("run.race: want functions by name, such as { idle: (r) => … }");
+    }
+    if (!parent || names.length === 0) return never();
+
+    const prefix = parent.nextName("race");
+    const branches = names.map((name) => new Branch(this.#instance, parent, `${prefix}/${name}`));
+    let first: number | undefined;
+    for (const [i, branch] of branches.entries()) {
+      branch.observed = true;
+      branch.signals = [];
+      const onSettled = () => {
+        first ??= i;
+        cancelOthers(branches, branches[first]!);
+      };
+      void branch.start(() => functions[names[i]!]!(new Run(branch)), onSettled);
+    }
+    await parent.join("run.race", Promise.all(branches.map((branch) => branch.ended)));
+
+    const losers = branches
+      .map(({ outcome, signals }, i) => [names[i], { ...outcome, signals }])
+      .filter((_, i) => i !== first);
+    const value = unwrap(branches[first!]!.outcome!);
+    return { name: names[first!], value, losers: Object.fromEntries(losers) };
+  }
+
+  async all(functions: readonly BranchFunction[], options?: { concurrency?: number }): Promise<any> {
+    const { concurrency = Infinity, ...unknown } = options ?? {};
+    if (!Array.isArray(functions) || !(concurrency >= 1)) {
+      this.#instance.invalid("run.all: want an array of functions, and a concurrency from 1");
+      return never();
+    }
+    const parent = this.#enterWith("all", functions, unknown);
+    return parent ? parent.join("run.all", runAll(parent, [...functions], concurrency)) : never();
+  }
+
+  now() {
+    this.#enter("now");
+    return this.#instance.time;
+  }
+
+  random() {
+    this.#enter("random");
+    return Number(this.#instance.draw().readBigUInt64BE() >> 11n) / 2 ** 53;
+  }
+
+  uuid() {
+    this.#enter("uuid");
+    const bytes = this.#instance.draw();
+    bytes[6] = (bytes[6]! & 0x0f) | 0x40;
+    bytes[8] = (bytes[8]! & 0x3f) | 0x80;
+    return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  }
+
+  patched(name: string) {
+    return this.#enter("patched") !== undefined && this.#instance.patched(name);
+  }
+
+  setProgress(value: unknown) {
+    if (this.#enter("setProgress")) this.#instance.setProgress(value ?? null);
+  }
+
+  continueAsNew(value?: unknown) {
+    if (this.#enter("continueAsNew")?.parent) {
+      this.#instance.invalid("run.continueAsNew was used in a branch; return to the function first");
+    }
+    return Promise.resolve(new Continuation(value) as never);
+  }
+
+  /** `describe` returns the members of the command that depend on its type. */
+  #begin(
+    type: string,
+    name: string,
+    { shield = false, key, ...unknown }: OperationOptions,
+    describe: (operation: Operation) => object,
+  ): Promise<any> {
+    const branch = this.#enter(type);
+    if (!branch) return never();
+    const op = this.#instance.nextOp(type, name, key);
+    const operation = new Operation(branch, op, name, shield);
+    try {
+      rejectOptions(`run.${type}`, unknown);
+      if (!["undefined", "string", "number", "bigint"].includes(typeof key)) {
+        throw new TypeError("key: want a string or a number");
+      }
+      const members = describe(operation);
+      branch.refuseBesideWait(op, operation.isWait);
+      this.#instance.begin(operation, {
+        type: !shield && branch.isCanceled ? "refuse" : "begin",
+        op,
+        branch: branch.path || undefined,
+        ...members,
+        shield: Boolean(shield) || branch.isShielded || undefined,
+      });
+    } catch (error) {
+      this.#instance.invalid(`${op}: ${(error as Error).message}`);
+    }
+    return operation.promise;
+  }
+
+  /**
+   * Checks the caller of a method, and returns its branch, or undefined if the function cannot go
+   * on. A branch may use the `run` of any branch around it.
+   */
+  #enter(method: string, outermost = this.#own): Branch | undefined {
+    const scope = shared.current!.getStore();
+    if (scope instanceof StepAttempt) {
+      scope.invalid = `run.${method} was used inside a step; use it before or after the step`;
+      throw new EffectError(scope.invalid);
+    }
+    const isInside = scope instanceof Branch && !scope.hasEnded && outermost.contains(scope);
+    const branch = isInside ? scope : this.#own;
+    if (!this.#instance.isReacting) {
+      this.#instance.invalid(
+        `run.${method} was used after awaiting something that is no operation of the run; ` +
+          "move timers and I/O into a step",
+      );
+    } else if (branch.hasEnded) {
+      this.#instance.invalid(`run.${method} was used after its branch has ended; await it there`);
+    }
+    return this.#instance.hasEnded ? undefined : branch;
+  }
+
+  /** Is #enter for a method that opens branches. */
+  #enterWith(method: string, functions: readonly unknown[], unknown = {}): Branch | undefined {
+    try {
+      rejectOptions(`run.${method}`, unknown);
+      if (functions.some((fn) => typeof fn !== "function")) {
+        throw new TypeError(`run.${method}: want functions such as (r) => r.step(…), not promises`);
+      }
+    } catch (error) {
+      this.#instance.invalid((error as Error).message);
+    }
+    return this.#enter(method);
+  }
+}
+
+function cancelOthers(branches: Iterable<Branch>, except: Branch) {
+  for (const branch of branches) {
+    if (branch !== except) branch.cancel();
+  }
+}
+
+async function runAll(parent: Branch, functions: BranchFunction[], concurrency: number) {
+  const prefix = parent.nextName("all");
+  const values: unknown[] = [];
+  const open = new Set<Branch>();
+  let failure: BranchOutcome | undefined; // the first, but a real error replaces a cancellation
+  let next = 0;
+
+  const check = (branch: Branch) => {
+    const { status } = branch.outcome!;
+    if (status === "completed" || failure?.status === "failed" || failure?.status === status) return;
+    failure = branch.outcome;
+    cancelOthers(open, branch);
+  };
+  const work = async () => {
+    while (next < functions.length && !failure) {
+      const i = next++;
+      const branch = new Branch(parent.instance, parent, `${prefix}/${i}`);
+      branch.observed = true;
+      open.add(branch);
+      void branch.start(
+        () => functions[i]!(new Run(branch)),
+        () => check(branch),
+      );
+      values[i] = (await branch.ended).value;
+      open.delete(branch);
+      check(branch); // one of its own branches may have failed it
+    }
+  };
+  await Promise.all(Array.from({ length: Math.min(concurrency, functions.length) }, work));
+  if (failure) throw failure.error;
+  return values;
+}
