@@ -1,354 +1,226 @@
-"""Unit-test entities and workflows without a node."""
+"""Test entities and workflows on a real node. See docs/how-to/test.md."""
 
 import asyncio
-import copy
-import json
-import secrets
-from base64 import b64decode
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar, cast
-from weakref import WeakKeyDictionary
+import os
+from collections.abc import Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any, TypeVar
 
-from ._client.handle import AsyncWorkflowHandle
-from ._client.sync import WorkflowHandle
-from ._common.codec import convert, dump_or_plain
+from ._client.client import AsyncClient
+from ._client.sync import Client, _wait
+from ._client.transport import Endpoint
 from ._common.duration import Duration, milliseconds
-from ._common.errors import CallError, EntityError
-from ._common.hints import cached_codec_of
-from ._common.json import ABSENT, dumps
-from ._entity.context import Caller
+from ._common.json import dumps, loads
 from ._entity.entity import Entity
-from ._entity.index import IndexValue, Match, Page, conditions
-from ._entity.method import Method
-from ._entity.presence import PresenceEntry
-from ._harness.node import APP, NODE, Call, Stored, failure_of
-from ._harness.rows import within
-from ._harness.workflows import Engine
+from ._entity.run import current_run
+from ._harness.app import App, Kind, start_loop
+from ._harness.binary import project_of_test
+from ._harness.entity import AsyncEntityHandle, EntityHandle
+from ._harness.records import Event, Message, Timer, time_of
+from ._harness.stopwatch import wall_time
+from ._workflow.instance import current_attempt
 from ._workflow.workflow import Workflow
 
-__all__ = ["Harness"]
+__all__ = [
+    "AsyncEntityHandle",
+    "AsyncHarness",
+    "EntityHandle",
+    "Event",
+    "Harness",
+    "Message",
+    "Timer",
+]
 
 S = TypeVar("S")
-T = TypeVar("T")
 
-_MAX_DELIVERIES = 10_000
-_DEFAULT_CALLER = Caller("test", "call", True)
+_NOT_STARTED = "the harness has not started; use `async with AsyncHarness(…) as mesh`"
 
 
-@dataclass
-class _App:
-    """What the harnesses of one app share.
+class AsyncHarness(AsyncClient):
+    """A real node for one test, with an empty store, and an administrator's client of it.
 
-    Invariant: one of their methods runs at a time, apart from its participants.
-    """
+    The node runs during `async with`. The handlers run on that event loop, so mocks, coverage and
+    breakpoints work. Time passes as in production. In addition, advance skips it, and so does
+    waiting for a run's result. Nothing is skipped while a handler or a step runs.
 
-    kinds: dict[str, Entity[Any]]
-    queries: Mapping[str, Callable[..., Any]]
-    harnesses: dict[tuple[str, str], "Harness[Any]"]  # by kind and key
-    engine: Engine
-    # The undelivered messages, with their senders.
-    messages: list[tuple["Harness[Any]", dict[str, Any]]] = field(default_factory=list)
-    # A lock works on only one loop.
-    turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = field(
-        default_factory=WeakKeyDictionary
-    )
-
-
-class Harness(Generic[S]):
-    """One entity without a node. Values make the same JSON round trip as in production.
-
-    It starts as a new entity, or with state. Give an older schema to test a migration. A call
-    that raises changes nothing except chunks and emitted.
-
-    entities are the app's other kinds, for participants, queries and messages. queries answers
-    ctx.query in their place: each function, under a name such as "stock.Level", takes the key and
-    any request.
-
-    entity and entities may be workflows. With replay, their functions are replayed after every
-    operation, and a difference raises AssertionError.
+    faults runs handlers and steps twice, drops ctx.cache, and replays workflows after each
+    operation, as crashes would. policy is the file with the access policy. Their defaults are in
+    the nearest meshnode.yaml above pytest's test file, or else at or above the working directory.
+    now is when the node's clock starts, with a time zone, from the year 2001 to 2200.
     """
 
     def __init__(
         self,
-        entity: Entity[S] | Workflow[S],
-        key: str = "test",
-        *,
-        state: Any = None,
-        schema: int | None = None,
-        entities: Iterable[Entity[Any] | Workflow[Any]] = (),
-        replay: bool = True,
-        queries: Mapping[str, Callable[..., Any]] | None = None,
-        caller: Caller = _DEFAULT_CALLER,
-        metadata: dict[str, str] | None = None,
+        *kinds: Kind,
+        faults: bool | None = None,
+        policy: str | os.PathLike[str] | None = None,
+        now: datetime | str | None = None,
     ) -> None:
-        self.caller, self.metadata = caller, metadata or {}
-        self.timers: dict[str, dict[str, Any]] = {}
-        """The pending timers by name, as the node receives them."""
-        self.sent: list[dict[str, Any]] = []
-        """The messages of all calls. Only deliver runs them."""
-        self.events: list[Any] = []
-        """The events of all calls."""
-        self.audiences: list[dict[str, Any] | None] = []
-        """The audience of each of events, such as {"to": {"user": "alice"}}, or None for everyone.
-        """
-        self.presence: list[PresenceEntry] = []
-        """What ctx.presence returns. After you change it, call "PresenceChanged" yourself."""
-        self.chunks: list[Any] = []
-        """The chunks of the last call."""
-        self.emitted: list[Any] = []
-        """The transient events of all calls. The first harness also has those of all steps."""
-        self.emitted_audiences: list[dict[str, Any] | None] = []
-        """Like audiences, for emitted."""
-        self.late: list[str] = []
-        """The effects that were tried after their handler had returned."""
-        self.cache: Any = None
-        self._entity: Entity[Any] = (
-            entity if isinstance(entity, Entity) else Entity[Any](entity.kind, state=None)
-        )
-        self._key, self._stored, served = key, Stored(), (*entities, entity)
-        kinds = {kind.kind: kind for kind in served if isinstance(kind, Entity)}
-        self._app = _App(
-            kinds,
-            queries or {},
-            {(entity.kind, key): self},
-            Engine(kinds, self._route, self._emit, replay),
-        )
-        self._app.engine.workflows.update(
-            (kind.kind, kind) for kind in served if isinstance(kind, Workflow)
-        )
-        self._prepare(state, schema)
+        if not kinds or not all(isinstance(kind, (Entity, Workflow)) for kind in kinds):
+            raise TypeError("want kinds and workflows as separate arguments, as in Harness(a, b)")
+        if len({kind.kind for kind in kinds}) < len(kinds):
+            raise ValueError("a kind is defined twice")
+        super().__init__("http://harness.invalid")  # the address is known only after the start
+        self._nodes.redirect = self._endpoint
+        self._kinds = kinds
+        self._folder = project_of_test()
+        self._arguments = ["dev", f"--harness={_start_time(now).isoformat()}"]
+        if faults is not None:
+            self._arguments.append(f"--faults={'true' if faults else 'false'}")
+        if policy is not None:
+            self._arguments.append(f"--policy={os.path.abspath(policy)}")
+        self._app: App | None = None
 
-    def _emit(self, event: Any, audience: dict[str, Any] | None = None) -> None:
-        self.emitted.append(event)
-        self.emitted_audiences.append(audience)
+    async def __aenter__(self) -> "AsyncHarness":
+        if self._app:
+            raise RuntimeError("a harness starts only once; create another")
+        self._app = App(self._kinds, self._arguments, self._folder)
+        try:
+            await asyncio.wrap_future(self._app.node.ready)
+        except BaseException:
+            await self.aclose()
+            raise
+        return self
 
-    def _prepare(self, state: Any, schema: int | None) -> None:
-        if state is not None:
-            entity, schema = self._entity, schema or self._entity.schema
-            text = dumps(
-                dump_or_plain(entity._codec, state, "state") if schema == entity.schema else state,
-                "state",
+    async def aclose(self) -> None:
+        """Stop the node. It also stops when the test's process ends, even if that is killed."""
+        if self._app:
+            self._app.stop()
+            await asyncio.sleep(0)  # lets the loop cancel the handlers
+
+    def entity(self, kind: Entity[S] | Workflow[S], key: str) -> AsyncEntityHandle[S]:
+        """Return one entity, to inspect or prepare it. It need not exist."""
+        name = getattr(kind, "kind", None)
+        if not any(name == served.kind for served in self._kinds):
+            raise TypeError(
+                f"entity: want a kind that you have passed to the harness; got {name or kind!r}"
             )
-            self._stored, self.cache = (
-                Stored(text, schema, self._stored.version + 1, self._stored.collections),
-                None,
-            )
+        if not isinstance(key, str):
+            raise TypeError("entity: key: want a string")
+        return AsyncEntityHandle(self, self._started(), kind.kind, key)
 
-    def entity(
-        self, kind: Entity[T], key: str, *, state: Any = None, schema: int | None = None
-    ) -> "Harness[T]":
-        """Return the harness of another entity of the same app, which then serves that kind.
+    def as_user(self, name: str, claims: Mapping[str, Any] | None = None) -> AsyncClient:
+        """Return a client of the end user with this name, who may do what the policy allows.
 
-        A state replaces its own.
+        claims are added to their token. You need not close the client.
         """
-        if self._app.kinds.setdefault(kind.kind, kind) is not kind:
-            raise ValueError(f"the kind {kind.kind} is defined twice")
-        if (other := self._app.harnesses.get((kind.kind, key))) is None:
-            other = self._app.harnesses[kind.kind, key] = Harness(
-                kind, key, caller=self.caller, metadata=self.metadata
-            )
-            other._app = self._app
-        other._prepare(state, schema)
-        return other
+        if not isinstance(name, str) or not name:
+            raise TypeError("as_user: want the user's name")
+        body = dumps({**(claims or {}), "sub": name}, "claims")
 
-    def workflow(self, workflow: Workflow[T], id: str = "test") -> WorkflowHandle[T]:
-        """Like Client.workflow.
+        async def token() -> str:
+            parts = self._endpoint().request("POST", "/v1/dev/token", {}, body, lambda: None)
+            return str(loads(b"".join([part async for part in parts]))["token"])
 
-        Each method returns once no step runs. result skips time, and raises AssertionError if it
-        would wait forever.
+        user = AsyncClient(self.addresses, token=token)
+        user._nodes.redirect = self._endpoint
+        return user
+
+    async def advance(self, duration: Duration) -> None:
+        """Skip time, and return once the handlers of all that became due have returned.
+
+        Timers, crons, expiries, delayed messages, retries and sleeps happen in their order.
+        time.time() does not move.
         """
-        return WorkflowHandle(self.aworkflow(workflow, id))
+        amount = duration.total_seconds() if isinstance(duration, timedelta) else duration
+        if not isinstance(amount, str) and amount < 0:
+            raise ValueError('advance: want a duration that is not negative, such as "30d"')
+        if current_run() or current_attempt.get():
+            raise RuntimeError("advance and settle wait for all handlers, so none can use them")
+        await self._command("advance", ms=milliseconds(duration))
 
-    def aworkflow(self, workflow: Workflow[T], id: str = "test") -> AsyncWorkflowHandle[T]:
-        """Like workflow, on the running event loop."""
-        self._app.engine.workflows[workflow.kind] = workflow
-        return AsyncWorkflowHandle(self._app.engine, workflow, id)
+    async def settle(self) -> None:
+        """Wait until no message is due, and no handler or step runs. It skips no delay."""
+        await self.advance(0)
+
+    async def now(self) -> datetime:
+        """Return the node's time in UTC, which includes all that was skipped."""
+        return time_of(await self._command("now"))
+
+    async def messages(self) -> list[Message]:
+        """Return all messages of this test in their order, after delivering those that are due."""
+        return [Message(**message) for message in await self._command("messages")]
+
+    async def _command(self, op: str, **members: Any) -> Any:
+        return await asyncio.wrap_future(self._started().node.command(op, **members))
+
+    def _started(self) -> App:
+        if not self._app:
+            raise RuntimeError(_NOT_STARTED)
+        return self._app
+
+    def _endpoint(self) -> Endpoint:
+        if endpoint := self._started().node.endpoint:
+            return endpoint
+        raise RuntimeError(_NOT_STARTED)
+
+
+class Harness(Client):
+    """The blocking form of AsyncHarness, which describes the options and the methods.
+
+    It starts at once, and its handlers run on an event loop in another thread.
+
+        with Harness(cart, checkout, faults=True) as mesh:
+            mesh.call("cart.Add", "alice", {"item": "tea"})
+            mesh.advance("30d")
+            assert not mesh.entity(cart, "alice").exists()
+    """
+
+    _client: AsyncHarness
+
+    def __init__(
+        self,
+        *kinds: Kind,
+        faults: bool | None = None,
+        policy: str | os.PathLike[str] | None = None,
+        now: datetime | str | None = None,
+    ) -> None:
+        self._client = AsyncHarness(*kinds, faults=faults, policy=policy, now=now)
+        self._loop = start_loop()
+        self._closed = False
+        try:
+            asyncio.run_coroutine_threadsafe(self._client.__aenter__(), self._loop).result()
+        except BaseException:
+            self.close()
+            raise
+
+    def __enter__(self) -> "Harness":
+        return self
+
+    def close(self) -> None:
+        """Stop the node. It does not wait for handlers, which may be stuck."""
+        if not self._closed:
+            self._closed = True
+            if app := self._client._app:
+                app.stop()
+            self._loop.call_soon_threadsafe(self._loop.stop)
+
+    def entity(self, kind: Entity[S] | Workflow[S], key: str) -> EntityHandle[S]:
+        return EntityHandle(self._client.entity(kind, key))
+
+    def as_user(self, name: str, claims: Mapping[str, Any] | None = None) -> Client:
+        user = Client(self.addresses)
+        user._client = self._client.as_user(name, claims)
+        return user
 
     def advance(self, duration: Duration) -> None:
-        """Skip time for the workflows' sleeps, signal timeouts and retries.
+        _wait(self._client.advance(duration))
 
-        It fires no timers of entities.
-        """
-        asyncio.run(self.aadvance(duration))
+    def settle(self) -> None:
+        _wait(self._client.settle())
 
-    async def aadvance(self, duration: Duration) -> None:
-        """Like advance, on the running event loop."""
-        await self._app.engine.settle(self._app.engine.now + (milliseconds(duration) or 0))
+    def now(self) -> datetime:
+        return _wait(self._client.now())
 
-    @property
-    def exists(self) -> bool:
-        """Whether a state is stored."""
-        return self._stored.schema > 0
+    def messages(self) -> list[Message]:
+        return _wait(self._client.messages())
 
-    @property
-    def state(self) -> S:
-        """A copy of the state that the next call sees."""
-        return cast(S, self._entity._load(json.loads(self._stored.state), self._stored.schema))
 
-    def rows(self, name: str, hint: object = Any) -> dict[Any, Any]:
-        """Return a copy of a map's values by key, or of a list's by index, in order.
-
-        hint is as for Context.map.
-        """
-        rows = (
-            copy.deepcopy(self._stored.collections[name].rows)
-            if name in self._stored.collections
-            else {}
-        )
-        return {
-            key: b64decode(row["bytes"])
-            if "bytes" in row
-            else convert(cached_codec_of(hint, "state").load, row["value"], f"{name}[{key!r}]")
-            for key, row in sorted(rows.items())
-        }
-
-    def find(
-        self,
-        index: str,
-        *,
-        equals: IndexValue = ABSENT,
-        prefix: str | None = None,
-        from_: IndexValue | None = None,
-        to: IndexValue | None = None,
-        key_prefix: str = "",
-    ) -> Page:
-        """Like Client.find, for this one entity."""
-        if index not in self._entity._indexes:
-            raise CallError(
-                f"{self._entity.kind} has no index {index}", "answered", 400, "InvalidArgument"
-            )
-        given = conditions(equals, prefix, from_, to)
-        value = (
-            next(
-                entry["value"]
-                for entry in self._entity._index_entries(self.state)
-                if entry["name"] == index
-            )
-            if self.exists
-            else None
-        )
-        if (
-            value is None
-            or not self._key.startswith(key_prefix)
-            or (given and isinstance(value, str) != (given["type"] == "string"))
-        ):
-            return Page([])
-        return Page(
-            [Match(self._key, value)]
-            if value == given.get("equals", value) and within(value, given)
-            else []
-        )
-
-    def call(self, method: str, request: Any = ABSENT) -> Any:
-        """Run a handler and return its reply, or raise its error. In an async test, use acall."""
-        return asyncio.run(self.acall(method, request))
-
-    def fire(self, name: str) -> Any:
-        """Fire a pending timer now.
-
-        It stays pending if it is periodic, or if its handler raises.
-        """
-        return asyncio.run(self.afire(name))
-
-    async def acall(self, method: str, request: Any = ABSENT) -> Any:
-        """Like call, on the running event loop."""
-        return await self._call_as(self.caller, method, request)
-
-    async def _call_as(self, caller: Caller, method: str, request: Any) -> Any:
-        target = self._method(method)
-        reply = await self._execute(
-            method,
-            request if request is ABSENT else json.loads(target.encode_request(request)),
-            caller,
-        )
-        return convert(target.reply.load, None if reply is ABSENT else reply, "reply")
-
-    def _method(self, name: str) -> Method:
-        if name not in self._entity._methods:
-            raise EntityError(501, f"{self._entity.kind} has no method {name}")
-        return self._entity._methods[name]
-
-    async def _execute(self, method: str, request: Any, caller: Caller) -> Any:
-        if self._method(method).is_query:
-            return await Call(self, method, caller).execute(request)
-        async with self._app.turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
-            call = Call(self, method, caller)
-            reply = await call.execute(request)
-            call.commit()
-            return reply
-
-    async def afire(self, name: str) -> Any:
-        """Like fire, on the running event loop."""
-        timer = self.timers.get(name)
-        if timer is None:
-            raise LookupError(f"no timer {name} is pending")
-        reply = await self._call_as(NODE, timer["method"], timer.get("request", ABSENT))
-        if "every" not in timer and "cron" not in timer and self.timers.get(name) is timer:
-            del self.timers[name]
-        return reply
-
-    def deliver(self) -> None:
-        """Deliver the messages to the harness's kinds in order, with their outcomes and any
-        messages that follow.
-
-        Delayed ones come last. Each gets one attempt. If one without reply_to fails, it is dropped,
-        and this raises its error.
-        """
-        asyncio.run(self.adeliver())
-
-    async def adeliver(self) -> None:
-        """Like deliver, on the running event loop."""
-        app = self._app
-        for _ in range(_MAX_DELIVERIES):
-            if not app.messages:
-                return
-            sender, message = app.messages.pop(
-                next(
-                    (i for i, (_, pending) in enumerate(app.messages) if "after" not in pending), 0
-                )
-            )
-            message.pop("after", None)
-            await sender._deliver(message)
-            await self.aadvance(0)
-        raise RuntimeError(
-            f"messages are still being sent after {_MAX_DELIVERIES} deliveries; look for a cycle"
-        )
-
-    async def _route(self, method: str, key: str, request: Any, caller: Caller = APP) -> Any:
-        kind, _, name = method.rpartition(".")
-        if kind in self._app.engine.workflows:
-            return self._app.engine.receive(method, key, request).status()
-        if kind not in self._app.kinds:
-            raise EntityError(501, f"the harness does not serve {method}; add its kind to entities")
-        return await self.entity(self._app.kinds[kind], key)._execute(name, request, caller)
-
-    async def _deliver(self, message: dict[str, Any]) -> None:
-        reply_to = message.pop("reply_to", None)
-        # The handler may change its request.
-        outcome: dict[str, Any] = {"id": secrets.token_hex(16), **copy.deepcopy(message)}
-        try:
-            reply = await self._route(
-                message["method"],
-                message["key"],
-                message.get("request", ABSENT),
-                message.get("caller", APP),
-            )
-            if reply is not ABSENT:
-                outcome["reply"] = reply
-        except Exception as error:
-            if not reply_to:
-                raise
-            outcome["error"] = failure_of(error, message["method"], message["key"])
-        if reply_to:
-            self._app.messages.append(
-                (
-                    self,
-                    {
-                        "method": f"{self._entity.kind}.{reply_to}",
-                        "key": self._key,
-                        "request": outcome,
-                        "caller": NODE,
-                    },
-                )
-            )
+def _start_time(now: datetime | str | None) -> datetime:
+    if now is None:
+        return time_of(wall_time() * 1000)
+    # Python 3.10 does not parse the Z.
+    start = datetime.fromisoformat(now.replace("Z", "+00:00")) if isinstance(now, str) else now
+    if not isinstance(start, datetime) or start.utcoffset() is None:
+        raise ValueError(f'now {now}: want a time with a zone, such as "2030-01-01T09:00Z"')
+    return start.astimezone(timezone.utc)

@@ -1,7 +1,6 @@
 """Collections and indexes in the harness."""
 
 import asyncio
-import unittest
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,8 +8,8 @@ from datetime import date
 from enum import Enum
 from typing import Any
 
-from meshnode import CallError, Context, Entity, EntityError, JsonError, Match
-from meshnode.testing import Harness
+from meshnode import AsyncClient, CallError, Context, Entity, JsonError, Match
+from support import NodeTest
 
 
 @dataclass
@@ -22,8 +21,9 @@ class Status(Enum):
     PAID = "paid"
 
 
-class CollectionsTest(unittest.TestCase):
+class CollectionsTest(NodeTest):
     def setUp(self) -> None:
+        super().setUp()
         kind = Entity[Any]("x", state=None)
         kind.index("value")(lambda state: Status.PAID if state == "enum" else state)
         kind.method("Run")(lambda ctx: self.handler(ctx))
@@ -31,17 +31,17 @@ class CollectionsTest(unittest.TestCase):
 
         @kind.query("Overtaken")
         async def overtaken(ctx: Context[Any]) -> Any:
-            await self.harness.acall("Push")
+            await AsyncClient().call("x.Push", ctx.key, independent=True)
             return await ctx.list("l").length()
 
-        self.harness = Harness(kind)
+        self.x = self.subject(kind)
 
     def call(self, handler: Callable[[Context[Any]], object]) -> Any:
         self.handler = handler
-        return self.harness.call("Run")
+        return self.x.call("Run")
 
     def test_a_handler_can_return_a_page(self) -> None:
-        self.harness.call("Push")
+        self.x.call("Push")
         self.assertEqual(self.call(lambda ctx: ctx.list("l").range()), [[0, 1]])
 
     def test_a_typed_row_comes_back_and_a_mismatch_names_it(self) -> None:
@@ -54,7 +54,7 @@ class CollectionsTest(unittest.TestCase):
         self.call(
             lambda ctx: self.assertEqual(ctx.map("m", Note).range(to="b"), [("a", Note(date.min))])
         )
-        self.assertEqual(self.harness.rows("m", Note), {"a": Note(date.min), "b": b"\0"})
+        self.assertEqual(self.x.entity.run(lambda ctx: ctx.map("m").get("b")), b"\0")
         for hint, key, reason in (
             (dict[str, int], "a", "value.day: want integer"),
             (bytes, "a", "want bytes"),
@@ -62,11 +62,11 @@ class CollectionsTest(unittest.TestCase):
         ):
             with (
                 self.assertLogs("meshnode"),
-                self.assertRaisesRegex(EntityError, f'^map "m": row "{key}".*{reason}') as caught,
+                self.assertRaisesRegex(CallError, f'^map "m": row "{key}".*{reason}') as caught,
             ):
                 self.call(lambda ctx: ctx.map("m", hint).get(key))
             self.assertEqual(caught.exception.status, 503)
-        with self.assertRaisesRegex(JsonError, '^list "l": value: want Note, got bytes'):
+        with self.assertRaisesRegex(CallError, '^list "l": value: want Note, got bytes'):
             self.call(lambda ctx: ctx.list("l", Note).push(b""))  # type: ignore[arg-type]
 
     def test_operations_apply_in_the_order_of_their_calls_and_copy_their_values(self) -> None:
@@ -87,28 +87,29 @@ class CollectionsTest(unittest.TestCase):
                 ctx.map("l").clear()
 
         self.assertRaisesRegex(CallError, "is a list", self.call, handler)
-        self.assertFalse(self.harness.exists)
+        self.assertFalse(self.x.entity.exists())
 
     def test_a_query_reads_one_version(self) -> None:
-        self.assertEqual([self.harness.call("Overtaken") for _ in range(3)], [0, 1, 2])
+        self.assertEqual([self.x.call("Overtaken") for _ in range(3)], [0, 1, 2])
 
     def test_a_write_of_rows_raises_the_version_and_outdates_the_cache(self) -> None:
-        for version in (1, 2):
-            self.harness.cache = "stale"
-            self.harness.call("Push")
-            self.assertEqual(
-                (self.harness.cache, self.call(lambda ctx: ctx.committed())), (None, version)
-            )
+        self.x.call("Push")
+        version = self.call(lambda ctx: ctx.committed())
+        self.call(lambda ctx: setattr(ctx, "cache", "stale"))
+        self.assertEqual(self.call(lambda ctx: ctx.cache), "stale")
+        self.x.call("Push")
+        self.assertIsNone(self.call(lambda ctx: ctx.cache))
+        self.assertGreater(self.call(lambda ctx: ctx.committed()), version)
 
     def test_find_follows_the_committed_state(self) -> None:
         self.call(lambda ctx: setattr(ctx, "state", "enum"))
         self.assertRaisesRegex(
-            JsonError,
+            CallError,
             "^index value",
             self.call,
             lambda ctx: setattr(ctx, "state", [ctx.list("l").push(1)]),
         )
-        self.assertEqual(self.harness.rows("l"), {})
+        self.assertEqual(self.call(lambda ctx: ctx.list("l").range()), [])
         matching: list[Any] = [
             {},
             {"equals": Status.PAID},
@@ -123,13 +124,13 @@ class CollectionsTest(unittest.TestCase):
             {"key_prefix": "x"},
         ):
             self.assertEqual(
-                self.harness.find("value", **options).entities,
+                self.x.mesh.find("x", "value", **options).entities,
                 [Match("test", "paid")] if options in matching else [],
                 options,
             )
-        self.assertRaisesRegex(JsonError, "^equals", self.harness.find, "value", equals=None)
+        self.assertRaisesRegex(JsonError, "^equals", self.x.mesh.find, "x", "value", equals=None)
         self.call(lambda ctx: ctx.delete())
-        self.assertEqual(self.harness.find("value").entities, [])
+        self.assertEqual(self.x.mesh.find("x", "value").entities, [])
 
     def test_an_invalid_index_fails_its_declaration(self) -> None:
         kind = Entity("x", state="")

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import enum
 import json
-import unittest
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from decimal import Decimal
 from typing import Any, Generic, Literal, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
-from meshnode import Context, Entity, EntityError, JsonError
-from meshnode.testing import Harness
+from meshnode import CallError, Context, Entity, JsonError
+from support import NodeTest
 
 T = TypeVar("T")
 
@@ -81,7 +80,7 @@ def holder(hint: Any, initial: Any) -> Entity[Any]:
     return kind
 
 
-class HintsTest(unittest.TestCase):
+class HintsTest(NodeTest):
     def test_values_come_back_with_their_types(self) -> None:
         for hint, value in (
             ("Order", {"items": [Line(2)]}),
@@ -96,9 +95,9 @@ class HintsTest(unittest.TestCase):
             ("Literal[1, True]", True),
             ("datetime", datetime(2026, 1, 2, tzinfo=timezone.utc)),
         ):
-            h = Harness(holder(hint, value))
-            self.assertEqual(repr((h.call("Put", value), h.state)), repr((value, value)))
-        self.assertEqual(repr(Harness(holder(float, 0)).call("Put", 2)), "2.0")
+            h = self.subject(holder(hint, value))
+            self.assertEqual(repr((h.call("Put", value), h.entity.state())), repr((value, value)))
+        self.assertEqual(repr(self.subject(holder(float, 0)).call("Put", 2)), "2.0")
 
     def test_a_bad_request_names_its_field(self) -> None:
         cases: list[tuple[object, list[str], str]] = [
@@ -111,8 +110,8 @@ class HintsTest(unittest.TestCase):
             (None, [], "want object, got null"),
         ]
         for line, path, message in cases:
-            with self.assertRaises(EntityError) as caught:
-                Harness(holder("Order | int", 0)).call("Put", {"items": [{"qty": 1}, line]})
+            with self.assertRaises(CallError) as caught:
+                self.subject(holder("Order | int", 0)).call("Put", {"items": [{"qty": 1}, line]})
             self.assertEqual(
                 str(caught.exception), f"{'.'.join(['request.items[1]', *path])}: {message}"
             )
@@ -144,19 +143,19 @@ class HintsTest(unittest.TestCase):
         def get(ctx: Context[int]) -> Line:
             return Gift(1)
 
-        self.assertRaisesRegex(JsonError, "^reply: want Line", Harness(kind).call, "Get")
+        self.fails(500, "^reply: want Line", self.subject(kind).call, "Get")
 
     def test_an_unknown_stored_field_needs_a_migration(self) -> None:
         kind = Entity("x", state=Line(1), schema=2, migrate=lambda old, _: Line(old["n"]))
         kind.method("Get")(lambda ctx: ctx.state)
         self.assertEqual(
-            Harness(kind, state={"n": 3}, schema=1).call("Get"), {"qty": 3, "size": "s"}
+            self.subject(kind, state={"n": 3}, schema=1).call("Get"), {"qty": 3, "size": "s"}
         )
         with (
             self.assertLogs("meshnode"),
-            self.assertRaisesRegex(EntityError, "state.n: unknown field"),
+            self.assertRaisesRegex(CallError, "state.n: unknown field"),
         ):
-            Harness(kind, state={"qty": 1, "n": 3}).call("Get")
+            self.subject(kind, state={"qty": 1, "n": 3}).call("Get")
 
     def test_a_random_default_of_a_new_field_does_not_fail_queries(self) -> None:
         @dataclass
@@ -170,43 +169,47 @@ class HintsTest(unittest.TestCase):
             return UUID(int=ctx.state.id.int)
 
         kind.method("Ask")(lambda ctx: ctx.query("x.Id", ctx.key).version)
-        self.assertEqual(Harness(kind, state={}).call("Ask"), 4)
+        self.assertEqual(self.subject(kind, state={}).call("Ask"), 4)
 
     def test_an_absent_request_selects_the_default(self) -> None:
         kind = holder(int, 0)
-        kind.method("Echo")(lambda ctx, by=1: by)
+        kind.method("Echo")(lambda ctx, by=1: ctx.publish(by))
         kind.method("Later")(
             lambda ctx: (
                 ctx.set_timer("absent", "Echo", after=1)
-                or ctx.set_timer("null", "Echo", None, after=1)
+                or ctx.set_timer("null", "Echo", None, after=2)
             )
         )
-        h = Harness(kind)
+        h = self.subject(kind)
+        h.call("Echo")
+        h.call("Echo", None)
         h.call("Later")
-        self.assertEqual(
-            [h.call("Echo"), h.call("Echo", None), h.fire("absent"), h.fire("null")],
-            [1, None, 1, None],
-        )
-        self.assertRaisesRegex(EntityError, "^request: required", h.call, "Put")
+        h.mesh.advance(3)
+        self.assertEqual([event.data for event in h.entity.events()], [1, None, 1, None])
+        self.fails(400, "^request: required", h.call, "Put")
 
     def test_checks_messages_and_timers(self) -> None:
         kind = holder(Line, Line(1))
         kind.method("Send")(lambda ctx, method: ctx.send(method, "k", Line(2)))
         kind.method("Timer")(lambda ctx: ctx.set_timer("t", "Put", {"qty": "2"}, after=1))
-        h = Harness(kind)
+        foreign = Entity("foreign", state=0)
+        foreign.method("Put")(lambda ctx: None)
+        h = self.subject(kind, foreign)
         h.call("Send", "holder.Put")
         h.call("Send", "foreign.Put")
-        self.assertEqual([message["request"] for message in h.sent], [{"qty": 2, "size": "s"}] * 2)
-        self.assertRaisesRegex(RuntimeError, "no method Putt", h.call, "Send", "holder.Putt")
-        self.assertRaisesRegex(JsonError, "^request.qty: want integer", h.call, "Timer")
+        self.assertEqual(
+            [message.request for message in h.mesh.messages()], [{"qty": 2, "size": "s"}] * 2
+        )
+        self.fails(500, "no method Putt", h.call, "Send", "holder.Putt")
+        self.fails(500, "^request.qty: want integer", h.call, "Timer")
 
     def test_recursive_unions_do_not_backtrack(self) -> None:
         good, bad = (
             json.loads('{"args":[' * 30 + leaf + '],"op":"or"}' * 30) for leaf in ("1", "null")
         )
-        h = Harness(holder("And | Or", good))
+        h = self.subject(holder("And | Or", good))
         self.assertEqual(h.call("Put", good), good)
-        with self.assertRaises(EntityError) as caught:
+        with self.assertRaises(CallError) as caught:
             h.call("Put", bad)
         self.assertEqual(
             [issue["path"] for issue in caught.exception.data["issues"]], [["args", 0] * 30] * 2
@@ -220,15 +223,15 @@ class HintsTest(unittest.TestCase):
             ("dict[int, int]", {"1_0": 1}),
             ("Access", -1),
         ):
-            self.assertRaisesRegex(
-                EntityError, "^request", Harness(holder(hint + " | None", None)).call, "Put", value
+            self.fails(
+                400, "^request", self.subject(holder(hint + " | None", None)).call, "Put", value
             )
 
     def test_refuses_a_bad_key(self) -> None:
         kind = Entity("x", state=0)
         kind.method("Query")(lambda ctx, key: ctx.query("a.B", key))
         for key in ("", 1, None):
-            self.assertRaisesRegex(JsonError, "^key", Harness(kind).call, "Query", key)
+            self.fails(500, "^key", self.subject(kind).call, "Query", key)
 
     def test_an_uncallable_handler_fails_the_start(self) -> None:
         handlers: list[Any] = [lambda: 0, lambda ctx, a, b: 0, lambda ctx, *, a: 0]

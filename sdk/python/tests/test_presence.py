@@ -1,38 +1,44 @@
 import asyncio
 import unittest
+from contextlib import closing
 from typing import Any
 
-from meshnode import AsyncClient, Caller, CallError, Context, Entity, PresenceEntry
-from meshnode.testing import Harness
+from meshnode import AsyncClient, CallError, Context, Entity
+from meshnode.testing import Event
+from support import POLICY, NodeTest
 
 
-class HandlerTest(unittest.TestCase):
-    def test_the_harness_supplies_users_and_presence_and_records_audiences(self) -> None:
+class HandlerTest(NodeTest):
+    def test_a_handler_sees_users_and_presence_and_selects_audiences(self) -> None:
         room = Entity("room", state=0)
-        room.method("Role")(lambda ctx: ctx.caller.role)
+        room.method("Role")(lambda ctx: ctx.publish(ctx.caller.role))
 
         @room.method("Say")
         def say(ctx: Context[int]) -> None:
             ctx.publish(ctx.caller.claims["plan"], except_connection=None)
             ctx.publish(ctx.presence(), to_user=ctx.caller.name)
-            ctx.emit(3, except_connection=ctx.caller.connection)
+            ctx.emit(3, except_connection="c")
             ctx.set_timer("t", "Role", after=1)
 
-        h = Harness(room)
-        h.caller, h.presence = (
-            Caller("alice", "user", claims={"plan": "pro"}, connection="c"),
-            [PresenceEntry("c", "alice", 1)],
+        mesh = self.start(room, policy=POLICY)
+        alice = mesh.as_user("alice", {"plan": "pro"})
+        with closing(alice.subscribe("room", "alice", presence=1)) as notices:
+            (entry,) = next(notice.presence for notice in notices if notice.presence)
+            alice.call("room.Say", "alice")
+        mesh.advance(2)
+        present = [{"connection": entry.connection, "user": "alice", "value": 1}]
+        self.assertEqual(
+            mesh.entity(room, "alice").events(),
+            [
+                Event(3, transient=True, except_connection="c"),
+                Event("pro"),
+                Event(present, to_user="alice"),
+                Event("admin"),
+            ],
         )
-        h.call("Say")
-        self.assertEqual(h.events, ["pro", [{"connection": "c", "user": "alice", "value": 1}]])
-        self.assertEqual(h.audiences, [None, {"to": {"user": "alice"}}])
-        self.assertEqual((h.emitted, h.emitted_audiences), ([3], [{"except": {"connection": "c"}}]))
-        self.assertEqual(h.fire("t"), "admin")
 
     def test_a_malformed_audience_never_means_everyone(self) -> None:
-        room = Entity("room", state=0)
-        room.method("publish")(lambda ctx, options: ctx.publish(1, **options))
-        room.method("emit")(lambda ctx, options: ctx.emit(1, **options))
+        room = self.subject(Entity("room", state=0)).entity
         for options in (
             {"to_user": None},
             {"to_user": ""},
@@ -42,7 +48,10 @@ class HandlerTest(unittest.TestCase):
         ):
             for method in "publish", "emit":
                 self.assertRaisesRegex(
-                    ValueError, f"ctx.{method}: ", Harness(room).call, method, options
+                    ValueError,
+                    f"ctx.{method}: ",
+                    room.run,
+                    lambda ctx: getattr(ctx, method)(1, **options),
                 )
 
     def test_a_misplaced_or_misspelled_hook_is_rejected(self) -> None:

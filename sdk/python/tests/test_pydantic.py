@@ -1,13 +1,12 @@
 """Needs pydantic 2, and fails without it."""
 
 import math
-import unittest
 from datetime import date
 from typing import Annotated, Any
 
-from meshnode import Entity, EntityError, JsonError
-from meshnode.testing import Harness
+from meshnode import CallError, Entity, JsonError
 from pydantic import BaseModel, Field, SecretStr
+from support import NodeTest
 from test_hints import holder
 
 
@@ -27,10 +26,10 @@ class Order(BaseModel):
     extra: Any = None
 
 
-class PydanticTest(unittest.TestCase):
+class PydanticTest(NodeTest):
     def test_models_come_back(self):
-        h, orders = Harness(holder(list[Order], [Order()])), [Order(items=[Line(qty=2)])]
-        self.assertEqual((h.call("Put", orders), h.state), (orders, orders))
+        h, orders = self.subject(holder(list[Order], [Order()])), [Order(items=[Line(qty=2)])]
+        self.assertEqual((h.call("Put", orders), h.entity.state()), (orders, orders))
 
     def test_rows_are_validated_and_come_back(self):
         kind = Entity("x", state=None)
@@ -40,26 +39,26 @@ class PydanticTest(unittest.TestCase):
         kind.query("Check")(
             lambda ctx: self.assertEqual(ctx.list("lines", Line).last(9), [Line(qty=2)])
         )
-        h = Harness(kind)
-        self.assertRaisesRegex(
-            JsonError, '^list "lines": value.qty: .*greater than 0', h.call, "Push", 0
-        )
+        h = self.subject(kind)
+        self.fails(500, '^list "lines": value.qty: .*greater than 0', h.call, "Push", 0)
         h.call("Push", 2)
         h.call("Check")
 
     def test_a_bad_request_names_its_fields(self):
         with self.assertRaisesRegex(
-            EntityError, r"^request\[0\].items\[0\].qty: .*greater than 0"
+            CallError, r"^request\[0\].items\[0\].qty: .*greater than 0"
         ) as caught:
-            Harness(holder(list[Order], [])).call("Put", [{"items": [{"qty": 0}], "total": "x"}])
+            self.subject(holder(list[Order], [])).call(
+                "Put", [{"items": [{"qty": 0}], "total": "x"}]
+            )
         self.assertEqual(
             [issue["path"] for issue in caught.exception.data["issues"]],
             [[0, "items", 0, "qty"], [0, "total"]],
         )
-        self.assertRaisesRegex(
-            EntityError,
+        self.fails(
+            400,
             "less than 5",
-            Harness(holder(Annotated[int, Field(lt=5)], 0)).call,
+            self.subject(holder(Annotated[int, Field(lt=5)], 0)).call,
             "Put",
             5,
         )
@@ -75,7 +74,7 @@ class PydanticTest(unittest.TestCase):
         ):
             kind = Entity("x", state=Order())
             kind.method("Set")(lambda ctx: setattr(ctx.state, name, value))
-            self.assertRaisesRegex(JsonError, "^state", Harness(kind).call, "Set")
+            self.fails(500, "^state", self.subject(kind).call, "Set")
 
     def test_refuses_a_reply_of_another_type(self):
         for reply in ([{"total": 1}], [Line(qty=1)], [Order(total=math.nan)], None, [None]):
@@ -93,9 +92,9 @@ class PydanticTest(unittest.TestCase):
     def test_does_not_drop_unknown_stored_fields(self):
         with (
             self.assertLogs("meshnode"),
-            self.assertRaisesRegex(EntityError, r"state.items\[0\].note: unknown field"),
+            self.assertRaisesRegex(CallError, r"state.items\[0\].note: unknown field"),
         ):
-            Harness(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call(
+            self.subject(holder(Order, Order()), state={"items": [{"qty": 1, "note": ""}]}).call(
                 "Put", {}
             )
 

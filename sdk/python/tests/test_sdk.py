@@ -11,7 +11,8 @@ from datetime import timedelta
 from typing import Any, TypedDict
 
 from meshnode import CallError, Context, Entity, EntityError, JsonError
-from meshnode.testing import Harness
+from meshnode.testing import AsyncHarness, Event, Message
+from support import NodeTest
 
 
 class Cart(TypedDict):
@@ -19,6 +20,9 @@ class Cart(TypedDict):
 
 
 cart = Entity("cart", state=Cart(items=[]), schema=2, migrate=lambda items, _: Cart(items=items))
+stock = Entity("stock", state=0)
+stock.method("Reserve")(lambda ctx: None)
+stock.query("Level")(lambda ctx: int(ctx.key == "tea"))
 barrier = threading.Barrier(50)
 
 
@@ -27,7 +31,7 @@ def add(ctx: Context[Cart], item: str) -> int:
     ctx.state["items"].append(item)
     ctx.publish(item)
     ctx.send("stock.Reserve", item, 1)
-    ctx.set_timer("idle", "Clear", after=timedelta(seconds=1.5))
+    ctx.set_timer("idle", "Clear", after=timedelta(hours=1.5))
     if not item:
         raise EntityError(400, "no item")
     return len(ctx.state["items"])
@@ -44,31 +48,36 @@ async def list_items(ctx: Context[Cart]) -> AsyncIterator[str]:
         yield item
 
 
-@cart.method("Block")
+@cart.method("Block", timeout=30)
 def block(ctx: Context[Cart]) -> None:
     barrier.wait(20)
 
 
-class HarnessTest(unittest.TestCase):
+class HarnessTest(NodeTest):
     def test_records_effects_fires_timers_and_discards_a_failed_call(self) -> None:
-        h = Harness(cart)
+        h = self.subject(cart, stock)
+        before = h.mesh.now()
         self.assertEqual(h.call("Add", "tea"), 1)
-        self.assertRaises(EntityError, h.call, "Add", "")
-        h.call("List")
-        self.assertEqual((h.state, h.events, h.chunks), ({"items": ["tea"]}, ["tea"], ["tea"]))
-        self.assertEqual(h.sent, [{"method": "stock.Reserve", "key": "tea", "request": 1}])
-        self.assertEqual(h.timers["idle"]["after"], "1500ms")
-        h.fire("idle")
-        self.assertEqual((h.exists, h.timers), (False, {}))
+        self.assertRaises(CallError, h.call, "Add", "")
+        self.assertEqual(list(h.mesh.stream("cart.List", "test")), ["tea"])
+        self.assertEqual(h.entity.state(), {"items": ["tea"]})
+        self.assertEqual(h.entity.events(), [Event("tea")])
+        self.assertEqual(h.mesh.messages(), [Message("stock.Reserve", "tea", 1)])
+        (timer,) = h.entity.timers()
+        self.assertEqual((timer.name, timer.method), ("idle", "Clear"))
+        self.assertTrue(before <= timer.due - timedelta(hours=1.5) <= h.mesh.now())
+        h.mesh.advance("90m")
+        self.assertEqual((h.entity.exists(), h.entity.timers()), (False, []))
 
     def test_rejects_unknown_storage(self) -> None:
         with self.assertRaisesRegex(ValueError, 'x: storage disk: want "durable" or "memory"'):
             Entity("x", state=0, storage="disk")  # type: ignore[arg-type]
 
     def test_migrates(self) -> None:
-        self.assertEqual(Harness(cart, state=["old"], schema=1).call("Add", "tea"), 2)
+        self.assertEqual(self.subject(cart, stock, state=["old"], schema=1).call("Add", "tea"), 2)
 
     def test_refuses_what_json_would_change(self) -> None:
+        entity = self.subject(Entity("x", state=0)).entity
         deep = json.loads("[" * 63 + "]" * 63)
         for bad in (
             (1,),
@@ -83,10 +92,7 @@ class HarnessTest(unittest.TestCase):
         ):
             for padding in ("", "x" * 1000):  # long values have their own check
                 with self.assertRaisesRegex(JsonError, r'^state\["a b"\]\[0\]'):
-                    Harness(
-                        Entity("x", state=0),
-                        state={"a b": [bad], "padding": [padding, {}, 2**64 - 1]},
-                    )
+                    entity.set_state({"a b": [bad], "padding": [padding, {}, 2**64 - 1]})
 
     def test_refuses_effects_that_would_be_discarded(self) -> None:
         stored: list[Callable[[Any], object]] = [
@@ -109,25 +115,26 @@ class HarnessTest(unittest.TestCase):
             kind.query("Read")(effect)
             kind.method("Run")(lambda ctx: kept.append(ctx))
             kind.method("Delete")(lambda ctx: ctx.delete() or effect(ctx))
-            h = Harness(kind, state=[0])
-            self.assertRaisesRegex(RuntimeError, "in a query", h.call, "Read")
+            h = self.subject(kind, state=[0])
+            self.fails(500, "in a query", h.call, "Read")
             h.call("Run")
             with self.assertLogs("meshnode"):
                 self.assertRaisesRegex(RuntimeError, "after the handler returned", effect, kept[0])
             if effect in stored:
-                self.assertRaisesRegex(RuntimeError, "after ctx.delete", h.call, "Delete")
+                self.fails(500, "after ctx.delete", h.call, "Delete")
 
     def test_durations_are_checked_as_on_a_node(self) -> None:
         timed = Entity("timed", state=0)
         timed.method("Set")(lambda ctx, after: ctx.set_timer("t", "Set", after, after=after))
-        Harness(timed).call("Set", "7d")
+        self.subject(timed).call("Set", "7d")
         with self.assertRaisesRegex(ValueError, "want seconds"):
-            Harness(timed).call("Set", "1w")
+            self.subject(timed).entity.run(lambda ctx: ctx.set_timer("t", "Set", after="1w"))
 
 
 class AsyncHarnessTest(unittest.IsolatedAsyncioTestCase):
     async def test_plain_handlers_do_not_block_each_other(self) -> None:
-        await asyncio.gather(*(Harness(cart).acall("Block") for _ in range(barrier.parties)))
+        async with AsyncHarness(cart) as mesh:
+            await asyncio.gather(*(mesh.call("cart.Block", str(n)) for n in range(barrier.parties)))
 
     async def test_answers_queries_and_keeps_the_cache(self) -> None:
         shop = Entity("shop", state=0)
@@ -135,14 +142,16 @@ class AsyncHarnessTest(unittest.IsolatedAsyncioTestCase):
         @shop.method("Count")
         def count(ctx: Context[int], key: str) -> object:
             ctx.cache = (ctx.cache or 0) + 1
-            ctx.emit(ctx.caller.name)
-            ctx.state += ctx.query("cart.Size", key)
-            return [ctx.state, ctx.cache, ctx.committed()]
+            ctx.emit(ctx.caller.role)
+            ctx.state += ctx.query("stock.Level", key)
+            return [ctx.state, ctx.cache, ctx.committed() > 0]
 
-        h = Harness(shop, queries={"cart.Size": {"alice": 1, "bob": 0}.get})
-        self.assertEqual(
-            [await h.acall("Count", "alice"), await h.acall("Count", "bob")], [[1, 1, 0], [1, 2, 1]]
-        )
-        self.assertEqual(h.emitted, ["test", "test"])
-        with self.assertRaisesRegex(CallError, "cart.Size is not in the harness"):
-            await Harness(shop).acall("Count", "alice")
+        async with AsyncHarness(shop, stock) as mesh:
+            self.assertEqual(await mesh.call("shop.Count", "k", "tea"), [1, 1, False])
+            self.assertEqual(await mesh.call("shop.Count", "k", "rum"), [1, 2, True])
+            self.assertEqual(
+                await mesh.entity(shop, "k").events(), [Event("admin", transient=True)] * 2
+            )
+        async with AsyncHarness(shop) as mesh:
+            with self.assertRaisesRegex(CallError, "stock"):
+                await mesh.call("shop.Count", "k", "tea")

@@ -27,7 +27,7 @@ from meshnode import (
     workflow,
 )
 from meshnode._workflow.instance import Instances
-from meshnode.testing import Harness
+from support import NodeTest
 
 
 @dataclass
@@ -57,39 +57,39 @@ async def checkout(run: Run, order: Order) -> Order | None:
         raise
 
 
-def start(function: Callable[..., Awaitable[Any]]) -> WorkflowHandle[Any]:
-    handle = Harness(stock).workflow(workflow("w")(function))
-    handle.start()
-    return handle
+class WorkflowTest(NodeTest):
+    def begin(self, function: Callable[..., Awaitable[Any]]) -> WorkflowHandle[Any]:
+        kind = workflow("w")(function)
+        handle = self.start(kind, faults=True).workflow(kind, "test")
+        handle.start()
+        return handle
 
-
-@mock.patch("meshnode._common.errors.log.disabled", True)
-class WorkflowTest(unittest.TestCase):
     def test_a_signal_is_typed_and_times_out(self) -> None:
-        harness = Harness(checkout, entities=[stock])
+        harness = self.start(checkout, stock, faults=True)
         early, late, wrong = runs = [harness.workflow(checkout, id) for id in "abc"]
         for run in runs * 2:
             run.start(Order(1))
         harness.advance("2d23h")
         early.signal("approved", Order(7))
-        self.assertEqual(
-            (wrong.signal("approved")["status"], late.status()["status"]), ("failed", "waiting")
-        )
+        wrong.signal("approved")
+        harness.settle()
+        self.assertEqual((wrong.status()["status"], late.status()["status"]), ("failed", "waiting"))
         harness.advance(3600)
         self.assertEqual(
             (
                 late.status()["status"],
                 late.result(),
                 early.result(),
-                harness.entity(stock, "tea").state,
+                harness.entity(stock, "tea").state(),
             ),
             ("completed", None, Order(7), 2),
         )
 
     def test_a_handler_starts_a_run_whose_call_fails(self) -> None:
-        harness = Harness(stock, "tea", state=0, entities=[checkout])
-        harness.call("Buy")
-        harness.deliver()
+        harness = self.start(stock, checkout, faults=True)
+        harness.entity(stock, "tea").set_state(0)
+        harness.call("stock.Buy", "tea")
+        harness.settle()
         with self.assertRaisesRegex(CallError, "sold out") as caught:
             harness.workflow(checkout, "sent").result()
         self.assertEqual((caught.exception.status, caught.exception.data), (409, 0))
@@ -97,17 +97,22 @@ class WorkflowTest(unittest.TestCase):
     def test_canceling_a_parent_lets_its_child_compensate(self) -> None:
         @workflow("parent")
         async def parent(run: Run) -> None:
-            await run.sleep("first", 1, shield=True)
+            await run.sleep("first", "1h", shield=True)
             await run.call("child", checkout, run.id, Order(2))
 
-        harness = Harness(stock, "tea")
+        harness = self.start(stock, parent, checkout, faults=True)
+        tea = harness.entity(stock, "tea")
         early, late = harness.workflow(parent, "a"), harness.workflow(parent, "b")
         early.start(), late.start()
-        self.assertEqual(early.cancel()["status"], "waiting")
-        harness.advance(1)
-        self.assertEqual(
-            (harness.state, late.cancel()["status"], harness.state), (3, "canceled", 5)
-        )
+        harness.settle()
+        early.cancel()
+        harness.settle()
+        self.assertEqual(early.status()["status"], "waiting")
+        harness.advance("1h")
+        self.assertEqual(tea.state(), 3)
+        late.cancel()
+        harness.settle()
+        self.assertEqual((late.status()["status"], tea.state()), ("canceled", 5))
         self.assertRaises(Canceled, early.result)
 
     def test_a_step_is_retried_with_one_id(self) -> None:
@@ -124,10 +129,13 @@ class WorkflowTest(unittest.TestCase):
                 await run.step("hang", asyncio.Event().wait, attempts=1, timeout=0.001)
             return [(await run.step("pay", pay, backoff="1m")).count, (run.now() - began).seconds]
 
-        harness = Harness(paying)
-        harness.workflow(paying).start()
-        self.assertEqual(harness.workflow(paying).result(), [6, 180])
-        self.assertEqual([harness.emitted.count(id) for id in harness.emitted], [1, 3, 3, 3])
+        harness = self.start(paying)
+        harness.workflow(paying, "k").start()
+        count, seconds = harness.workflow(paying, "k").result()
+        self.assertEqual(count, 6)
+        self.assertGreaterEqual(seconds, 90)  # jitter may halve the waits of 1 and 2 minutes
+        ids = [event.data for event in harness.entity(paying, "k").events() if event.transient]
+        self.assertEqual([ids.count(id) for id in ids], [1, 3, 3, 3])
 
     def test_deep_nesting_and_sets_replay(self) -> None:
         async def function(run: Run) -> Any:
@@ -158,7 +166,7 @@ class WorkflowTest(unittest.TestCase):
                 ],
             ]
 
-        self.assertEqual(start(function).result(), [100, [1, 2, 3]])
+        self.assertEqual(self.begin(function).result(), [100, [1, 2, 3]])
 
     def test_a_cancelled_loser_is_ignored(self) -> None:
         async def function(run: Run, left: int = 2) -> Any:
@@ -170,7 +178,7 @@ class WorkflowTest(unittest.TestCase):
             await run.sleep("c", 5)
             return run.continue_as_new(left - 1) if left else loser.cancelled()
 
-        self.assertIs(start(function).result(), True)
+        self.assertIs(self.begin(function).result(), True)
 
     @unittest.skipIf(sys.version_info < (3, 11), "TaskGroup")
     def test_a_task_group_is_canceled(self) -> None:
@@ -179,9 +187,9 @@ class WorkflowTest(unittest.TestCase):
                 for name in "ab":
                     group.create_task(run.signal(name))
 
-        handle = start(function)
-        self.assertRaisesRegex(AssertionError, "forever for signal:a:1, signal:b:1", handle.result)
-        self.assertEqual(handle.cancel()["status"], "canceled")
+        handle = self.begin(function)
+        handle.cancel()
+        self.assertRaises(Canceled, handle.result)
 
     def test_mistakes_pause_a_run_that_catches_everything(self) -> None:
         mistakes: list[tuple[str, Callable[[Run], Any]]] = [
@@ -206,16 +214,14 @@ class WorkflowTest(unittest.TestCase):
                     await mistake(run)
 
             with self.subTest(text):
-                self.assertRaisesRegex(CallError, f"paused: .*{text}", start(function).result)
+                self.assertRaisesRegex(CallError, f"paused: .*{text}", self.begin(function).result)
 
     def test_the_replay_exposes_a_changing_name(self) -> None:
         async def function(run: Run) -> None:
             await run.sleep(str(next(names)), 1)
 
         names = itertools.count()
-        self.assertRaisesRegex(
-            AssertionError, "not deterministic.*sleep:0:1.*sleep:1:1", start, function
-        )
+        self.assertRaisesRegex(CallError, "paused: .*sleep:0:1", self.begin(function).result)
 
 
 class InstanceTest(unittest.IsolatedAsyncioTestCase):

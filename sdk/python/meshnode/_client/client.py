@@ -87,8 +87,7 @@ class AsyncClient:
 
     async def aclose(self) -> None:
         """Close the idle connections."""
-        for endpoint in self._nodes.endpoints:
-            endpoint.close()
+        self._nodes.close()
 
     async def call(
         self,

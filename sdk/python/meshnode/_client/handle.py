@@ -13,7 +13,6 @@ from .._workflow.workflow import Workflow
 from .retry import is_overload
 
 if TYPE_CHECKING:
-    from .._harness.workflows import Engine
     from .client import AsyncClient
     from .subscription import Notice
 
@@ -30,9 +29,7 @@ class AsyncWorkflowHandle(Generic[T]):
     not exist.
     """
 
-    def __init__(
-        self, client: "AsyncClient | Engine", workflow: Workflow[T] | str, id: str
-    ) -> None:
+    def __init__(self, client: "AsyncClient", workflow: Workflow[T] | str, id: str) -> None:
         self.id = id
         self._client = client
         self._kind = workflow if isinstance(workflow, str) else workflow.kind

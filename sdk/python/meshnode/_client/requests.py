@@ -84,26 +84,27 @@ class Requests:
         """Make the attempts of one request."""
         nodes = self._nodes
         headers.update(await self._prepare())
+        endpoints = nodes.endpoints
         timeout = self._timeout if timeout is None else timeout
         start = time.monotonic()
         retry_for = self._retry_for if timeout is None else min(self._retry_for, timeout)
         deadline = None if timeout is None else start + timeout
         streams = headers.get("accept") == NDJSON
         id_lifetime = timeout or retry_for + (_MAX_METHOD_TIMEOUT if streams else 0)
-        id_lifetime += nodes.endpoints[nodes.current].clock_offset
+        id_lifetime += endpoints[nodes.current].clock_offset
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         elif verb == "POST" and "mesh-durable" not in headers:
             headers["mesh-call-id"] = _call_id(id_lifetime)
 
-        retries = Retries(self._budget, len(nodes.endpoints))
+        retries = Retries(self._budget, len(endpoints))
         extended_id = False
         unknown = None  # the last attempt that may have been executed
         for attempt in itertools.count():
             index = nodes.current
             streamed = False
             try:
-                messages = _attempt(nodes.endpoints[index], verb, path, headers, body, deadline)
+                messages = _attempt(endpoints[index], verb, path, headers, body, deadline)
                 async with aclosing(messages):
                     async for message in messages:
                         streamed = True

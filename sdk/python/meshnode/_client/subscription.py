@@ -54,6 +54,7 @@ async def follow(
     if presence is not ABSENT:
         fixed.append("presence=" + quote(export(presence, "presence"), safe=""))
     entries: dict[str, PresenceEntry] = {}
+    endpoints = nodes.endpoints  # it must not move on to the harness of a later test
     failures = 0  # since the last notice
     for attempt in itertools.count():
         headers = {**await nodes.authorization(), "accept": "text/event-stream"}
@@ -63,7 +64,7 @@ async def follow(
         opened = False
         retry_after = None
         try:
-            lines = nodes.endpoints[index].request("GET", url, headers, b"", lambda: _MAX_SILENCE)
+            lines = endpoints[index].request("GET", url, headers, b"", lambda: _MAX_SILENCE)
             async with aclosing(lines):
                 async for notice in _notices(lines, entries):
                     after = notice.id or after

@@ -17,13 +17,11 @@ from .http import BROKEN, MAX_BODY, MAX_HEAD, read_body, read_head, read_parts
 T = TypeVar("T")
 
 # Times are in seconds.
-_CONNECT_TIMEOUT = 3.0
 _PROBE_INTERVAL = 0.75
 _PROBE_TICK = 0.25
 _PROBE_TICKS = 5  # counting them keeps a blocked event loop from failing a probe
 _MAX_SILENCE = _PROBE_INTERVAL + _PROBE_TICK * _PROBE_TICKS
 _MAX_IDLE_TIME = 10.0  # below the node's idle timeout, so that a call does not race with its close
-_MAX_IDLE_CONNECTIONS = 64
 _STREAM_TYPES = ("application/x-ndjson", "text/event-stream")
 
 
@@ -71,6 +69,9 @@ class Endpoint:
     If monitored is set, it tells a frozen or cut-off node from a slow method: while requests wait,
     it asks whether the node is alive, and otherwise fails them.
     """
+
+    _connect_timeout: float | None = 3.0
+    _max_idle_connections = 64
 
     def __init__(self, address: str, tls: ssl.SSLContext | None, monitored: bool) -> None:
         self.address = address
@@ -137,9 +138,8 @@ class Endpoint:
             connecting = asyncio.open_connection(
                 self._url.hostname, self._port, ssl=self._tls, limit=MAX_HEAD
             )
-            return await asyncio.wait_for(
-                connecting, min(timeout or _CONNECT_TIMEOUT, _CONNECT_TIMEOUT)
-            )
+            limits = [limit for limit in (timeout, self._connect_timeout) if limit]
+            return await asyncio.wait_for(connecting, min(limits, default=None))
         except (OSError, asyncio.TimeoutError) as error:
             raise CallError(
                 f"{self.address}: cannot connect: {str(error) or 'timed out'}", "not-executed"
@@ -203,7 +203,7 @@ class Endpoint:
                     yield await limited(read_body(parts))
             reusable = (
                 fields.get("connection", "").lower() != "close"
-                and len(self._idle) < _MAX_IDLE_CONNECTIONS
+                and len(self._idle) < self._max_idle_connections
             )
         except asyncio.TimeoutError:
             timed_out = CallError(

@@ -1,1 +1,1 @@
-"""Stands in for the node in meshnode.testing."""
+"""The test's side of docs/reference/harness-protocol.md."""

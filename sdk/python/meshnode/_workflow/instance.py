@@ -49,7 +49,6 @@ class Instance:
         self._id = id
         self._seed = first_turn["seed"]
         self._patches = dict.fromkeys(first_turn.get("patches", ()), True)
-        self.children: dict[str, Workflow[Any]] = {}  # those that it has called, for the harness
         self._counts: Counter[tuple[str, str]] = Counter()
         self._pending: dict[str, tuple[Future[Any], Codec, Any]] = {}  # with a step's function
         self._event: Json = {}  # the latest

@@ -238,7 +238,6 @@ class Run:
         if isinstance(method, Workflow):
             declared = method._method
             target = {"workflow": method.kind}
-            self._instance.children[method.kind] = method
         else:
             kind, _, member = method.rpartition(".")
             entity = self._instance.entities.get(kind)

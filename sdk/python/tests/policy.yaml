@@ -1,0 +1,4 @@
+rules:
+  - role: user
+    methods: [room.Say, room.WatchEvents, cart.Add]
+    keys: ["{sub}"]
