@@ -302,6 +302,6 @@ async function attemptStep(run, { id, attempt, emit, signal }, name, value) {
   return value;
 }
 
-export const entities =
+const entities =
   process.env.STORAGE === "memory" ? [probe, shelf] : [probe, shelf, deal, script, note];
-if (process.env.MESHNODE_APP_SOCKET) await serve(entities); // harness.mjs imports this file
+await serve(entities);

@@ -13,6 +13,9 @@ import { TestNode } from "./harness/node.js";
 
 export type { RecordedEvent, TestEntity, Timer } from "./harness/entity.js";
 
+const realNow = Date.now; // before a test fakes it
+const earliestStart = Date.UTC(2001, 0);
+
 export interface HarnessOptions {
   /**
    * Runs handlers and steps twice, drops `ctx.cache`, and replays workflows after each operation,
@@ -159,7 +162,17 @@ export class Harness<E extends Entity = Entity> extends Client<E> {
   }
 }
 
-function argumentsOf({ faults, policy, now = Date.now(), ...unknown }: HarnessOptions): string[] {
+/** Follows a mocked `Date`, unless the node would refuse it: some fake timers start in 1970. */
+function currentTime(): number {
+  return Date.now() >= earliestStart ? Date.now() : realNow();
+}
+
+function argumentsOf({
+  faults,
+  policy,
+  now = currentTime(),
+  ...unknown
+}: HarnessOptions): string[] {
   rejectOptions("Harness.start", unknown);
   const start = new Date(now);
   if (Number.isNaN(start.getTime())) {

@@ -1,34 +1,35 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { entity } from "meshnode";
-import { Harness } from "meshnode/testing";
+import { start } from "./mesh.js";
 
-test("the harness supplies users and presence, and records audiences", async () => {
-  const h = new Harness(
-    entity("room", {
-      state: {},
-      methods: {
-        async Say(ctx) {
-          ctx.publish(ctx.caller.claims.plan);
-          ctx.publish(await ctx.presence(), { to: { user: ctx.caller.name } });
-          ctx.publish(3, { except: { connection: undefined } });
-          await ctx.emit(4, { except: { connection: ctx.caller.connection } });
-          ctx.setTimer("t", "Role", { after: 1 });
-        },
-        Role: (ctx) => ctx.caller.role,
+test("a handler sees its user, and the harness records audiences", async (t) => {
+  const room = entity("room", {
+    state: "",
+    methods: {
+      async Say(ctx) {
+        ctx.publish(ctx.caller.claims.plan);
+        ctx.publish(await ctx.presence(), { to: { user: ctx.caller.name } });
+        ctx.publish(3, { except: { connection: undefined } });
+        await ctx.emit(4, { except: { connection: "c" } });
+        ctx.setTimer("t", "Role", { after: "1h" });
       },
-    }),
-  );
-  h.caller = { name: "alice", role: "user", claims: { plan: "pro" }, connection: "c" };
-  h.presence = [{ connection: "c", user: "alice", value: 1 }];
-  await h.call("Say");
-  assert.deepEqual(h.events, ["pro", h.presence, 3]);
-  assert.deepEqual(h.audiences, [null, { to: { user: "alice" } }, null]);
-  assert.deepEqual([h.emitted, h.emittedAudiences], [[4], [{ except: { connection: "c" } }]]);
-  assert.equal(await h.fire("t"), "admin");
+      Role: (ctx) => (ctx.state = ctx.caller.role),
+    },
+  });
+  const mesh = await start(t, [room], { policy: "test/project/policy.yaml" });
+  await mesh.asUser("alice", { plan: "pro" }).call("room.Say", "alice");
+  assert.deepEqual(await mesh.entity(room, "alice").events(), [
+    { data: 4, transient: true, except: { connection: "c" } },
+    { data: "pro" },
+    { data: [], to: { user: "alice" } },
+    { data: 3 },
+  ]);
+  await mesh.advance("1h");
+  assert.equal(await mesh.entity(room, "alice").state(), "admin");
 });
 
-test("a malformed audience never means everyone", async () => {
+test("a malformed audience never means everyone", async (t) => {
   const selectors = [
     undefined,
     null,
@@ -48,14 +49,17 @@ test("a malformed audience never means everyone", async () => {
     { to: { connection: undefined } },
     ...selectors.flatMap((s) => [{ to: s }, { except: s }]),
   ];
+  const room = entity("room", { state: {}, methods: { Say() {} } });
+  const lobby = (await start(t, [room])).entity(room, "lobby");
   for (const audience of audiences) {
     for (const operation of ["publish", "emit"] as const) {
-      const h = new Harness(
-        entity("room", { state: {}, methods: { Say: (ctx) => ctx[operation](1, audience) } }),
+      await assert.rejects(
+        lobby.run((ctx) => ctx[operation](1, audience)),
+        new RegExp(`ctx.${operation}: `),
       );
-      await assert.rejects(h.call("Say"), new RegExp(`ctx.${operation}: `));
     }
   }
+  assert.deepEqual(await lobby.events(), []);
 });
 
 test("a misplaced or misspelled hook is rejected", () => {

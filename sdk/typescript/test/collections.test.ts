@@ -1,8 +1,8 @@
-// sdk/conformance covers the operations and their limits, on a node and in the harness.
+// sdk/conformance covers the operations and their limits.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Client, type Context, entity, type Filter, type QueryContext } from "meshnode";
-import { Harness } from "meshnode/testing";
+import { captureErrors, start } from "./mesh.js";
 import { call, connect } from "./node.js";
 
 const room = entity("room", {
@@ -29,26 +29,28 @@ const order = entity("order", {
 const kind = (Method: (ctx: Context<number>) => unknown) =>
   entity("x", { state: 0, methods: { Method } });
 
-test("a row creates and indexes its entity, and a test can read and write rows", async () => {
-  const h = new Harness(room);
-  assert.deepEqual((await h.find("topic")).entities, []);
-  await h.call("Say", "hi");
-  assert.deepEqual(await h.find("topic", { equals: "" }), {
+test("a row creates and indexes its entity, and a test can read and write rows", async (t) => {
+  const mesh = await start(t, [room]);
+  const rows = mesh.entity(room, "test");
+  assert.deepEqual((await mesh.find("room", "topic")).entities, []);
+  await mesh.call("room.Say", "test", "hi");
+  assert.deepEqual(await mesh.find("room", "topic", { equals: "" }), {
     entities: [{ key: "test", value: "" }],
     next: "",
     incomplete: false,
   });
-  await h.list("messages").push("prepared");
+  await rows.run((ctx) => ctx.list("messages").push("prepared"));
   assert.deepEqual(
-    [await h.call("History"), await h.list("messages").get(0)],
+    [await mesh.call("room.History", "test"), await rows.run((ctx) => ctx.list("messages").get(0))],
     [["hi", "prepared"], "hi"],
   );
 });
 
-test("the harness applies a filter", async () => {
-  const h = new Harness(order, { state: { total: 10, paid: false } });
+test("find applies a filter", async (t) => {
+  const mesh = await start(t, [order]);
+  await mesh.entity(order, "test").setState({ total: 10, paid: false });
   const count = async (index: "due" | "status", filter: Filter<any>) =>
-    (await h.find(index, filter)).entities.length;
+    (await mesh.find("order", index, filter)).entities.length;
   for (const filter of [
     {},
     { equals: 10 },
@@ -67,7 +69,7 @@ test("the harness applies a filter", async () => {
   ]) {
     assert.equal(await count("due", filter), 0);
   }
-  await h.call("Pay");
+  await mesh.call("order.Pay", "test");
   assert.deepEqual(
     [
       await count("due", {}),
@@ -79,7 +81,8 @@ test("the harness applies a filter", async () => {
   await assert.rejects(count("due", { equals: undefined }), /equals is undefined/);
 });
 
-test("an invalid index is refused, and a failing one rolls rows back", async () => {
+test("an invalid index is refused, and a failing one rolls rows back", async (t) => {
+  captureErrors(t);
   const define = (indexes: any, storage?: "memory") =>
     entity("x", { state: 0, indexes, storage, methods: { Push: (ctx) => ctx.list("l").push(1) } });
   for (const indexes of [
@@ -92,26 +95,37 @@ test("an invalid index is refused, and a failing one rolls rows back", async () 
     assert.throws(() => define(indexes), /x: .*indexes/);
   }
   assert.throws(() => define({ a: Number }, "memory"), /in-memory/);
-  const h = new Harness(define({ a: () => Promise.reject() }));
-  await assert.rejects(h.call("Push"), /index a: .* Promise/);
-  assert.deepEqual([h.exists, await h.list("l").length()], [false, 0]);
+  const failing = define({ a: () => Promise.reject() });
+  const mesh = await start(t, [failing]);
+  const rows = mesh.entity(failing, "k");
+  await assert.rejects(mesh.call("x.Push", "k"), /index a: .* Promise/);
+  assert.deepEqual(
+    [await rows.exists(), await rows.run((ctx) => ctx.list("l").length())],
+    [false, 0],
+  );
 });
 
-test("a mistake throws without an await", () => {
-  const map = new Harness(room).map("m");
-  assert.throws(() => map.set("a", undefined), /JsonError: ctx.map\("m"\): value/);
-  assert.throws(() => map.set("a", new Uint16Array(1)), /JsonError/);
-  assert.throws(() => map.set("a", new Uint8Array(2 ** 20 + 1)), /1 MiB/);
-  // @ts-expect-error: the option is called from
-  assert.throws(() => map.range({ start: "a" }), /no option start/);
+test("a mistake throws without an await", async (t) => {
+  const mesh = await start(t, [room]);
+  await mesh.entity(room, "k").run((ctx) => {
+    const map = ctx.map("m");
+    assert.throws(() => map.set("a", undefined), /JsonError: ctx.map\("m"\): value/);
+    assert.throws(() => map.set("a", new Uint16Array(1)), /JsonError/);
+    assert.throws(() => map.set("a", new Uint8Array(2 ** 20 + 1)), /1 MiB/);
+    // @ts-expect-error: the option is called from
+    assert.throws(() => map.range({ start: "a" }), /no option start/);
+  });
 });
 
-test("rows are copies, also of a part of a buffer", async () => {
-  const list = new Harness(room).list("l");
-  const bytes = Buffer.from([1, 2, 3]);
-  await Promise.all([list.push(bytes.subarray(1, 2)), list.push([]), bytes.fill(0)]);
-  (await list.get(1)).push("changed");
-  assert.deepEqual(await list.last(2), [Uint8Array.of(2), []]);
+test("rows are copies, also of a part of a buffer", async (t) => {
+  const mesh = await start(t, [room]);
+  await mesh.entity(room, "k").run(async (ctx) => {
+    const list = ctx.list("l");
+    const bytes = Buffer.from([1, 2, 3]);
+    await Promise.all([list.push(bytes.subarray(1, 2)), list.push([]), bytes.fill(0)]);
+    (await list.get(1)).push("changed");
+    assert.deepEqual(await list.last(2), [Uint8Array.of(2), []]);
+  });
 });
 
 test("a call finishes without the answers that it does not need", async (t) => {

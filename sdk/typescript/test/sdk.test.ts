@@ -3,23 +3,13 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { posix } from "node:path";
 import { test } from "node:test";
-import { Client, EntityError, entity, parse, stringify } from "meshnode";
-import { Harness } from "meshnode/testing";
+import { Client, entity, parse, stringify } from "meshnode";
+import { captureErrors, start } from "./mesh.js";
 
 const cart = entity("cart", {
   state: { items: [] as string[] },
-  schema: 2,
-  migrate: (items: string[]) => ({ items }),
   methods: {
-    Add(ctx, item: string) {
-      ctx.state.items.push(item);
-      ctx.publish(item);
-      ctx.send("stock.Reserve", item, 1);
-      ctx.setTimer("idle", "Clear", { after: 1500 });
-      if (!item) throw new EntityError(400, "no item");
-      return ctx.state.items.length;
-    },
-    Clear: (ctx) => ctx.delete(),
+    Add: (ctx, item: string) => ctx.state.items.push(item),
     async *List(ctx) {
       yield* ctx.state.items;
       return true;
@@ -35,17 +25,13 @@ test("an unknown storage is rejected", () => {
   );
 });
 
-test("the harness records effects, fires timers, and discards a failed call", async () => {
-  const h = new Harness(cart);
-  assert.equal(await h.call("Add", "tea"), 1);
-  await assert.rejects(h.call("Add", ""), { status: 400 });
-  assert.equal(await h.call("List"), true);
-  assert.deepEqual([h.state, h.events, h.chunks], [{ items: ["tea"] }, ["tea"], ["tea"]]);
-  assert.deepEqual(h.sent, [{ method: "stock.Reserve", key: "tea", request: 1 }]);
-  assert.equal(h.timers.get("idle")?.after, "1500ms");
-  await h.fire("idle");
-  assert.deepEqual([h.exists, h.timers.size], [false, 0]);
-  assert.equal(await new Harness(cart, { state: ["old"], schema: 1 }).call("Add", "tea"), 2);
+test("a generator streams its chunks, and then replies", async (t) => {
+  const mesh = await start(t, [cart]);
+  await mesh.entity(cart, "k").setState({ items: ["tea"] });
+  const stream = mesh.stream("cart.List", "k");
+  const chunks = [];
+  for await (const chunk of stream) chunks.push(chunk);
+  assert.deepEqual([chunks, stream.reply], [["tea"], true]);
 });
 
 test("JSON keeps large integers apart from large floats", () => {
@@ -84,13 +70,16 @@ test("a misspelled or renamed option is rejected", async () => {
   );
 });
 
-test("durations are checked as on a node", async () => {
+test("durations are checked as on a node", async (t) => {
+  const errors = captureErrors(t);
   const timed = entity("timed", {
     state: 0,
     methods: { Set: (ctx, after: string) => ctx.setTimer("t", "Set", { after }) },
   });
-  await new Harness(timed).call("Set", "7d");
-  await assert.rejects(new Harness(timed).call("Set", "1w"), /want milliseconds/);
+  const mesh = await start(t, [timed]);
+  await mesh.call("timed.Set", "k", "7d");
+  await assert.rejects(mesh.call("timed.Set", "k", "1w"), { status: 500 });
+  assert.match(errors(), /want milliseconds/);
 });
 
 test("the main entry imports nothing from Node.js", () => {

@@ -1,9 +1,9 @@
 // sdk/conformance has the cases that both SDKs share.
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { Client, EntityError, entity, type Outcome, type Participant } from "meshnode";
-import { Harness } from "meshnode/testing";
 import { z } from "zod";
+import { captureErrors, start } from "./mesh.js";
 import { call, connect } from "./node.js";
 
 // From docs/how-to/use-transactions.md.
@@ -25,28 +25,32 @@ const account = entity("account", {
   },
 });
 
-test("the harness moves money between accounts", async () => {
-  const alice = new Harness(account, { key: "alice", state: { balance: 10 } });
-  await Promise.all([1, 2].map((amount) => alice.call("Transfer", { to: "bob", amount })));
-  assert.equal(alice.entity(account, "bob").state.balance, 3);
-  await assert.rejects(alice.call("Transfer", { to: "bob", amount: 8 }), { status: 409 });
-  alice.entity(account, "carol", { state: { balance: 5 } });
-  assert.equal(await alice.call("Total", { of: ["alice", "bob", "carol"] }), 15);
+test("a transaction moves money between accounts", async (t) => {
+  const mesh = await start(t, [account]);
+  const transfer = (amount: number) =>
+    mesh.call("account.Transfer", "alice", { to: "bob", amount });
+  await mesh.entity(account, "alice").setState({ balance: 10 });
+  await Promise.all([1, 2].map(transfer));
+  assert.deepEqual(await mesh.entity(account, "bob").state(), { balance: 3 });
+  await assert.rejects(transfer(8), { status: 409 });
+  await mesh.entity(account, "carol").setState({ balance: 5 });
+  assert.equal(await mesh.call("account.Total", "alice", { of: ["alice", "bob", "carol"] }), 15);
 });
 
-test("a list in place of a key, or the reverse, is the caller's fault", async () => {
-  const h = new Harness(account);
-  await assert.rejects(h.call("Transfer", { to: ["b"] as any, amount: 0 }), {
+test("a list in place of a key, or the reverse, is the caller's fault", async (t) => {
+  const mesh = await start(t, [account]);
+  await assert.rejects(mesh.call("account.Transfer", "a", { to: ["b"] as any, amount: 0 }), {
     status: 400,
     message: /"to" must hold one key/,
   });
-  await assert.rejects(h.call("Total", { of: "b" as any }), {
+  await assert.rejects(mesh.call("account.Total", "a", { of: "b" as any }), {
     status: 400,
     message: /"of" must hold a list/,
   });
 });
 
-test("replyTo must be able to take the outcome, whose key can be a participant", async () => {
+test("replyTo must be able to take the outcome, whose key can be a participant", async (t) => {
+  captureErrors(t);
   const x = entity("x", {
     state: 0,
     requests: { Number: z.number() },
@@ -59,7 +63,7 @@ test("replyTo must be able to take the outcome, whose key can be a participant",
     },
     queries: { Get() {} },
   });
-  const h = new Harness(x, { key: "a" });
+  const mesh = await start(t, [x]);
   const refusals = {
     To: /field "to"/,
     Key: /no other entity/,
@@ -68,11 +72,11 @@ test("replyTo must be able to take the outcome, whose key can be a participant",
     "x.Key": /without a prefix/,
   };
   for (const [replyTo, error] of Object.entries(refusals)) {
-    await assert.rejects(h.call("Send", ["a", replyTo]), error);
+    await assert.rejects(mesh.call("x.Send", "a", ["a", replyTo]), error);
   }
-  await h.call("Send", ["b", "Key"]);
-  await h.deliver();
-  assert.equal(h.entity(x, "b").state, 3);
+  await mesh.call("x.Send", "a", ["b", "Key"]);
+  await mesh.settle();
+  assert.equal(await mesh.entity(x, "b").state(), 3);
 });
 
 const target = entity("target", {
@@ -81,54 +85,69 @@ const target = entity("target", {
     async Add(ctx, text: string) {
       await ctx.emit(text);
       ctx.publish(text);
-      ctx.setTimer(text, "Fill", { after: 1 });
+      ctx.setTimer(text, "Fill", { after: "1d" });
       ctx.state += text;
       if (text === "!") throw new EntityError(402, "refused");
     },
     Fill: (ctx) => {
-      ctx.state = "x".repeat(6 << 20);
+      ctx.state = "x".repeat(3 << 20);
     },
   },
 });
 
 /** Runs a transaction, and returns its status and its effects on the first participant. */
-async function transact(handler: (...to: Participant<typeof target>[]) => unknown) {
+async function transact(t: TestContext, handler: (...to: Participant<typeof target>[]) => unknown) {
   const x = entity("x", {
     state: 0,
     requests: { Run: z.object({ to: z.array(z.string()) }).transform(() => "no keys") },
     participants: { Run: { to: target } },
+    timeouts: { Run: "1m" },
     methods: { Run: async (_, __, { to }) => void (await handler(...to)) },
   });
-  const h = new Harness(x, { entities: [target] });
-  const status = await h.call("Run", { to: ["a", "b", "c"] }).then(
+  const mesh = await start(t, [x, target]);
+  const status = await mesh.call("x.Run", "a", { to: [..."abcdef"] }).then(
     () => 200,
-    (error) => error.status ?? error.name,
+    (error) => (/has returned before a task/.test(error.message) ? "abandoned" : error.status),
   );
-  const { state, events, emitted, timers } = h.entity(target, "a");
-  for (const effects of [events, emitted, [...timers.keys()]]) {
+  const first = mesh.entity(target, "a");
+  const state = await first.state();
+  const events = await first.events();
+  for (const effects of [
+    events.filter((e) => !e.transient).map((e) => e.data),
+    events.filter((e) => e.transient).map((e) => e.data),
+    (await first.timers()).map((timer) => timer.name),
+  ]) {
     assert.equal(effects.join(""), state);
   }
   return [status, state];
 }
 
-test("calls to participants run in order, and commit together", async () => {
+test("calls to participants run in order, and commit together", async (t) => {
+  captureErrors(t);
   assert.deepEqual(
-    await transact((a) => Promise.allSettled([a.Add("1"), a.Add("!"), a.Add("2")])),
+    await transact(t, (a) => Promise.allSettled([a.Add("1"), a.Add("!"), a.Add("2")])),
     [200, "12"],
   );
-  assert.deepEqual(await transact((a) => Promise.all([a.Add("1"), a.Add("!")])), [402, ""]);
-  assert.deepEqual(await transact((...all) => Promise.all(all.map((to) => to.Fill()))), [429, ""]);
+  assert.deepEqual(await transact(t, (a) => Promise.all([a.Add("1"), a.Add("!")])), [402, ""]);
+  assert.deepEqual(await transact(t, (...all) => Promise.all(all.map((to) => to.Fill()))), [
+    429,
+    "",
+  ]);
 });
 
-test("a task that outlives the handler fails the transaction", async () => {
-  assert.deepEqual(await transact((a) => void a.Add("1").then(() => {})), ["EffectError", ""]);
-  assert.deepEqual(await transact((a) => void setImmediate(() => a.Add("1"))), ["EffectError", ""]);
-  assert.deepEqual(await transact((a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [
+test("a task that outlives the handler fails the transaction", async (t) => {
+  captureErrors(t);
+  assert.deepEqual(await transact(t, (a) => void a.Add("1").then(() => {})), ["abandoned", ""]);
+  assert.deepEqual(await transact(t, (a) => void setImmediate(() => a.Add("1"))), [
+    "abandoned",
+    "",
+  ]);
+  assert.deepEqual(await transact(t, (a) => void Promise.allSettled([a.Add("1"), a.Add("!")])), [
     402,
     "",
   ]);
   let late!: Participant<typeof target>;
-  await transact((a) => (late = a));
+  await transact(t, (a) => (late = a));
   assert.throws(() => late.Add("1"), /EffectError: a call to target.Add is too late/);
 });
 
@@ -158,7 +177,8 @@ test("an abandoned task's early failure fails the transaction, even if the app l
   assert.deepEqual(await node.next(), { id: 1, error });
 });
 
-test("the harness delivers each message and reply once, and delayed ones last", async () => {
+test("each message and reply arrives once, and delayed ones last", async (t) => {
+  captureErrors(t);
   const sender = (storage?: "memory") =>
     entity("x", {
       state: [] as unknown[],
@@ -169,24 +189,23 @@ test("the harness delivers each message and reply once, and delayed ones last", 
           ctx.state.push(error?.status ?? request),
       },
     });
-  const h = new Harness(sender(), { entities: [target] });
-  for (const message of [{ text: "2", after: 1 }, { text: "!" }, { text: "1" }]) {
-    await h.call("Send", { ...message, replyTo: "Done" });
+  const durable = sender();
+  const mesh = await start(t, [durable, target]);
+  for (const message of [{ text: "2", after: "1h" }, { text: "!" }, { text: "1" }]) {
+    await mesh.call("x.Send", "a", { ...message, replyTo: "Done" });
+    await mesh.settle();
   }
-  await h.deliver();
-  await h.call("Send", { text: "!" });
-  await assert.rejects(h.deliver(), { status: 402 });
-  assert.deepEqual([h.state, h.entity(target, "a").state], [[402, "1", "2"], "12"]);
-  await assert.rejects(
-    new Harness(sender("memory")).call("Send", { replyTo: "Done" }),
-    /x is in memory/,
-  );
+  await mesh.advance("1h");
+  assert.deepEqual(await mesh.entity(durable, "a").state(), [402, "1", "2"]);
+  assert.equal(await mesh.entity(target, "a").state(), "12");
+  const inMemory = await start(t, [sender("memory"), target]);
+  await assert.rejects(inMemory.call("x.Send", "a", { replyTo: "Done" }), /x is in memory/);
 });
 
-test("invalid participants are rejected at the declaration", () => {
+test("invalid participants are rejected at the declaration", async (t) => {
   const declare = (participants: any, storage?: "memory") => () =>
     entity("x", { state: 0, storage, participants, methods: { A() {}, key() {} } });
-  assert.throws(() => new Harness(declare({ A: { to: "x" } })()), /would hide the method x.key/);
+  await assert.rejects(start(t, [declare({ A: { to: "x" } })()]), /would hide the method x.key/);
   assert.throws(declare({ B: { to: "x" } }), /participants.B: there is no such method/);
   assert.throws(declare({ A: ["to"] }), /want kinds by field/);
   assert.throws(declare({ A: { to: undefined } }), /participants.A.to: want the name of a kind/);

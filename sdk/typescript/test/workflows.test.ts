@@ -1,12 +1,13 @@
 import assert from "node:assert/strict";
+import { createHook } from "node:async_hooks";
 import { once } from "node:events";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Canceled, Client, entity, type WorkflowRun, workflow } from "meshnode";
-import { Harness } from "meshnode/testing";
 import { z } from "zod";
+import { captureErrors, start } from "./mesh.js";
 import { call, connect, type Peer } from "./node.js";
 
 const first = { seed: "s", events: [{ time: 1 }] };
@@ -17,8 +18,10 @@ async function ask(node: Peer, method: string, request: object) {
   return (await node.next()).done.reply;
 }
 
-function handleOf(fn: (run: WorkflowRun) => unknown, replay?: boolean) {
-  return new Harness(workflow("x", fn), { replay }).workflow("x", "k");
+async function resultOf(t: TestContext, fn: (run: WorkflowRun) => unknown) {
+  const handle = (await start(t, [workflow("x", fn)])).workflow("x", "k");
+  await handle.start();
+  return handle.result();
 }
 
 test("Advance waits for a function that has no operation yet", async (t) => {
@@ -78,10 +81,13 @@ test("an instance expires unless a call is running", async (t) => {
       Promise.all([run.step("hang", () => new Promise(() => {})), run.step("a", () => {})]),
     ),
   );
-  const timers = t.mock.method(globalThis, "setTimeout");
+  const timers: any[] = []; // the SDK ignores a mocked setTimeout
+  const hook = createHook({
+    init: (_, type, __, timer) => type === "Timeout" && timers.push(timer),
+  }).enable();
   await ask(node, "Advance", first);
-  const expire = timers.mock.calls.find((c) => c.arguments[1] === 60_000)!
-    .arguments[0] as () => void;
+  hook.disable();
+  const expire = timers.find((timer) => timer._idleTimeout === 60_000)._onTimeout;
   node.send(call(2, "Step", { call_id: "c1", request: { op: "step:hang:1" } }));
   await node.rest();
   expire();
@@ -113,18 +119,19 @@ test("result asks again after timeouts, and once after a transient failure", asy
   await assert.rejects(run.result(), Canceled);
 });
 
-test("the harness skips time, and connects runs with handlers", async () => {
+test("the harness skips time, and connects runs with handlers", async (t) => {
+  captureErrors(t);
   const wait = workflow(
     "wait",
     async (run, days) => {
-      const start = run.now();
+      const began = run.now();
       await run.sleep("s", `${days}d`);
       await run.call("ask", "desk.Approve", run.id);
       await run.call("self", "wait.Signal", run.id, { name: "b", value: null });
       return [
-        await run.signal("a", { timeout: 1 }),
+        await run.signal("a", { timeout: "1m" }),
         await run.signal("b"),
-        run.now() - start,
+        Math.floor((run.now() - began) / 3_600_000),
         await run.signal("a", { timeout: 1 }).then(String),
       ];
     },
@@ -137,38 +144,17 @@ test("the harness skips time, and connects runs with handlers", async () => {
       Approve: (ctx) => ctx.send("wait.Signal", ctx.key, { name: "a" }),
     },
   });
-  const harness = new Harness(desk, { key: "k", entities: [wait] });
-  await assert.rejects(harness.call("Open", "two"), /wait.Start: request/);
-  await harness.call("Open");
+  const harness = await start(t, [desk, wait]);
+  await assert.rejects(harness.call("desk.Open", "k", "two"), /wait.Start: request/);
+  await harness.call("desk.Open", "k");
   await harness.advance("47h");
   assert.equal((await harness.workflow(wait, "k").status()).detail, "sleep:s:1");
-  assert.deepEqual(await harness.workflow(wait, "k").result(), [
-    true,
-    null,
-    48 * 3_600_000,
-    "undefined",
-  ]);
+  assert.deepEqual(await harness.workflow(wait, "k").result(), [true, null, 48, "undefined"]);
 });
 
-test("the harness exposes a step that passes a value on through a variable", async () => {
-  const leaky = async (run: WorkflowRun) => {
-    let name = "old";
-    await run.step("a", () => {
-      name = "new";
-    });
-    await run.signal(name);
-  };
-  await assert.rejects(
-    handleOf(leaky).start(),
-    /not deterministic: it reached signal:new:1, but signal:old:1/,
-  );
-  const unchecked = handleOf(leaky, false);
-  await unchecked.start();
-  await assert.rejects(unchecked.result(), /is waiting: signal:new:1/);
-});
-
-test("the harness times out and cancels running steps", async () => {
-  const handle = handleOf(async (run) => {
+test("the harness times out and cancels running steps", async (t) => {
+  captureErrors(t);
+  const x = workflow("x", async (run): Promise<void> => {
     const status = await run
       .step("hang", ({ signal }) => once(signal, "abort"), { timeout: 1, attempts: 1 })
       .catch((error) => error.status);
@@ -176,42 +162,47 @@ test("the harness times out and cancels running steps", async () => {
       "stop",
       ({ signal, emit }): Promise<unknown> =>
         Promise.all([
-          emit(status),
-          handle.cancel(),
+          emit(status).then(() => handle.cancel()),
           once(signal, "abort").then(() => emit("late")),
         ]),
     );
   });
+  const mesh = await start(t, [x]);
+  const handle = mesh.workflow("x", "k");
   await handle.start();
   await assert.rejects(handle.result(), Canceled);
-  assert.deepEqual(handle.emitted, [504]);
+  assert.deepEqual(await mesh.entity(x, "k").events(), [{ data: 504, transient: true }]);
 });
 
-test("a step's emit rejects an audience", async () => {
-  const handle = handleOf((run) =>
+test("a step's emit rejects an audience", async (t) => {
+  captureErrors(t);
+  const x = workflow("x", (run) =>
     // @ts-expect-error: only JavaScript can pass one
     run.step("tell", ({ emit }) => emit("secret", { to: { user: "alice" } }), { attempts: 1 }),
   );
+  const mesh = await start(t, [x]);
+  const handle = mesh.workflow("x", "k");
   await handle.start();
   await assert.rejects(handle.result(), /takes no audience/);
-  assert.deepEqual(handle.emitted, []);
+  assert.deepEqual(await mesh.entity(x, "k").events(), []);
 });
 
-test("a mistake in an operation pauses the run", async () => {
+test("a mistake in an operation pauses the run", async (t) => {
+  captureErrors(t);
   await assert.rejects(
-    handleOf((run) => run.sleep("s", "soon")).start(),
+    resultOf(t, (run) => run.sleep("s", "soon")),
     /paused: sleep:s:1: duration soon/,
   );
   await assert.rejects(
-    handleOf((run) => run.step("s", () => 1, { retries: 1 } as object)).start(),
+    resultOf(t, (run) => run.step("s", () => 1, { retries: 1 } as object)),
     /no option retries/,
   );
   await assert.rejects(
-    handleOf((run) => run.call("c", "y.Set", "k", new Date())).start(),
+    resultOf(t, (run) => run.call("c", "y.Set", "k", new Date())),
     /call.request: JSON cannot hold/,
   );
   await assert.rejects(
-    handleOf((run) => Promise.all([run.signal("a"), run.signal("a")])).start(),
+    resultOf(t, (run) => Promise.all([run.signal("a"), run.signal("a")])),
     /already waits/,
   );
 });

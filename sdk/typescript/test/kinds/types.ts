@@ -114,7 +114,7 @@ export async function clients(client: Client<typeof cart | typeof stock>) {
   typeOf(await client.call("cart.Add", "k", { item: "tea" })).is<number>();
   typeOf(await client.call("cart.Line", "k", "0")).is<string | undefined>();
   typeOf(await client.call("cart.Plus", "k")).is<number>();
-  typeOf(await new Harness(cart).call("Line", "0")).is<string | undefined>();
+  typeOf(await (await Harness.start(cart)).call("cart.Line", "k", "0")).is<string | undefined>();
   // @ts-expect-error: the item is missing
   await client.call("cart.Add", "k", { qty: 1 });
   // @ts-expect-error: it is a query

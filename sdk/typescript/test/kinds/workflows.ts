@@ -30,7 +30,7 @@ export const checkout = workflow("checkout", async (run, order: { item: string }
 export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
   await serve([cart, checkout, child]);
   typeOf(await client.workflow(checkout, "k").result()).is<string>();
-  typeOf(await new Harness(child).workflow(child, "k").result()).is<number>();
+  typeOf(await (await Harness.start([child])).workflow(child, "k").result()).is<number>();
   await client.workflow("other", "k").start();
   await client
     .workflow(
