@@ -32,7 +32,7 @@ fi
 # Runs every test that no other step selects.
 run_process() {
   proctest process . -test.count="${PROC_COUNT:-$(size 1 10)}" \
-    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Failover|Foreign|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
+    -test.skip '^Test(Apps|Chaos|Chat|Coverage|Crash|Dev|Entity|Example|Failover|Foreign|Harness|Joining|Leader|Mistake|Mongo|UpgradeKeeps|Operate|Partition|Prometheus|Proxy|SDK|Sidecar|Sim|Store|Subscribers|WordList|Workflows)'
 }
 
 run_dev() { DEV_NODES=${DEV_NODES:-$(size 30 60)} proctest dev '^TestDev'; }
@@ -185,7 +185,8 @@ run_sdk() {
   require 'mypy flit python3-pip python3-pytest' "$python" -c 'import mypy, flit_core, pip, pytest'
   require_pydantic "$oldest"
   require curl has curl
-  export PYTHONDONTWRITEBYTECODE=1
+  build_programs
+  export MESHNODE_BINARY=$work/meshnode PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
   npm_config_ignore_scripts=true npm_install sdk/typescript "$work/typescript"
   (cd "$work/typescript" && npm pack --pack-destination "$dir" --loglevel warn) # also builds it
@@ -197,8 +198,16 @@ run_sdk() {
   test -f "$dir/site/meshnode/py.typed"
   ln -s "$work/typescript/node_modules/zod" "$dir/node_modules"
   cp -r sdk/conformance examples/counter internal/checks/proctest/testdata/{assistant,blobs,jobs} "$dir"
-  node "$dir/conformance/harness.mjs"
   PROCTEST_SDK=$dir PYTHONPATH=$dir/site proctest sdk '^TestSDK' -test.parallel 4
+}
+
+run_harness() {
+  local dir=$work/harness
+  require 'python3-pytest python3-pytest-xdist' /usr/bin/python3 -c 'import pytest, xdist'
+  npm_install internal/checks/proctest/testdata/shop "$dir"
+  npm_install sdk/typescript "$dir/node_modules/meshnode" # also builds it
+  cp docs/how-to/test.md "$dir"
+  PROCTEST_SHOP=$dir PYTHONPATH=$PWD/sdk/python PYTHONDONTWRITEBYTECODE=1 proctest harness '^TestHarness' -test.parallel 2
 }
 
 # install_app NAME: puts an app of the process tests beside both SDKs.

@@ -137,6 +137,7 @@ var serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT$|_PORT_\d+_`)
 // Suggestion.
 func UnknownEnv(cmd *cobra.Command, environ []string) (unknown []string) {
 	known := append(envNames(cmd.Root()), EnvPrefix+"APP_TOKEN", EnvPrefix+"APP_WORKER") // a node passes these variables to its app
+	known = append(known, EnvPrefix+"BINARY")                                            // the SDKs' harnesses read it
 	for _, pair := range environ {
 		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) && !serviceLink.MatchString(name) {
 			unknown = append(unknown, name+Suggestion(name, envNames(cmd)))

@@ -1,0 +1,4 @@
+rules:
+  - role: user
+    methods: [cart.Add]
+    keys: ["{sub}"]
