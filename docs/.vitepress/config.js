@@ -39,8 +39,8 @@ const sections = [
   [
     "Reference",
     "reference",
-    "configuration commands http connect sdks app-protocol app-connection proxy errors types " +
-      "scenarios metrics logs protocol msgpack-rpc glossary",
+    "configuration commands http connect sdks app-protocol app-connection harness-protocol " +
+      "proxy errors types scenarios metrics logs protocol msgpack-rpc glossary",
   ],
 ];
 
