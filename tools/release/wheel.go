@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,8 +26,7 @@ const pythonSDK = "sdk/python/"
 type pyproject struct {
 	Version, Description string
 	Classifiers          []string
-	RequiresPython       string                       `toml:"requires-python"`
-	EntryPoints          map[string]map[string]string `toml:"entry-points"`
+	RequiresPython       string `toml:"requires-python"`
 }
 
 func readPyproject() (pyproject, error) {
@@ -44,16 +42,6 @@ func (p pyproject) metadata(readme []byte) []byte {
 		text = fmt.Appendf(text, "Classifier: %s\n", c)
 	}
 	return fmt.Appendf(text, "Description-Content-Type: text/markdown\n\n%s", readme)
-}
-
-func (p pyproject) entryPoints() (text []byte) {
-	for _, group := range slices.Sorted(maps.Keys(p.EntryPoints)) {
-		text = fmt.Appendf(text, "[%s]\n", group)
-		for _, name := range slices.Sorted(maps.Keys(p.EntryPoints[group])) {
-			text = fmt.Appendf(text, "%s = %s\n", name, p.EntryPoints[group][name])
-		}
-	}
-	return text
 }
 
 // platformTags lists both C libraries for Linux, because the binary is static. Go 1.26 needs macOS 12.
@@ -88,8 +76,7 @@ func writeWheel(out string, p pyproject, b binary) error {
 		entry{name: name + ".data/scripts/meshnode" + b.suffix(), mode: 0o755, source: b.path},
 		entry{name: name + ".dist-info/LICENSE", mode: 0o644, source: "LICENSE"},
 		entry{name: name + ".dist-info/METADATA", mode: 0o644, data: p.metadata(readme)},
-		entry{name: name + ".dist-info/WHEEL", mode: 0o644, data: wheel},
-		entry{name: name + ".dist-info/entry_points.txt", mode: 0o644, data: p.entryPoints()})
+		entry{name: name + ".dist-info/WHEEL", mode: 0o644, data: wheel})
 	data, err := zipWithRecord(files, name+".dist-info/RECORD", b.committed)
 	if err != nil {
 		return err
