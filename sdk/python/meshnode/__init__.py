@@ -14,7 +14,12 @@ from ._entity.entity import Entity
 from ._entity.index import Match, Page
 from ._entity.participants import AsyncParticipant, Participant
 from ._entity.presence import PresenceEntry
-from ._workflow.workflow import Attempt, Run, Workflow, workflow
+from ._workflow.attempt import Attempt
+from ._workflow.branch import BranchOutcome
+from ._workflow.concurrency import BranchHandle, Winner
+from ._workflow.operation import TakenSignal
+from ._workflow.run import Run
+from ._workflow.workflow import Workflow, workflow
 
 __all__ = [
     "AsyncClient",
@@ -22,6 +27,8 @@ __all__ = [
     "AsyncStream",
     "AsyncWorkflowHandle",
     "Attempt",
+    "BranchHandle",
+    "BranchOutcome",
     "CallError",
     "CallOutcome",
     "Caller",
@@ -44,6 +51,8 @@ __all__ = [
     "PresenceEntry",
     "Run",
     "Stream",
+    "TakenSignal",
+    "Winner",
     "Workflow",
     "WorkflowHandle",
     "serve",

@@ -18,7 +18,7 @@ from ._harness.binary import project_of_test
 from ._harness.entity import AsyncEntityHandle, EntityHandle
 from ._harness.records import Event, Message, Timer, time_of
 from ._harness.stopwatch import wall_time
-from ._workflow.instance import current_attempt
+from ._workflow.attempt import current_attempt
 from ._workflow.workflow import Workflow
 
 __all__ = [

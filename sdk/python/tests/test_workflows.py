@@ -26,7 +26,7 @@ from meshnode import (
     WorkflowHandle,
     workflow,
 )
-from meshnode._workflow.instance import Instances
+from meshnode._workflow.instances import Instances
 from support import NodeTest
 
 
@@ -53,7 +53,7 @@ async def checkout(run: Run, order: Order) -> Order | None:
         approved: Order | None = await run.signal("approved", timeout="3d", returns=Order)
         return approved
     except Canceled:
-        await run.call("release", "stock.Take", "tea", -order.count)
+        await run.call("release", "stock.Take", "tea", -order.count, shield=True)
         raise
 
 
@@ -168,7 +168,7 @@ class WorkflowTest(NodeTest):
 
         self.assertEqual(self.begin(function).result(), [100, [1, 2, 3]])
 
-    def test_a_cancelled_loser_is_ignored(self) -> None:
+    def test_a_cancelled_loser_is_withdrawn(self) -> None:
         async def function(run: Run, left: int = 2) -> Any:
             _, (loser,) = await asyncio.wait(
                 [run.sleep("a", 1), asyncio.create_task(run.sleep("b", 2))],
@@ -205,7 +205,10 @@ class WorkflowTest(NodeTest):
             ("never awaited", lambda run: [run.step("s", int)]),
             ("declare its type", lambda run: run.step("s", lambda: Order(1))),
             ("cannot be encoded", lambda run: run.call("c", "a.B", "k", b"")),
-            ("already waits", lambda run: asyncio.gather(run.signal("s"), run.signal("s"))),
+            ("shield=True", lambda run: asyncio.shield(run.signal("s"))),
+            ("create_future", lambda run: asyncio.Future()),
+            ("want functions", lambda run: run.all([cast(Any, run.signal("s"))])),
+            ("key: want", lambda run: run.sleep("s", 1, key=cast(Any, object()))),
         ]
         for text, mistake in mistakes:
 
@@ -225,7 +228,7 @@ class WorkflowTest(NodeTest):
 
 
 class InstanceTest(unittest.IsolatedAsyncioTestCase):
-    @mock.patch("meshnode._workflow.instance._MAX_IDLE", 0)
+    @mock.patch("meshnode._workflow.instances._MAX_IDLE", 0)
     async def test_an_idle_instance_is_freed_without_running_its_handlers(self) -> None:
         async def inner(run: Run) -> None:
             try:
@@ -251,7 +254,8 @@ class InstanceTest(unittest.IsolatedAsyncioTestCase):
             {**call, "request": {"seed": "s", "events": [{"time": 0}]}}, None
         )
         self.assertEqual(
-            (json.loads(reply)["reply"]["commands"], len(runs)), ([{"op": "signal:s:1"}], 1)
+            (json.loads(reply)["reply"]["reactions"][0]["commands"], len(runs)),
+            ([{"type": "begin", "op": "signal:s:1"}], 1),
         )
         await asyncio.wait_for(dropped.wait(), 20)
         gc.collect()

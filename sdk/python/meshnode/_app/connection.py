@@ -17,8 +17,9 @@ from .._common.hints import export
 from .._common.json import LARGE, dumps, loads
 from .._entity.entity import Entity
 from .._entity.run import Run, Until
-from .._workflow.instance import Instances
-from .._workflow.workflow import Attempt, Workflow
+from .._workflow.attempt import Attempt
+from .._workflow.instances import Instances
+from .._workflow.workflow import Workflow
 from .scheduler import Lane, Scheduler, Task
 
 _MAX_LINE = 64 << 20
@@ -243,8 +244,10 @@ class _Call:
 
     def cancel(self) -> None:
         self._cancelled = True
-        if running := self._run or self._attempt:
-            running.cancelled = True
+        if self._run:
+            self._run.cancelled = True
+        if self._attempt:
+            self._attempt._abandon()
         self._task.cancel()
         self._connection.tasks.add(self._task)
         self._task.add_done_callback(self._connection.tasks.discard)

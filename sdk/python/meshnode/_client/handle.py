@@ -3,6 +3,7 @@
 import math
 import time
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from .._common.codec import convert
@@ -44,19 +45,27 @@ class AsyncWorkflowHandle(Generic[T]):
         text = encode_request(self._declared, input)
         return await self._call("Start", loads(text) if text else ABSENT)
 
-    async def signal(self, name: str, value: Any = True) -> dict[str, Any]:
-        """Send a signal, which is kept until the function waits for it."""
-        return await self._call("Signal", {"name": name, "value": value})
+    async def signal(self, name: str, value: Any = True, *, start: Any = ABSENT) -> dict[str, Any]:
+        """Send a signal, which is kept until the function waits for it.
+
+        With start, first start the run if there is none, in the same commit. start is its input, or
+        None if it takes none.
+        """
+        request = {"name": name, "value": value}
+        if start is not ABSENT:
+            text = None if start is None else encode_request(self._declared, start)
+            request["start"] = {"input": loads(text)} if text else {}
+        return await self._call("Signal", request)
 
     async def cancel(self, *, force: bool = False) -> dict[str, Any]:
-        """Make the pending operations raise Canceled.
+        """Make all operations without a shield raise Canceled.
 
         force ends the run without letting it compensate.
         """
         return await self._call("Cancel", {"force": force})
 
     async def status(self) -> dict[str, Any]:
-        """Return the run's "status", such as "waiting", and any "detail"."""
+        """Return the run's "status", such as "waiting", and any "detail" and "progress"."""
         return await self._call("Status")
 
     async def result(self, *, timeout: float = math.inf) -> T:
@@ -71,7 +80,7 @@ class AsyncWorkflowHandle(Generic[T]):
             try:
                 wait = min(deadline - time.monotonic(), _RESULT_TIMEOUT)
                 reply = await self._client.call(f"{self._kind}.Result", self.id, timeout=wait)
-                if self._declared:
+                if self._declared and not isinstance(reply, bytes):
                     reply = convert(self._declared.reply.load, reply, "result")
                 return cast(T, reply)
             except CallError as error:
@@ -83,6 +92,12 @@ class AsyncWorkflowHandle(Generic[T]):
                     raise
                 failed = lost
 
-    def events(self, *, after: str | None = None) -> AsyncGenerator["Notice", None]:
-        """Yield the run's events. See AsyncClient.subscribe."""
-        return self._client.subscribe(self._kind, self.id, after=after)
+    async def events(self, *, after: str | None = None) -> AsyncGenerator["Notice", None]:
+        """Yield what the steps emit, like AsyncClient.subscribe. It ends with the run."""
+        async with aclosing(self._client.subscribe(self._kind, self.id, after=after)) as notices:
+            async for notice in notices:
+                # A run publishes one event when it ends, and one when a retry resumes it.
+                if not notice.transient and notice.seq % 2 == 1:
+                    return
+                if notice.transient or notice.type != "event":
+                    yield notice

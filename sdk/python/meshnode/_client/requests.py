@@ -1,4 +1,5 @@
 import asyncio
+import base64
 import itertools
 import math
 import secrets
@@ -12,11 +13,11 @@ from .._common.errors import CallError
 from .._common.hints import export
 from .._common.json import ABSENT
 from .._entity.run import await_committed
-from .._workflow.instance import current_attempt
+from .._workflow.attempt import current_attempt
 from .._workflow.loop import Loop
 from .nodes import Nodes
 from .retry import Retries, RetryBudget, is_transient
-from .transport import Endpoint, parse_json, percent_encode, problem_error
+from .transport import BinaryReply, Endpoint, parse_json, percent_encode, problem_error
 
 NDJSON = "application/x-ndjson"
 CLIENT_IN_WORKFLOW = "the function uses a client; use run.call, or do that in a step"
@@ -157,6 +158,8 @@ async def _attempt(
                 if not line:
                     continue
                 last = parse_json(line) if streams else {"reply": parse_json(line)}
+                if isinstance(line, BinaryReply):
+                    last = {"reply": base64.b64decode(parse_json(line))}
                 if "chunk" in last:
                     yield last
     except CallError:

@@ -13,8 +13,9 @@ from .._common.json import ABSENT
 from .._entity.context import running_loop
 from .._entity.index import IndexValue, Page
 from .._entity.run import scope
-from .._workflow.instance import current_attempt
-from .._workflow.loop import Dropped, Loop
+from .._workflow.attempt import current_attempt
+from .._workflow.loop import Loop
+from .._workflow.outcome import Dropped
 from .._workflow.workflow import Workflow
 from .client import AsyncClient, AsyncStream
 from .handle import AsyncWorkflowHandle
@@ -104,8 +105,8 @@ class WorkflowHandle(Generic[T]):
     def start(self, input: Any = ABSENT) -> dict[str, Any]:
         return _wait(self._handle.start(input))
 
-    def signal(self, name: str, value: Any = True) -> dict[str, Any]:
-        return _wait(self._handle.signal(name, value))
+    def signal(self, name: str, value: Any = True, *, start: Any = ABSENT) -> dict[str, Any]:
+        return _wait(self._handle.signal(name, value, start=start))
 
     def cancel(self, *, force: bool = False) -> dict[str, Any]:
         return _wait(self._handle.cancel(force=force))

@@ -25,6 +25,10 @@ _MAX_IDLE_TIME = 10.0  # below the node's idle timeout, so that a call does not 
 _STREAM_TYPES = ("application/x-ndjson", "text/event-stream")
 
 
+class BinaryReply(bytes):
+    """A body whose JSON is the base64 of binary data."""
+
+
 def problem_error(problem: Any, outcome: CallOutcome) -> CallError:
     """Convert a problem. outcome applies if the problem states none."""
     return CallError(
@@ -199,6 +203,8 @@ class Endpoint:
                             raise ValueError("a line of the response is too long")
                         for line in lines:
                             yield line
+                elif fields.get("mesh-reply") == "bytes":
+                    yield BinaryReply(await limited(read_body(parts)))
                 else:
                     yield await limited(read_body(parts))
             reusable = (

@@ -15,6 +15,11 @@ class EntityError(Exception):
     The call then changes nothing. A participant's failed call raises it too.
     """
 
+    step_id: str | None = None
+    """In a workflow, the id of the step that has raised it."""
+    outcome: Literal["unknown"] | None = None
+    """Set if an attempt of that step was lost or timed out, so that it may still take effect."""
+
     def __init__(self, status: int, message: str, data: Any = None) -> None:
         if not 400 <= status <= 599:
             raise ValueError(f"status {status}: want 400 to 599")
@@ -24,10 +29,16 @@ class EntityError(Exception):
 
 
 class Canceled(Exception):
-    """A workflow's run was canceled.
+    """A workflow's run, or one of its branches, was canceled.
 
-    Its function may catch this to compensate. It is unrelated to asyncio.CancelledError.
+    Its function may catch this to compensate, with shield=True. If the function itself has canceled
+    the branch, the error is an asyncio.CancelledError too.
     """
+
+    step_id: str | None = None
+    """In a workflow, the id of the step that has raised it."""
+    outcome: Literal["unknown"] | None = None
+    """Set if an attempt of that step was lost or timed out, so that it may still take effect."""
 
 
 class JsonError(TypeError):

@@ -23,7 +23,12 @@ _STREAMS = (
 class Method:
     """The handler of a method or a query, and the types that its signature declares."""
 
-    def __init__(self, handler: abc.Callable[..., Any], options: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        handler: abc.Callable[..., Any],
+        options: dict[str, Any],
+        reply_hint: abc.Callable[[Any], Any] = lambda declared: declared,
+    ) -> None:
         self.handler = handler
         self.is_query = "query" in options
         self.is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
@@ -65,7 +70,7 @@ class Method:
         )
         chunk, reply = _results(_resolve(signature.return_annotation, handler))
         self._chunk = codec_of(chunk, "reply")
-        self.reply = codec_of(reply, "reply")
+        self.reply = codec_of(reply_hint(reply), "reply")
         self._has_reply = self.reply.plain is not type(None)
         schemas = {"request_schema": self._request.schema, "reply_schema": self.reply.schema}
         self.manifest = {**options, **{name: schema for name, schema in schemas.items() if schema}}

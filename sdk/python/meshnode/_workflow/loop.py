@@ -8,61 +8,30 @@ import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .._entity.context import running_loop
-
-T = TypeVar("T")
+from .branch import Branch, current_branch
+from .futures import Future, Gathering, NativeGathering
+from .guards import EarlyWait
+from .operation import Operation
+from .outcome import Dropped
 
 _MAX_CALLBACKS = 250_000  # after one event
 _MAX_UNWINDS = 100  # of a coroutine that catches everything
 
 
-class Dropped(BaseException):
-    """Unwinds the coroutines of a dropped instance.
-
-    Python cannot free them without running their finally blocks.
-    """
-
-
-class _Numbered:
-    """Hashes by order of creation instead of by address, so that the sets of asyncio.wait have the
-    same order in each execution.
-    """
-
-    def __init__(self, *args: Any, loop: "Loop", **options: Any) -> None:
-        self._number = next(loop.numbers)
-        super().__init__(*args, **{**options, "loop": loop})
-
-    def __hash__(self) -> int:
-        return self._number
-
-
-class _Task(_Numbered, asyncio.Task[Any]):
-    pass
-
-
-class Future(_Numbered, asyncio.Future[T]):
-    awaited = False
-
-    def add_done_callback(self, *args: Any, **options: Any) -> None:
-        self.awaited = True
-        super().add_done_callback(*args, **options)
-
-
 if TYPE_CHECKING:
-
-    class Operation(Future[T], Coroutine[Any, Any, T]):
-        """A future that create_task accepts too."""
-
     _Base = Any  # the stubs would require all methods of a loop
 else:
-    Operation = Future
     _Base = asyncio.AbstractEventLoop
 
 
 class Loop(_Base):  # type: ignore[misc]
     """Has neither a clock nor I/O, so its tasks only wait once its queue is empty.
+
+    asyncio has no hooks for gather and wait, and replacing them would affect the whole process. So
+    the loop recognizes them as the callers of its methods.
 
     Invariant: no callback runs after end is set.
     """
@@ -72,7 +41,36 @@ class Loop(_Base):  # type: ignore[misc]
         # The seed keeps the hashes apart, because asyncio keeps the tasks of all loops in one set.
         self.numbers = itertools.count(zlib.crc32(seed.encode()) << 16)
         self._ready: deque[asyncio.Handle] = deque()
-        self._tasks: dict[_Task, Any] = {}  # the unfinished ones, with their coroutines
+        self._branches: dict[Branch, asyncio.Handle] = {}  # the open ones, with their first steps
+        self._coroutines: dict[Branch, Coroutine[Any, Any, Any]] = {}  # passed to create_task
+        self.to_interrupt: dict[Branch, None] = {}  # see Branch.interrupt
+
+    def add(self, branch: Branch) -> None:
+        """Register a task directly after its creation, which has queued its first step."""
+        self._branches[branch] = self._ready[-1]
+
+    def remove(self, branch: Branch) -> None:
+        self._branches.pop(branch, None)
+        self._coroutines.pop(branch, None)
+        self.to_interrupt.pop(branch, None)
+
+    def start_now(self, branch: Branch) -> None:
+        """Run a new branch until it waits, so that operations begin in the order of the code."""
+        if self.end is not None:
+            return
+        first_step = self._branches[branch]
+        if caller := current_branch():
+            asyncio._leave_task(self, caller)
+        try:
+            first_step._run()
+        finally:
+            first_step.cancel()
+            if caller:
+                asyncio._enter_task(self, caller)
+
+    def refuse(self, mistake: str | None) -> None:
+        if mistake:
+            self.invalid(mistake)
 
     def invalid(self, detail: str) -> Any:
         """Pause the run, and return a future that never completes.
@@ -100,6 +98,9 @@ class Loop(_Base):  # type: ignore[misc]
         with self._running():
             first(*args)
             for _ in range(_MAX_CALLBACKS):
+                if not self._ready:
+                    for branch in list(self.to_interrupt):
+                        branch.interrupt()
                 if not self._ready or self.end is not None:
                     return
                 if not (handle := self._ready.popleft()).cancelled():
@@ -110,11 +111,14 @@ class Loop(_Base):  # type: ignore[misc]
     def close(self) -> None:
         self.invalid("the instance was dropped")
         with self._running():
-            while self._tasks:
-                coroutine = self._tasks.popitem()[1]
+            while self._branches:
+                coroutine = self._branches.popitem()[0].coroutine
                 with suppress(BaseException):
                     for _ in range(_MAX_UNWINDS):
                         coroutine.throw(Dropped())
+            for unstarted in self._coroutines.values():  # avoids the warning "never awaited"
+                with suppress(BaseException):
+                    unstarted.close()
         self._ready.clear()
 
     def call_soon(
@@ -132,12 +136,23 @@ class Loop(_Base):  # type: ignore[misc]
         return handle
 
     def create_future(self) -> Any:
-        return Future(loop=self)
+        future: Future[Any] = Future(loop=self)
+        caller = sys._getframe(1)
+        if caller.f_code is asyncio.shield.__code__:
+            self.invalid("asyncio.shield does not protect operations; pass shield=True instead")
+        elif caller.f_globals is vars(asyncio.tasks) and caller.f_code.co_name == "_wait":
+            future.awaits = caller.f_locals["fs"]
+            if caller.f_locals["return_when"] != asyncio.ALL_COMPLETED and self.end is None:
+                self._watch(EarlyWait(future))
+        return future
 
-    def create_task(self, awaitable: Awaitable[Any], **options: Any) -> _Task:
-        async def wait() -> Any:
-            return await awaitable
+    def _watch(self, wait: EarlyWait) -> None:
+        if branch := current_branch():
+            if branch.early_wait:
+                self.refuse(branch.early_wait.check_next(wait))
+            branch.early_wait = wait
 
+    def create_task(self, awaitable: Awaitable[Any], **options: Any) -> Branch:
         frame: Any = sys._getframe(1)
         # These start coroutines in the order of their addresses, which would mix up results.
         while frame.f_globals is vars(asyncio.tasks):
@@ -147,10 +162,17 @@ class Loop(_Base):  # type: ignore[misc]
                     "pass each to asyncio.create_task first"
                 )
             frame = frame.f_back
-        coroutine = wait() if asyncio.isfuture(awaitable) else awaitable
-        task = _Task(coroutine, loop=self, **options)
-        self._tasks[task] = coroutine
-        task.add_done_callback(self._tasks.pop)
+        parent = current_branch() or next(iter(self._branches), None)
+        if not parent:
+            raise Dropped
+        options.pop("eager_start", None)
+        task = Branch(
+            parent.instance, parent, parent.next_name("task"), lambda: awaitable, **options
+        )
+        if isinstance(awaitable, Operation):
+            task.adopt(awaitable)
+        elif isinstance(awaitable, Coroutine):
+            self._coroutines[task] = awaitable
         return task
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
@@ -158,6 +180,16 @@ class Loop(_Base):  # type: ignore[misc]
             self.invalid(f"a callback has raised {context['exception']!r}")
 
     def get_debug(self) -> bool:
+        """Each new future calls this, even one that does not come from create_future."""
+        caller = sys._getframe(1)
+        module = caller.f_globals.get("__name__", "")
+        if caller.f_code is NativeGathering.__init__.__code__:
+            Gathering.adopt(caller.f_locals["self"], caller.f_locals["children"], self)
+        elif not module.startswith(("asyncio.", Future.__module__)):
+            self.invalid(
+                "asyncio.Future() and asyncio.Task() would not replay in the same order; "
+                "use asyncio.Event, the loop's create_future, or asyncio.create_task"
+            )
         return False
 
     def is_running(self) -> bool:

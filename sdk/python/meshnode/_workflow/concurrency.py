@@ -1,0 +1,159 @@
+"""Implements run.branch, run.race and run.all."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Generic, TypeVar, cast
+
+from .branch import Branch, BranchOutcome, current_branch
+from .futures import Future, join, waiter_for
+from .outcome import BranchCanceled
+
+T = TypeVar("T")
+
+Function = Callable[[], Any]
+
+
+class BranchHandle(Generic[T]):
+    """The result of run.branch."""
+
+    def __init__(self, branch: Branch) -> None:
+        self._branch = branch
+
+    async def result(self) -> T:
+        """Wait for its end, and return its value or raise its error."""
+        branch = self._branch
+        branch.instance.check_caller()
+        waiter = current_branch() or branch.instance.root
+        try:
+            if not branch.done():
+                # A branch cannot end before its own children anyway.
+                if waiter.is_canceled and not waiter.contains(branch):
+                    raise asyncio.CancelledError
+                await waiter_for(branch)
+        except asyncio.CancelledError:
+            if waiter.is_canceled:
+                raise BranchCanceled("the branch was canceled") from None
+            raise
+        branch.mark_read()
+        return cast(T, branch.outcome.unwrap())
+
+    def cancel(self) -> Coroutine[Any, Any, None]:
+        """Cancel it, and wait for its end. Raise its error, unless that is Canceled.
+
+        The branch may have completed nevertheless, which result tells.
+        """
+        self._branch.instance.check_caller()
+        self._branch.cancel_branch()
+        return self._join()
+
+    async def _join(self) -> None:
+        await join([self._branch])
+        self._branch.observed = True
+        if self._branch.outcome.status == "failed":
+            self._branch.outcome.unwrap()
+
+
+@dataclass(frozen=True)
+class Winner:
+    """The result of run.race.
+
+    A loser is usually "canceled". It has "completed" if a step or a call that was under way has
+    still let it finish.
+    """
+
+    name: str
+    value: Any
+    losers: dict[str, BranchOutcome]
+
+
+async def race(parent: Branch, functions: Mapping[str, Function]) -> Winner:
+    def on_settled(branch: Branch) -> None:
+        settled.append(branch)
+        _cancel_others(names, settled[0])
+
+    prefix = parent.next_name("race")
+    settled: list[Branch] = []
+    names = {
+        Branch(parent.instance, parent, f"{prefix}/{name}", function): name
+        for name, function in functions.items()
+    }
+    for branch in names:
+        branch.observed = True
+        branch.signals = []
+        branch.on_settled = on_settled
+        parent.instance.loop.start_now(branch)
+    await join(names)
+
+    first = settled[0]
+    value = first.outcome.unwrap()
+    for branch in names:
+        branch.mark_read()
+    losers = {
+        name: replace(branch.outcome, signals=branch.signals or [])
+        for branch, name in names.items()
+        if branch is not first
+    }
+    return Winner(names[first], value, losers)
+
+
+class All:
+    """One run.all. Invariant: it opens no branch after a failure."""
+
+    def __init__(self, parent: Branch, functions: Sequence[Function]) -> None:
+        self._parent = parent
+        self._functions = functions
+        self._prefix = parent.next_name("all")
+        self._branches: list[Branch] = []
+        self._open: dict[Branch, None] = {}
+        self._failure: BranchOutcome | None = None
+        self._ended: Future[None] = Future(loop=parent.instance.loop)
+        self._ended.awaits = self._branches
+
+    async def run(self, concurrency: int) -> list[Any]:
+        for _ in self._functions[:concurrency]:
+            self._open_next()
+        try:
+            if self._open:
+                await self._ended
+        except asyncio.CancelledError as error:  # of a TaskGroup around it
+            self._failure = self._failure or BranchOutcome("canceled", error=error)
+            _cancel_others(self._open, None)
+            await join(self._branches)
+        if self._failure:
+            self._failure.unwrap()
+        return [branch.result() for branch in self._branches]
+
+    def _open_next(self) -> None:
+        index = len(self._branches)
+        if self._failure or index == len(self._functions):
+            return
+        instance = self._parent.instance
+        branch = Branch(instance, self._parent, f"{self._prefix}/{index}", self._functions[index])
+        branch.observed = True
+        branch.on_settled = self._check
+        branch.add_done_callback(self._on_end)
+        self._branches.append(branch)
+        self._open[branch] = None
+        instance.loop.start_now(branch)
+
+    def _on_end(self, branch: Branch) -> None:
+        del self._open[branch]
+        self._check(branch)  # one of its own branches may have failed it
+        self._open_next()
+        if not self._open:
+            self._ended.wake(branch)
+
+    def _check(self, branch: Branch) -> None:
+        """Keep the first failure, but let a real error replace a cancellation."""
+        status = branch.outcome.status
+        if status == "completed" or (self._failure and self._failure.status in ("failed", status)):
+            return
+        self._failure = branch.outcome
+        _cancel_others(self._open, branch)
+
+
+def _cancel_others(branches: Iterable[Branch], spared: Branch | None) -> None:
+    for branch in branches:
+        if branch is not spared:
+            branch.cancel_branch()

@@ -1,0 +1,122 @@
+"""A step, a call or a wait."""
+
+import base64
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .._common.codec import Codec, convert
+from .._common.errors import Canceled, EntityError
+from .attempt import Attempt, StopReason
+from .futures import Work
+from .outcome import BranchCanceled, Json, error_of
+
+if TYPE_CHECKING:
+    from .branch import Branch
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class TakenSignal:
+    """A signal that has left the inbox."""
+
+    name: str
+    value: Any
+
+
+class Operation(Work[T]):
+    """Invariant: it is done only once it has had its event, even after cancel."""
+
+    function: Callable[..., Any] | None = None
+    """Of a step."""
+    attempt: Attempt | None = None
+    """The latest one."""
+    interruption: StopReason | None = None
+    """Why its attempts should stop."""
+    needs_await = False
+    """Whether the end of its branch would cancel work that the code has asked for."""
+    withdrawn = False
+    signal: Json | None = None
+    """The signal that it has taken, as a member of unread."""
+    value: Any = None
+
+    def __init__(self, branch: "Branch", op: str, name: str, shield: bool, codec: Codec) -> None:
+        super().__init__(loop=branch.instance.loop)
+        self.branch = branch
+        self.op = op
+        self.type = op.partition(":")[0]
+        self.name = name
+        self.shield = shield
+        self.codec = codec
+
+    @property
+    def is_wait(self) -> bool:
+        return self.type in ("sleep", "signal")
+
+    @property
+    def is_forgotten(self) -> bool:
+        return self.needs_await and not self.awaited and not self.withdrawn
+
+    def belongs_to(self, branch: "Branch") -> bool:
+        return branch.contains(self.branch)
+
+    def cancel(self, msg: Any = None) -> bool:
+        """Withdraw it. A step or a call that is under way may still succeed."""
+        if self.done():
+            return False
+        if not self.withdrawn:
+            self.withdrawn = True
+            self.branch.instance.cancel(self.branch, [self.op])
+        return True
+
+    def abort(self) -> None:
+        if not self.shield:
+            self.cancel()
+
+    def end(self, event: Json) -> None:
+        del self.branch.operations[self]
+        if "error" not in event:
+            self._succeed(event)
+        elif self.withdrawn and self.is_wait:
+            super().cancel()
+        else:  # a cancelled future could not carry a step's id and outcome
+            by_function = self.withdrawn or self.branch.is_canceled
+            self.set_exception(
+                error_of(event["error"], BranchCanceled if by_function else Canceled)
+            )
+
+    def _succeed(self, event: Json) -> None:
+        instance = self.branch.instance
+        if self.type == "signal" and "value" in event:
+            self.signal = {"op": self.op, "value": event["value"]}
+            instance.signals[self] = self
+        try:
+            self.value = self._value_in(event)
+        except Exception as error:
+            detail = f"of {self.op} does not fit its type: {error}"
+            if self.signal:  # its sender's fault
+                self.set_exception(EntityError(400, f"the value {detail}"))
+            else:
+                instance.loop.invalid(f"the recorded result {detail}")
+            return
+        if self.signal:
+            self.branch.note_signal(TakenSignal(self.name, self.value))
+        self.set_result(self.value)
+
+    def _value_in(self, event: Json) -> Any:
+        if event.get("bytes"):
+            return base64.b64decode(event["value"])
+        if self.is_wait and "value" not in event:
+            return None
+        value = convert(self.codec.load, event.get("value"), "value")
+        self.branch.instance.note_seen(self.codec, value)
+        return value
+
+
+if TYPE_CHECKING:
+
+    class Pending(Operation[T], Coroutine[Any, Any, T]):
+        """Tells a type checker that create_task accepts an operation."""
+else:
+    Pending = Operation

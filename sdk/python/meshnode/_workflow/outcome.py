@@ -1,0 +1,92 @@
+"""Converts between the values and errors of a function or a step, and the node's JSON."""
+
+import asyncio
+import base64
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, cast
+
+from .._common.errors import Canceled, EntityError
+from .._common.hints import export
+from .._common.json import loads
+
+Json = dict[str, Any]
+
+_MAX_STACK = 4096  # bytes
+
+
+class Dropped(BaseException):
+    """Unwinds the coroutines of a dropped instance.
+
+    Python cannot free them without running their finally blocks.
+    """
+
+
+class BranchCanceled(Canceled, asyncio.CancelledError):
+    """The function has canceled the branch, which is also a task, so both handlers apply."""
+
+
+@dataclass(frozen=True)
+class Continuation:
+    """The result of run.continue_as_new."""
+
+    input: Any
+
+
+def without_bytes(hint: Any) -> Any:
+    """Return the hint for a result's codec. Bytes need none."""
+    return Any if hint in (bytes, bytes | None) else hint
+
+
+def error_of(failure: Json, canceled: type[Canceled]) -> Exception:
+    error: Canceled | EntityError
+    if failure.get("canceled"):
+        error = canceled(failure["detail"])
+    else:
+        error = EntityError(failure["status"], failure["detail"], failure.get("data"))
+    error.step_id = failure.get("step_id")
+    error.outcome = "unknown" if failure.get("unknown") else None
+    return error
+
+
+def cause_of(error: BaseException) -> BaseException:
+    """Return the error, or for a TaskGroup's, its first real failure if it has one."""
+    if not type(error).__name__.endswith("ExceptionGroup"):
+        return error
+    return min(map(cause_of, cast(Any, error).exceptions), key=is_cancellation)
+
+
+def is_cancellation(error: BaseException) -> bool:
+    return isinstance(cause_of(error), (Canceled, asyncio.CancelledError))
+
+
+def success(value: Any, encode: Callable[[Any], bytes | None]) -> Json:
+    """Return the outcome of a function that has returned."""
+    if isinstance(value, bytes):
+        return {"value": base64.b64encode(value).decode(), "bytes": True}
+    try:
+        return {"value": loads(text)} if (text := encode(value)) else {}
+    except Exception as error:
+        return {"invalid": f"the result cannot be encoded: {error}"}
+
+
+def failure(error: BaseException) -> Json:
+    """Return the outcome of a function that has raised."""
+    error = cause_of(error)
+    detail = str(error).encode(errors="replace").decode()
+    if isinstance(error, Canceled):
+        return {"error": {"status": 499, "detail": detail, "canceled": True}}
+    # A traceback ends with the frame that has raised.
+    trace = "".join(traceback.format_exception(error)).encode(errors="replace")
+    stack = trace[-_MAX_STACK:].decode(errors="ignore")
+    if not isinstance(error, EntityError):
+        detail = f"{type(error).__name__}: {detail}"
+        return {"error": {"status": 500, "detail": detail, "stack": stack}}
+    members = {"status": error.status, "detail": detail, "stack": stack}
+    try:
+        if error.data is not None:
+            members["data"] = loads(export(error.data, "data"))
+        return {"error": members}
+    except Exception as invalid:
+        return {"invalid": f"the error cannot be encoded: {invalid}"}
