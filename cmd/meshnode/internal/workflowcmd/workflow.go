@@ -91,7 +91,13 @@ func (r *run) describe(s *wf.Status) string {
 		}
 	}
 	if s.Signals > 0 {
-		text += ", with " + render.Plural(s.Signals, "unread signal", "unread signals")
+		text += ", with " + render.Plural(s.Signals, "kept signal", "kept signals")
+	}
+	if s.Unread > 0 {
+		text += ", with " + render.Plural(s.Unread, "unread signal", "unread signals")
+	}
+	if s.InboxClosed && !s.Ended() {
+		text += ", inbox closed"
 	}
 	if s.Detail != "" {
 		text += " (" + render.OneLine(s.Detail) + ")"
@@ -103,7 +109,18 @@ func (r *run) printStatus(s *wf.Status, err error) error {
 	if err != nil {
 		return err
 	}
-	return r.app.Print(s, r.describe(s))
+	return r.app.Print(printable(s), r.describe(s))
+}
+
+// printable returns the JSON form of a reply. Package json would print each wf.Value in it as base64.
+func printable(reply any) any {
+	encoded, _ := rpc.Encode(nil, reply) // it was just decoded
+	return jsonpack.Printable(encoded)
+}
+
+// showHint points to the run's timeline.
+func (r *run) showHint() string {
+	return fmt.Sprintf("see 'meshnode workflow show %s %s'", r.workflow, render.ShellQuote(r.id))
 }
 
 // optionalValue encodes the JSON of the only argument, if there is one.
@@ -145,7 +162,7 @@ func newStart(a *cli.App) *cobra.Command {
 		}
 		body, err := r.AwaitResult(ctx, r.client, r.id)
 		if err != nil {
-			return fmt.Errorf("%w; see 'meshnode workflow show %s %s'", err, r.workflow, render.ShellQuote(r.id))
+			return fmt.Errorf("%w; %s", err, r.showHint())
 		}
 		result := jsonpack.Printable(body)
 		return a.Print(map[string]any{"result": result}, jsonText(result))
@@ -154,19 +171,28 @@ func newStart(a *cli.App) *cobra.Command {
 }
 
 func newSignal(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "signal WORKFLOW ID NAME [VALUE]",
-		Short:   "Send a signal to a run",
-		Args:    cli.ArgCount(3, 4, "want a workflow, the id of a run, the signal's name, and optionally its value as JSON"),
-		Example: "  meshnode workflow signal checkout order-7 approved",
-		RunE: withRun(a, func(ctx context.Context, r *run, args []string) error {
-			value, err := optionalValue(a, args[1:])
-			if err != nil {
+	cmd := &cobra.Command{
+		Use:   "signal WORKFLOW ID NAME [VALUE]",
+		Short: "Send a signal to a run",
+		Args:  cli.ArgCount(3, 4, "want a workflow, the id of a run, the signal's name, and optionally its value as JSON"),
+		Example: `  meshnode workflow signal checkout order-7 approved
+  meshnode workflow signal digest alice note '"hello"' --start '{"to":"alice"}'`,
+	}
+	input := cmd.Flags().String("start", "", "if there is no such run, start it with this `input` in the same commit")
+	cmd.RunE = withRun(a, func(ctx context.Context, r *run, args []string) (err error) {
+		signal := &wf.Signal{Name: args[0]}
+		if signal.Value, err = optionalValue(a, args[1:]); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("start") {
+			signal.Start = new(wf.SignalStart)
+			if signal.Start.Input, err = optionalValue(a, []string{*input}); err != nil {
 				return err
 			}
-			return r.printStatus(r.Signal.Call(ctx, r.client, &wf.Signal{Name: args[0], Value: value}, rpc.Key(r.id)))
-		}),
-	}
+		}
+		return r.printStatus(r.Signal.Call(ctx, r.client, signal, rpc.Key(r.id)))
+	})
+	return cmd
 }
 
 func newCancel(a *cli.App) *cobra.Command {
@@ -182,16 +208,4 @@ func newCancel(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&req.Force, "force", false, "end the run at once, without letting it compensate")
 	return cmd
-}
-
-func newRetry(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "retry WORKFLOW ID",
-		Short:   "Resume a failed or paused run",
-		Args:    workflowAndID(),
-		Example: "  meshnode workflow retry checkout order-7",
-		RunE: withRun(a, func(ctx context.Context, r *run, _ []string) error {
-			return r.printStatus(r.Retry.Call(ctx, r.client, nil, rpc.Key(r.id)))
-		}),
-	}
 }
