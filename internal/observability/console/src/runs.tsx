@@ -3,9 +3,17 @@ import { useEffect, useState } from "preact/hooks";
 import { post, query, Refused } from "./api";
 import { Confirm } from "./confirm";
 import { day, time } from "./format";
+import {
+  type Entry,
+  type KeptSignal,
+  parseStatus,
+  readInbox,
+  readJournal,
+  type Status,
+} from "./journal";
 import { Pages, pageSize } from "./pages";
 import { Failure, useGet } from "./request";
-import { type Entry, readJournal, type Status, Timeline } from "./timeline";
+import { Inbox, Timeline } from "./timeline";
 import type { Matches } from "./types";
 
 const pollInterval = 1000; // in milliseconds
@@ -106,28 +114,37 @@ export function Runs({ kind, status }: { kind: string; status: string }) {
   );
 }
 
-// useRun polls the status. It reads the journal only after a change, because the node logs each
-// request that requires the role admin.
+// useRun polls the status. It reads the journal and the inbox only after a change, because the
+// node logs each request that requires the role admin.
 function useRun(call: (method: string, body?: string) => Promise<string>) {
-  const [run, setRun] = useState<{ status?: Status; journal: Entry[]; error?: Error }>({
+  const [run, setRun] = useState<{
+    status?: Status;
+    journal: Entry[];
+    inbox: KeptSignal[];
+    error?: Error;
+  }>({
     journal: [],
+    inbox: [],
   });
   useEffect(() => {
     let [stopped, timer, read] = [false, 0, ""];
     let journal: Entry[] = [];
+    let inbox: KeptSignal[] = [];
     let denied: Error | undefined;
     const poll = async () => {
       let status: Status | undefined;
       try {
-        status = JSON.parse(await call("Status")) as Status;
-        const version = `${status.entries} ${status.updated}`;
+        status = parseStatus(await call("Status"));
+        const kept = status.signals ?? status.unread;
+        const version = `${status.entries} ${status.updated} ${kept}`;
         if (version !== read && !denied) {
           journal = await readJournal(journal, status.entries, (from) =>
             call("Journal", JSON.stringify({ from })),
           );
+          inbox = kept ? await readInbox((after) => call("Inbox", JSON.stringify({ after }))) : [];
         }
         read = version;
-        setRun({ status, journal, error: denied });
+        setRun({ status, journal, inbox, error: denied });
       } catch (e) {
         if (e instanceof Refused && e.status === 403) denied = e;
         setRun((old) => ({ ...old, status: status ?? old.status, error: e as Error }));
@@ -149,14 +166,14 @@ const actions = [
     method: "Retry",
     body: "{}",
     when: ["failed", "paused"],
-    effect: "It resumes, and repeats its last operation if that has failed.",
+    effect: "It repeats the operations that its failure has ended. Steps keep their ids.",
   },
   {
     label: "Cancel run",
     method: "Cancel",
     body: "{}",
-    when: ["running", "waiting"],
-    effect: "Its pending operations are interrupted, and its function can compensate.",
+    when: ["running", "waiting", "paused"],
+    effect: "Its pending operations are interrupted, and only those with a shield still start.",
   },
   {
     label: "Force cancel",
@@ -167,18 +184,27 @@ const actions = [
   },
 ];
 
+const maxRepeats = 5; // operations named after a retry
+
+function describeRepeats({ repeats = [], repeated = 0 }: Status) {
+  if (repeated === 0) return "It repeats no operation that has ended.";
+  const names = repeats.slice(0, maxRepeats).map(({ op }) => op);
+  const more = repeated > maxRepeats ? ` and ${repeated - maxRepeats} more` : "";
+  return `It repeats ${names.join(", ")}${more}.`;
+}
+
 export function Run({ kind, id, back }: { kind: string; id: string; back: string }) {
   const call = async (method: string, body?: string) =>
     (await post(`v1/call/${encodeURIComponent(kind)}.${method}${query({ key: id })}`, body)).text();
-  const { status, journal, error } = useRun(call);
+  const { status, journal, inbox, error } = useRun(call);
   const [asking, setAsking] = useState<(typeof actions)[number]>();
   const [outcome, setOutcome] = useState<ComponentChildren>();
   const apply = (method: string, body: string) =>
     call(method, body).then(
-      () =>
+      (reply) =>
         setOutcome(
           <p role="status" class="said">
-            {method} was accepted.
+            {method} was accepted. {method === "Retry" && describeRepeats(parseStatus(reply))}
           </p>,
         ),
       (e) =>
@@ -208,6 +234,7 @@ export function Run({ kind, id, back }: { kind: string; id: string; back: string
             started {day(status.started)}, {time(status.started)}
             {status.node && `, on ${status.node}`}
             {status.cancel_requested && ", asked to cancel"}
+            {status.inbox_closed && ", inbox closed"}
           </small>
         )}
         <div class="buttons">
@@ -233,6 +260,11 @@ export function Run({ kind, id, back }: { kind: string; id: string; back: string
         ) : (
           <p class="problem">{status.detail}</p>
         ))}
+      {status?.progress && (
+        <p class="hint run-progress">
+          Progress: <code>{status.progress}</code>
+        </p>
+      )}
       {outcome}
       {error && <Failure error={error} action="Reading the timeline" needs="admin" />}
       {status && journal.length > 0 ? (
@@ -240,7 +272,8 @@ export function Run({ kind, id, back }: { kind: string; id: string; back: string
       ) : (
         !error && <p class="empty">Loading.</p>
       )}
-      {status && !["completed", "canceled"].includes(status.status) && (
+      {status && <Inbox status={status} signals={inbox} />}
+      {status && !status.inbox_closed && !["completed", "canceled"].includes(status.status) && (
         <form class="filter" onSubmit={signal}>
           <label class="field">
             Signal

@@ -1,129 +1,47 @@
 import { useState } from "preact/hooks";
-import { age, day, millis, time } from "./format";
-import { elements, member } from "./json";
+import { day, time } from "./format";
+import type { Entry, KeptSignal, Status } from "./journal";
+import { duration, type Row, rowsOf } from "./timeline-rows";
 
-// Package workflowrpc declares Status and Entry. Their times are Unix milliseconds.
-export interface Status {
-  status: string;
-  detail?: string;
-  started: number;
-  updated: number;
-  entries: number;
-  cancel_requested?: boolean;
-  node?: string;
-  steps?: { op: string; attempt: number; began?: number }[];
-}
-
-export interface Entry {
-  type: string;
-  time: number;
-  op?: string;
-  value?: string; // JSON, shortened
-  error?: { status: number; detail: string; canceled?: boolean };
-  began?: number;
-  delay_ms?: number;
-  id?: string;
-  target?: { method?: string; workflow?: string; key: string };
-}
-
-const maxValue = 300; // characters shown
 const pageRows = 100;
+// TYPE:NAME:N, or TYPE:NAME:KEY#N
+const opPattern = /^(\w+):(.*):(?:([^:]*)#)?(\d+)$/s;
 
-function parseEntry(text: string): Entry {
-  const [entry, value] = [JSON.parse(text), member(text, "value")];
-  return "value" in entry
-    ? { ...entry, value: value.length > maxValue ? `${value.slice(0, maxValue)}…` : value }
-    : entry;
+function Description({ row }: { row: Row }) {
+  const [, type, name = row.op, key, occurrence = "1"] = opPattern.exec(row.op) ?? [];
+  const notes = [row.note, row.shield && "shield", row.repeated && "repeated by a retry"];
+  return (
+    <div data-branch={row.branch}>
+      {row.branch && <small class="branch">{row.branch.replaceAll("/", " › ")}</small>}
+      {type} <b>{name}</b> {key?.replace(/%3A|%25/g, decodeURIComponent)}
+      {occurrence !== "1" && ` #${occurrence}`} <small>{notes.filter(Boolean).join(", ")}</small>
+      <pre>{row.text}</pre>
+      {row.stack && (
+        <details>
+          <summary>Stack trace</summary>
+          <pre>{row.stack}</pre>
+        </details>
+      )}
+    </div>
+  );
 }
 
-// readJournal extends the known entries to a length. It rereads the last one, which differs if the
-// run has started over.
-export async function readJournal(
-  known: Entry[],
-  length: number,
-  read: (from: number) => Promise<string>,
-): Promise<Entry[]> {
-  const all = known.slice(0, -1);
-  for (let more = true; more && all.length < length; ) {
-    const page = elements(await read(all.length));
-    all.push(...page.map(parseEntry));
-    more = page.length > 0;
-  }
-  return JSON.stringify(all[known.length - 1]) === JSON.stringify(known.at(-1))
-    ? all.slice(0, length)
-    : readJournal([], length, read);
-}
-
-// Row is an attempt of a step, another operation from its beginning to its result, or an instant
-// such as the start.
-interface Row {
-  op: string;
-  note?: string;
-  from: number;
-  to?: number; // absent while it lasts
-  tone: string;
-  text: string;
-}
-
-const duration = (ms: number) => (ms < 60_000 ? millis(Math.max(ms, 0)) : age(ms / 1000));
-
-function outcome(e: Entry) {
-  if (e.error?.canceled) return { tone: "warn", text: "canceled" };
-  if (e.error) {
-    return {
-      tone: "bad",
-      text:
-        `${e.error.status}: ${e.error.detail}` +
-        (e.delay_ms ? `; retry in ${duration(e.delay_ms)}` : ""),
-    };
-  }
-  if (e.value === undefined && e.op?.startsWith("signal:")) {
-    return { tone: "warn", text: "timed out" };
-  }
-  return { tone: "good", text: e.type === "patch" ? e.id! : (e.value ?? "") };
-}
-
-function rowsOf(journal: Entry[], status: Status): Row[] {
-  const [rows, waits, attempts] = [[] as Row[], new Map<string, Row>(), new Map<string, number>()];
-  for (const e of journal) {
-    const [op, due] = [e.op ?? e.type, e.time + (e.delay_ms ?? 0)];
-    if (e.type === "wait") {
-      rows.push({
-        op,
-        note: e.target && `${e.target.method ?? e.target.workflow} ${e.target.key}`,
-        from: e.time,
-        tone: "",
-        text: e.delay_ms ? `waits until ${day(due)}, ${time(due)}` : "waits",
-      });
-      waits.set(op, rows.at(-1)!);
-    } else if (waits.has(op)) {
-      Object.assign(waits.get(op)!, { to: e.time }, outcome(e));
-      waits.delete(op);
-    } else {
-      const failed = attempts.get(op) ?? 0;
-      attempts.set(op, e.type === "attempt" ? failed + 1 : 0);
-      rows.push({
-        op,
-        note: e.began ? `attempt ${failed + 1}` : "",
-        from: e.began ?? e.time,
-        to: e.time,
-        ...outcome(e),
-      });
-    }
-  }
-  if (journal.at(-1)!.type === "end") {
-    for (const row of waits.values()) {
-      Object.assign(row, { to: journal.at(-1)!.time, text: "not finished" });
-    }
-  }
-  return rows.concat(
-    (status.steps ?? []).map((s) => ({
-      op: s.op,
-      note: `attempt ${s.attempt}`,
-      from: s.began ?? Date.now(),
-      tone: "",
-      text: s.began ? "running" : "queued",
-    })),
+// Inbox shows the signals that a run has not taken. signals may be only some of them.
+export function Inbox({ status, signals }: { status: Status; signals: KeptSignal[] }) {
+  const count = status.unread ?? status.signals;
+  if (!count) return null;
+  return (
+    <div class="run-inbox">
+      <h3>
+        {status.unread ? "Unread" : "Kept"} signals: {count}
+        {signals.length < count && `, ${signals.length} shown`}
+      </h3>
+      {signals.map(({ seq, name, value }) => (
+        <pre key={seq}>
+          <b>{name}</b> {value}
+        </pre>
+      ))}
+    </div>
   );
 }
 
@@ -147,20 +65,16 @@ export function Timeline({ status, journal }: { status: Status; journal: Entry[]
         </div>
       )}
       <ol class="run-timeline" aria-label="Timeline">
-        {rows.map(({ op, note, from, to = now, tone, text }) => {
-          const [, type, name = op, occurrence = "1"] = /^(\w+):(.*):(\d+)$/s.exec(op) ?? [];
+        {rows.map((row, i) => {
+          const { op, from, to = now, tone } = row;
           return (
-            <li data-tone={tone}>
+            <li key={all.length - rows.length + i} data-tone={tone}>
               <small title={day(from)}>{time(from)}</small>
-              <div>
-                {type} <b>{name}</b>
-                {occurrence !== "1" && ` #${occurrence}`} <small>{note}</small>
-                <pre>{text}</pre>
-              </div>
+              <Description row={row} />
               <span aria-hidden="true">
                 <i style={{ marginLeft: share(from - first), width: share(to - from) }} />
               </span>
-              <small>{type && duration(to - from)}</small>
+              <small>{opPattern.test(op) && duration(to - from)}</small>
             </li>
           );
         })}
