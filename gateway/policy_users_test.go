@@ -85,7 +85,7 @@ func TestUsersReachNoInternalsOfWorkflowsOrNodes(t *testing.T) {
 			})
 		}
 		n, public := h.Start("secret-node"), []string{"job.Start", "job.Status", "job.Signal", "job.Result"}
-		internal := strings.Fields("job.Retry job.Journal job.Wake job.Schedule job.Tick job.StartChild job.Resolve job.Emit job.Probe")
+		internal := strings.Fields("job.Retry job.Journal job.Inbox job.Wake job.Schedule job.Tick job.StartChild job.CancelChild job.Resolve job.Emit job.Probe")
 		mustGet(0, n.SetPolicy(node.Rule{Users: true, Methods: slices.Concat(public, internal), Keys: []string{"{sub}"}}))
 		url, token := h.listen(New(n, Config{Access: Access{JWT: JWT{Dev: true}}})), mustGet(usertoken.IssueDev(map[string]any{"sub": "al"}))
 		expect := func(call, body string, status int) {

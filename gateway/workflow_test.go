@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshnode/meshnode/entity"
+	"github.com/meshnode/meshnode/gateway/internal/usertoken"
 	"github.com/meshnode/meshnode/internal/call/policy"
 	"github.com/meshnode/meshnode/internal/checks/testcluster"
 	"github.com/meshnode/meshnode/internal/node/extension"
@@ -58,7 +59,7 @@ func TestWorkflowsUseTheRoutesOfEntities(t *testing.T) {
 		expect("GET /v1/entities/job?index=status&equals=waiting&key_prefix=eu-", "", 200, `"eu-1"`)
 		expect("POST /v1/call/job.Signal?key=eu-1", `{"name":"go","value":"tea"}`, 200, `"running"`)
 		expect("POST /v1/call/job.Result?key=eu-1", "", 200, `"tea"`)
-		for _, schema := range []string{"Start.request", "Start.reply", "Result.reply", "Signal.request", "Status.reply"} {
+		for _, schema := range []string{"Start.request", "Start.reply", "Result.reply", "Signal.request", "Status.reply", "Retry.request", "Inbox.reply"} {
 			expect("GET /v1/openapi.json", "", 200, "#/components/schemas/job."+schema)
 		}
 	})
@@ -68,9 +69,70 @@ func TestWorkflowsEnforceRolesAndThePolicy(t *testing.T) {
 	withJobs(t, func(_ *testing.T, _ *node.Node, expect func(string, string, int, string)) {
 		for _, asMessage := range []string{"", "&durable"} {
 			expect("POST /v1/call/job.Start?key=us-1"+asMessage, "1", 403, "policy")
-			for _, method := range []string{"Retry", "Journal", "Wake", "Schedule", "Tick", "StartChild", "Resolve", "Emit", "Probe"} {
+			for _, method := range []string{"Retry", "Journal", "Inbox", "Wake", "Schedule", "Tick", "StartChild", "CancelChild", "Resolve", "Emit", "Probe"} {
 				expect(fmt.Sprintf("POST /v1/call/job.%s?key=eu-%[1]s%s", method, asMessage), "", 403, "requires the role admin")
 			}
+		}
+	})
+}
+
+// newUserJobs serves the workflow job to users, who may start only the run that has their name. Its result is bytes if
+// the signal "go" is true, and otherwise a string with the same JSON.
+func newUserJobs(t *testing.T) *harness {
+	h := newHarness(t, 1, Config{})
+	n := h.nodes[0]
+	workflow.New[int, any]("job").Handle(entity.NewHost(n, entity.WithStore(store.NewMemory())), func(run *workflow.Run, input int) (any, error) {
+		run.SetProgress(map[string]int{"done": input})
+		binary, _, err := workflow.Signal[bool](run, "go")
+		if binary {
+			return []byte("tea"), err
+		}
+		return "dGVh", err
+	})
+	mustGet(0, n.SetPolicy(
+		node.Rule{Users: true, Methods: []string{"job.Start"}, Keys: []string{"{sub}"}},
+		node.Rule{Users: true, Methods: []string{"job.Signal", "job.Status", "job.Result"}, Keys: []string{"*"}},
+	))
+	h.urls[0] = h.listen(New(n, Config{Access: Access{JWT: JWT{Dev: true}}}))
+	time.Sleep(2 * time.Second) // until the node has read the store's clock
+	return h
+}
+
+func TestUsersStartARunBySignalOnlyIfTheyMayCallStart(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newUserJobs(t)
+		expect := func(user, method, body string, status int, want string) {
+			t.Helper()
+			got := h.send("POST", h.urls[0]+"/v1/call/job."+method+"?key=al", body, signedIn(user)...)
+			if got.StatusCode != status || !strings.Contains(got.body, want) {
+				t.Errorf("%s by %s: %d %s; want %d and %s", method, user, got.StatusCode, got.body, status, want)
+			}
+			time.Sleep(time.Second)
+		}
+		const starting = `{"name":"note","start":{"input":3}}`
+		expect("bo", "Signal", starting, 403, "")
+		expect("bo", "Status", "", 404, "")
+		expect("al", "Signal", starting, 200, `"running"`)
+		expect("bo", "Signal", `{"name":"note"}`, 200, "")
+		expect("al", "Status", "", 200, `"progress":{"done":3}`)
+	})
+}
+
+func TestOnlyABinaryResultIsMarkedAsBytes(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		h := newUserJobs(t)
+		for _, c := range []struct{ user, binary, header, answer string }{
+			{"al", "true", "bytes", `"reply":"dGVh".*"bytes":true`},
+			{"bo", "false", "", `"reply":"dGVh"(,"query":true)?}`},
+		} {
+			url := h.urls[0] + "/v1/call/job."
+			h.send("POST", url+"Signal?key="+c.user, `{"name":"go","start":{},"value":`+c.binary+`}`, signedIn(c.user)...)
+			got := h.send("POST", url+"Result?key="+c.user, "", signedIn(c.user)...)
+			if header := got.Header.Get("Mesh-Reply"); header != c.header || !strings.Contains(got.body, `"dGVh"`) {
+				t.Errorf("%s with Mesh-Reply %q; want %q", got.body, header, c.header)
+			}
+			socket := h.greet(mustGet(usertoken.IssueDev(object{"sub": c.user})))
+			socket.send(`{"id":1,"call":{"method":"job.Result","key":"` + c.user + `"}}`).want(c.answer)
 		}
 	})
 }
