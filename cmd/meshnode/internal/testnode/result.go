@@ -172,8 +172,10 @@ func (t *testNode) foresee(ctx context.Context, run wf.Target, o *outlook, seen 
 			o.dueBy(time.UnixMilli(max(e.Due, t.timeline.now().UnixMilli())))
 		case e.Target != nil:
 			t.foresee(ctx, *e.Target, o, seen)
-		default:
+		case op.Type() == wf.OpSignal:
 			o.signal = op
+		default: // A step is ready.
+			o.dueBy(t.timeline.now())
 		}
 	}
 }
