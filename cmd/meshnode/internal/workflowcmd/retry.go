@@ -80,6 +80,8 @@ func (c *retryCommand) run(ctx context.Context, r *run, _ []string) error {
 		return err
 	case unconfirmed:
 		return cli.Failf(rpc.FailedPrecondition, "add --force to repeat these operations")
+	case s.Status == wf.Failed && s.Repeated == 0:
+		return cli.Failf(rpc.FailedPrecondition, "the run has failed again; choose a step to repeat with --from; %s", r.showHint())
 	case s.Status == wf.Failed, s.Status == wf.Paused:
 		return cli.Failf(rpc.FailedPrecondition, "the run has %s again; %s", s.Status, r.showHint())
 	case s.Status == wf.Canceled:

@@ -100,6 +100,7 @@ func (m *Machine) Attempted(now Instant, op wf.Op, began int64, out *Outcome) (e
 	if err != nil {
 		e = wf.Entry{Type: wf.EntryAttempt, Error: wf.FailureOf(err)}
 		e.Error.Unknown = true
+		e.Error.StepID = m.ids.of(op)
 	}
 	e.Began = began
 	m.record(now, o, e)
@@ -111,12 +112,12 @@ func (m *Machine) Attempted(now Instant, op wf.Op, began int64, out *Outcome) (e
 func (m *Machine) entryOfFailure(now Instant, o *operation, f wf.Failure) wf.Entry {
 	f.Canceled = false
 	f.Applied = false
+	f.StepID = m.ids.of(o.Op)
 	exhausted := o.failures+1 >= cmp.Or(o.Attempts, defaultAttempts)
 	switch {
 	case m.isCanceled(o) && !f.Permanent():
 		return wf.Entry{Type: wf.EntryAttempt, Error: &f}
 	case f.Permanent() || exhausted:
-		f.StepID = m.ids.of(o.Op)
 		f.Unknown = f.Unknown || o.unknown
 		return wf.Entry{Type: wf.EntryResult, Error: &f}
 	}
@@ -132,7 +133,7 @@ func (m *Machine) Lost(now Instant, op wf.Op, reason string) { m.lose(now, m.fin
 
 func (m *Machine) lose(now Instant, o *operation, reason string) {
 	if !o.unknown {
-		failure := &wf.Failure{Status: http.StatusServiceUnavailable, Detail: reason, Unknown: true}
+		failure := &wf.Failure{Status: http.StatusServiceUnavailable, Detail: reason, Unknown: true, StepID: m.ids.of(o.Op)}
 		m.record(now, o, wf.Entry{Type: wf.EntryAttempt, Lost: true, Error: failure})
 	}
 }
