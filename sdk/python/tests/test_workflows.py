@@ -206,6 +206,7 @@ class WorkflowTest(NodeTest):
             ("declare its type", lambda run: run.step("s", lambda: Order(1))),
             ("cannot be encoded", lambda run: run.call("c", "a.B", "k", b"")),
             ("shield=True", lambda run: asyncio.shield(run.signal("s"))),
+            ("run.race", lambda run: next(iter(asyncio.as_completed([run.sleep("s", 1)])))),
             ("create_future", lambda run: asyncio.Future()),
             ("want functions", lambda run: run.all([cast(Any, run.signal("s"))])),
             ("key: want", lambda run: run.sleep("s", 1, key=cast(Any, object()))),

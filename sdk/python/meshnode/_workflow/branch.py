@@ -44,11 +44,13 @@ class Branch(Work[Any], asyncio.Task[Any]):
     """Set once its function has settled, and final once it has ended."""
     on_settled: Callable[["Branch"], None] | None = None
     """Is called directly after its function."""
-    signals: list[TakenSignal] | None = None
-    """If set, it collects the signals that it and its children take."""
+    signals: list[Operation[Any]] | None = None
+    """If set, it collects the waits in it and in its children that take a signal."""
     latest_operation: Operation[Any] | None = None
     stands_for: Operation[Any] | None = None
     """The operation that was passed to create_task."""
+    from_set = False
+    """Whether a comprehension over a set has opened it."""
     early_wait: "EarlyWait | None" = None
 
     def __init__(
@@ -128,10 +130,10 @@ class Branch(Work[Any], asyncio.Task[Any]):
             del operation.branch.operations[operation]
             operation.branch = self
 
-    def note_signal(self, signal: TakenSignal) -> None:
+    def note_signal(self, wait: Operation[Any]) -> None:
         for branch in self.lineage():
             if branch.signals is not None:
-                branch.signals.append(signal)
+                branch.signals.append(wait)
 
     async def _run(self, function: Callable[[], Any]) -> Any:
         try:

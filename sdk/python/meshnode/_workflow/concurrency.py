@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from .branch import Branch, BranchOutcome, current_branch
 from .futures import Future, join, waiter_for
+from .operation import TakenSignal
 from .outcome import BranchCanceled
 
 T = TypeVar("T")
@@ -87,14 +88,17 @@ async def race(parent: Branch, functions: Mapping[str, Function]) -> Winner:
 
     first = settled[0]
     value = first.outcome.unwrap()
-    for branch in names:
-        branch.mark_read()
-    losers = {
-        name: replace(branch.outcome, signals=branch.signals or [])
-        for branch, name in names.items()
-        if branch is not first
-    }
+    first.mark_read()
+    losers = {name: _report(branch) for branch, name in names.items() if branch is not first}
     return Winner(names[first], value, losers)
+
+
+def _report(loser: Branch) -> BranchOutcome:
+    """Hand a loser's signals to the function, so that they do not return to the inbox too."""
+    waits = loser.signals or []
+    for wait in waits:
+        loser.instance.signals.pop(wait, None)
+    return replace(loser.outcome, signals=[TakenSignal(wait.name, wait.value) for wait in waits])
 
 
 class All:

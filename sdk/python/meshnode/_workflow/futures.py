@@ -31,9 +31,11 @@ class Future(asyncio.Future[T]):
     def __hash__(self) -> int:
         return self.number
 
-    def add_done_callback(self, *args: Any, **options: Any) -> None:
+    def add_done_callback(self, callback: Any, /, **options: Any) -> None:
         self.awaited = True
-        super().add_done_callback(*args, **options)
+        if getattr(callback, "__qualname__", "").startswith(("as_completed.", "_AsCompleted")):
+            cast("Loop", self.get_loop()).note_as_completed(self)
+        super().add_done_callback(callback, **options)
 
     def result(self) -> T:
         is_gather = sys._getframe(1).f_code.co_name == "_done_callback"  # see Gathering.mark_read

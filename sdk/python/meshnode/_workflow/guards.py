@@ -57,6 +57,14 @@ class EarlyWait:
         return None
 
 
+def check_as_completed(future: Future[Any]) -> str | None:
+    """Refuse a timeout in as_completed, where nothing tells that the code has left the loop."""
+    wait = _as_wait(future)
+    if wait and wait.type == "sleep":
+        return f"asyncio.as_completed cannot stop what loses to {wait.op}; use run.race or run.all"
+    return None
+
+
 def _branches_of(future: Future[Any]) -> list[Branch]:
     if not isinstance(future, Branch):
         return []
@@ -91,13 +99,18 @@ def _name_of(future: Any) -> str:
 
 def check_comprehension(operation: Operation[Any]) -> str | None:
     """Refuse an operation without a key that a comprehension over a set is beginning."""
+    from_set = any(branch.from_set for branch in operation.branch.lineage())
+    return _needs_key(operation) if from_set or is_in_comprehension_over_set() else None
+
+
+def is_in_comprehension_over_set() -> bool:
     frame: FrameType | None = sys._getframe(1)
     while frame and frame.f_globals.get("__name__") != "asyncio.events":
         is_comprehension = frame.f_code.co_varnames[:1] == (".0",)
         if is_comprehension and _has_random_order([frame.f_locals.get(".0")]):
-            return _needs_key(operation)
+            return True
         frame = frame.f_back
-    return None
+    return False
 
 
 def check_loops(operations: Collection[Operation[Any]]) -> str | None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from .._entity.context import running_loop
 from .branch import Branch, current_branch
 from .futures import Future, Gathering, NativeGathering
-from .guards import EarlyWait
+from .guards import EarlyWait, check_as_completed, is_in_comprehension_over_set
 from .operation import Operation
 from .outcome import Dropped
 
@@ -146,6 +146,9 @@ class Loop(_Base):  # type: ignore[misc]
                 self._watch(EarlyWait(future))
         return future
 
+    def note_as_completed(self, future: Future[Any]) -> None:
+        self.refuse(check_as_completed(future))
+
     def _watch(self, wait: EarlyWait) -> None:
         if branch := current_branch():
             if branch.early_wait:
@@ -169,6 +172,7 @@ class Loop(_Base):  # type: ignore[misc]
         task = Branch(
             parent.instance, parent, parent.next_name("task"), lambda: awaitable, **options
         )
+        task.from_set = is_in_comprehension_over_set()
         if isinstance(awaitable, Operation):
             task.adopt(awaitable)
         elif isinstance(awaitable, Coroutine):

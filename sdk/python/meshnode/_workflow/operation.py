@@ -101,7 +101,7 @@ class Operation(Work[T]):
                 instance.loop.invalid(f"the recorded result {detail}")
             return
         if self.signal:
-            self.branch.note_signal(TakenSignal(self.name, self.value))
+            self.branch.note_signal(self)
         self.set_result(self.value)
 
     def _value_in(self, event: Json) -> Any:

@@ -15,6 +15,7 @@ from .._entity.entity import present
 from .._entity.method import Method, result_hint
 from .branch import Branch, current_branch
 from .concurrency import All, BranchHandle, Winner, race
+from .guards import is_in_comprehension_over_set
 from .operation import Operation, Pending
 from .outcome import Continuation, Json, without_bytes
 from .workflow import Workflow
@@ -213,6 +214,7 @@ class Run:
         parent = self._enter()
         name = parent.next_name("branch")
         branch = Branch(self._instance, parent, name, self._bind("branch", function), shield)
+        branch.from_set = is_in_comprehension_over_set()
         self._instance.loop.start_now(branch)
         return BranchHandle(branch)
 
