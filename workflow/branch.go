@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -84,6 +85,8 @@ func (b *branch) noteResult(e *machine.Event) {
 	}
 }
 
+func (b *branch) onlyTookSignal() bool { return b.operations == 1 && tookSignal(b.last) }
+
 func tookSignal(e *machine.Event) bool { return e.Op.Type() == wf.OpSignal && len(e.Value) > 0 }
 
 func (in *instance) cancel(b *branch) {
@@ -101,6 +104,9 @@ func (in *instance) open(b *branch, fn func() error, returned, ended func()) {
 	in.spawn(b, func() {
 		b.err = in.guard(fn)
 		c := in.enter()
+		if _, continues := errors.AsType[continueError](b.err); continues && b.parent != nil {
+			in.exitInvalid("the %s has returned ContinueAsNew; only the workflow's function can", b.path)
+		}
 		returned()
 		if len(b.children) > 0 {
 			in.cancel(b)
@@ -158,9 +164,25 @@ func newFuture[T any](run *Run, parent *branch, name string, fn func(*Run) (T, e
 func Branch[T any](run *Run, fn func(run *Run) (T, error), opts ...OpOption) *Future[T] {
 	c := run.in.enter()
 	defer run.in.leave(c)
-	f := newFuture(run, c.branch, c.branch.nextName("branch"), fn, func(*branch) {})
+	var f *Future[T]
+	f = newFuture(run, c.branch, c.branch.nextName("branch"), fn, func(b *branch) {
+		if f.passesOnSignal() {
+			run.in.unread[b] = true
+		} else if reflect.ValueOf(&f.value).Elem().IsZero() { // It has used its signal itself, if it has one.
+			delete(run.in.unread, b)
+		}
+	})
 	f.branch.shield = optionsOf(opts).Shield
 	return f
+}
+
+// passesOnSignal reports whether the branch has only taken a signal, and returned it. Call it directly after its function.
+func (f *Future[T]) passesOnSignal() bool {
+	if !f.branch.onlyTookSignal() {
+		return false
+	}
+	signal, err := decode[T](f.branch.last.Value)
+	return err == nil && reflect.DeepEqual(signal, f.value)
 }
 
 // Result waits for the branch's end. A branch that has not opened it stops waiting when it is canceled, with ErrCanceled.
@@ -170,11 +192,11 @@ func (f *Future[T]) Result() (value T, _ error) {
 	isOwn := c.branch.contains(b) // The caller's branch cannot end before b anyway.
 	f.in.await(c, func() bool { return b.ended || !isOwn && c.branch.isCanceled() })
 	if !b.ended {
-		f.in.abandoned[b] = true
+		f.in.unread[b] = true
 		return value, ErrCanceled
 	}
 	b.observed = true
-	delete(f.in.abandoned, b)
+	delete(f.in.unread, b)
 	return f.value, b.err
 }
 
@@ -247,8 +269,11 @@ func Race[T any](run *Run, branches Branches[T]) (Winner[T], error) {
 		if f.branch == first {
 			winner.Name = names[i]
 			winner.Value = f.value
-		} else {
-			winner.Losers[names[i]] = Loser[T]{Value: f.value, Err: f.branch.err, Signals: f.branch.signals}
+			continue
+		}
+		winner.Losers[names[i]] = Loser[T]{Value: f.value, Err: f.branch.err, Signals: f.branch.signals}
+		if first.err == nil { // The function gets those signals here, so they must not return to the inbox too.
+			maps.DeleteFunc(in.unread, func(b *branch, _ bool) bool { return f.branch.contains(b) })
 		}
 	}
 	return winner, first.err

@@ -175,3 +175,25 @@ func TestRetryResumesTheChildrenThatTheFailureHasEnded(t *testing.T) {
 		h.wantSteps("hold flight flight hotel")
 	})
 }
+
+func TestRetryFromAStepNeverReusesALaterChild(t *testing.T) {
+	runHarness(t, func(h *harness) {
+		var charges atomic.Int64
+		h.deploy(func(run *workflow.Run, charge int) (string, error) {
+			switch {
+			case charge == 1:
+				return "", rpc.Errorf(rpc.NotFound, "no courier")
+			case charge != 0:
+				return "done", nil
+			}
+			charge, _ = workflow.Step(run, "charge", func(*workflow.Attempt) (int, error) { return int(charges.Add(1)), nil })
+			_, invoiceErr := h.job.Call(run, "invoice", "invoice-of-x", 100)
+			shipped, err := h.job.Call(run, "ship", "", charge)
+			return fmt.Sprint(shipped, " ", errors.Is(invoiceErr, rpc.AlreadyExists)), err
+		}, "x")
+		h.wantResult("x", "no courier")
+		_, err := h.methods.Retry.Call(h.t.Context(), h.n, &workflowrpc.Retry{From: "charge"}, rpc.Key("x"))
+		h.must(err)
+		h.wantResult("x", "done true")
+	})
+}

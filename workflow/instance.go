@@ -43,9 +43,9 @@ type instance struct {
 	counts     map[string]int           // occurrences, by type and name
 	results    map[wf.Op]*machine.Event // nil while the operation is pending
 	coroutines []*coroutine
-	// abandoned has the branches whose result the function has stopped waiting for, and has not asked for since.
-	abandoned map[*branch]bool
-	reaction  machine.Reaction // to the latest event
+	// unread has the branches whose result the function has not got, although it has waited for it, or it is a signal.
+	unread   map[*branch]bool
+	reaction machine.Reaction // to the latest event
 }
 
 type coroutine struct {
@@ -56,14 +56,14 @@ type coroutine struct {
 
 func newInstance(id string, log zerolog.Logger, main func(*Run, wf.Value) (any, error)) *instance {
 	return &instance{
-		id:        id,
-		log:       log,
-		main:      main,
-		yielded:   make(chan struct{}, 1),
-		patches:   map[string]bool{},
-		counts:    map[string]int{},
-		results:   map[wf.Op]*machine.Event{"": nil},
-		abandoned: map[*branch]bool{},
+		id:      id,
+		log:     log,
+		main:    main,
+		yielded: make(chan struct{}, 1),
+		patches: map[string]bool{},
+		counts:  map[string]int{},
+		results: map[wf.Op]*machine.Event{"": nil},
+		unread:  map[*branch]bool{},
 	}
 }
 
@@ -103,8 +103,8 @@ func (in *instance) start(input wf.Value) {
 		return err
 	}, func() {}, func() {
 		out := outcomeOf(value, root.err)
-		for b := range in.abandoned {
-			if b.operations == 1 && tookSignal(b.last) { // The branch only stood for that signal.
+		for b := range in.unread {
+			if b.onlyTookSignal() {
 				out.Unread = append(out.Unread, machine.Unread{Op: b.last.Op, Value: b.last.Value})
 			}
 		}

@@ -154,3 +154,48 @@ func TestWaitsForOneSignalAreServedInOrder(t *testing.T) {
 		h.wantResult("x", "abcd")
 	})
 }
+
+func TestSignalOfALoserDoesNotReturnToTheInbox(t *testing.T) {
+	runHarness(t, func(h *harness) {
+		keeper := func(run *workflow.Run) (string, error) {
+			kept := workflow.Branch(run, receiver)
+			message := func(*workflow.Run) (string, error) { return kept.Result() }
+			_, _ = workflow.Race(run, workflow.Branches[string]{"message": message, "idle": sleeper(time.Millisecond)})
+			return h.step(run, "flush", time.Minute, nil)
+		}
+		h.deploy(func(run *workflow.Run, _ int) (string, error) {
+			first, err := workflow.Race(run, workflow.Branches[string]{"keeper": keeper, "timeout": sleeper(10 * time.Second)})
+			return fmt.Sprint(len(first.Losers["keeper"].Signals)), err
+		}, "x")
+		h.awaitSteps(1)
+		h.must(h.job.Signal(h.t.Context(), h.n, "x", "m", "v"))
+		h.wantResult("x", "1")
+		if h.status("x").Unread != 0 {
+			h.t.Error("the function has got the signal, which is unread too")
+		}
+	})
+}
+
+func TestOnlyASignalThatNobodyHasGotReturnsToTheInbox(t *testing.T) {
+	runHarness(t, func(h *harness) {
+		h.deploy(func(run *workflow.Run, _ int) (used string, _ error) {
+			user := workflow.Branch(run, func(run *workflow.Run) (_ string, err error) {
+				used, err = receiver(run)
+				return "", err
+			})
+			workflow.Branch(run, receiver) // Nobody ever waits for it.
+			done := func(*workflow.Run) (string, error) { return user.Result() }
+			_, _ = workflow.Race(run, workflow.Branches[string]{"done": done, "idle": sleeper(time.Millisecond)})
+			_, err := h.step(run, "flush", time.Minute, nil)
+			return used, err
+		}, "x")
+		h.awaitSteps(1)
+		h.must(h.job.Signal(h.t.Context(), h.n, "x", "m", "first"))
+		h.must(h.job.Signal(h.t.Context(), h.n, "x", "m", "second"))
+		h.wantResult("x", "first")
+		inbox, err := h.methods.Inbox.Call(h.t.Context(), h.n, new(workflowrpc.InboxRequest), rpc.Key("x"))
+		if h.must(err); len(inbox.Signals) != 1 || inbox.Signals[0].Seq != 2 {
+			h.t.Errorf("the inbox has %v; want only the second signal", inbox.Signals)
+		}
+	})
+}

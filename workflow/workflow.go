@@ -91,8 +91,8 @@ func Cron(expression, zone string) Option {
 // operations are not deterministic. Package sim skips the waits.
 func Replay() Option { return func(c *engine.Config) error { c.Replay = true; return nil } }
 
-// Handle makes h serve the workflow with fn. A run fails if fn returns an error or panics, and is canceled if the error
-// wraps ErrCanceled. While a run waits for long, its goroutines exit through runtime.Goexit: deferred functions then run,
+// Handle makes h serve the workflow with fn. A run fails if fn panics, or returns an error other than the ErrCanceled
+// of a canceled run. While a run waits for long, its goroutines exit through runtime.Goexit: deferred functions then run,
 // but their operations have no effect.
 //
 // Handle panics if h has no store or already serves the name, or if an option is invalid.

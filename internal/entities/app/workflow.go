@@ -14,6 +14,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/engine"
 	"github.com/meshnode/meshnode/internal/entities/engine/machine"
 	"github.com/meshnode/meshnode/internal/entities/runtime"
+	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -88,26 +89,41 @@ func (i *instance) interrupt(ctx context.Context, a *engine.Attempt) {
 
 // decodeBytes replaces the base64 of a binary outcome by its bytes.
 func decodeBytes(out *machine.Outcome) {
-	if !out.Bytes {
-		return
+	decode := func(v wf.Value) wf.Value {
+		var text string
+		err := rpc.Decode(v, &text)
+		data, invalid := base64.StdEncoding.DecodeString(text)
+		if err != nil || invalid != nil {
+			out.Invalid = "a value of bytes is not base64"
+		}
+		return wire.AppendBin(nil, data)
 	}
-	var text string
-	err := rpc.Decode(out.Value, &text)
-	data, invalid := base64.StdEncoding.DecodeString(text)
-	if err != nil || invalid != nil {
-		out.Invalid = "a value of bytes is not base64"
+	if out.Bytes {
+		out.Value = decode(out.Value)
 	}
-	out.Value = wire.AppendBin(nil, data)
+	for n, signal := range out.Unread {
+		if signal.Bytes {
+			out.Unread[n].Value = decode(signal.Value)
+		}
+	}
 }
 
+// Close insists while the app is busy, because that keeps an instance with a pending step until it is closed.
 func (i *instance) Close() {
-	if !i.gone {
-		go func() {
-			ctx, cancel := context.WithTimeout(i.host.lifetime, 10*time.Second)
-			defer cancel()
-			_ = i.call(ctx, "Close", &appproto.Request{Run: indexRun(0)}, struct{}{}, new(any)) // the app also drops idle instances
-		}()
+	if i.gone {
+		return
 	}
+	go func() {
+		for {
+			ctx, cancel := context.WithTimeout(i.host.lifetime, time.Minute)
+			err := i.call(ctx, "Close", &appproto.Request{Run: indexRun(0)}, struct{}{}, new(any))
+			isBusy := err == engine.ErrBusy || ctx.Err() != nil
+			cancel()
+			if !isBusy || !pause.For(i.host.lifetime, time.Second) {
+				return
+			}
+		}
+	}()
 }
 
 // invalidReply is a reply that violates the protocol or a limit, and would do so again.

@@ -123,8 +123,8 @@ func (t *txn) startChild(req *childRequest) (*struct{}, error) {
 	return nil, nil
 }
 
-// sendCancelChild sends two messages. One overtakes the child's signals, but does nothing if it also overtakes its start.
-// The other cannot overtake either.
+// sendCancelChild sends two messages. The unordered one bypasses the child's queued signals, but is ignored if it arrives
+// before the child's start. The ordered one covers that case.
 func (t *txn) sendCancelChild(call *wf.Entry) {
 	for _, unordered := range []bool{true, false} {
 		m := messages.Message{Method: call.Target.Workflow + cancelChildName, Key: call.Target.Key, Body: t.encode(call.ID), Unordered: unordered}
@@ -152,7 +152,8 @@ func (t *txn) answerParents(e *wf.Entry) {
 		body := t.encode(&out)
 		if limit := t.w.maxBody; len(body) > limit { // The child must end nevertheless.
 			detail := fmt.Sprintf("the child is %s, but its outcome exceeds the %d bytes of a message", t.Status.Status, limit)
-			body = t.encode(&callOutcome{ID: p.ID, Error: &wf.Failure{Status: http.StatusInternalServerError, Detail: detail}})
+			failure := &wf.Failure{Status: http.StatusInternalServerError, Detail: detail, Applied: e.Error == nil}
+			body = t.encode(&callOutcome{ID: p.ID, Error: failure})
 		}
 		t.check(t.send(messages.Message{Method: p.Workflow + resolveName, Key: p.Key, Body: body, Unordered: true}, nil, nil))
 	}

@@ -77,7 +77,7 @@ type Workflow struct {
 	endedAttempts atomic.Uint64 // see attemptResult.order
 	draining      atomic.Bool
 	shutdown      context.Context    // done, with ErrShutdown, when running steps must stop
-	faults        bool               // see entity.Faults
+	injectsFaults bool               // see entity.Faults
 	journals      *membudget.Account // counts those that are being replayed
 	overShare     chan struct{}      // has an element while a replay may exceed the share of journals
 
@@ -114,7 +114,7 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 		waiters:       map[string][]chan *wf.Entry{},
 		reached:       map[string]*atomic.Uint64{wf.Running: {}, wf.Waiting: {}, wf.Paused: {}, wf.Completed: {}, wf.Failed: {}, wf.Canceled: {}},
 	}
-	w.faults = h.InjectsFaults()
+	w.injectsFaults = h.InjectsFaults()
 	w.journals = env.Memory.Account(membudget.Workflows)
 	w.overShare = make(chan struct{}, 1)
 	w.kind, err = h.AddKind(runtime.KindConfig{

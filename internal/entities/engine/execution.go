@@ -166,23 +166,23 @@ func (x *execution) plan(now machine.Instant, settled bool) (until int64, _ *rel
 		x.lastCommit = now.Store
 	}
 	waits := x.m.Waits(now)
-	never := now.Store + maxLinger.Milliseconds()
+	nextCheck := now.Store + maxLinger.Milliseconds()
 	lingerUntil := x.lastCommit + min(time.Duration(x.m.Entries())*lingerPerEntry, maxLinger).Milliseconds()
 	switch {
 	case x.halt != nil && len(x.attempts) == 0:
 		return 0, x.halt
 	case x.halt != nil && x.instance == nil:
-		return never, nil
+		return nextCheck, nil
 	case x.m.Over() || x.instance == nil:
 		return now.Store + x.reloadDelay().Milliseconds(), nil
 	case !settled:
 		return 0, nil
 	case waits.Step && len(x.attempts) == 0 && x.w.steps.areCrowded(x.m.Steps(now)):
 		detail := fmt.Sprintf("%s, behind %d queued steps", x.m.Describe(), maxQueued)
-		turn := now.Store + x.w.steps.nextTurn().Milliseconds()
+		turn := now.Store + x.w.steps.reserveResumeDelay().Milliseconds()
 		return 0, &release{status: wf.Waiting, detail: detail, due: min(cmp.Or(waits.Due, turn), turn), postpone: true, idle: true}
 	case waits.Step || waits.Due != 0 && waits.Due <= lingerUntil:
-		return cmp.Or(waits.Due, never), nil
+		return cmp.Or(waits.Due, nextCheck), nil
 	case waits.Inbox && now.Store < lingerUntil:
 		return lingerUntil, nil
 	}

@@ -8,7 +8,7 @@ const alwaysReplayed = 200
 
 // forcesReplay reports whether the pending events must go to a new instance, as after a crash.
 func (x *execution) forcesReplay() bool {
-	enabled := x.w.faults || x.w.cfg.Load().Replay
+	enabled := x.w.injectsFaults || x.w.cfg.Load().Replay
 	entries := x.m.Entries()
 	return enabled && (entries <= alwaysReplayed || entries >= x.replayedAt+x.replayedAt/10)
 }
@@ -16,5 +16,5 @@ func (x *execution) forcesReplay() bool {
 // discardsResult reports whether an attempt's outcome must be lost, as in a crash before its commit.
 func (x *execution) discardsResult(step machine.Step, out *machine.Outcome) bool {
 	succeeded := out.Error == nil && out.Invalid == ""
-	return x.w.faults && succeeded && !step.Unknown && !step.Canceled
+	return x.w.injectsFaults && succeeded && !step.Unknown && !step.Canceled
 }

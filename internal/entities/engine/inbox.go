@@ -60,6 +60,18 @@ func (t *txn) putItem(it machine.Item) {
 	t.check(t.run.WriteRows(func(all *rows.Txn) error { return all.Set(inboxMap, inboxKey(prefix, it.Seq), t.encode(&it)) }))
 }
 
+// restoreSignal may be repeated: after a crash between its commit and that of the run's end, the replay asks for it again.
+func (t *txn) restoreSignal(it machine.Item) {
+	var stored []rows.Row
+	t.check(t.run.WriteRows(func(all *rows.Txn) (err error) {
+		stored, err = all.Get(inboxMap, inboxKey(signalPrefix(it.Name), it.Seq))
+		return err
+	}))
+	if len(stored) == 0 {
+		t.putItem(it)
+	}
+}
+
 func (t *txn) removeItem(it *machine.Item) {
 	if it.Name != "" {
 		t.Signals--

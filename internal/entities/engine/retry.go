@@ -18,7 +18,9 @@ func (t *txn) retry(req *wf.Retry) (*wf.Status, error) {
 	var repeats []wf.Repeat
 	var err error
 	switch status := t.Status.Status; {
-	case status == wf.Completed, status == wf.Canceled && req.From == "":
+	case status == wf.Canceled && req.From == "":
+		err = rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is canceled; start one with another id, or resume it with --from STEP", t.run.Key())
+	case status == wf.Completed:
 		err = rpc.Errorf(rpc.FailedPrecondition, "the run %.128q is %s; start one with another id", t.run.Key(), status)
 	case t.Ended():
 		repeats, err = t.rewind(req)

@@ -28,7 +28,7 @@ type stepSlots struct {
 	waiting list.List
 	// interval is the moving average of the time between the ends of two steps. It is 0 before the first.
 	interval time.Duration
-	// lastTurn is the latest result of nextTurn.
+	// lastTurn is the latest result of reserveResumeDelay.
 	lastTurn time.Time
 }
 
@@ -162,9 +162,9 @@ func (s *stepSlots) areCrowded(steps iter.Seq[machine.Step]) bool {
 	return true
 }
 
-// nextTurn returns when a run that waits in the store should return. Such runs return in their order and at the pace
+// reserveResumeDelay returns when a run that waits in the store should return. Such runs return in their order and at the pace
 // of the queue, the first when half of the queue is done. So no slot stays idle because of a long backoff.
-func (s *stepSlots) nextTurn() time.Duration {
+func (s *stepSlots) reserveResumeDelay() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.interval == 0 {

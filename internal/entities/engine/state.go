@@ -29,7 +29,7 @@ const (
 // state is the state of a run's entity.
 //
 // Invariant: Execution is set exactly while the status is Running, and then the timer checks that it still exists. Only
-// that execution appends to the journal. Without one, the timer is set for the next due operation, or for the expiry.
+// that execution records operations. Without one, the timer is set for the next due operation, or for the expiry.
 type state struct {
 	wf.Status    `json:"run"`      // its Status is empty if there is no run
 	Execution    string            `json:"execution,omitempty"`     // random
@@ -39,7 +39,7 @@ type state struct {
 	Postponed    int               `json:"postponed,omitempty"`     // executions in a row that could not proceed
 	Received     int64             `json:"received,omitempty"`      // the latest machine.Item.Seq; a request to cancel takes one too
 	Buffered     int               `json:"buffered,omitempty"`      // the signalSize of the inbox
-	AttemptsLost bool              `json:"attempts_lost,omitempty"` // with an execution, and the journal does not say so yet
+	AttemptsLost bool              `json:"attempts_lost,omitempty"` // an execution was lost with its attempts, and the journal does not record that yet
 	Origin       string            `json:"origin,omitempty"`        // of a child; see originOf
 	Trace        map[string]string `json:"trace,omitempty"`
 	Parents      []parent          `json:"parents,omitempty"`
@@ -160,7 +160,7 @@ func (t *txn) apply(c *machine.Change) {
 	case machine.Discard:
 		t.removeItem(c.Item)
 	case machine.Restore:
-		t.putItem(*c.Item)
+		t.restoreSignal(*c.Item)
 	case machine.CancelChild:
 		t.sendCancelChild(&c.Entry)
 	case machine.SetProgress:

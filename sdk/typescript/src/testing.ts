@@ -123,7 +123,8 @@ export class Harness<E extends Entity = Entity> extends Client<E> {
 
   /**
    * Skips time. Timers, crons, expiries, delayed messages, retries and sleeps happen in their
-   * order, and it resolves once their handlers have returned. `Date.now()` does not move.
+   * order, and it resolves once their handlers have returned. It may skip about a second more.
+   * `Date.now()` does not move.
    */
   async advance(duration: Duration): Promise<void> {
     if (duration === undefined || Number(duration) < 0) {

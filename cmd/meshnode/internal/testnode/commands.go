@@ -53,16 +53,16 @@ func (t *testNode) execute(ctx context.Context, c *command) (reply any, err erro
 			return nil, err
 		}
 		return nil, t.timeline.advance(d)
-	case "set_state":
-		return nil, t.setState(ctx, c)
 	}
 
-	// What a test reads should not depend on whether a message has just been delivered.
+	// What a test reads or sets should not depend on whether a message has just been delivered.
 	if err := t.timeline.settle(inspectPatience); err != nil {
 		return nil, err
 	}
 	id := store.EntityID{Kind: c.Kind, Key: c.Key}
 	switch c.Op {
+	case "set_state":
+		return nil, t.setState(ctx, c)
 	case "inspect":
 		return t.inspect(ctx, id)
 	case "events":

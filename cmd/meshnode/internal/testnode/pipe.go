@@ -27,10 +27,10 @@ const (
 // pipe is the connection to the test's process. It carries the app connection, the time and the test's commands in
 // one order, so a handler's result arrives only after the time that the handler has taken.
 type pipe struct {
-	node    *testNode
-	app     net.Conn
-	fromApp *bufio.Reader // the lines of the node for the app
-	in      *bufio.Scanner
+	node     *testNode
+	app      net.Conn
+	fromNode *bufio.Reader // the lines of the node for the app
+	in       *bufio.Scanner
 	// pinged means that the test's process owes a pong.
 	pinged atomic.Bool
 
@@ -39,7 +39,7 @@ type pipe struct {
 }
 
 func newPipe(t *testNode, app net.Conn, in io.Reader, out io.Writer) *pipe {
-	p := &pipe{node: t, app: app, fromApp: bufio.NewReader(app), in: bufio.NewScanner(in), out: out}
+	p := &pipe{node: t, app: app, fromNode: bufio.NewReader(app), in: bufio.NewScanner(in), out: out}
 	p.in.Buffer(make([]byte, 64<<10), maxLine)
 	return p
 }
@@ -65,7 +65,7 @@ func (p *pipe) acceptApp() error {
 
 	answer := make(chan []byte)
 	go func() {
-		line, _ := p.fromApp.ReadBytes('\n')
+		line, _ := p.fromNode.ReadBytes('\n')
 		answer <- line
 	}()
 	p.node.clock.inTurn(func() {})
@@ -100,7 +100,7 @@ func (p *pipe) toNode(line string) { _, _ = io.WriteString(p.app, line) }
 func (p *pipe) forward() {
 	clock := p.node.clock
 	for {
-		line, err := p.fromApp.ReadBytes('\n')
+		line, err := p.fromNode.ReadBytes('\n')
 		switch {
 		case err != nil:
 			return

@@ -2,17 +2,19 @@ package testnode
 
 import (
 	"context"
+	"reflect"
 	"time"
 
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
 )
 
+// reportsBeforeSkip lets a test ask for a result, and then signal or cancel the run, before any of its waits is skipped.
+// Each report of the time takes a turn of the test's event loop.
+const reportsBeforeSkip = 8
+
 // These times are real ones, without the pauses of the test's process.
 const (
-	// skipDelay lets a test ask for a result, and then signal or cancel the run, before any of its waits is skipped.
-	// It is counted in reports of the time, each of which takes a turn of the test's event loop.
-	skipDelay = 8
 	// A run that only a signal can continue causes a warning after warnAfter, and an error after failAfter.
 	warnAfter = 2 * time.Second
 	failAfter = 10 * time.Second
@@ -26,8 +28,8 @@ func (t *testNode) awaitsResult(call *rpc.Call) bool {
 	return ok && call.For != nil && call.Spec.Name() == methods.Result.Name()
 }
 
-// outlook says what a run that has not ended waits for, together with its children.
-type outlook struct {
+// runWaits says what a run that has not ended waits for, together with its children.
+type runWaits struct {
 	// due is the earliest time at which it may continue by itself. It is zero if it needs a signal.
 	due time.Time
 	// paused is nil unless it or a child has paused.
@@ -36,7 +38,7 @@ type outlook struct {
 	signal wf.Op
 }
 
-func (o *outlook) dueBy(t time.Time) {
+func (o *runWaits) dueBy(t time.Time) {
 	if !t.IsZero() && (o.due.IsZero() || t.Before(o.due)) {
 		o.due = t
 	}
@@ -45,7 +47,7 @@ func (o *outlook) dueBy(t time.Time) {
 // skipUntilEnd skips the waits of the run whose Result is called, until that has an answer. It fails if it never will.
 func (t *testNode) skipUntilEnd(ctx context.Context, call *rpc.Call) error {
 	run := wf.Target{Workflow: call.Spec.Service(), Key: call.Dest.Key}
-	w := resultWait{testNode: t, run: run, progressed: t.clock.realTime()}
+	w := resultWait{testNode: t, run: run, cursors: map[wf.Target]*journalCursor{}, progressed: t.clock.realTime()}
 	began := t.clock.realTime()
 	for ctx.Err() == nil {
 		if over, err := w.step(ctx); over || err != nil {
@@ -61,8 +63,9 @@ func (t *testNode) skipUntilEnd(ctx context.Context, call *rpc.Call) error {
 // resultWait is the state of skipUntilEnd.
 type resultWait struct {
 	*testNode
-	run wf.Target
-	// idleReports counts towards skipDelay.
+	run     wf.Target
+	cursors map[wf.Target]*journalCursor
+	// idleReports counts towards reportsBeforeSkip.
 	idleReports int
 	// skipped counts towards maxSkipped.
 	skipped int
@@ -74,7 +77,7 @@ type resultWait struct {
 // step skips or waits a little. It returns true once Result would not wait.
 func (w *resultWait) step(ctx context.Context) (over bool, _ error) {
 	changed := w.clock.nextChange()
-	var o outlook
+	var o runWaits
 	isDue := false
 	idle := w.timeline.whenIdle(func() { isDue = w.timeline.untilNext() <= 0 })
 	status := w.statusOf(ctx, w.run)
@@ -82,7 +85,7 @@ func (w *resultWait) step(ctx context.Context) (over bool, _ error) {
 		return true, nil
 	}
 	if idle && !isDue {
-		w.foresee(ctx, w.run, &o, map[wf.Target]bool{})
+		w.collectWaits(ctx, w.run, &o, map[wf.Target]bool{})
 	}
 
 	switch {
@@ -94,7 +97,7 @@ func (w *resultWait) step(ctx context.Context) (over bool, _ error) {
 	case o.due.IsZero():
 		<-changed
 		return false, w.checkStuck(o.signal)
-	case w.idleReports < skipDelay:
+	case w.idleReports < reportsBeforeSkip:
 		w.idleReports++
 		<-changed
 	default:
@@ -144,15 +147,15 @@ func (t *testNode) statusOf(ctx context.Context, run wf.Target) *wf.Status {
 	return status
 }
 
-// foresee adds the waits of a run to o. seen has the runs that are in it already.
-func (t *testNode) foresee(ctx context.Context, run wf.Target, o *outlook, seen map[wf.Target]bool) {
+// collectWaits adds the waits of a run to o. seen has the runs that are in it already.
+func (w *resultWait) collectWaits(ctx context.Context, run wf.Target, o *runWaits, seen map[wf.Target]bool) {
 	if seen[run] {
 		return
 	}
 	seen[run] = true
 	// A message that is on its way, or is being retried, is due like any other.
-	nextMessage := t.timeline.now().Add(min(t.timeline.untilNext(), time.Hour))
-	status := t.statusOf(ctx, run)
+	nextMessage := w.timeline.now().Add(min(w.timeline.untilNext(), time.Hour))
+	status := w.statusOf(ctx, run)
 	if status == nil || status.Ended() {
 		o.dueBy(nextMessage)
 		return
@@ -162,41 +165,63 @@ func (t *testNode) foresee(ctx context.Context, run wf.Target, o *outlook, seen 
 		return
 	}
 
-	waits := t.waitsOf(ctx, run)
+	waits := w.waitsOf(ctx, run)
 	if len(waits) == 0 {
-		o.dueBy(t.timeline.now())
+		o.dueBy(w.timeline.now())
 	}
 	for op, e := range waits {
 		switch {
 		case e.Due != 0:
-			o.dueBy(time.UnixMilli(max(e.Due, t.timeline.now().UnixMilli())))
+			o.dueBy(time.UnixMilli(max(e.Due, w.timeline.now().UnixMilli())))
 		case e.Target != nil:
-			t.foresee(ctx, *e.Target, o, seen)
+			w.collectWaits(ctx, *e.Target, o, seen)
 		case op.Type() == wf.OpSignal:
 			o.signal = op
 		default: // A step is ready.
-			o.dueBy(t.timeline.now())
+			o.dueBy(w.timeline.now())
 		}
 	}
 }
 
-// waitsOf returns the latest entry of each operation that has not ended.
-func (t *testNode) waitsOf(ctx context.Context, run wf.Target) map[wf.Op]wf.Entry {
-	methods, _ := t.app.workflow(run.Workflow)
-	waits := map[wf.Op]wf.Entry{}
-	for req := new(wf.JournalRequest); ; {
-		page, err := methods.Journal.Call(ctx, t.node, req, rpc.Key(run.Key))
-		if err != nil || len(*page) == 0 {
-			return waits
+// journalCursor has what a journal's entries before next say: the latest entry of each operation that has not ended.
+type journalCursor struct {
+	next  int64
+	last  wf.Entry
+	waits map[wf.Op]wf.Entry
+}
+
+// waitsOf reads the new entries of a journal, and returns its waits.
+func (w *resultWait) waitsOf(ctx context.Context, run wf.Target) map[wf.Op]wf.Entry {
+	methods, _ := w.app.workflow(run.Workflow)
+	read := func(from int64) []wf.Entry {
+		page, err := methods.Journal.Call(ctx, w.node, &wf.JournalRequest{From: from}, rpc.Key(run.Key))
+		if err != nil {
+			return nil
 		}
-		req.From += int64(len(*page))
-		for _, e := range *page {
+		return *page
+	}
+	// A run that has continued as new has another journal.
+	isValid := func(c *journalCursor) bool {
+		page := read(max(c.next-1, 0))
+		return len(page) > 0 && reflect.DeepEqual(page[0], c.last)
+	}
+	c := w.cursors[run]
+	if c == nil || !isValid(c) {
+		c = &journalCursor{waits: map[wf.Op]wf.Entry{}}
+		w.cursors[run] = c
+	}
+
+	for page := read(c.next); len(page) > 0; page = read(c.next) {
+		c.next += int64(len(page))
+		c.last = page[len(page)-1]
+		for _, e := range page {
 			switch e.Type {
 			case wf.EntryWait, wf.EntryAttempt:
-				waits[e.Op] = e
+				c.waits[e.Op] = e
 			case wf.EntryResult:
-				delete(waits, e.Op)
+				delete(c.waits, e.Op)
 			}
 		}
 	}
+	return c.waits
 }

@@ -24,6 +24,9 @@ const (
 	pollStep = time.Millisecond
 	// rounding is by how much the engine may round up the end of a sleep.
 	rounding = 2 * time.Millisecond
+	// storeLead bounds how far the store's timestamps are ahead of its clock. A message without a delay may thus be due
+	// a moment from now. It is far below the shortest delay, which is a millisecond.
+	storeLead = 100 * time.Microsecond
 	// maxSettled is the number of handlers after which settle assumes an endless loop.
 	maxSettled = 10_000
 	// forever is a patience that does not end.
@@ -114,7 +117,7 @@ func (t *timeline) hop(limit time.Time) bool {
 func (t *timeline) skipTo(limit time.Time) (working time.Duration) {
 	for t.now().Before(limit) {
 		began := t.now()
-		isDue := t.untilNext() <= 0
+		isDue := t.untilNext() <= storeLead
 		if !t.hop(limit) || isDue {
 			working += t.now().Sub(began) + rounding
 		}
@@ -152,7 +155,7 @@ func (t *timeline) settle(patience time.Duration) error {
 	for handlers := 0; handlers < maxSettled; {
 		settled := false
 		t.whenIdle(func() {
-			if settled = t.untilNext() > 0; !settled {
+			if settled = t.untilNext() > storeLead; !settled {
 				t.clock.runWhileIdle(pollStep)
 			}
 			if t.clock.isBusy() {

@@ -139,6 +139,8 @@ func effectOf(r wf.Repeat) string {
 		return fmt.Sprintf("gets the new id %s (was %s)", r.ID, r.PreviousID)
 	case kind == wf.OpStep:
 		return "keeps the id " + r.ID
+	case r.Target != nil && r.Target.Workflow != "" && r.Outcome == wf.Completed:
+		return "starts a new child, which fails if the code gives it the key of " + r.Target.String()
 	case r.Target != nil && r.Target.Workflow != "":
 		return "calls a child again (was " + r.Target.String() + ")"
 	case r.Target != nil && r.Outcome == wf.Completed:

@@ -24,9 +24,9 @@ type cancellation struct {
 	interrupted bool
 	// ofBranches means that the function has canceled a branch.
 	ofBranches bool
-	// spent means that version 0.2 has delivered the cancellation, once. What follows is a compensation that has needed
+	// deliveredOnce means that version 0.2 has delivered the cancellation, once. What follows is a compensation that has needed
 	// no shield, and must not be refused now.
-	spent bool
+	deliveredOnce bool
 }
 
 func (c *cancellation) observe(e *wf.Entry) {
@@ -37,14 +37,14 @@ func (c *cancellation) observe(e *wf.Entry) {
 		c.ofBranches = true
 	case e.Type != wf.EntryResult || e.Error == nil || !e.Error.Canceled:
 	case c.requested:
-		c.interrupted = true
+		c.interrupted = c.interrupted || !e.Shield // Under a shield, it has merely lost a race.
 	case !c.ofBranches && !e.Refused:
-		c.spent = true
+		c.deliveredOnce = true
 	}
 }
 
 // mayEndRun reports whether a function that fails with a cancellation ends its run as canceled, and not as failed.
-func (c *cancellation) mayEndRun() bool { return c.requested || c.spent || !c.ofBranches }
+func (c *cancellation) mayEndRun() bool { return c.requested || c.deliveredOnce }
 
 // Canceled returns the error of a canceled run.
 func Canceled() *wf.Failure {
@@ -59,7 +59,7 @@ func (m *Machine) CancelRun(now Instant) {
 }
 
 // IsCanceled reports whether the journal has the run's cancellation.
-func (m *Machine) IsCanceled() bool { return m.cancellation.requested || m.cancellation.spent }
+func (m *Machine) IsCanceled() bool { return m.cancellation.requested || m.cancellation.deliveredOnce }
 
 func (m *Machine) isCanceled(o *operation) bool {
 	return o.branchCanceled || m.cancellation.requested && !o.Shield
@@ -84,15 +84,19 @@ func (m *Machine) refuse(now Instant, event *Event, o *operation) error {
 	if m.refusals++; m.refusals > maxRefusals {
 		return ErrSpins
 	}
-	m.record(now, o, wf.Entry{Type: wf.EntryResult, Cause: event.cause(), Branch: o.Branch, Refused: true, Error: m.canceledError(o)})
+	e := m.canceledResult(o)
+	e.Cause = event.cause()
+	e.Branch = o.Branch
+	e.Refused = true
+	m.record(now, o, e)
 	return nil
 }
 
 // Withdraw ends the canceled operations that can have no further effect, and tells the canceled children. Running
 // steps, sent calls and children stay pending until they have an outcome.
 //
-// stop must keep a step's attempt from starting, and return false if it is running already.
-func (m *Machine) Withdraw(now Instant, stop func(step wf.Op) bool) {
+// withdrawAttempt must keep a step's attempt from starting, and return false if it is running already.
+func (m *Machine) Withdraw(now Instant, withdrawAttempt func(step wf.Op) bool) {
 	if !slices.ContainsFunc(m.pending, m.isCanceled) {
 		return
 	}
@@ -101,10 +105,10 @@ func (m *Machine) Withdraw(now Instant, stop func(step wf.Op) bool) {
 		case !m.isCanceled(o):
 		case o.isChild() && !o.Join:
 			m.notifyChild(o)
-		case o.message != "" && !o.isChild():
-		case o.isStep() && !stop(o.Op):
+		case o.message != "" && !o.isChild(): // A sent call waits for its outcome.
+		case o.isStep() && !withdrawAttempt(o.Op): // So does a running step.
 		default:
-			m.record(now, o, wf.Entry{Type: wf.EntryResult, Error: m.canceledError(o)})
+			m.record(now, o, m.canceledResult(o))
 		}
 	}
 }
@@ -117,7 +121,7 @@ func (m *Machine) notifyChild(o *operation) {
 	}
 }
 
-func (m *Machine) canceledError(o *operation) *wf.Failure {
+func (m *Machine) canceledResult(o *operation) wf.Entry {
 	f := Canceled()
 	if !m.cancellation.requested || o.Shield {
 		f.Detail = "the branch was canceled"
@@ -126,5 +130,5 @@ func (m *Machine) canceledError(o *operation) *wf.Failure {
 		f.StepID = m.ids.of(o.Op)
 		f.Unknown = o.unknown
 	}
-	return f
+	return wf.Entry{Type: wf.EntryResult, Shield: o.Shield, Error: f}
 }

@@ -81,4 +81,5 @@ type Outcome struct {
 type Unread struct {
 	Op    wf.Op    `json:"op"`
 	Value wf.Value `json:"value"`
+	Bytes bool     `json:"bytes"` // as in Outcome
 }

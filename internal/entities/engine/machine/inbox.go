@@ -119,8 +119,8 @@ func shift(items *[]Item) *Item {
 func (m *Machine) firstExpired(now Instant) (first *operation) {
 	for _, o := range m.pending {
 		timedOut := !o.isStep() && o.due != 0 && o.due <= now.Store
-		hopeless := m.closed && o.Op.Type() == wf.OpSignal
-		if (timedOut || hopeless) && (first == nil || o.due < first.due) {
+		inboxClosed := m.closed && o.Op.Type() == wf.OpSignal
+		if (timedOut || inboxClosed) && (first == nil || o.due < first.due) {
 			first = o
 		}
 	}
@@ -150,7 +150,7 @@ func (m *Machine) takeOutcome(now Instant, it *Item) {
 	o := m.pending[i]
 	e := wf.Entry{Type: wf.EntryResult, Value: it.Value, Error: it.Error}
 	if o.isChild() && m.isCanceled(o) && it.Error != nil && it.Error.Status == wf.StatusCanceled {
-		e.Error = m.canceledError(o)
+		e = m.canceledResult(o)
 	}
 	m.record(now, o, e).Item = it
 }

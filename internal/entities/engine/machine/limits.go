@@ -99,7 +99,7 @@ func checkCommand(c *Command) error {
 	case name == "" || len(name) > MaxName:
 		return fmt.Errorf("a %s has the name %.64q; want 1 to %d bytes", kind, name, MaxName)
 	case len(c.Op) > maxOp:
-		return fmt.Errorf("the key of the %s %q is too long; want at most 512 bytes, so use an id or a hash", kind, name)
+		return fmt.Errorf("the key of the %s %q is too long; 512 bytes always fit, where : and %% count thrice, so use an id or a hash", kind, name)
 	case c.Target != nil && !isValid(c.Target):
 		return fmt.Errorf("%s needs either a method or a workflow, and a key of at most %d bytes", c.Op, store.MaxKey)
 	}

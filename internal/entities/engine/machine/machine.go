@@ -50,8 +50,8 @@ type Machine struct {
 	changes []Change
 	// history is nil once the function has reacted to all events of the stored journal.
 	history *history
-	// doubtful has the steps whose outcome was unknown when a retry of the run undid them.
-	doubtful map[wf.Op]bool
+	// unknownBeforeRetry has the steps whose outcome was unknown when a retry of the run undid them.
+	unknownBeforeRetry map[wf.Op]bool
 
 	inbox Inbox
 	// taken has the Item.Seq of each signal that an operation has got.
@@ -127,7 +127,7 @@ type Change struct {
 	Action Action
 	Entry  wf.Entry
 	Item   *Item
-	// Origin identifies the operation that calls a child. It stays the same when the parent is retried.
+	// Origin identifies the operation that calls a child. Like the id of a step, it stays the same in a plain retry.
 	Origin string
 	Join   bool
 }

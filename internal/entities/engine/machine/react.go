@@ -51,15 +51,15 @@ func (m *Machine) react(now Instant, event *Event, r *Reaction) error {
 		return err
 	}
 
-	isStuck := len(m.pending) == 0 && len(m.events) == 0
+	nothingPending := len(m.pending) == 0 && len(m.events) == 0
 	switch {
-	case r.End != nil && !isStuck:
+	case r.End != nil && !nothingPending:
 		return errors.New("the function has ended before its operations")
 	case r.End != nil:
 		return m.end(now, r.End)
-	case isStuck && m.cancellation.requested:
+	case nothingPending && m.cancellation.requested:
 		return m.end(now, &Outcome{Error: Canceled()})
-	case isStuck:
+	case nothingPending:
 		return errors.New("the function waits for something that is not a step, a call, a sleep or a signal")
 	}
 	return nil
@@ -151,18 +151,15 @@ func (m *Machine) recordWait(now Instant, event *Event, o *operation) {
 	m.refusals = 0
 	change := m.record(now, o, e)
 	if o.isChild() {
-		change.Origin = m.ids.first(o.Op)
+		change.Origin = m.ids.of(o.Op)
 		change.Join = o.Join
 	}
 }
 
 // childKey returns an id that no other operation gives its child, even after the run has continued as new.
 func (m *Machine) childKey(op wf.Op) string {
-	const (
-		readableBytes = 64
-		uniqueDigits  = 16
-	)
-	return cut(m.run, readableBytes) + "-" + cut(op.Name(), readableBytes) + "-" + m.ids.of(op)[:uniqueDigits]
+	const readableBytes = 64
+	return cut(m.run, readableBytes) + "-" + cut(op.Name(), readableBytes) + m.ids.childSuffix(op)
 }
 
 // end records the end of the function.
@@ -173,7 +170,7 @@ func (m *Machine) end(now Instant, out *Outcome) error {
 	e := wf.Entry{Type: wf.EntryEnd, Value: out.Value, Error: out.Error}
 	switch {
 	case out.Error != nil && out.Error.Canceled && !m.cancellation.mayEndRun():
-		const detail = "the function has not caught the cancellation of one of its branches"
+		const detail = "the function has ended with a cancellation, but the run is not canceled; catch those of its branches"
 		e.Error = &wf.Failure{Status: http.StatusInternalServerError, Detail: detail}
 	case out.Error != nil:
 	case m.cancellation.interrupted, m.cancellation.requested && out.Continue:

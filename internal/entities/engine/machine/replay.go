@@ -39,13 +39,13 @@ type recordedOp struct {
 // Replay returns the machine of the run with this id, whose Events are those of its journal. previous is the machine
 // that it replaces in the same execution.
 func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
-	course := courseOf(journal)
+	effective := effectiveJournalOf(journal)
 	h := &history{ops: map[wf.Op]*recordedOp{}, seen: map[wf.Op]*wf.Entry{}, patches: map[string]bool{}, complete: journal[0].Format > 0}
 	m := &Machine{
 		run:      run,
-		ids:      course.ids,
+		ids:      effective.ids,
 		entries:  len(journal),
-		latest:   course.latest,
+		latest:   effective.latest,
 		history:  h,
 		inbox:    Inbox{signals: map[string]*signalQueue{}},
 		taken:    map[wf.Op]int64{},
@@ -57,13 +57,13 @@ func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
 
 	eventAt := map[int]int{} // from the position in the journal to the index in m.events
 	reacted := 0             // the number of events up to the latest one with a reaction
-	for _, e := range course.entries {
+	for _, e := range effective.entries {
 		if e.isReaction {
 			reacted = max(reacted, eventAt[e.causedAt]+1)
 			h.addReaction(e.Entry, &m.events[eventAt[e.causedAt]])
 		}
 		if e.Op != "" {
-			h.addProgress(e)
+			h.addOperationEntry(e)
 		}
 		if e.Type == wf.EntryResult {
 			eventAt[e.position] = len(m.events)
@@ -75,7 +75,7 @@ func Replay(run string, journal []wf.Entry, previous *Machine) *Machine {
 		h.frontier = m.events[i].cause()
 	}
 	h.left = len(m.events)
-	m.doubtful = course.doubtful
+	m.unknownBeforeRetry = effective.unknownBeforeRetry
 	return m
 }
 
@@ -95,7 +95,7 @@ func (h *history) addReaction(e *wf.Entry, cause *Event) {
 	}
 }
 
-func (h *history) addProgress(e placed) {
+func (h *history) addOperationEntry(e placed) {
 	o := h.ops[e.Op]
 	if o == nil || o.reopened {
 		o = &recordedOp{position: e.position, reopened: e.reopened}
@@ -133,7 +133,7 @@ func mismatch(format string, args ...any) error {
 
 // resume continues an operation from its entries. It returns false if the operation must begin instead.
 func (m *Machine) resume(event *Event, o *operation) (recorded bool, _ error) {
-	o.unknown = m.doubtful[o.Op]
+	o.unknown = m.unknownBeforeRetry[o.Op]
 	h := m.history
 	if h == nil {
 		return false, nil
@@ -191,7 +191,7 @@ func (h *history) checkValues(event *Event, r *Reaction) error {
 	return nil
 }
 
-// replayed follows each reaction. After that to the last stored event, it checks that no operation is missing.
+// replayed counts a reaction. After the last stored event, it checks that the function has begun every recorded operation.
 func (m *Machine) replayed(r *Reaction) error {
 	h := m.history
 	if h == nil {

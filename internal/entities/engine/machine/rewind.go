@@ -25,16 +25,16 @@ type placed struct {
 	reopened bool
 }
 
-// course is the part of a journal that counts.
-type course struct {
+// effectiveJournal is the part of a journal that counts.
+type effectiveJournal struct {
 	entries []placed
 	// ops has the operations of entries, except the reopened ones.
 	ops map[wf.Op]*span
 	ids stepIDs
 	// latest is the operation of the journal's latest result, even if that no longer counts.
 	latest wf.Op
-	// doubtful is Machine.doubtful.
-	doubtful map[wf.Op]bool
+	// unknownBeforeRetry is Machine.unknownBeforeRetry.
+	unknownBeforeRetry map[wf.Op]bool
 }
 
 // span has the first entry of an operation, and its result. That has a nil Entry while the operation is pending.
@@ -60,12 +60,12 @@ func (s *span) hasFailed() bool {
 	return s.result.Entry != nil && s.outcome() != wf.Completed && !s.wasCanceled()
 }
 
-func courseOf(journal []wf.Entry) *course {
-	c := &course{
-		ops:      map[wf.Op]*span{},
-		ids:      stepIDs{seed: journal[0].ID, repeats: map[wf.Op]int{}},
-		latest:   startCause,
-		doubtful: map[wf.Op]bool{},
+func effectiveJournalOf(journal []wf.Entry) *effectiveJournal {
+	c := &effectiveJournal{
+		ops:                map[wf.Op]*span{},
+		ids:                stepIDs{seed: journal[0].ID, repeats: map[wf.Op]int{}},
+		latest:             startCause,
+		unknownBeforeRetry: map[wf.Op]bool{},
 	}
 	for i := range journal {
 		switch e := &journal[i]; e.Type {
@@ -79,7 +79,7 @@ func courseOf(journal []wf.Entry) *course {
 	return c
 }
 
-func (c *course) add(e placed) {
+func (c *effectiveJournal) add(e placed) {
 	begins := e.Op != "" && c.ops[e.Op] == nil
 	e.isReaction = begins || e.Type == wf.EntryCancelBranch || e.Type == wf.EntryPatch || e.Type == wf.EntrySeen
 	if e.isReaction {
@@ -112,7 +112,7 @@ type cutPoint struct {
 //
 // Without from, that is the first failure after which the function has begun no work. After an earlier failure it may
 // have compensated, so that one stays.
-func (c *course) cutOf(from wf.Op, end *wf.Entry, length int) cutPoint {
+func (c *effectiveJournal) cutOf(from wf.Op, end *wf.Entry, length int) cutPoint {
 	cut := cutPoint{position: length, from: from, resumesCanceled: end.Error != nil && end.Error.Canceled}
 	lastWork := c.lastWork().causedAt
 	for _, e := range c.entries {
@@ -130,7 +130,7 @@ func (c *course) cutOf(from wf.Op, end *wf.Entry, length int) cutPoint {
 }
 
 // lastWork returns the first entry of the latest operation that was not canceled. Without one, its causedAt is -1.
-func (c *course) lastWork() placed {
+func (c *effectiveJournal) lastWork() placed {
 	last := placed{causedAt: -1}
 	for _, e := range c.entries {
 		if e.isReaction && e.Op != "" && !e.reopened && !c.ops[e.Op].wasCanceled() && e.causedAt > last.causedAt {
@@ -150,7 +150,7 @@ func (cut cutPoint) undoes(s *span) bool {
 }
 
 // rewind removes what no longer counts, and returns the operations that it has undone, in their order.
-func (c *course) rewind(cut cutPoint) []*span {
+func (c *effectiveJournal) rewind(cut cutPoint) []*span {
 	undone := map[wf.Op]*span{}
 	for op, s := range c.ops {
 		if !cut.undoes(s) {
@@ -158,8 +158,11 @@ func (c *course) rewind(cut cutPoint) []*span {
 		}
 		undone[op] = s
 		delete(c.ops, op)
-		c.doubtful[op] = s.outcome() == "unknown"
-		if s.outcome() == wf.Completed {
+		c.unknownBeforeRetry[op] = s.outcome() == "unknown"
+		// A child that follows the repeated step may get another input, so it starts afresh if its key allows that.
+		hasDefaultKey := s.first.Target != nil && strings.HasSuffix(s.first.Target.Key, c.ids.childSuffix(op))
+		isNewChild := hasDefaultKey && cut.from != "" && s.first.causedAt >= cut.position
+		if s.outcome() == wf.Completed || isNewChild {
 			c.ids.repeats[op]++
 		}
 	}
@@ -167,8 +170,8 @@ func (c *course) rewind(cut cutPoint) []*span {
 	var kept []placed
 	for _, e := range c.entries {
 		switch {
-		case e.isReaction && e.causedAt >= cut.position:
-		case e.Type == wf.EntryCancel && cut.resumesCanceled:
+		case e.isReaction && e.causedAt >= cut.position: // It is dropped.
+		case e.Type == wf.EntryCancel && cut.resumesCanceled: // So is this.
 		case undone[e.Op] == nil:
 			kept = append(kept, e)
 		case e.isReaction: // The function must begin it again.
@@ -193,7 +196,7 @@ type RetryPlan struct {
 // PlanRetry plans the retry of a run that has failed or was canceled. from is wf.Retry.From. Of the journal's values it
 // needs only those of signals. Its error tells an operator what to do instead.
 func PlanRetry(now Instant, journal []wf.Entry, from string) (*RetryPlan, error) {
-	c := courseOf(journal)
+	c := effectiveJournalOf(journal)
 	end := &journal[len(journal)-1]
 	op, err := c.lookUp(from)
 	if err != nil {
@@ -225,7 +228,7 @@ func PlanRetry(now Instant, journal []wf.Entry, from string) (*RetryPlan, error)
 }
 
 // lookUp returns the step or call that an operator means by from.
-func (c *course) lookUp(from string) (wf.Op, error) {
+func (c *effectiveJournal) lookUp(from string) (wf.Op, error) {
 	var matches []wf.Op
 	for _, e := range c.entries {
 		hasEffect := e.Op.Type() == wf.OpStep || e.Op.Type() == wf.OpCall
@@ -245,7 +248,7 @@ func (c *course) lookUp(from string) (wf.Op, error) {
 }
 
 // checkRetry refuses a retry that would go on after a compensation, or that would only fail in the same way.
-func (c *course) checkRetry(cut cutPoint, end *wf.Entry) error {
+func (c *effectiveJournal) checkRetry(cut cutPoint, end *wf.Entry) error {
 	const advice = "choose where to start again with 'meshnode workflow retry --from STEP'"
 	var cause wf.Op // of the run's failure, as far as its text tells
 	repeatsFailure := false

@@ -31,13 +31,17 @@ type stepIDs struct {
 	repeats map[wf.Op]int
 }
 
-func (s stepIDs) first(op wf.Op) string { return callid.Digest(s.seed, string(op), "") }
-
 func (s stepIDs) of(op wf.Op) string {
 	if s.repeats[op] == 0 {
-		return s.first(op)
+		return callid.Digest(s.seed, string(op), "")
 	}
 	return callid.Digest(s.seed, string(op), "repeat "+strconv.Itoa(s.repeats[op]))
+}
+
+// childSuffix ends the default key of a child.
+func (s stepIDs) childSuffix(op wf.Op) string {
+	const uniqueDigits = 16
+	return "-" + s.of(op)[:uniqueDigits]
 }
 
 // StepID is the same in all attempts of a step.

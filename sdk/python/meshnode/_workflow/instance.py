@@ -120,6 +120,10 @@ class Instance:
             outcome["unread"] = unread
         return outcome
 
+    def has_pending_step(self) -> bool:
+        """Such a step may wait in the node's queue for any time."""
+        return any(operation.function for operation in self._pending.values())
+
     async def attempt(self, op: str, attempt: Attempt) -> bytes | None:
         """Return the reply to Step, or None unless that step is pending. It needs its own task."""
         step = self._pending.get(op)

@@ -17,7 +17,8 @@ _MAX_IDLE = 60.0  # seconds
 class Instances:
     """The instances of one connection, by call id.
 
-    Invariant: each has either a running call, or a timer that drops it.
+    Invariant: each has a running call, a timer that drops it, or a step that the node will run or
+    close it for.
     """
 
     def __init__(
@@ -62,8 +63,12 @@ class Instances:
                 del self._calls[id]
                 if id in self._open:
                     self._timers[id] = asyncio.get_running_loop().call_later(
-                        _MAX_IDLE, self._drop, id
+                        _MAX_IDLE, self._drop_idle, id
                     )
+
+    def _drop_idle(self, id: str) -> None:
+        if not self._open[id].has_pending_step():
+            self._drop(id)
 
     def _drop(self, id: str) -> None:
         if timer := self._timers.pop(id, None):

@@ -89,7 +89,7 @@ class Operation(Work[T]):
     def _succeed(self, event: Json) -> None:
         instance = self.branch.instance
         if self.type == "signal" and "value" in event:
-            self.signal = {"op": self.op, "value": event["value"]}
+            self.signal = {name: event[name] for name in ("op", "value", "bytes") if name in event}
             instance.signals[self] = self
         try:
             self.value = self._value_in(event)

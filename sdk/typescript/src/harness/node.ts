@@ -157,7 +157,11 @@ export class TestNode {
   }
 
   #exitError(): Error {
-    if (!this.#greeted) return unusable(this.#binary, "is another program, or an older version");
+    if (!this.#greeted) {
+      const error = unusable(this.#binary, "is another program, or an older version");
+      error.message += this.#startupLog;
+      return error;
+    }
     if (!this.#stopwatch) return new Error(`the harness cannot start:${this.#startupLog}`);
     const { exitCode, signalCode } = this.#child;
     return new Error(`the harness's node has exited with ${signalCode ?? exitCode}`);

@@ -10,7 +10,8 @@ const maxIdleStall = 2000;
 
 /**
  * Measures the time that has passed for the handlers, which moves the node's clock. A handler that
- * blocks the event loop takes time, as in production. A breakpoint or a stopped process takes none.
+ * blocks the event loop takes time, as in production. A breakpoint takes almost none, and a
+ * stopped process at most `maxIdleStall`.
  */
 export class Stopwatch {
   #time = now();

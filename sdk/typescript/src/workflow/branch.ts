@@ -141,7 +141,7 @@ export class Branch implements Scope {
 
   /** Waits for other branches. With `interruptible`, its own cancellation ends the wait. */
   join<T>(what: string, others: Promise<T>, interruptible = false): Promise<T> {
-    this.refuseBesideWait(what);
+    this.checkWaitIsAlone(what);
     return new Promise<T>((resolve, reject) => {
       const interrupt = () => {
         if (!interruptible) return;
@@ -158,7 +158,7 @@ export class Branch implements Scope {
    * Pauses the run if a sleep or a wait for a signal is pending beside `what`, or with `isWait`, if
    * anything is. JavaScript does not tell who has lost a Promise.race, so the loser would go on.
    */
-  refuseBesideWait(what: string, isWait = false) {
+  checkWaitIsAlone(what: string, isWait = false) {
     const [first] = this.operations; // a wait is always alone
     const other = first?.op ?? (this.joins.size > 0 ? "a wait for a branch" : undefined);
     if (!other || !(isWait || first?.isWait)) return;

@@ -34,8 +34,13 @@ interface Reaction {
  */
 export class Instance {
   readonly root = new Branch(this);
-  /** The branches whose result the function has stopped waiting for, and not asked for since. */
-  readonly abandoned = new Set<Branch>();
+  /**
+   * The branches whose result the function has not got, although it has waited for it, or it is a
+   * signal.
+   */
+  readonly unread = new Set<Branch>();
+  /** The waits that have taken a signal before anything has awaited them. */
+  readonly forgottenWaits: Operation[] = [];
   #workflow: Workflow;
   #seed: string;
   #patches = new Map<string, boolean>();
@@ -63,6 +68,11 @@ export class Instance {
   /** Whether the function has ended, or has made a mistake. */
   get hasEnded(): boolean {
     return this.#end !== undefined;
+  }
+
+  /** Such a step may wait in the node's queue for any time. */
+  get hasPendingStep(): boolean {
+    return [...this.#pending.values()].some((operation) => operation.fn);
   }
 
   get time(): number {
@@ -141,8 +151,12 @@ export class Instance {
 
   #outcome(): object {
     const outcome = this.root.outcome!;
-    // Such a branch only stood for its signal, which the function has never got.
-    const signals = [...this.abandoned].flatMap((branch) => branch.onlyOperation?.signal ?? []);
+    const waits = new Set([
+      ...[...this.unread].map((branch) => branch.onlyOperation),
+      ...this.forgottenWaits.filter((wait) => !wait.promise.awaited),
+    ]);
+    // The function has never got their signals.
+    const signals = [...waits].flatMap((wait) => wait?.signal ?? []);
     const unread = signals.length > 0 ? signals : undefined;
     if (outcome.status === "completed") return { ...success(outcome.value), unread };
     this.log("the function", outcome.error);

@@ -8,8 +8,8 @@ import type { Workflow } from "./workflow.js";
 const maxIdle = 60_000; // milliseconds
 
 /**
- * The instances of one connection, by call id. Invariant: each has a running call or a pending
- * timer, so none leaks.
+ * The instances of one connection, by call id. Invariant: each has a running call, a pending
+ * timer, or a step that the node will run or close it for. So none leaks.
  */
 export class Instances {
   #all = new Map<string, { instance: Instance; calls: number; timer: NodeJS.Timeout }>();
@@ -58,7 +58,7 @@ export class Instances {
     watchRejections();
     this.#drop(id);
     const dropIfIdle = () => {
-      if (!this.#all.get(id)?.calls) this.#drop(id);
+      if (!this.#all.get(id)?.calls && !instance.hasPendingStep) this.#drop(id);
     };
     this.#all.set(id, { instance, calls: 0, timer: setTimeout(dropIfIdle, maxIdle).unref() });
   }

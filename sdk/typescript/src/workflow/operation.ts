@@ -33,8 +33,9 @@ export class Operation {
   interruption?: Error;
   /** Whether the end of its branch would cancel work that the code has asked for. */
   needsAwait = false;
-  /** The signal that it has taken. */
-  signal?: { op: string; value: unknown };
+  /** The signal that it has taken, as the node has sent it, and as the function has got it. */
+  signal?: { op: string; value: unknown; bytes?: boolean };
+  signalValue?: unknown;
   #resolve!: (value: unknown) => void;
   #reject!: (error: Error) => void;
   #onEnd: (() => void)[] = [];
@@ -80,8 +81,10 @@ export class Operation {
   #succeed(event: Event) {
     const value = valueIn(event);
     if (this.op.startsWith("signal:") && value !== undefined) {
-      this.signal = { op: this.op, value: event.value };
-      this.branch.noteSignal({ name: this.name, value });
+      this.signal = { op: this.op, value: event.value, bytes: event.bytes };
+      this.signalValue = value;
+      if (this.promise.awaited) this.branch.noteSignal({ name: this.name, value });
+      else this.branch.instance.forgottenWaits.push(this);
     }
     this.#resolve(value);
   }

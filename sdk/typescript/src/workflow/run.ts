@@ -90,7 +90,15 @@ export class Run implements WorkflowRun {
     const parent = this.#enterWith("branch", [fn], unknown);
     if (!parent) return { result: never, cancel: never };
     const branch = new Branch(this.#instance, parent, parent.nextName("branch"), Boolean(shield));
-    void branch.start(() => fn(new Run(branch)));
+    const noteUnread = () => {
+      const value = branch.outcome!.status === "completed" ? branch.outcome!.value : undefined;
+      if (value === undefined) {
+        this.#instance.unread.delete(branch); // it has used its signal itself, if it has one
+      } else if (value === branch.onlyOperation?.signalValue) {
+        this.#instance.unread.add(branch);
+      }
+    };
+    void branch.start(() => fn(new Run(branch)), noteUnread);
     return { result: () => this.#result(branch), cancel: () => this.#cancel(branch) };
   }
 
@@ -100,12 +108,12 @@ export class Run implements WorkflowRun {
     if (!branch.hasEnded) {
       // A branch cannot end before its own children anyway.
       await waiter.join("branch.result", branch.ended, !waiter.contains(branch)).catch((error) => {
-        this.#instance.abandoned.add(branch);
+        this.#instance.unread.add(branch);
         throw error;
       });
     }
     branch.observed = true;
-    this.#instance.abandoned.delete(branch);
+    this.#instance.unread.delete(branch);
     return unwrap(branch.outcome!);
   }
 
@@ -140,10 +148,15 @@ export class Run implements WorkflowRun {
     }
     await parent.join("run.race", Promise.all(branches.map((branch) => branch.ended)));
 
+    const value = unwrap(branches[first!]!.outcome!);
     const losers = branches
       .map(({ outcome, signals }, i) => [names[i], { ...outcome, signals }])
       .filter((_, i) => i !== first);
-    const value = unwrap(branches[first!]!.outcome!);
+    // The function gets the losers' signals here, so they must not return to the inbox too.
+    for (const kept of this.#instance.unread) {
+      const isInLoser = branches.some((branch, i) => i !== first && branch.contains(kept));
+      if (isInLoser) this.#instance.unread.delete(kept);
+    }
     return { name: names[first!], value, losers: Object.fromEntries(losers) };
   }
 
@@ -207,7 +220,7 @@ export class Run implements WorkflowRun {
         throw new TypeError("key: want a string or a number");
       }
       const members = describe(operation);
-      branch.refuseBesideWait(op, operation.isWait);
+      branch.checkWaitIsAlone(op, operation.isWait);
       this.#instance.begin(operation, {
         type: !shield && branch.isCanceled ? "refuse" : "begin",
         op,

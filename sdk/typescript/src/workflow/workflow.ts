@@ -228,7 +228,11 @@ type Methods<Input> = {
   Start: (input: Input) => RunStatus;
   Signal: (request: { name: string; value?: unknown; start?: { input?: Input } }) => RunStatus;
   Cancel: (request?: { force?: boolean }) => RunStatus;
-  Retry: (request?: { from?: string; dry_run?: boolean }) => RunStatus;
+  Retry: (request?: { from?: string; dry_run?: boolean }) => RunStatus & {
+    /** The operations that run again, with the ids of steps. */
+    repeats?: { op: string; outcome: string; id?: string; previous_id?: string }[];
+    repeated?: number;
+  };
 };
 
 /**
