@@ -3,14 +3,17 @@ import { workflow } from "meshnode";
 import { serve } from "meshnode/node";
 
 const order = workflow("order", async (run, { n }) => {
-  for (const name of ["reserve", "charge", "ship"]) n = await run.step(name, () => n + 1);
-  return n;
+  const reserved = await run.step("reserve", () => n + 1);
+  const charged = await run.step("charge", () => reserved + 1);
+  return await run.step("ship", () => charged + 1);
 });
 
 // Returns the time of each step, in milliseconds.
 const long = workflow("long", async (run, steps) => {
   const times = [];
-  while (times.length < steps) times.push(await run.step("time", () => performance.now()));
+  while (times.length < steps) {
+    times.push(await run.step("time", () => performance.now(), { key: times.length }));
+  }
   return times;
 });
 

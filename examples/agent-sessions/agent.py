@@ -19,17 +19,18 @@ async def agent(run: Run, turn: Turn) -> None:
             await attempt.emit(text)  # all of it, so that a subscriber can miss events
         return text
 
-    async def approved() -> bool:
-        await run.call("ask", "session.Save", turn.session, turn)
-        return await run.signal(f"approve-{len(turn.tools)}", timeout="3d") is True
+    async def approved(number: int) -> bool:
+        await run.call("ask", "session.Save", turn.session, turn, key=number)
+        return await run.signal(f"approve-{number}", key=number, timeout="3d") is True
 
     try:
         history = await run.call("history", "session.History", turn.session, returns=list[Turn])
         earlier = [t for t in history if t.answer is not None]
-        while call := await run.step("plan", plan):
+        while call := await run.step("plan", plan, key=len(turn.tools) + 1):
             turn.tools.append(call)
-            allowed = call.name not in NEEDS_APPROVAL or await approved()
-            call.result = await run.step(call.name, tool, shield=True) if allowed else "denied"
+            number = len(turn.tools)
+            allowed = call.name not in NEEDS_APPROVAL or await approved(number)
+            call.result = await run.step(call.name, tool, key=number) if allowed else "denied"
         turn.answer = await run.step("answer", answer)
     except Canceled:
         turn.answer = "[stopped]"

@@ -10,6 +10,7 @@ export const checkout = workflow(
     const payment = { order: run.id, customer, amount: total(items) };
     let status = "confirmed";
     try {
+      // Without the shield, a cancellation would abort the request, and the refund could pass it.
       await run.step("charge", (attempt) => post("/charge", payment, attempt), { shield: true });
       const paid = await run.signal<boolean>("paid", { timeout: "10m" }); // from the webhook
       if (!paid) throw new Error(paid === false ? "declined" : "the payment timed out");
