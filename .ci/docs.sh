@@ -8,7 +8,10 @@ run_examples() {
   require mypy "$python" -c 'import mypy'
   export PYTHONDONTWRITEBYTECODE=1
   mkdir "$dir"
-  tar --exclude node_modules --exclude dist -cf - sdk/typescript examples/{shop,yjs} | tar -C "$dir" -xf -
+  tar --exclude node_modules --exclude dist -cf - sdk/typescript examples/{agent,shop,yjs} | tar -C "$dir" -xf -
+  npm --prefix "$dir/examples/agent" run build
+  build_programs
+  MESHNODE_BINARY=$work/meshnode npm --prefix "$dir/examples/agent" test
   npm --prefix "$dir/examples/shop" run build
   npm --prefix "$dir/examples/yjs" run prestart
   cp internal/checks/proctest/testdata/typist.mjs "$dir/examples/yjs"

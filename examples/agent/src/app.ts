@@ -1,0 +1,4 @@
+import { serve } from "meshnode/node";
+import { agent } from "./agent.js";
+
+await serve(agent);
