@@ -259,7 +259,11 @@ const note = entity("note", { state: null, storage: "memory", methods: { Get() {
 const script = workflow(
   "script",
   async (run, instructions = []) => {
-    const perform = async ([op, ...args]) => (await operations[op](...args)) ?? null;
+    const perform = async ([op, ...args]) => {
+      const result = (await operations[op](...args)) ?? null;
+      return result instanceof Uint8Array ? { bytes: [...result] } : result;
+    };
+    const functionOf = (instruction) => () => perform(instruction);
     const operations = {
       step: (name, value, options) =>
         run.step(name, (attempt) => attemptStep(run, attempt, name, value), options),
@@ -268,8 +272,15 @@ const script = workflow(
       signal: (...args) => run.signal(...args),
       patched: (name) => run.patched(name),
       values: () => [run.id, run.now(), run.random(), run.uuid()],
-      all: (...branches) => Promise.all(branches.map(perform)),
-      race: (...branches) => Promise.race(branches.map(perform)),
+      progress: (value) => run.setProgress(value),
+      close: () => run.closeInbox(),
+      all: (...branches) => run.all(branches.map(functionOf)),
+      race: async (...branches) => (await run.race({ ...branches.map(functionOf) })).value,
+      branch: (instruction, options) => void run.branch(functionOf(instruction), options),
+      together: (...parts) => Promise.all(parts.map(perform)),
+      async sequence(...parts) {
+        for (const part of parts) await perform(part);
+      },
       catch: (...instruction) =>
         perform(instruction).catch((error) =>
           error instanceof Canceled
@@ -295,6 +306,11 @@ async function attemptStep(run, { id, attempt, emit, signal }, name, value) {
   if (name === "refuse") throw new EntityError(value, "refused", [attempt]);
   if (name === "flaky" && attempt < value) throw new TypeError("flaky");
   if (name === "nest") await run.sleep("nested", "1s");
+  if (name === "bytes") return new Uint8Array(value);
+  if (name === "linger") {
+    await emit(value);
+    await sleep(60_000, null, { signal }).catch(() => {});
+  }
   if (name === "hang") {
     await emit(value);
     await sleep(60_000, null, { signal }).finally(() => console.error(`canceled ${value}`));

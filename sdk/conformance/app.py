@@ -375,13 +375,21 @@ async def pause(ctx, file) -> None:
 async def script(run, instructions=()):
     async def perform(instruction):
         result = operations[instruction[0]](*instruction[1:])
-        return await result if hasattr(result, "__await__") else result
+        result = await result if hasattr(result, "__await__") else result
+        return {"bytes": list(result)} if isinstance(result, bytes) else result
+
+    def function_of(instruction):
+        return lambda _: perform(instruction)
 
     async def race(*branches):
-        done, _ = await asyncio.wait(
-            [asyncio.create_task(perform(b)) for b in branches], return_when=asyncio.FIRST_COMPLETED
-        )
-        return done.pop().result()
+        return (await run.race({str(i): function_of(b) for i, b in enumerate(branches)})).value
+
+    def branch(instruction, options=None):
+        run.branch(function_of(instruction), **(options or {}))
+
+    async def sequence(*parts):
+        for part in parts:
+            await perform(part)
 
     async def catch(*instruction):
         try:
@@ -399,12 +407,17 @@ async def script(run, instructions=()):
             name, partial(attempt_step, run, name, value), **options
         ),
         "call": lambda method, *args: run.call(
-            "c", script if method == "script" else method, *args
+            "c", script if method == "script" else method, *args[:2], **dict(*args[2:])
         ),
         "sleep": lambda name, duration, options={}: run.sleep(name, duration, **options),
         "signal": lambda name, options={}: run.signal(name, **options),
         "values": lambda: [run.id, round(run.now().timestamp() * 1000), run.random(), run.uuid()],
-        "all": lambda *branches: asyncio.gather(*map(perform, branches)),
+        "all": lambda *branches: run.all(map(function_of, branches)),
+        "together": lambda *parts: asyncio.gather(*(operations[op](*args) for op, *args in parts)),
+        "branch": branch,
+        "sequence": sequence,
+        "progress": run.set_progress,
+        "close": run.close_inbox,
         "patched": run.patched,
         "race": race,
         "catch": catch,
@@ -426,6 +439,14 @@ async def attempt_step(run, name, value, attempt):
         raise TypeError("flaky")
     if name == "nest":
         await run.sleep("nested", "1s")
+    if name == "bytes":
+        return bytes(value)
+    if name == "linger":
+        try:
+            await attempt.emit(value)
+            await asyncio.sleep(60)
+        except asyncio.CancelledError:
+            return value
     if name == "hang":
         try:
             await attempt.emit(value)
