@@ -90,10 +90,12 @@ for (const [duration, winner] of [
 ] as const) {
   test(`the ${winner} wins when a step of 1.5 s races a sleep of ${duration}`, async (t) => {
     const x = workflow("x", (run) =>
-      Promise.race([
-        run.step("slow", () => sleep(1500, "step")),
-        run.sleep("limit", duration).then(() => "sleep"),
-      ]),
+      run
+        .race({
+          step: (r) => r.step("slow", () => sleep(1500)),
+          sleep: (r) => r.sleep("limit", duration),
+        })
+        .then((first) => first.name),
     );
     const run = (await start(t, [x])).workflow(x, "k");
     await run.start();

@@ -35,8 +35,7 @@ test("Advance waits for a function that has no operation yet", async (t) => {
     ),
   );
   assert.deepEqual(await ask(node, "Advance", first), {
-    consumed: 1,
-    commands: [{ op: "signal:a:1" }],
+    reactions: [{ commands: [{ type: "begin", op: "signal:a:1" }] }],
   });
 });
 
@@ -52,9 +51,33 @@ test("an operation outside Advance is invalid", async (t) => {
   await ask(node, "Advance", first);
   void leaked.sleep("s", 1);
   assert.match(
-    (await ask(node, "Advance", ended("signal:a:1"))).end.invalid,
+    (await ask(node, "Advance", ended("signal:a:1"))).reactions[0].end.invalid,
     /run.sleep was used after awaiting/,
   );
+});
+
+test("Advance returns early after slow computing", async (t) => {
+  const x = workflow("x", (run) => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110);
+    return run.signal("a");
+  });
+  const { node } = await connect(t, x);
+  const rest = ended("signal:a:1");
+  const events = [...first.events, ...rest.events];
+  assert.equal((await ask(node, "Advance", { ...first, events })).reactions.length, 1);
+  assert.deepEqual(await ask(node, "Advance", rest), { reactions: [{ end: {} }] });
+});
+
+test("a step is told when its node shuts down", async (t) => {
+  const x = workflow("x", (run) =>
+    run.step("a", ({ signal }) => once(signal, "abort").then(() => signal.reason.message)),
+  );
+  const { node } = await connect(t, x);
+  await ask(node, "Advance", first);
+  node.send(call(2, "Step", { call_id: "c1", request: { op: "step:a:1" } }));
+  await node.rest();
+  assert.equal(await ask(node, "Interrupt", { op: "step:a:1", reason: "shutdown" }), true);
+  assert.deepEqual((await node.next()).done.reply, { value: "the node is shutting down" });
 });
 
 test("Close frees the function without resuming it", async (t) => {
@@ -74,13 +97,12 @@ test("Close frees the function without resuming it", async (t) => {
   assert.deepEqual([instance.deref(), resumed.mock.callCount()], [undefined, 0]);
 });
 
-test("an instance expires unless a call is running", async (t) => {
-  const { node } = await connect(
-    t,
-    workflow("x", (run) =>
-      Promise.all([run.step("hang", () => new Promise(() => {})), run.step("a", () => {})]),
-    ),
-  );
+test("an instance expires unless a call is running or a step is pending", async (t) => {
+  const x = workflow("x", async (run) => {
+    await run.step("hang", () => new Promise(() => {}));
+    await run.signal("a");
+  });
+  const { node } = await connect(t, x);
   const timers: any[] = []; // the SDK ignores a mocked setTimeout
   const hook = createHook({
     init: (_, type, __, timer) => type === "Timeout" && timers.push(timer),
@@ -88,14 +110,18 @@ test("an instance expires unless a call is running", async (t) => {
   await ask(node, "Advance", first);
   hook.disable();
   const expire = timers.find((timer) => timer._idleTimeout === 60_000)._onTimeout;
+  const survives = async () => {
+    expire();
+    return (await ask(node, "Advance", { events: [] })) !== undefined;
+  };
+  assert.equal(await survives(), true);
   node.send(call(2, "Step", { call_id: "c1", request: { op: "step:hang:1" } }));
   await node.rest();
-  expire();
-  assert.deepEqual(await ask(node, "Step", { op: "step:a:1" }), {});
+  await ask(node, "Advance", ended("step:hang:1"));
+  assert.equal(await survives(), true);
   node.send({ id: 2, cancel: true });
   await node.next();
-  expire();
-  assert.equal(await ask(node, "Step", { op: "step:a:1" }), undefined);
+  assert.equal(await survives(), false);
 });
 
 test("a step's client is not restricted like a handler's", async (t) => {
@@ -163,7 +189,7 @@ test("the harness times out and cancels running steps", async (t) => {
       ({ signal, emit }): Promise<unknown> =>
         Promise.all([
           emit(status).then(() => handle.cancel()),
-          once(signal, "abort").then(() => emit("late")),
+          once(signal, "abort").then(() => emit("stopping")),
         ]),
     );
   });
@@ -171,7 +197,11 @@ test("the harness times out and cancels running steps", async (t) => {
   const handle = mesh.workflow("x", "k");
   await handle.start();
   await assert.rejects(handle.result(), Canceled);
-  assert.deepEqual(await mesh.entity(x, "k").events(), [{ data: 504, transient: true }]);
+  assert.deepEqual(await mesh.entity(x, "k").events(), [
+    { data: 504, transient: true },
+    { data: "stopping", transient: true },
+    { data: { status: "canceled" } },
+  ]);
 });
 
 test("a step's emit rejects an audience", async (t) => {
@@ -184,7 +214,7 @@ test("a step's emit rejects an audience", async (t) => {
   const handle = mesh.workflow("x", "k");
   await handle.start();
   await assert.rejects(handle.result(), /takes no audience/);
-  assert.deepEqual(await mesh.entity(x, "k").events(), []);
+  assert.deepEqual(await mesh.entity(x, "k").events(), [{ data: { status: "failed" } }]);
 });
 
 test("a mistake in an operation pauses the run", async (t) => {
@@ -203,7 +233,7 @@ test("a mistake in an operation pauses the run", async (t) => {
   );
   await assert.rejects(
     resultOf(t, (run) => Promise.all([run.signal("a"), run.signal("a")])),
-    /already waits/,
+    /use run.race or run.all/,
   );
 });
 

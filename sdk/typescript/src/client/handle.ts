@@ -14,7 +14,8 @@ export function workflowHandle(client: Client, kind: string, id: string): Workfl
     client.call(`${kind}.${method}`, id, request, options);
   return {
     start: (...args) => call("Start", args[0], args[1]),
-    signal: (name, value, { start, ...options } = {}) => call("Signal", { name, value, start }, options),
+    signal: (name, value, { start, ...options } = {}) =>
+      call("Signal", { name, value, start }, options),
     cancel: ({ force, ...options } = {}) => call("Cancel", { force }, options),
     status: (options) => call("Status", undefined, options),
     result: ({ timeout = Infinity, signal } = {}) =>

@@ -134,7 +134,8 @@ export class Branch implements Scope {
     if (failed && this.outcome!.status === "completed") this.outcome = failed.outcome;
     if (this.parent) {
       this.parent.children.delete(this);
-      if (this.outcome!.status === "failed" && !this.observed) this.parent.#failedChildren.push(this);
+      if (this.outcome!.status === "failed" && !this.observed)
+        this.parent.#failedChildren.push(this);
     }
     this.#resolve(this.outcome!);
   }

@@ -86,7 +86,8 @@ export class Instance {
     for (const event of events) {
       if (this.#event && !this.#pending.has(event.op!)) break;
       reactions += `${reactions && ","}${await this.#react(event)}`;
-      if (this.#end || reactions.length >= maxReply || performance.now() - began >= turnSlice) break;
+      if (this.#end || reactions.length >= maxReply || performance.now() - began >= turnSlice)
+        break;
     }
     return `{"reactions":[${reactions}]}`;
   }

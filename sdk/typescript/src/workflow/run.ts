@@ -160,7 +160,10 @@ export class Run implements WorkflowRun {
     return { name: names[first!], value, losers: Object.fromEntries(losers) };
   }
 
-  async all(functions: readonly BranchFunction[], options?: { concurrency?: number }): Promise<any> {
+  async all(
+    functions: readonly BranchFunction[],
+    options?: { concurrency?: number },
+  ): Promise<any> {
     const { concurrency = Infinity, ...unknown } = options ?? {};
     if (!Array.isArray(functions) || !(concurrency >= 1)) {
       this.#instance.invalid("run.all: want an array of functions, and a concurrency from 1");
@@ -198,7 +201,9 @@ export class Run implements WorkflowRun {
 
   continueAsNew(value?: unknown) {
     if (this.#enter("continueAsNew")?.parent) {
-      this.#instance.invalid("run.continueAsNew was used in a branch; return to the function first");
+      this.#instance.invalid(
+        "run.continueAsNew was used in a branch; return to the function first",
+      );
     }
     return Promise.resolve(new Continuation(value) as never);
   }
@@ -286,7 +291,8 @@ async function runAll(parent: Branch, functions: BranchFunction[], concurrency: 
 
   const check = (branch: Branch) => {
     const { status } = branch.outcome!;
-    if (status === "completed" || failure?.status === "failed" || failure?.status === status) return;
+    if (status === "completed" || failure?.status === "failed" || failure?.status === status)
+      return;
     failure = branch.outcome;
     cancelOthers(open, branch);
   };

@@ -27,6 +27,29 @@ export const checkout = workflow("checkout", async (run, order: { item: string }
   return run.step("s", async ({ id }) => id);
 });
 
+workflow("branches", async (run) => {
+  const first = await run.race({
+    message: (r) => r.signal<string>("m"),
+    count: (r) => r.call("c", child, null, "1", { key: 1 }),
+  });
+  typeOf(first.name).is<"message" | "count">();
+  if (first.name === "message") {
+    typeOf(first.value).is<string>();
+    typeOf(first.losers.count.value).is<number | undefined>();
+    // @ts-expect-error: the winner is no loser
+    first.losers.message;
+  }
+  typeOf(await run.all([(r) => r.uuid(), async (r) => r.now()])).is<[string, number]>();
+  typeOf(await run.all([1].map((key) => (r) => r.step("s", () => key, { key })))).is<number[]>();
+  typeOf(await run.branch((r) => r.signal<string>("m")).result()).is<string>();
+  // @ts-expect-error: a promise instead of a function
+  await run.race({ message: run.signal("m") });
+  // @ts-expect-error: a promise instead of a function
+  await run.all([run.signal("m")]);
+  // @ts-expect-error: only a child can be joined
+  await run.call("add", "cart.Add", "k", { item: "tea" }, { join: true });
+});
+
 export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
   await serve([cart, checkout, child]);
   typeOf(await client.workflow(checkout, "k").result()).is<string>();
@@ -40,6 +63,9 @@ export async function use(client: Client<typeof cart>, ctx: Context<unknown>) {
     .start();
   workflow("untyped", async (_, order) => order.item);
   ctx.send("checkout.Start", "k", { item: "tea" });
+  await client.workflow(checkout, "k").signal("a", 1, { start: { input: { item: "tea" } } });
+  // @ts-expect-error: the wrong input
+  await client.workflow(checkout, "k").signal("a", 1, { start: { input: 1 } });
   // @ts-expect-error: no input
   await client.workflow(checkout, "k").start();
   // @ts-expect-error: the wrong input
