@@ -222,6 +222,7 @@ install_app() {
 
 run_runs() {
   install_app orders
+  cp -r internal/checks/proctest/testdata/programs "$PROCTEST_SDK"
   proctest runs '^TestWorkflows' -test.parallel 2
 }
 

@@ -92,7 +92,7 @@ func placeOrder(t *testing.T, c *sim.Cluster, id string) {
 			if err := orderFlow.Signal(ctx, n, id, "approved", "yes"); !errors.Is(err, rpc.FailedPrecondition) {
 				return err
 			}
-			return nil // an earlier try has let the run complete
+			return nil // an earlier try has let the run close its inbox
 		},
 		func(ctx context.Context, n *node.Node) (err error) {
 			result, err = orderFlow.Result(ctx, n, id)
@@ -212,11 +212,18 @@ func (p *workflowProcess) order(run *workflow.Run, child bool) (string, error) {
 	packing := workflow.Branch(run, func(run *workflow.Run) (string, error) { return step("pack") })
 	label, _ := step("label")
 	pack, _ := packing.Result()
-	approval, _, _ := workflow.Signal[string](run, "approved")
+	approval, _ := workflow.Race(run, workflow.Branches[string]{
+		"approved": func(run *workflow.Run) (string, error) {
+			value, _, err := workflow.Signal[string](run, "approved")
+			return value, err
+		},
+		"expired": func(run *workflow.Run) (string, error) { return "", run.Sleep("expiry", 24*time.Hour) },
+	})
+	run.CloseInbox()
 	_ = run.Sleep("nap", 2*time.Second)
 	ship, _ := orderFlow.Call(run, "child", run.ID()+"-child", true)
 	second, err := workflow.Call(run, "count", tally, run.ID(), new(1))
-	return fmt.Sprintf("%d %s %s %s %s %s %d", first, charge, pack, label, approval, ship, second), err
+	return fmt.Sprintf("%d %s %s %s %s %s %d", first, charge, pack, label, approval.Value, ship, second), err
 }
 
 // apply has an effect unless it knows the id, and returns the step that had it.

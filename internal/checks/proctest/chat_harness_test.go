@@ -76,6 +76,8 @@ type chatCluster struct {
 	app     []string // the command line of the nodes that start from now on
 	client  http.Client
 	started int
+	// serve adds kinds to the node in the test's process. It may be nil.
+	serve func(*entity.Host)
 
 	rejected sync.Once // reports the first invalid request
 
@@ -135,6 +137,9 @@ func (c *chatCluster) startArchive() {
 	entity.NewMethod[struct{}, []transcript](archives, "Read").Handle(host, func(_ *entity.Context, all *[]transcript, _ *struct{}) (*[]transcript, error) {
 		return new(slices.Clone(*all)), nil
 	})
+	if c.serve != nil {
+		c.serve(host)
+	}
 	c.t.Cleanup(n.Close)
 	must(c.t, n.Start(c.t.Context()))
 }
@@ -204,13 +209,20 @@ func (c *chatCluster) crash(n *chatNode) {
 	c.withdraw(n)
 }
 
-// crashApp kills the app of a node, and waits for its restart.
-func (c *chatCluster) crashApp(n *chatNode) {
+// crashApp kills the app of each node, and then waits for their restarts.
+func (c *chatCluster) crashApp(nodes ...*chatNode) {
 	c.t.Helper()
-	runs := regexp.MustCompile(`"pid":(\d+).*started the app`).FindAllStringSubmatch(n.log.String(), -1)
-	pid, _ := strconv.Atoi(runs[len(runs)-1][1])
-	sendSignal(c.t, pid, syscall.SIGKILL)
-	awaitMatch(c.t, `(?s)the app exited; restarting it.*the app is healthy`, n.log.String)
+	logged := map[*chatNode]int{}
+	for _, n := range nodes {
+		log := n.log.String()
+		logged[n] = len(log)
+		runs := regexp.MustCompile(`"pid":(\d+).*started the app`).FindAllStringSubmatch(log, -1)
+		pid, _ := strconv.Atoi(runs[len(runs)-1][1])
+		sendSignal(c.t, pid, syscall.SIGKILL)
+	}
+	for _, n := range nodes {
+		awaitMatch(c.t, `(?s)the app exited; restarting it.*the app is healthy`, func() string { return n.log.String()[logged[n]:] })
+	}
 }
 
 // leaderOrFirst returns the node that leads the store, or in memory the oldest node.

@@ -49,7 +49,7 @@ func TestWorkflowsSurviveFaults(t *testing.T) {
 	})
 }
 
-// approve repeats a signal until it is accepted, or the run has completed with an earlier one.
+// approve repeats a signal until it is accepted, or the run has closed its inbox after an earlier one.
 func (c *workflowCluster) approve(run string) {
 	m, signal := methodsOf(run), &workflowrpc.Signal{Name: "approved", Value: packed(run)}
 	for {

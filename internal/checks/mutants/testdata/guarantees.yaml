@@ -622,8 +622,8 @@
   reports: the attempts were
   edits:
     - file: internal/entities/engine/execution.go
-      old: wrote := len(x.m.changes) > 0
-      new: x.updateAttempts(now); wrote := len(x.m.changes) > 0
+      old: x.commit(rel)
+      new: x.updateAttempts(now); x.commit(rel)
 
 - name: workflow-unfenced-execution
   why: The store checks the entity's version, so any execution of a running run seems safe to commit.
@@ -631,7 +631,7 @@
   test: TestFrozenOwnerRecordsNothing
   reports: after1
   edits:
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/engine/commit.go
       old: err != nil || t.Execution != x.id {
       new: err != nil || t.Execution == "" {
 
@@ -641,10 +641,10 @@
   test: TestUnknownCommitsRepeatNothing
   reports: does not match
   edits:
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/engine/commit.go
       old: if t.Commits == x.commits {
       new: if false {
-    - file: internal/entities/engine/execution.go
+    - file: internal/entities/engine/commit.go
       old: t.Commits != x.commits-1
       new: t.Commits < x.commits-1
 
@@ -655,8 +655,11 @@
   reports: the step ran again
   edits:
     - file: internal/entities/engine/execution.go
-      old: 'case x.halt != nil && (x.m.over || len(x.attempts) == 0):'
+      old: 'case x.halt != nil && len(x.attempts) == 0:'
       new: 'case x.halt != nil:'
+    - file: internal/entities/engine/execution.go
+      old: if a.isRunning() && !a.duringDrain &&
+      new: if false && !a.duringDrain &&
 
 - name: workflow-ignores-recorded-waits
   why: A function that has consumed all results seems to match its journal.
@@ -664,9 +667,65 @@
   test: TestChangedCodePausesUntilItIsPatched
   reports: want paused
   edits:
-    - file: internal/entities/engine/replay.go
-      old: missing = min(cmp.Or(missing, op), op)
-      new: _ = op
+    - file: internal/entities/engine/machine/replay.go
+      old: 'case len(h.ops) == 0:'
+      new: 'case h.left == 0:'
+
+- name: workflow-cancellation-is-an-event
+  why: A function that has got its cancellation once seems to be compensating from then on.
+  package: internal/checks/flowgen
+  test: TestRandomPrograms
+  reports: has started after the cancellation of its run
+  edits:
+    - file: internal/entities/engine/machine/cancel.go
+      old: 'm.cancellation.requested && !o.Shield'
+      new: 'm.cancellation.requested && !m.cancellation.interrupted && !o.Shield'
+
+- name: workflow-replay-ignores-running-steps
+  why: A step without an outcome runs again anyway, so a replay seems not to need its start.
+  package: internal/checks/flowgen
+  test: TestRandomPrograms
+  reports: both sides of the patch
+  edits:
+    - file: internal/entities/engine/machine/replay.go
+      old: 'for _, e := range effective.entries {'
+      new: 'for _, e := range effective.entries { if e.Op.Type() == wf.OpStep && !slices.ContainsFunc(journal, func(o wf.Entry) bool { return o.Op == e.Op && o.Type == wf.EntryResult }) { continue }'
+
+- name: workflow-signals-block-the-queue
+  why: A message that finds the inbox full can wait in its queue, like any other.
+  package: internal/checks/flowgen
+  test: TestRandomPrograms
+  reports: the run does not end
+  edits:
+    - file: internal/entities/engine/inbox.go
+      old: ', isMessage && info.Caller.Role != rpc.RoleUser:'
+      new: ':'
+    - file: internal/entities/engine/inbox.go
+      old: 'if isMessage {'
+      new: 'if isMessage && info.Caller.Role == rpc.RoleUser {'
+    - file: internal/entities/engine/children.go
+      old: 'replyTo.Unordered = true'
+      new: 'replyTo.Unordered = false'
+
+- name: workflow-drops-unread-signals
+  why: A signal that has ended a wait seems to have reached the function.
+  package: internal/checks/flowgen
+  test: TestRandomPrograms
+  reports: the acknowledged signal \w+ is lost
+  edits:
+    - file: internal/entities/engine/state.go
+      old: 't.restoreSignal(*c.Item)'
+      new: '_ = c.Item'
+
+- name: workflow-loser-keeps-retrying
+  why: A step that has started is awaited, and its retries seem to be a part of it.
+  package: internal/checks/flowgen
+  test: TestRandomPrograms
+  reports: was retried after its cancellation
+  edits:
+    - file: internal/entities/engine/machine/cancel.go
+      old: 'return o.branchCanceled ||'
+      new: 'return o.branchCanceled && o.failures != 1 ||'
 
 - name: empty-claim-matches
   why: A claim that equals its part of the key seems to be enough.

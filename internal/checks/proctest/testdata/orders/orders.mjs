@@ -40,7 +40,11 @@ const order = workflow("order", async (run, amount) => {
   await Promise.all([step("charge"), step("pack")]);
   const count = await run.call("count", "tally.Add", run.id, amount);
   await run.sleep("rest", "200ms");
-  const approval = await run.signal("approved");
+  const { value: approval } = await run.race({
+    approved: (r) => r.signal("approved"),
+    expired: (r) => r.sleep("expiry", "24h"),
+  });
+  await run.closeInbox();
   await step("ship");
   return { receipts, note: `${count} ${approval}` };
 });

@@ -60,9 +60,12 @@ async def order(run, amount):
     await asyncio.gather(step("charge"), step("pack"))
     count = await run.call("count", "tally.Add", run.id, amount)
     await run.sleep("rest", "200ms")
-    approval = await run.signal("approved")
+    approval = await run.race(
+        {"approved": lambda r: r.signal("approved"), "expired": lambda r: r.sleep("expiry", "24h")}
+    )
+    await run.close_inbox()
     await step("ship")
-    return {"receipts": receipts, "note": f"{count} {approval}"}
+    return {"receipts": receipts, "note": f"{count} {approval.value}"}
 
 
 @workflow("trouble")
