@@ -224,3 +224,8 @@ testWithReplay("steps, children and runs return bytes", async (t, faults) => {
   const { handle } = await begin(t, parent, { faults, kinds: [render] });
   assert.deepEqual(await handle.result(), bytes);
 });
+
+test("a run can return run.all over branches without results", async (t) => {
+  const { handle } = await begin(t, (run) => run.all([(r) => r.sleep("nap", "1s"), () => 0]));
+  assert.deepEqual(await handle.result(), [null, 0]);
+});

@@ -159,7 +159,11 @@ export class Instance {
     // The function has never got their signals.
     const signals = [...waits].flatMap((wait) => wait?.signal ?? []);
     const unread = signals.length > 0 ? signals : undefined;
-    if (outcome.status === "completed") return { ...success(outcome.value), unread };
+    if (outcome.status === "completed") {
+      // `return run.all(…)` has an undefined for each branch without a result.
+      const { value } = outcome;
+      return { ...success(Array.isArray(value) ? value.map((v) => v ?? null) : value), unread };
+    }
     this.log("the function", outcome.error);
     return { ...failure(outcome.error), unread };
   }
