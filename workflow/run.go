@@ -29,7 +29,7 @@ type StepError struct {
 	Err error
 	// StepID is the Attempt.ID.
 	StepID string
-	// Unknown means that an attempt was lost or has timed out. It may have taken effect, or still may, even after a
+	// Unknown means that an attempt was lost, timed out or interrupted. It may have taken effect, or still may, even after a
 	// compensation. Use StepID to ask the outside system, or to void the effect there.
 	Unknown bool
 }

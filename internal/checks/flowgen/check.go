@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"regexp"
 	"slices"
+	"strings"
 
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/rpc"
@@ -121,7 +123,8 @@ func (c *checker) progressOf(p *place) progress {
 			s.begun = true
 			s.late = s.lastAllowed != none
 		default:
-			if e.Error != nil && e.Error.Unknown {
+			// An attempt that has stopped on a cancellation is unknown too, but here it has no later effect.
+			if e.Error != nil && e.Error.Unknown && (e.Lost || e.Error.Status == http.StatusGatewayTimeout || strings.Contains(e.Error.Detail, "crashes")) {
 				s.firstUnknown = min(s.firstUnknown, s.outcomes+1)
 			}
 			if e.Began != 0 {

@@ -61,6 +61,8 @@ type execution struct {
 	commits         int
 	lastCommit      int64
 	renewAt         int64
+	// discardedEnd means that the function's next end counts. See discardsEnd.
+	discardedEnd bool
 	// faults and losses count the failures of instances since the latest progress. See maxFaults and maxLosses.
 	faults int
 	losses int

@@ -18,3 +18,13 @@ func (x *execution) discardsResult(step machine.Step, out *machine.Outcome) bool
 	succeeded := out.Error == nil && out.Invalid == ""
 	return x.w.injectsFaults && succeeded && !step.Unknown && !step.Canceled
 }
+
+// discardsEnd reports whether a turn must be lost, so that the code after the function's last operation runs twice too.
+func (x *execution) discardsEnd(result *TurnResult) bool {
+	n := len(result.Reactions)
+	if !x.w.injectsFaults || n == 0 || result.Reactions[n-1].End == nil || result.Reactions[n-1].End.Invalid != "" {
+		return false
+	}
+	x.discardedEnd = !x.discardedEnd
+	return x.discardedEnd
+}

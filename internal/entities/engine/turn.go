@@ -66,6 +66,10 @@ func (x *execution) advance(m *machine.Machine, seed string) bool {
 		return false
 	}
 
+	if x.discardsEnd(result) {
+		x.dropInstance()
+		return false
+	}
 	if len(result.Reactions) == 0 {
 		err = m.Ignored()
 	}

@@ -118,7 +118,7 @@ type Failure struct {
 	Canceled bool   `json:"canceled,omitempty"` // the operation's branch was canceled
 	Applied  bool   `json:"applied,omitempty"`  // the call has taken effect nevertheless, so it must not be repeated
 	Hidden   bool   `json:"hidden,omitempty"`   // the text is the mesh's, so end users must not see it
-	// Unknown means that an attempt of the step was lost or has timed out, so it may still take effect.
+	// Unknown means that an attempt of the step was lost, has timed out or was interrupted, so it may still take effect.
 	Unknown bool   `json:"unknown,omitempty"`
 	StepID  string `json:"step_id,omitempty"`
 	// Stack is only in the journal, which only operators can read.

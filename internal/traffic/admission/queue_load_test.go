@@ -105,7 +105,8 @@ func (l *traffic) call(o *outcomes) {
 			defer func() { <-mailbox }()
 		case <-ctx.Done():
 		}
-		defer slot.Release(time.Since(admitted))
+		inMailbox := time.Since(admitted)
+		defer slot.Release(inMailbox)
 		if ctx.Err() == nil && l.handler(ctx, random) {
 			o.succeeded.Add(1)
 		} else {

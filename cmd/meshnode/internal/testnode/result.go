@@ -20,6 +20,8 @@ const (
 	failAfter = 10 * time.Second
 	// maxSkipped is the number of skipped waits after which a run counts as endless.
 	maxSkipped = 10_000
+	// After warnAfterSkipped, a loop is probably just running beside a wait for a signal.
+	warnAfterSkipped = 200
 )
 
 // awaitsResult reports whether a client of the gateway makes call to wait for a run's end.
@@ -101,6 +103,9 @@ func (w *resultWait) step(ctx context.Context) (over bool, _ error) {
 		w.idleReports++
 		<-changed
 	default:
+		if o.signal != "" && w.skipped >= warnAfterSkipped {
+			w.warnOnce(o.signal)
+		}
 		if err := w.skip(o.due); err != nil {
 			return true, rpc.Errorf(rpc.FailedPrecondition, "%v", err)
 		}
@@ -124,11 +129,17 @@ func (w *resultWait) skip(due time.Time) error {
 	return nil
 }
 
-func (w *resultWait) checkStuck(signal wf.Op) error {
-	stuckFor := w.clock.realTime() - w.progressed
-	if stuckFor >= warnAfter && !w.warned {
+func (w *resultWait) warnOnce(signal wf.Op) {
+	if !w.warned {
 		w.warned = true
 		w.log.Warn().Stringer("run", &w.run).Str("signal", signal.Name()).Msg("the test awaits a run that waits for a signal")
+	}
+}
+
+func (w *resultWait) checkStuck(signal wf.Op) error {
+	stuckFor := w.clock.realTime() - w.progressed
+	if stuckFor >= warnAfter {
+		w.warnOnce(signal)
 	}
 	if stuckFor < failAfter {
 		return nil

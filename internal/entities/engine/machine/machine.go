@@ -238,7 +238,9 @@ func (m *Machine) Describe() string {
 	var all []string
 	for _, o := range m.pending[:min(len(m.pending), maxNamed)] {
 		text := string(o.Op)
-		if o.Target != nil {
+		if o.isChild() {
+			text += fmt.Sprintf(" to %v", o.Target)
+		} else if o.Target != nil {
 			text += fmt.Sprintf(" to %v ('meshnode queue list' shows failed deliveries)", o.Target)
 		} else if o.failures > 0 {
 			text += fmt.Sprintf(" (attempt %d has failed: %.200s)", o.failures, o.lastError)

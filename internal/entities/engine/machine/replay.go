@@ -128,7 +128,8 @@ func (h *history) remaining() []*recordedOp {
 func (m *Machine) Replaying() bool { return m.history != nil }
 
 func mismatch(format string, args ...any) error {
-	return fmt.Errorf("the code does not match the journal: %s; undo the change, or guard it with patched", fmt.Sprintf(format, args...))
+	return fmt.Errorf("the code does not match the journal: %s; undo the change, or guard it with patched. "+
+		"If the code is unchanged, take times and random values from the run or a step", fmt.Sprintf(format, args...))
 }
 
 // resume continues an operation from its entries. It returns false if the operation must begin instead.

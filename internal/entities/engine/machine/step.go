@@ -120,6 +120,7 @@ func (m *Machine) entryOfFailure(now Instant, o *operation, f wf.Failure) wf.Ent
 	exhausted := o.failures+1 >= cmp.Or(o.Attempts, defaultAttempts)
 	switch {
 	case m.isCanceled(o) && !f.Permanent():
+		f.Unknown = true // It was told to stop, perhaps after it had sent its request.
 		return wf.Entry{Type: wf.EntryAttempt, Error: &f}
 	case f.Permanent() || exhausted:
 		f.Unknown = f.Unknown || o.unknown

@@ -39,7 +39,8 @@ function surviveLateEffect(error: Error, origin: string) {
  */
 export function watchRejections() {
   const listeners = process.listeners("unhandledRejection");
-  if (listeners.length > 0 && !listeners.includes(absorbRejection)) {
+  const isHandled = listeners.length === 0 && shared.register; // by surviveLateEffect
+  if (!isHandled && !listeners.includes(absorbRejection)) {
     process.on("unhandledRejection", absorbRejection);
   }
 }

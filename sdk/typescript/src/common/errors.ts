@@ -24,7 +24,7 @@ export class EntityError extends Error {
   override name = "EntityError";
   /** The `id` of the step whose error this is. */
   declare stepId?: string;
-  /** Set if an attempt of that step was lost or has timed out, so that it may still take effect. */
+  /** Set if an attempt was lost, timed out or interrupted, so that it may still take effect. */
   declare outcome?: "unknown";
 
   constructor(
@@ -57,7 +57,7 @@ export class Canceled extends Error {
   override name = "Canceled" as const;
   /** The `id` of the step whose error this is. */
   declare stepId?: string;
-  /** Set if an attempt of that step was lost or has timed out, so that it may still take effect. */
+  /** Set if an attempt was lost, timed out or interrupted, so that it may still take effect. */
   declare outcome?: "unknown";
 }
 

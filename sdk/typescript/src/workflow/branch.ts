@@ -18,6 +18,10 @@ export class Branch implements Scope {
   readonly children = new Set<Branch>();
   /** Its waits for other branches. Each function interrupts one, if a cancellation can. */
   readonly joins = new Set<() => void>();
+  /** Its operations that have failed before anything has awaited them. */
+  readonly unawaitedFailures: Operation[] = [];
+  /** Has the `eventCount` at the start of each `race` or `all` that has not ended. */
+  readonly groupsBegunAt: number[] = [];
   /** Set once its function has settled, and final once it has ended. */
   outcome?: BranchOutcome;
   hasEnded = false;
@@ -90,10 +94,10 @@ export class Branch implements Scope {
   async start(fn: () => unknown, onSettled?: () => void) {
     try {
       this.outcome = { status: "completed", value: await shared.current!.run(this, fn) };
-      const forgotten = [...this.operations].find((operation) => operation.isForgotten);
+      const forgotten = this.#forgotten();
       if (forgotten) {
         this.instance.invalid(
-          `the function has returned, but never awaited ${forgotten.op}; await it`,
+          `the function has returned, but never awaited ${forgotten}; await it`,
         );
       }
     } catch (error) {
@@ -104,6 +108,17 @@ export class Branch implements Scope {
     onSettled?.();
     if (!this.isEmpty) this.cancel();
     this.instance.endWhenEmpty(this);
+  }
+
+  /** Names work that its function has asked for, and that would vanish with its return. */
+  #forgotten(): string | undefined {
+    const unawaited = [...this.operations, ...this.unawaitedFailures].find((o) => o.isForgotten);
+    if (unawaited || this.isCanceled) return unawaited?.op;
+    // What began since the latest event could never start, even if some stray task awaits it.
+    const { eventCount } = this.instance;
+    const unstarted = [...this.operations].find((o) => o.needsAwait && o.beganAt === eventCount);
+    if (unstarted && !unstarted.shield) return unstarted.op;
+    return this.groupsBegunAt.includes(eventCount) ? "run.all or run.race" : undefined;
   }
 
   cancel() {
@@ -138,6 +153,17 @@ export class Branch implements Scope {
         this.parent.#failedChildren.push(this);
     }
     this.#resolve(this.outcome!);
+  }
+
+  /** Waits for the branches of a `race` or an `all`. */
+  async joinGroup<T>(what: string, branches: Promise<T>): Promise<T> {
+    const { eventCount } = this.instance;
+    this.groupsBegunAt.push(eventCount);
+    try {
+      return await this.join(what, branches);
+    } finally {
+      this.groupsBegunAt.splice(this.groupsBegunAt.indexOf(eventCount), 1);
+    }
   }
 
   /** Waits for other branches. With `interruptible`, its own cancellation ends the wait. */

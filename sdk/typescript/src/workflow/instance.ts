@@ -9,7 +9,7 @@ import { validate } from "../entity/schema.js";
 import type { StepAttempt } from "./attempt.js";
 import { Branch } from "./branch.js";
 import type { Operation } from "./operation.js";
-import { type Event, encode, failure, success, valueIn } from "./outcome.js";
+import { Continuation, type Event, encode, failure, success, valueIn } from "./outcome.js";
 import { Run } from "./run.js";
 import type { Workflow } from "./workflow.js";
 
@@ -41,6 +41,9 @@ export class Instance {
   readonly unread = new Set<Branch>();
   /** The waits that have taken a signal before anything has awaited them. */
   readonly forgottenWaits: Operation[] = [];
+  eventCount = 0;
+  /** Whether the function has called `continueAsNew`. */
+  wantsToContinue = false;
   #workflow: Workflow;
   #seed: string;
   #patches = new Map<string, boolean>();
@@ -96,6 +99,7 @@ export class Instance {
     const reaction: Reaction = { commands: [], patches: [], draws: 0 };
     this.#reaction = reaction;
     this.#event = event;
+    this.eventCount++;
     for (const name of event.patches ?? []) {
       if (!this.#patches.has(name)) this.#patches.set(name, true);
     }
@@ -160,8 +164,11 @@ export class Instance {
     const signals = [...waits].flatMap((wait) => wait?.signal ?? []);
     const unread = signals.length > 0 ? signals : undefined;
     if (outcome.status === "completed") {
-      // `return run.all(…)` has an undefined for each branch without a result.
       const { value } = outcome;
+      if (this.wantsToContinue && !(value instanceof Continuation)) {
+        return { invalid: "run.continueAsNew only works if the function returns its result" };
+      }
+      // `return run.all(…)` has an undefined for each branch without a result.
       return { ...success(Array.isArray(value) ? value.map((v) => v ?? null) : value), unread };
     }
     this.log("the function", outcome.error);

@@ -25,13 +25,15 @@ class WatchedPromise extends Promise<any> {
  */
 export class Operation {
   readonly promise: WatchedPromise;
+  /** The instance's `eventCount` at its start. */
+  readonly beganAt: number;
   /** Of a step. */
   fn?: StepFunction;
   /** The latest one. */
   attempt?: StepAttempt;
   /** Why its attempts should stop. */
   interruption?: Error;
-  /** Whether the end of its branch would cancel work that the code has asked for. */
+  /** Whether the end of its branch would cancel work, or hide a failure. */
   needsAwait = false;
   /** The signal that it has taken, as the node has sent it, and as the function has got it. */
   signal?: { op: string; value: unknown; bytes?: boolean };
@@ -46,6 +48,7 @@ export class Operation {
     readonly name: string,
     readonly shield: boolean,
   ) {
+    this.beganAt = branch.instance.eventCount;
     this.promise = new WatchedPromise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
@@ -69,6 +72,10 @@ export class Operation {
     for (const notify of this.#onEnd) notify(); // earlier failures come first
     if (!event.error) return;
 
+    if (!event.error.canceled && !this.promise.awaited) {
+      this.needsAwait = true;
+      this.branch.unawaitedFailures.push(this);
+    }
     const error = errorOf(event.error);
     let left = beside.size;
     if (left === 0) this.#reject(error);

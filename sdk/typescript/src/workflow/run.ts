@@ -41,6 +41,10 @@ export class Run implements WorkflowRun {
     const { timeout, attempts, backoff, ...rest } = options ?? {};
     return this.#begin("step", name, rest, (operation) => {
       if (typeof fn !== "function") throw new TypeError("want a name and a function");
+      if (attempts !== undefined && !(Number.isSafeInteger(attempts) && attempts >= 1)) {
+        throw new RangeError("attempts: want an integer from 1");
+      }
+      if ((milliseconds(timeout) ?? 1) <= 0) throw new RangeError("timeout: want more than 0");
       operation.fn = fn;
       operation.needsAwait = true;
       return { timeout_ms: milliseconds(timeout), attempts, backoff_ms: milliseconds(backoff) };
@@ -70,7 +74,8 @@ export class Run implements WorkflowRun {
   }
 
   sleep(name: string, duration: Duration, options?: OperationOptions) {
-    return this.#begin("sleep", name, options ?? {}, () => {
+    return this.#begin("sleep", name, options ?? {}, (operation) => {
+      operation.needsAwait = true;
       if (duration === undefined) throw new TypeError("want a name and a duration");
       return { timeout_ms: milliseconds(duration) };
     });
@@ -78,7 +83,11 @@ export class Run implements WorkflowRun {
 
   signal(name: string, options?: OperationOptions & { timeout?: Duration }) {
     const { timeout, ...rest } = options ?? {};
-    return this.#begin("signal", name, rest, () => ({ timeout_ms: milliseconds(timeout) }));
+    return this.#begin("signal", name, rest, (operation) => {
+      // Otherwise its branch would win a race without a signal.
+      operation.needsAwait = operation.branch.parent !== undefined;
+      return { timeout_ms: milliseconds(timeout) };
+    });
   }
 
   closeInbox() {
@@ -120,6 +129,7 @@ export class Run implements WorkflowRun {
   async #cancel(branch: Branch) {
     const waiter = this.#enter("branch(…).cancel", this.#instance.root);
     if (!waiter) return never();
+    if (branch.contains(waiter)) this.#instance.invalid("a branch cancels itself; return instead");
     branch.observed = true;
     branch.cancel();
     const outcome = await waiter.join("branch.cancel", branch.ended);
@@ -146,11 +156,11 @@ export class Run implements WorkflowRun {
       };
       void branch.start(() => functions[names[i]!]!(new Run(branch)), onSettled);
     }
-    await parent.join("run.race", Promise.all(branches.map((branch) => branch.ended)));
+    await parent.joinGroup("run.race", Promise.all(branches.map((branch) => branch.ended)));
 
     const value = unwrap(branches[first!]!.outcome!);
     const losers = branches
-      .map(({ outcome, signals }, i) => [names[i], { ...outcome, signals }])
+      .map((branch, i) => [names[i], loserOf(branch)])
       .filter((_, i) => i !== first);
     // The function gets the losers' signals here, so they must not return to the inbox too.
     for (const kept of this.#instance.unread) {
@@ -170,7 +180,8 @@ export class Run implements WorkflowRun {
       return never();
     }
     const parent = this.#enterWith("all", functions, unknown);
-    return parent ? parent.join("run.all", runAll(parent, [...functions], concurrency)) : never();
+    if (!parent) return never();
+    return parent.joinGroup("run.all", runAll(parent, [...functions], concurrency));
   }
 
   now() {
@@ -205,6 +216,7 @@ export class Run implements WorkflowRun {
         "run.continueAsNew was used in a branch; return to the function first",
       );
     }
+    this.#instance.wantsToContinue = true;
     return Promise.resolve(new Continuation(value) as never);
   }
 
@@ -274,6 +286,12 @@ export class Run implements WorkflowRun {
     }
     return this.#enter(method);
   }
+}
+
+/** Its `error` is not enumerable, so that the result of a race is JSON, which a run can return. */
+function loserOf({ outcome, signals }: Branch): object {
+  const loser = { ...outcome, signals };
+  return "error" in loser ? Object.defineProperty(loser, "error", { enumerable: false }) : loser;
 }
 
 function cancelOthers(branches: Iterable<Branch>, except: Branch) {
