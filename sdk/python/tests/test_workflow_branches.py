@@ -68,6 +68,34 @@ class BranchTest(RunTest):
         self.assertTrue(self.begin(function).result())
         self.assertEqual(self.notes(), ["booked", "refunded"])
 
+    def test_a_cancellation_ends_stalled_waits_but_spares_a_compensation_lock(self) -> None:
+        async def function(run: Run) -> None:
+            async def listen() -> None:
+                queue.put_nowait(await run.signal("m"))
+                event.set()
+
+            async def undo(name: str) -> None:
+                async with lock:
+                    await note(run, name, shield=True)
+
+            queue = asyncio.Queue[Any]()
+            event = asyncio.Event()
+            lock = asyncio.Lock()
+            run.branch(lambda _: listen())
+            with suppress(Canceled):
+                await event.wait()
+            try:
+                await asyncio.create_task(queue.get())
+            except Canceled:
+                await asyncio.gather(undo("a"), undo("b"))
+                raise
+
+        handle = self.begin(function)
+        self.mesh.settle()
+        handle.cancel()
+        self.assertRaises(Canceled, handle.result)
+        self.assertEqual(self.notes(), ["a", "b"])
+
     def check_refund_is_last(self, both: Callable[[Run], Awaitable[Any]]) -> None:
         async def function(run: Run) -> None:
             try:

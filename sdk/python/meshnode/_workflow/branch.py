@@ -3,7 +3,7 @@
 import asyncio
 import inspect
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from .._common.errors import Canceled
 from .futures import Future, Work, join
 from .operation import Operation, TakenSignal
-from .outcome import BranchCanceled, Dropped, cause_of, is_cancellation
+from .outcome import BranchCanceled, Continuation, Dropped, cause_of, is_cancellation
 
 if TYPE_CHECKING:
     from .guards import EarlyWait
@@ -49,6 +49,8 @@ class Branch(Work[Any], asyncio.Task[Any]):
     latest_operation: Operation[Any] | None = None
     stands_for: Operation[Any] | None = None
     """The operation that was passed to create_task."""
+    must_continue = False
+    """Whether its function has called run.continue_as_new."""
     from_set = False
     """Whether a comprehension over a set has opened it."""
     early_wait: "EarlyWait | None" = None
@@ -69,6 +71,10 @@ class Branch(Work[Any], asyncio.Task[Any]):
         # These are ordered sets of those that have not ended.
         self.operations: dict[Operation[Any], None] = {}
         self.children: dict[Branch, None] = {}
+        # The operations and gathers that the function has yet to await, read or cancel.
+        self.unclaimed: dict[Future[Any], None] = {}
+        # The results of run.all and run.race, which start only once awaited, with their names.
+        self.combinators: dict[Coroutine[Any, Any, Any], str] = {}
         self._operation_count = 0
         self._opened = 0
         self._canceled = False
@@ -147,19 +153,33 @@ class Branch(Work[Any], asyncio.Task[Any]):
             self.outcome = _outcome_of(error)
         if self.on_settled:
             self.on_settled(self)
+        unclaimed = [each for each in self.operations if each in self.unclaimed]
         while self.operations or self.children:
             self.cancel_branch()
             with suppress(asyncio.CancelledError):
                 await join([*self.operations, *self.children])
+        for operation in unclaimed:  # a call may fail after the function has returned
+            if operation.failed and not operation.observed and self.outcome.status == "completed":
+                self._refuse_unawaited(operation.op)
         self._end()
         return self.outcome.unwrap()
 
     def _refuse_forgotten(self) -> None:
-        for operation in self.operations:
-            if operation.is_forgotten:
-                self.instance.loop.invalid(
-                    f"the function has returned, but never awaited {operation.op}; await it"
-                )
+        for future in self.unclaimed:
+            if not isinstance(future, Operation):
+                self._refuse_unawaited("asyncio.gather")
+            elif future.is_forgotten or future is self.outcome.value:
+                self._refuse_unawaited(future.op)
+        for coroutine, name in self.combinators.items():
+            if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+                self._refuse_unawaited(name)
+        if self.must_continue and not isinstance(self.outcome.value, Continuation):
+            self.instance.loop.invalid(
+                "the function has dropped the result of run.continue_as_new; return it"
+            )
+
+    def _refuse_unawaited(self, name: str) -> None:
+        self.instance.loop.invalid(f"the function has returned, but never awaited {name}; await it")
 
     def _end(self) -> None:
         # The error of a child that nobody has asked for would otherwise vanish.
@@ -168,8 +188,10 @@ class Branch(Work[Any], asyncio.Task[Any]):
                 self.outcome = child.outcome
         # If it only passes on a signal, that is unread for as long as its own result is.
         only = self.latest_operation if self._operation_count == 1 else None
-        if self.parent and only and only.signal and only.value is self.outcome.value is not None:
-            self.instance.signals[only] = self
+        if self.parent and only is not None:
+            passes_on_signal = only.signal and only.value is self.outcome.value is not None
+            if passes_on_signal:
+                self.instance.signals[only] = self
         self.instance.loop.remove(self)
         if self.parent:
             del self.parent.children[self]
@@ -215,6 +237,22 @@ class Branch(Work[Any], asyncio.Task[Any]):
         if any(not each.done() and not each.belongs_to(self) for each in self.waits_for()):
             del self.instance.loop.to_interrupt[self]
             super().cancel()
+
+    def cancel_stalled_wait(self) -> bool:
+        """Fail its wait for a queue, an event or a lock, if the run's cancellation has stalled it.
+
+        While an operation is pending, the wait may be a compensation's, and may still end.
+        """
+        if not self.instance.is_stalled_by_cancellation:
+            return False
+        # Children come first, because their end may wake it.
+        if any(child.cancel_stalled_wait() for child in self.children if not child.shield):
+            return True
+        for future in self.waits_for():
+            if not future.done() and not isinstance(future, Work):
+                future.set_exception(Canceled("the run was canceled"))
+                return True
+        return False
 
 
 def _outcome_of(error: BaseException) -> BranchOutcome:

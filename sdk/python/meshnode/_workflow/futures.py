@@ -19,7 +19,8 @@ class Future(asyncio.Future[T]):
 
     awaits: Collection["Future[Any]"] = ()
     """The futures for whose end it waits, if they are known."""
-    awaited = False
+    unclaimed_in: "Branch | None" = None
+    """The branch that has begun it, until the function awaits, reads or cancels it."""
     was_read = False
     observed = False
     """Whether the function has asked for its result or its error."""
@@ -31,19 +32,31 @@ class Future(asyncio.Future[T]):
     def __hash__(self) -> int:
         return self.number
 
+    def expect_await(self, branch: "Branch") -> None:
+        self.unclaimed_in = branch
+        branch.unclaimed[self] = None
+
+    def claim(self) -> None:
+        """Note that the function has not forgotten it."""
+        if self.unclaimed_in:
+            del self.unclaimed_in.unclaimed[self]
+            self.unclaimed_in = None
+
     def add_done_callback(self, callback: Any, /, **options: Any) -> None:
-        self.awaited = True
+        self.claim()
         if getattr(callback, "__qualname__", "").startswith(("as_completed.", "_AsCompleted")):
             cast("Loop", self.get_loop()).note_as_completed(self)
         super().add_done_callback(callback, **options)
 
     def result(self) -> T:
+        self.claim()
         is_gather = sys._getframe(1).f_code.co_name == "_done_callback"  # see Gathering.mark_read
         if self.done() and not is_gather:
             self.mark_read()
         return super().result()
 
     def exception(self) -> BaseException | None:
+        self.claim()
         self.observed = True
         return super().exception()
 
@@ -119,6 +132,10 @@ class Gathering(Work[Any], NativeGathering):  # type: ignore[misc]
         future.__class__ = cls
         future.number = next(loop.numbers)
         future.awaits = children
+
+    def cancel(self, msg: Any = None) -> bool:
+        self.claim()
+        return super().cancel(msg)
 
     def set_exception(self, error: Any) -> None:
         if self._failure is None:

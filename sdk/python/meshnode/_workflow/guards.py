@@ -60,7 +60,7 @@ class EarlyWait:
 def check_as_completed(future: Future[Any]) -> str | None:
     """Refuse a timeout in as_completed, where nothing tells that the code has left the loop."""
     wait = _as_wait(future)
-    if wait and wait.type == "sleep":
+    if wait is not None and wait.type == "sleep":
         return f"asyncio.as_completed cannot stop what loses to {wait.op}; use run.race or run.all"
     return None
 
@@ -90,7 +90,7 @@ def _is_canceled(future: Future[Any]) -> bool:
 def _may_take_effect(future: Future[Any]) -> bool:
     if isinstance(future, Branch) and future.is_canceled:
         return any(not op.is_wait for branch in _branches_of(future) for op in branch.operations)
-    return isinstance(future, (Operation, Branch)) and not _as_wait(future)
+    return isinstance(future, (Operation, Branch)) and _as_wait(future) is None
 
 
 def _name_of(future: Any) -> str:

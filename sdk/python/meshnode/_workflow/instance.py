@@ -45,6 +45,7 @@ class Instance:
         self.entities = entities
         self.loop = Loop(seed)
         self.event: Json = {}  # the latest
+        self.is_canceled = False  # whether an event has shown the run's cancellation
         # The waits that have taken a signal, each with the future that has its value.
         self.signals: dict[Operation[Any], Future[Any]] = {}
         self._workflow = workflow
@@ -120,6 +121,11 @@ class Instance:
             outcome["unread"] = unread
         return outcome
 
+    @property
+    def is_stalled_by_cancellation(self) -> bool:
+        """Whether the run is canceled, and no further event will come."""
+        return self.is_canceled and not self._pending
+
     def has_pending_step(self) -> bool:
         """Such a step may wait in the node's queue for any time."""
         return any(operation.function for operation in self._pending.values())
@@ -127,7 +133,7 @@ class Instance:
     async def attempt(self, op: str, attempt: Attempt) -> bytes | None:
         """Return the reply to Step, or None unless that step is pending. It needs its own task."""
         step = self._pending.get(op)
-        if not step or not step.function:
+        if step is None or not step.function:
             return None
         step.attempt = attempt
         dump = step.codec.dump
@@ -162,7 +168,7 @@ class Instance:
 
     def interrupt(self, op: str, reason: StopReason) -> None:
         """Serve Interrupt."""
-        if step := self._pending.get(op):
+        if (step := self._pending.get(op)) is not None:
             step.interruption = step.interruption or reason
             if step.attempt:
                 step.attempt._interrupt(reason)
@@ -207,6 +213,7 @@ class Instance:
         self._command({**command, **members})
         self._pending[operation.op] = operation
         branch.add(operation)
+        operation.expect_await(branch)
 
     def cancel(self, branch: Branch, ops: list[str]) -> None:
         self.check_caller()

@@ -54,6 +54,9 @@ class Loop(_Base):  # type: ignore[misc]
         self._coroutines.pop(branch, None)
         self.to_interrupt.pop(branch, None)
 
+    def _root(self) -> Branch | None:
+        return next(iter(self._branches), None)
+
     def start_now(self, branch: Branch) -> None:
         """Run a new branch until it waits, so that operations begin in the order of the code."""
         if self.end is not None:
@@ -101,6 +104,8 @@ class Loop(_Base):  # type: ignore[misc]
                 if not self._ready:
                     for branch in list(self.to_interrupt):
                         branch.interrupt()
+                if not self._ready and (root := self._root()):
+                    root.cancel_stalled_wait()
                 if not self._ready or self.end is not None:
                     return
                 if not (handle := self._ready.popleft()).cancelled():
@@ -165,7 +170,7 @@ class Loop(_Base):  # type: ignore[misc]
                     "pass each to asyncio.create_task first"
                 )
             frame = frame.f_back
-        parent = current_branch() or next(iter(self._branches), None)
+        parent = current_branch() or self._root()
         if not parent:
             raise Dropped
         options.pop("eager_start", None)
@@ -173,10 +178,13 @@ class Loop(_Base):  # type: ignore[misc]
             parent.instance, parent, parent.next_name("task"), lambda: awaitable, **options
         )
         task.from_set = is_in_comprehension_over_set()
+        if isinstance(awaitable, Future):
+            awaitable.claim()
         if isinstance(awaitable, Operation):
             task.adopt(awaitable)
         elif isinstance(awaitable, Coroutine):
             self._coroutines[task] = awaitable
+            parent.combinators.pop(awaitable, None)
         return task
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
@@ -188,7 +196,10 @@ class Loop(_Base):  # type: ignore[misc]
         caller = sys._getframe(1)
         module = caller.f_globals.get("__name__", "")
         if caller.f_code is NativeGathering.__init__.__code__:
-            Gathering.adopt(caller.f_locals["self"], caller.f_locals["children"], self)
+            gathering = caller.f_locals["self"]
+            Gathering.adopt(gathering, caller.f_locals["children"], self)
+            if branch := current_branch():
+                gathering.expect_await(branch)
         elif not module.startswith(("asyncio.", Future.__module__)):
             self.invalid(
                 "asyncio.Future() and asyncio.Task() would not replay in the same order; "

@@ -37,6 +37,8 @@ class Operation(Work[T]):
     needs_await = False
     """Whether the end of its branch would cancel work that the code has asked for."""
     withdrawn = False
+    failed = False
+    """Whether it has ended with an error other than a cancellation."""
     signal: Json | None = None
     """The signal that it has taken, as a member of unread."""
     value: Any = None
@@ -56,13 +58,21 @@ class Operation(Work[T]):
 
     @property
     def is_forgotten(self) -> bool:
-        return self.needs_await and not self.awaited and not self.withdrawn
+        """Whether it is a mistake to leave it unclaimed. A signal returns to the inbox."""
+        return self.failed or self.type == "sleep" or (self.needs_await and not self.done())
+
+    def __bool__(self) -> bool:
+        """Refuse `if run.signal(…)`, but allow `kept or run.signal(…)` after a wait for kept."""
+        if self.unclaimed_in:
+            self.branch.instance.loop.invalid(f"{self.op} is used as a condition; await it first")
+        return True
 
     def belongs_to(self, branch: "Branch") -> bool:
         return branch.contains(self.branch)
 
     def cancel(self, msg: Any = None) -> bool:
         """Withdraw it. A step or a call that is under way may still succeed."""
+        self.claim()
         if self.done():
             return False
         if not self.withdrawn:
@@ -82,6 +92,9 @@ class Operation(Work[T]):
             super().cancel()
         else:  # a cancelled future could not carry a step's id and outcome
             by_function = self.withdrawn or self.branch.is_canceled
+            self.failed = not event["error"].get("canceled")
+            if not self.failed and not by_function:
+                self.branch.instance.is_canceled = True
             self.set_exception(
                 error_of(event["error"], BranchCanceled if by_function else Canceled)
             )

@@ -1,6 +1,6 @@
 """The operations of a run. See docs/how-to/run-workflows.md."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from datetime import datetime, timezone
 from typing import Any, TypeVar, cast, overload
 from uuid import UUID
@@ -23,6 +23,8 @@ from .workflow import Workflow
 T = TypeVar("T")
 
 Key = str | int | UUID
+
+_WANT_DURATION = 'want seconds, a timedelta, or a string such as "90s", "1h30m" or "7d"'
 
 
 class Run:
@@ -91,8 +93,12 @@ class Run:
             raise TypeError(f"the step {name} needs a function, such as lambda: pay(order)")
         codec = cached_codec_of(without_bytes(returns or result_hint(function)), "state")
         members = present(
-            timeout_ms=milliseconds(timeout), attempts=attempts, backoff_ms=milliseconds(backoff)
+            timeout_ms=self._milliseconds(f"the step {name}: timeout", timeout),
+            attempts=self._count(f"the step {name}: attempts", attempts),
+            backoff_ms=self._milliseconds(f"the step {name}: backoff", backoff),
         )
+        if members.get("timeout_ms") == 0:
+            self._refuse(f"the step {name}: timeout: want at least 1 ms, not {timeout!r}")
         operation = self._begin("step", name, key, shield, members, codec)
         operation.function = function
         operation.needs_await = True
@@ -175,7 +181,10 @@ class Run:
         self, name: str, duration: Duration, *, key: Key | None = None, shield: bool = False
     ) -> Pending[None]:
         """Wait, without memory in the app."""
-        return self._begin("sleep", name, key, shield, {"timeout_ms": milliseconds(duration)})
+        timeout_ms = self._milliseconds(f"the sleep {name}", duration)
+        if timeout_ms is None:
+            self._refuse(f"the sleep {name}: {_WANT_DURATION}, not None")
+        return self._begin("sleep", name, key, shield, {"timeout_ms": timeout_ms})
 
     def signal(
         self,
@@ -191,7 +200,7 @@ class Run:
         It also returns None if the inbox is closed and has no such signal. A value that does not
         fit returns raises the status 400.
         """
-        members = present(timeout_ms=milliseconds(timeout))
+        members = present(timeout_ms=self._milliseconds(f"the signal {name}: timeout", timeout))
         return self._begin(
             "signal", name, key, shield, members, cached_codec_of(returns, "request")
         )
@@ -218,11 +227,16 @@ class Run:
         self._instance.loop.start_now(branch)
         return BranchHandle(branch)
 
-    async def race(self, functions: Mapping[str, Callable[["Run"], Awaitable[Any]]]) -> Winner:
+    def race(
+        self, functions: Mapping[str, Callable[["Run"], Awaitable[Any]]]
+    ) -> Coroutine[Any, Any, Winner]:
         """Run each function in a branch. Once one has ended, cancel the others, and await them.
 
         It raises if the winner has.
         """
+        return self._expect_await("run.race", self._race(functions))
+
+    async def _race(self, functions: Mapping[str, Callable[["Run"], Awaitable[Any]]]) -> Winner:
         parent = self._enter()
         if not isinstance(functions, Mapping) or not functions:
             await self._instance.loop.invalid(
@@ -230,19 +244,23 @@ class Run:
             )
         return await race(parent, {name: self._bind("race", fn) for name, fn in functions.items()})
 
-    async def all(
+    def all(
         self,
         functions: Iterable[Callable[["Run"], Awaitable[T]]],
         *,
         concurrency: int | None = None,
-    ) -> list[T]:
+    ) -> Coroutine[Any, Any, list[T]]:
         """Run each function in a branch, by default all at once, and return their values.
 
         After a failure it starts no more, cancels the rest, awaits them, and raises that error.
         """
+        concurrency = self._count("run.all: concurrency", concurrency)
+        return self._expect_await("run.all", self._all(functions, concurrency))
+
+    async def _all(
+        self, functions: Iterable[Callable[["Run"], Awaitable[T]]], concurrency: int | None
+    ) -> list[T]:
         parent = self._enter()
-        if concurrency is not None and concurrency < 1:
-            await self._instance.loop.invalid("run.all: want a concurrency from 1")
         bound = [self._bind("all", function) for function in functions]
         return await All(parent, bound).run(concurrency or len(bound))
 
@@ -278,7 +296,30 @@ class Run:
             self._instance.loop.invalid(
                 "run.continue_as_new was used in a branch; return to the function first"
             )
+        self._instance.root.must_continue = True
         return Continuation(input)
+
+    def _expect_await(self, name: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+        self._enter().combinators[coroutine] = name
+        return coroutine
+
+    def _milliseconds(self, option: str, value: Duration | None) -> int | None:
+        try:
+            return milliseconds(value)
+        except (ValueError, TypeError, OverflowError):
+            self._refuse(f"{option}: {_WANT_DURATION}, not {value!r}")
+            return None
+
+    def _count(self, option: str, value: int | None) -> int | None:
+        if value is None or (type(value) is int and value >= 1):
+            return value
+        self._refuse(f"{option}: want an int from 1, not {value!r}")
+        return None
+
+    def _refuse(self, detail: str) -> None:
+        """Pause the run. An exception would trigger the function's compensations."""
+        self._instance.check_caller()
+        self._instance.loop.invalid(detail)
 
     def _begin(
         self, kind: str, name: str, key: Key | None, shield: bool, members: Json, codec: Codec = ANY
