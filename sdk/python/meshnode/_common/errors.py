@@ -18,7 +18,7 @@ class EntityError(Exception):
     step_id: str | None = None
     """In a workflow, the id of the step that has raised it."""
     outcome: Literal["unknown"] | None = None
-    """Set if an attempt of that step was lost or timed out, so that it may still take effect."""
+    """Set if an attempt was lost, timed out or interrupted, so that it may still take effect."""
 
     def __init__(self, status: int, message: str, data: Any = None) -> None:
         if not 400 <= status <= 599:
@@ -38,7 +38,7 @@ class Canceled(Exception):
     step_id: str | None = None
     """In a workflow, the id of the step that has raised it."""
     outcome: Literal["unknown"] | None = None
-    """Set if an attempt of that step was lost or timed out, so that it may still take effect."""
+    """Set if an attempt was lost, timed out or interrupted, so that it may still take effect."""
 
 
 class JsonError(TypeError):
