@@ -161,7 +161,7 @@ func shop(t *testing.T) string {
 			return
 		}
 		if strings.Contains(r.URL.Path, "job") { // answers both Advance and Step
-			_, _ = io.WriteString(w, `{"reply":{"consumed":1,"commands":[{"op":"step:work:1"}],"error":{"status":503,"detail":"busy"}}}`)
+			_, _ = io.WriteString(w, `{"reply":{"reactions":[{"commands":[{"type":"begin","op":"step:work:1"}]}],"error":{"status":503,"detail":"busy"}}}`)
 			return
 		}
 		_, _ = io.WriteString(w, "{}")
