@@ -233,7 +233,8 @@ func (c *controller) evaluate(p point, now pressure) {
 	c.saturatedRounds++
 	switch wanted := p.concurrency * c.gain; {
 	case c.quick && (now.waiting > 0 || c.gain < unsaturatedGain):
-		// The latency is that of the store, which all nodes share. Those with the lowest targets would starve.
+		// Quick work mostly waits for the store, which all nodes share. If each node lowered its slots because of that
+		// latency, the nodes with the lowest latency targets would starve.
 		c.setSlots(min(max(2*p.concurrency, float64(c.slots)), quickLimit))
 	case c.gain >= unsaturatedGain:
 		c.healthy = p.concurrency

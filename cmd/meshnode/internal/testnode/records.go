@@ -39,7 +39,7 @@ type records struct {
 type event struct {
 	Data      any  `json:"data"`
 	Transient bool `json:"transient,omitempty"`
-	// To and Except have the members "user" and "connection".
+	// To selects the event's recipients, and Except excludes some. Their keys are "user" and "connection".
 	To     map[string]string `json:"to,omitempty"`
 	Except map[string]string `json:"except,omitempty"`
 }
