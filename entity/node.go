@@ -29,6 +29,8 @@ func envOf(n *node.Node) runtime.Env {
 		InterceptStep:      inside.InterceptStep,
 		HandleService:      inside.HandleService,
 		SetConcurrency:     inside.SetConcurrency,
+		DeclareSchema:      inside.DeclareSchema,
+		RolloutOf:          inside.RolloutOf,
 		ResetService:       inside.ResetService,
 		ReportTransactions: inside.ReportTransactions,
 		ReportBacklog:      inside.ReportBacklog,

@@ -125,9 +125,11 @@ func New(cfg Config) (*Node, error) {
 		AfterCordon: n.afterCordon, Wall: sim.Hooks.Wall, Announcer: n.announcer, Problem: n.problem, OverMemory: n.isOverMemory,
 	})
 	n.planner = planner.New(n.server, planner.Config{
-		Name: cfg.Name, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
+		Name: cfg.Name, Version: cfg.AppVersion, File: cfg.RolloutFile, Router: n.router, Caller: dispatch.IsolatedCaller{Caller: n},
 		Services: n.announcer.Services, StateSizes: n.handoffs.Sizes, Stats: n.stats, Log: ratelog.Limit(n.log, 100),
 	})
+	extension.Of(n).DeclareSchema = n.planner.DeclareSchema
+	extension.Of(n).RolloutOf = n.planner.RolloutOf
 	join.Reach.Handle(n, n.joiner.AnswerReach)
 	n.handoffs.Register(whileSenderLives{n}, n.process())
 	forward.Register(n, n.router.Identity())

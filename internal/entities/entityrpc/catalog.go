@@ -33,6 +33,12 @@ type Kind struct {
 	Methods  []Method `json:"methods"`            // sorted; empty if an app has not announced them
 	Indexes  []Index  `json:"indexes,omitempty"`  // sorted by name
 	Active   int64    `json:"active"`             // entities in memory
+	Target
+
+	// Only the node that runs the kind's jobs sets these. Outstanding is counted about once a minute, and only for a
+	// durable kind. Migration is the latest one, without its keys and errors.
+	Outstanding Outstanding `json:"outstanding,omitzero"`
+	Migration   *Migration  `json:"migration,omitempty"`
 }
 
 // Method describes a method of a kind.
@@ -224,7 +230,7 @@ func (c *Catalog) refresh(service string, hosts *router.Table, old *lookup) *loo
 }
 
 // ListKinds returns the kinds of all hosts that answer, sorted by name, with the sum of their
-// Active and the union of their Indexes. It fails only if there are hosts and none answers.
+// Active, the union of their Indexes, and the Target with the newest schema. It fails only if there are hosts and none answers.
 func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 	results, err := Kinds.Gather(ctx, c, nil, rpc.Timeout(2*remoteTimeout))
 	merged := map[string]Kind{}
@@ -236,8 +242,14 @@ func ListKinds(ctx context.Context, c rpc.Caller) ([]Kind, error) {
 			continue
 		}
 		for _, k := range *r.Reply {
-			k.Active += merged[k.Name].Active
-			k.Indexes = mergeIndexes(k.Indexes, merged[k.Name].Indexes)
+			other := merged[k.Name]
+			k.Active += other.Active
+			k.Indexes = mergeIndexes(k.Indexes, other.Indexes)
+			k.Outstanding = cmp.Or(k.Outstanding, other.Outstanding)
+			k.Migration = cmp.Or(k.Migration, other.Migration)
+			if other.Schema > k.Schema {
+				k.Target = other.Target
+			}
 			merged[k.Name] = k
 		}
 	}

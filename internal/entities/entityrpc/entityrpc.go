@@ -19,9 +19,13 @@ const (
 	deleteName      = "DeleteState"
 	deleteTimerName = "DeleteTimer"
 	watchName       = "WatchEvents"
+	countName       = "CountStates"
+	migrateName     = "MigrateStates"
+	visitName       = "VisitState"
 )
 
-// IndexName is the method with which a node asks its app for the index values of a state.
+// IndexName is the method with which a node asks its app for the index values of a state, and for its conversion
+// if it has an older schema.
 const IndexName = "IndexState"
 
 // The query and the method that the runtime calls if a kind has them.
@@ -33,7 +37,8 @@ const (
 // Reserved reports whether name, such as "Add", belongs to a built-in method of every kind.
 func Reserved(name string) bool {
 	switch name {
-	case listName, findName, rowsName, IndexName, inspectName, deleteName, deleteTimerName, watchName:
+	case listName, findName, rowsName, IndexName, inspectName, deleteName, deleteTimerName, watchName,
+		countName, migrateName, visitName:
 		return true
 	}
 	return false
@@ -50,8 +55,8 @@ func CheckKind(name string) error {
 	return nil
 }
 
-// Methods holds the built-in methods of one kind. Call them with an entity's key. For List, any key
-// will do.
+// Methods holds the built-in methods of one kind. Call them with an entity's key. For List and Count, any key
+// will do. Migrate needs the empty key, whose owner runs the kind's jobs.
 type Methods struct {
 	List        rpc.Method[ListRequest, Page]
 	Find        rpc.Method[FindRequest, Matches] // InvalidArgument for an unknown index
@@ -60,6 +65,9 @@ type Methods struct {
 	Delete      rpc.Method[struct{}, struct{}]
 	DeleteTimer rpc.Method[TimerRequest, struct{}]
 	Watch       rpc.Stream[WatchRequest, Event] // see Subscribe
+	Count       rpc.Method[struct{}, Counts]    // reads all keys, for up to half of the call's timeout
+	Migrate     rpc.Method[MigrateRequest, Migration]
+	Visit       rpc.Method[VisitRequest, Visited]
 }
 
 // Of returns the built-in methods of a kind. It panics if the name is not a valid part of a method
@@ -67,6 +75,7 @@ type Methods struct {
 func Of(kind string) Methods {
 	kind += "."
 	admin := rpc.Requires(rpc.RoleAdmin)
+	slow := rpc.MethodTimeout(time.Minute)
 	return Methods{
 		List:        rpc.NewMethod[ListRequest, Page](kind+listName, rpc.Idempotent()),
 		Find:        rpc.NewMethod[FindRequest, Matches](kind+findName, rpc.Idempotent()),
@@ -75,6 +84,9 @@ func Of(kind string) Methods {
 		Delete:      rpc.NewMethod[struct{}, struct{}](kind+deleteName, admin),
 		DeleteTimer: rpc.NewMethod[TimerRequest, struct{}](kind+deleteTimerName, admin),
 		Watch:       rpc.NewStream[WatchRequest, Event](kind + watchName),
+		Count:       rpc.NewMethod[struct{}, Counts](kind+countName, rpc.Idempotent(), rpc.Requires(rpc.RoleRead), slow),
+		Migrate:     rpc.NewMethod[MigrateRequest, Migration](kind+migrateName, rpc.Idempotent(), admin, slow),
+		Visit:       rpc.NewMethod[VisitRequest, Visited](kind+visitName, rpc.Idempotent(), admin),
 	}
 }
 

@@ -6,6 +6,7 @@ type Index struct {
 	Version uint32 `json:"version"`
 	Filled  int64  `json:"filled,omitempty"`  // entities that the current backfill has indexed
 	Missing int64  `json:"missing,omitempty"` // entities that it has yet to index, including those that it has failed to
+	Waiting int64  `json:"waiting,omitempty"` // those of Missing whose states have an older schema, and need a migration
 	Error   string `json:"error,omitempty"`   // its latest failure, with the entity's key
 }
 
@@ -22,8 +23,10 @@ type FindRequest struct {
 	// Type is that of the values above: "string" or "number". If it is empty, values that look like numbers
 	// select both numbers and strings.
 	Type string `json:"type,omitempty"`
-	// Version is the lowest version of the index that the caller accepts.
+	// Version and Schema are those of the index and of the kind, as the caller's code declares them. With 0, those of
+	// the serving node apply.
 	Version uint32 `json:"version,omitempty"`
+	Schema  uint32 `json:"schema,omitempty"`
 	// KeyPrefix selects the entities whose keys start with it. The access policy checks it as the key.
 	KeyPrefix string `json:"key_prefix,omitempty"`
 	Reverse   bool   `json:"reverse,omitempty"`
@@ -35,8 +38,10 @@ type FindRequest struct {
 type Matches struct {
 	Entities []Match `json:"entities"`
 	Next     string  `json:"next"` // empty on the last page
-	// Incomplete means that some entities are not indexed yet, so matches may be missing.
-	Incomplete bool `json:"incomplete"`
+	// Incomplete means that some entities are not indexed yet, or only by a state of another schema, so matches may be
+	// missing. Reason then says what completes the index.
+	Incomplete bool   `json:"incomplete"`
+	Reason     string `json:"reason,omitempty"`
 }
 
 // Match is an entity with its value in the index.

@@ -12,6 +12,7 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/storage/monitor"
+	"github.com/meshnode/meshnode/internal/traffic/placement"
 	"github.com/meshnode/meshnode/rpc"
 )
 
@@ -39,6 +40,10 @@ type Env struct {
 	ResetService func(service string)
 	// SetConcurrency applies Declaration.Concurrency.
 	SetConcurrency func(service string, slots int)
+	// DeclareSchema applies Declaration.Schema.
+	DeclareSchema func(service string, schema uint32)
+	// RolloutOf returns the rollout of a service, given by its wire.ServiceID, and whether this node has its version.
+	RolloutOf func(service uint64) (rollout placement.Rollout, canary bool)
 	// ReportTransactions adds the metrics of calls with participants to the node's activity.
 	ReportTransactions func(runs, conflicts *metrics.Counter, wait *metrics.Histogram)
 	// ReportBacklog adds the store's backlog to the node's activity.

@@ -193,6 +193,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 func (k *Kind) Declare(d Declaration) {
 	k.declared.Store(&d)
 	k.host.env.SetConcurrency(k.cfg.Name, d.Concurrency)
+	k.host.env.DeclareSchema(k.cfg.Name, d.Schema)
 	if len(d.Indexes) > 0 && k.host.store != nil {
 		k.filling.Do(func() { go k.backfill.Run(k.host.env.Lifetime) })
 	}

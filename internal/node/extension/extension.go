@@ -58,9 +58,13 @@ type Node struct {
 	ResetService func(service string)
 	// SetConcurrency caps the messages and timers of a service that run on this node at once. 0 removes the cap.
 	SetConcurrency func(service string, slots int)
-	Policy         *policy.Enforcer
-	Budget         *connlimit.Budget
-	HotKeys        *hotkeys.Set // its times are those of Routing.Now
+	// DeclareSchema says which schema of a kind is the newest that this node can read, for rollouts.
+	DeclareSchema func(service string, schema uint32)
+	// RolloutOf returns the rollout of a service, given by its wire.ServiceID, and whether this node has its version.
+	RolloutOf func(service uint64) (rollout placement.Rollout, canary bool)
+	Policy    *policy.Enforcer
+	Budget    *connlimit.Budget
+	HotKeys   *hotkeys.Set // its times are those of Routing.Now
 	// CountProxied returns the function that counts a request in adminrpc.ActivityReply.Proxied.
 	CountProxied func(service string) func(code rpc.Code, took time.Duration)
 	// InterceptStep is node.Interceptors.Step, and may be nil.

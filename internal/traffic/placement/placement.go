@@ -71,6 +71,19 @@ func (o Override) Why() string {
 type Rollout struct {
 	Version string `json:"version"` // empty: there is no rollout
 	Percent int    `json:"percent"`
+	// Schema is the newest schema of the service's entities that all its members could read when the rollout was set.
+	// It is 0 if the service is no kind, or has not declared one.
+	Schema uint32 `json:"schema,omitempty"`
+	// Migrate lets entities get a newer schema than that, unless Percent is 0.
+	Migrate bool `json:"migrate,omitempty"`
+}
+
+// SchemaLimit returns the newest schema that the rollout lets an entity get, or 0 if it sets no limit.
+func (r Rollout) SchemaLimit() uint32 {
+	if r.Version == "" || r.Migrate && r.Percent > 0 {
+		return 0
+	}
+	return r.Schema
 }
 
 // VersionID returns the hash by which members gossip their app version. It is 0 only for "".

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -35,6 +36,7 @@ import (
 // Config configures a Planner.
 type Config struct {
 	Name     string
+	Version  string // see node.Config.AppVersion
 	File     string // see node.Config.RolloutFile
 	Router   *routing.Router
 	Caller   rpc.Caller
@@ -51,6 +53,7 @@ type Planner struct {
 	last       atomic.Pointer[services] // the result of the latest round; nil unless this node is the planner
 	previewing atomic.Bool
 	fetchErr   atomic.Pointer[error] // why Fetch is still waiting
+	schemas    sync.Map              // kind → the uint32 of DeclareSchema
 
 	saving chan struct{} // a lock; a mutex that is held across a disk sync would stall virtual time
 	saved  string        // the contents of File
@@ -105,6 +108,15 @@ func (p *Planner) save() {
 		return
 	}
 	p.saved = string(data)
+}
+
+// DeclareSchema implements extension.Node.DeclareSchema.
+func (p *Planner) DeclareSchema(service string, schema uint32) { p.schemas.Store(service, schema) }
+
+// RolloutOf implements extension.Node.RolloutOf.
+func (p *Planner) RolloutOf(service uint64) (rollout placement.Rollout, canary bool) {
+	rollout = p.Router.View().Records.Get(placement.KindRollout, service).Rollout
+	return rollout, rollout.Version != "" && rollout.Version == p.Version
 }
 
 func (p *Planner) setRollout(ctx context.Context, req *admin.Rollout) (*struct{}, error) {
