@@ -128,6 +128,7 @@ func methodFacts(n *Node) (facts []string) {
 	}
 	for name, messages := range map[string][2]any{
 		adminrpc.Ping.Name():       {adminrpc.PingRequest{}, adminrpc.PingReply{}},
+		adminrpc.App.Name():        {struct{}{}, adminrpc.AppReply{}},
 		join.Reach.Name():          {join.ReachRequest{}, join.ReachReply{}},
 		handoff.Confirm.Name():     {handoff.ConfirmRequest{}, handoff.ConfirmReply{}},
 		handoff.Push.Spec().Name(): {handoff.PushRequest{}, handoff.PushReply{}},

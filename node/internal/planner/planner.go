@@ -16,7 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/rs/zerolog"
 
@@ -25,10 +24,8 @@ import (
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/storage/disk"
 	"github.com/meshnode/meshnode/internal/traffic/placement"
-	"github.com/meshnode/meshnode/membership/member"
 	"github.com/meshnode/meshnode/node/internal/routing"
 	"github.com/meshnode/meshnode/node/internal/stats"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
 )
@@ -65,6 +62,7 @@ func New(srv rpc.Registrar, cfg Config) *Planner {
 	Exchange.Handle(srv, p.serveExchange)
 	Measure.Handle(srv, p.serveMeasure)
 	admin.SetRollout.Handle(srv, p.setRollout)
+	adminrpc.App.Handle(srv, p.serveApp)
 	adminrpc.Rebalance.Handle(srv, p.control)
 	adminrpc.Preview.Handle(srv, p.preview)
 	adminrpc.Placement.Handle(srv, func(context.Context, *struct{}) (*adminrpc.PlacementReply, error) { return p.status(), nil })
@@ -119,35 +117,6 @@ func (p *Planner) RolloutOf(service uint64) (rollout placement.Rollout, canary b
 	return rollout, rollout.Version != "" && rollout.Version == p.Version
 }
 
-func (p *Planner) setRollout(ctx context.Context, req *admin.Rollout) (*struct{}, error) {
-	switch v := p.Router.View(); {
-	case !routing.ValidService(req.Service) || req.Service == routing.MeshName:
-		return nil, rpc.Errorf(rpc.InvalidArgument, "%.128q is not a service of an app; 'meshnode methods' lists what is served", req.Service)
-	case req.Percent < 0 || req.Percent > 100:
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a rollout to %d percent; want 0 to 100", req.Percent)
-	case len(req.Version) > placement.MaxVersion || !utf8.ValidString(req.Version):
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a version is at most %d bytes of UTF-8", placement.MaxVersion)
-	case req.Version == "" && req.Percent != 0:
-		return nil, rpc.Errorf(rpc.InvalidArgument, "a rollout to %d percent needs a version", req.Percent)
-	case endsByMistake(v, req):
-		return nil, rpc.Errorf(rpc.FailedPrecondition, "no member has the version %q, so this would end the running rollout of %s; correct it, or clear that rollout first", req.Version, req.Service)
-	case v.Joined && v.Records.Get(placement.KindRollout, wire.ServiceID(req.Service)).Counter == 0:
-		if _, _, err := v.Named(req.Service + ".*"); err != nil {
-			return nil, err
-		}
-	}
-	return p.publishCommand(ctx, placement.Record{Kind: placement.KindRollout, Service: req.Service, Rollout: placement.Rollout{Version: req.Version, Percent: req.Percent}})
-}
-
-// endsByMistake reports whether req would replace a rollout that divides the members by one that matches none of them.
-func endsByMistake(v *routing.View, req *admin.Rollout) bool {
-	id := wire.ServiceID(req.Service)
-	canaries, percent := v.Canaries(id)
-	hashed := v.Announced(id).WithPlan(router.Plan{})
-	hasVersion := func(m member.Info) bool { return m.Placement.Version == placement.VersionID(req.Version) }
-	return req.Version != "" && !slices.ContainsFunc(v.Members.Members, hasVersion) && hashed.WithPlan(router.Plan{Canaries: canaries, Percent: percent}) != hashed
-}
-
 func (p *Planner) control(ctx context.Context, action *string) (*struct{}, error) {
 	var records []placement.Record
 	switch *action {
@@ -166,16 +135,23 @@ func (p *Planner) control(ctx context.Context, action *string) (*struct{}, error
 // publishCommand publishes an operator's records. Their counters are at least the time, so that the later of two
 // commands wins even if its member has missed the earlier one. A wrong clock matters only in that case.
 func (p *Planner) publishCommand(ctx context.Context, records ...placement.Record) (*struct{}, error) {
-	v := p.Router.View()
-	if !v.Joined {
-		return nil, rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", p.Name, p.Router.WhyNotReady(v))
+	if err := p.requireJoined(); err != nil {
+		return nil, err
 	}
+	v := p.Router.View()
 	now := uint64(max(p.Router.Config().Hooks.Wall().UnixMilli(), 0))
 	for i, r := range records {
 		records[i].Author = p.Name
 		records[i].Counter = max(v.Records.Get(r.Kind, wire.ServiceID(r.Service)).Counter+1, now)
 	}
 	return &struct{}{}, p.publish(ctx, records)
+}
+
+func (p *Planner) requireJoined() error {
+	if v := p.Router.View(); !v.Joined {
+		return rpc.Errorf(rpc.Unavailable, "node %s is not ready: %s", p.Name, p.Router.WhyNotReady(v))
+	}
+	return nil
 }
 
 func (p *Planner) status() *adminrpc.PlacementReply {
