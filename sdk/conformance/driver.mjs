@@ -50,6 +50,7 @@ async function run(step, result) {
       found: page.entities.map((match) => [match.key.slice(key.length), match.value]),
       more: !!cursor,
       incomplete: page.incomplete,
+      reason: page.reason ?? "",
     });
   } else if (op === "stream") {
     const stream = client.stream(method, key, request, options);

@@ -54,6 +54,7 @@ def run(step, result):
             found=[[m.key[len(step["key"]) :], m.value] for m in page.entities],
             more=bool(cursor),
             incomplete=page.incomplete,
+            reason=page.reason,
         )
     elif op == "stream":
         stream, result["chunks"] = client.stream(*target, **options), []

@@ -155,7 +155,7 @@ func (n *scriptedNode) accept(t *testing.T) {
 	for _, want := range []string{
 		`{"hello":{"kinds":[{"expire":"1h","methods":[`, `{"name":"Get"}`, `{"name":"Peek","query":true}`,
 		`{"attempts":2,"backoff":"1d","name":"Hang","timeout":"300ms"}`, `"request_schema":{`, `"required":["qty"]`,
-		`"name":"probe","schema":2,"storage":"durable"},{"indexes":[{"name":"value","version":2}],`,
+		`"name":"probe","schema":2,"storage":"durable"},{"indexes":[{"name":"value","version":1}],`,
 		`"name":"shelf","schema":2,"storage":"durable"},`, `"name":"Read","participants":[{"field":"to","kind":"probe"}],"query":true`,
 		`{"expire":"1h","name":"script","workflow":{"concurrency":50}}`,
 		`"name":"note","schema":1,"storage":"memory"}],"protocol":2,"secret":"` + appSecret + `","worker":3}}`,

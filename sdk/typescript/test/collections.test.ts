@@ -46,6 +46,26 @@ test("a row creates and indexes its entity, and a test can read and write rows",
   );
 });
 
+test("a state that a test stores with an older schema is not indexed by its migration", async (t) => {
+  const user = entity("user", {
+    state: "",
+    schema: 2,
+    migrate: (old) => old.toLowerCase(),
+    indexes: { name: (name) => name },
+    methods: { Get: (ctx) => ctx.state },
+  });
+  const mesh = await start(t, [user]);
+  await mesh.entity(user, "k").setState("Ann", { schema: 1 });
+  const page = await mesh.find("user", "name", { equals: "ann" });
+  assert.deepEqual([page.entities, page.incomplete], [[], true]);
+});
+
+test("the names of built-in methods are reserved", () => {
+  for (const name of ["CountStates", "MigrateStates", "VisitState"]) {
+    assert.throws(() => entity("x", { state: 0, methods: { [name]() {} } }), /is reserved/);
+  }
+});
+
 test("find applies a filter", async (t) => {
   const mesh = await start(t, [order]);
   await mesh.entity(order, "test").setState({ total: 10, paid: false });

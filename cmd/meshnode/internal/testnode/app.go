@@ -77,7 +77,8 @@ func (k watchedKind) setState(ctx context.Context, req appproto.Request) (*apppr
 		return nil, rpc.Errorf(rpc.Unimplemented, "this app has no method %s", req.Method)
 	}
 	resp := *found.(*appproto.Response)
-	if len(k.kind.Indexes) == 0 || resp.Schema > k.kind.Schema {
+	// Entries describe the stored state, and the app can index only a state of its own schema.
+	if len(k.kind.Indexes) == 0 || resp.Schema != k.kind.Schema {
 		return &resp, nil
 	}
 

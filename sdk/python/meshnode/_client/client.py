@@ -205,7 +205,7 @@ class AsyncClient:
         path = f"/v1/entities/{percent_encode(kind, 'kind')}?{query}"
         page = await _reply(self._requests.get(path, timeout))
         matches = [Match(match["key"], match["value"]) for match in page["entities"] or ()]
-        return Page(matches, page["next"], page["incomplete"])
+        return Page(matches, page["next"], page["incomplete"], page.get("reason", ""))
 
     def subscribe(
         self, kind: str, key: str, *, after: str | None = None, presence: Any = ABSENT

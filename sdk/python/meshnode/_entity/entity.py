@@ -26,16 +26,38 @@ def present(**members: Any) -> dict[str, Any]:
     return {name: value for name, value in members.items() if value is not None}
 
 
+# The built-in methods of every kind.
+_RESERVED = {
+    "CountStates",
+    "DeleteState",
+    "DeleteTimer",
+    "FindStates",
+    "IndexState",
+    "InspectRows",
+    "InspectState",
+    "ListStates",
+    "MigrateStates",
+    "VisitState",
+    "WatchEvents",
+}
+
+
 class Entity(Generic[S]):
     """A kind of entity. It holds no per-key state.
 
     Each new entity gets a copy of state, which is one fixed value: a default_factory does not run
     again.
 
-    expire deletes an entity that has neither changed nor published for that long. schema is the
-    version of the state's shape. migrate(state, schema) converts a state of an older schema, and
-    runs on each call until one changes the state. The storage "durable" needs a node with a store.
-    With "memory", a crash loses the node's entities.
+    expire deletes an entity that has neither changed nor published for that long. If you add or
+    shorten it, it applies to an existing entity at its next write, or by `meshnode entity migrate`.
+    If you lengthen or remove it, that applies to all at once.
+
+    schema is the version of the state's shape. migrate(state, schema) converts a state of an older
+    schema, and runs on each call until one changes the state. `meshnode entity migrate` converts
+    all stored states, after which you can drop old cases.
+
+    The storage "durable" needs a node with a store. With "memory", a crash loses the node's
+    entities.
 
     concurrency caps how many messages and timers of this kind run on one node at once. Calls do not
     count. Without it, the node runs as many as raise the throughput. Set it if a dependency rejects
@@ -150,8 +172,7 @@ class Entity(Generic[S]):
                 raise ValueError(
                     f"{self.kind}: index {name}: a kind has at most {_MAX_INDEXES} indexes"
                 )
-            # A migration may change the values.
-            self._indexes[name] = (function, version + self.schema - 1)
+            self._indexes[name] = (function, version)
             return function
 
         return register
@@ -167,6 +188,8 @@ class Entity(Generic[S]):
     ) -> Callable[[F], F]:
         if not isinstance(name, str):
             raise TypeError('give the method a name, as in @entity.method("Add")')
+        if name in _RESERVED:
+            raise ValueError(f"{self.kind}: the name {name} is reserved")
         hook = _HOOKS.get(name.replace("_", "").lower())
         handler_type = "query" if "query" in options else "method"
         # Without Authorize, subscriptions would be unguarded.
@@ -265,6 +288,16 @@ class Entity(Generic[S]):
 
     def _encode(self, state: Any) -> bytes:
         return dumps(convert(self._codec.dump, state, "state"), "state")
+
+    def _index_state(self, state: Any, stored_schema: int) -> bytes:
+        """Return the result of IndexState. It includes a migrated state, because the node stores
+        index values only with the state that they describe.
+        """
+        members = []
+        if 0 < stored_schema < self.schema:
+            members.append(b'"state":%b,"schema":%d' % (self._encode(state), self.schema))
+        members.append(b'"indexes":' + dumps(self._index_entries(state)))
+        return b"{%b}" % b",".join(members)
 
     def _load(self, state: Any, schema: int) -> Any:
         """Return the state that a handler sees: the initial one, or the stored one in the current

@@ -26,12 +26,13 @@ class Page:
     """A result of find.
 
     next is the cursor of the next page, or empty. While incomplete is set, some entities are not
-    indexed yet.
+    indexed or not migrated yet, so matches may be missing. reason says what completes the index.
     """
 
     entities: list[Match]
     next: str = ""
     incomplete: bool = False
+    reason: str = ""
 
 
 def index_value(value: Any, root: str) -> Any:

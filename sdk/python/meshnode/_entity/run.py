@@ -23,7 +23,7 @@ Until = Literal["written", "reply", "optional-reply"]
 
 _WATCH_DELAYS = (0.05, 1, 10, 60)  # seconds between the checks for a late change of the state
 _MAX_THREADS = 1024  # of each pool
-_INDEX_STATE = Method(lambda ctx: None, {"query": True})  # the node calls it to fill an index
+_INDEX_STATE = Method(lambda ctx: None, {"query": True})  # for backfills and migrations
 
 
 class _Pool:
@@ -105,7 +105,7 @@ class Run:
         arguments = self.method.arguments(request)
         self.state = self.entity._load(self.call.pop("state", None), schema)
         if self.method is _INDEX_STATE:
-            return dumps({"indexes": self.entity._index_entries(self.state)})
+            return self.entity._index_state(self.state, schema)
         migrated = self.entity._encode(self.state) if 0 < schema < self.entity.schema else None
         token = scope.set(Scope(self))
         self._scope = weakref.ref(scope.get())

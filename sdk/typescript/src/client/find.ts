@@ -25,8 +25,10 @@ export interface Page<V = IndexValue> {
   entities: { key: string; value: V }[];
   /** Empty on the last page. */
   next: string;
-  /** Some entities are not indexed yet, so matches may be missing. */
+  /** Some entities are not indexed or not migrated yet, so matches may be missing. */
   incomplete: boolean;
+  /** Why the page is incomplete, and what completes the index. Absent if it is complete. */
+  reason?: string;
 }
 
 /** Checks a filter, and returns the parameters of its HTTP request. */

@@ -73,7 +73,8 @@ export interface Definition<
   participants?: P & NoInfer<ValidParticipants<P, MN | QN, Signatures<M & Q, R>>>;
   /**
    * The values by which `client.find` finds a durable entity; null or undefined leaves it out. When
-   * you change a function, raise its `version`, which starts at 1.
+   * a function returns other values for the same data, raise its `version`, which starts at 1. A
+   * new `schema` alone needs no new version.
    */
   indexes?: I & Indexes<NoInfer<S>>;
   /**
@@ -96,7 +97,8 @@ export interface Definition<
   storage?: "durable" | "memory";
   /**
    * Deletes an entity that has neither changed its state or rows nor published an event for this
-   * long.
+   * long. If you add or shorten it, it applies to an existing entity at its next write, or by
+   * `meshnode entity migrate`. If you lengthen or remove it, that applies to all at once.
    */
   expire?: Duration;
   /**
@@ -109,6 +111,7 @@ export interface Definition<
   schema?: number;
   /**
    * Converts a state of an older schema. It runs on each call until one changes the state or a row.
+   * `meshnode entity migrate` converts all stored states, after which you can drop old cases.
    */
   migrate?: (state: any, schema: number) => NoInfer<S>;
 }
@@ -176,7 +179,7 @@ export function entity<
     throw new TypeError(`${kind}: schema ${schema} needs a migrate function`);
   }
   const indexes = Object.entries(definition.indexes ?? {}).map(([name, index]) =>
-    indexOf(`${kind}: indexes.${name}`, name, index, schema),
+    indexOf(`${kind}: indexes.${name}`, name, index),
   );
   if (indexes.length > maxIndexes) {
     throw new RangeError(`${kind}: ${indexes.length} indexes; want at most ${maxIndexes}`);
@@ -197,7 +200,7 @@ export function entity<
   };
 }
 
-function indexOf(where: string, name: string, index: any, schema: number): Index {
+function indexOf(where: string, name: string, index: any): Index {
   const options = typeof index === "function" ? { value: index } : { ...index };
   const { version = 1, value, ...unknown } = options;
   if (typeof value !== "function") {
@@ -210,8 +213,23 @@ function indexOf(where: string, name: string, index: any, schema: number): Index
   if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32) {
     throw new RangeError(`${where}: version ${version}: want a 32-bit integer from 1`);
   }
-  return { name, version: version + schema - 1, value }; // a migration may change the values
+  return { name, version, value };
 }
+
+/** The built-in methods of every kind. */
+const reservedNames = new Set([
+  "CountStates",
+  "DeleteState",
+  "DeleteTimer",
+  "FindStates",
+  "IndexState",
+  "InspectRows",
+  "InspectState",
+  "ListStates",
+  "MigrateStates",
+  "VisitState",
+  "WatchEvents",
+]);
 
 function handlersOf(kind: string, definition: Record<string, any>): Map<string, Handler> {
   const {
@@ -234,7 +252,7 @@ function handlersOf(kind: string, definition: Record<string, any>): Map<string, 
   const handlers = new Map<string, Handler>();
   for (const group of [methods, queries]) {
     for (const name of Object.keys(group)) {
-      if (name === "IndexState") throw new TypeError(`${kind}: the name ${name} is reserved`);
+      if (reservedNames.has(name)) throw new TypeError(`${kind}: the name ${name} is reserved`);
       checkHook(kind, name, group === queries);
       if (handlers.has(name)) throw new TypeError(`${kind}: ${name} is both a method and a query`);
       if (name in requests && !requests[name]?.["~standard"]) {

@@ -1,6 +1,6 @@
 import { EffectError, markPermanent } from "../common/errors.js";
 import { isText, stringify } from "../common/json.js";
-import type { Index, IndexValue } from "./entity.js";
+import type { Entity, Index, IndexValue } from "./entity.js";
 
 const maxIndexValue = 512; // bytes
 
@@ -12,6 +12,17 @@ export function encodeIndexes(indexes: readonly Index[], state: unknown): string
     value: indexValue(index, state),
   }));
   return `"indexes":${stringify(entries)}`;
+}
+
+/**
+ * Returns the result of IndexState. It includes a migrated state, because the node stores index
+ * values only with the state that they describe.
+ */
+export function encodeIndexState(entity: Entity, storedSchema: number, state: unknown): string {
+  const indexes = encodeIndexes(entity.indexes, state);
+  const isMigrated = storedSchema > 0 && storedSchema < entity.schema;
+  if (!isMigrated) return `{${indexes}}`;
+  return `{"state":${stringify(state, "state")},"schema":${entity.schema},${indexes}}`;
 }
 
 /**

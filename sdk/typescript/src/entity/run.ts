@@ -6,7 +6,7 @@ import { isWrite, ListHandle, MapHandle } from "./collections.js";
 import type { Audience, Caller, Context } from "./context.js";
 import { Effects } from "./effects.js";
 import type { Envelope, Host, Result } from "./host.js";
-import { encodeIndexes } from "./indexes.js";
+import { encodeIndexes, encodeIndexState } from "./indexes.js";
 import { encodeMessage, encodeTimer, type MessageOptions } from "./messages.js";
 import { handlesOf, ParticipantCalls } from "./participants.js";
 import { validate } from "./schema.js";
@@ -167,7 +167,7 @@ export class Run implements Context<unknown> {
     const { entity, handler } = this.#route;
     try {
       if (handler === indexState) {
-        return { text: `{${encodeIndexes(entity.indexes, this.#state.value)}}` };
+        return { text: encodeIndexState(entity, this.#call.schema, this.#state.value) };
       }
       const calls = handler.participants && new ParticipantCalls();
       const handles = calls && this.#handles(calls); // before a schema can change the request
