@@ -14,3 +14,11 @@ func IsMemoryFull(err error) bool {
 	e, ok := errors.AsType[*rpc.Error](err)
 	return ok && e.Code == rpc.ResourceExhausted && string(e.Detail) == entityrpc.MemoryFull
 }
+
+// IsMigrationHeld reports whether a call has failed because it would give an entity a newer Schema, which a rollout
+// forbids: it is at 0 percent, or lacks admin.Rollout.Migrate. The call has changed nothing. Its code is rpc.Unavailable,
+// so a message waits.
+func IsMigrationHeld(err error) bool {
+	e, ok := errors.AsType[*rpc.Error](err)
+	return ok && e.Code == rpc.Unavailable && string(e.Detail) == entityrpc.MigrationHeld
+}

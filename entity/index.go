@@ -10,6 +10,7 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
@@ -32,15 +33,12 @@ type indexFunc struct {
 // and not modify it. It returns false to leave the entity out. A string has at most 512 bytes of UTF-8 without NUL,
 // a float is finite, and an integer is within ±2^53; otherwise the call fails with Internal.
 //
-// version starts at 1. Raise it whenever value changes its results; raising the Schema raises it too. Existing entities are added to a new index or
-// version in the background; see Page.Incomplete.
+// version starts at 1. Raise it whenever value changes its results. Existing entities are added to a new index or
+// version in the background, but those with an older Schema only once they are migrated; see Page.Incomplete.
 //
 // NewIndex panics if the kind is in memory, has 8 indexes, or has a handler already, or unless name is new and has
 // 1 to 48 letters, digits, _ and -.
 func NewIndex[V cmp.Ordered, S any](k Kind[S], name string, version uint32, value func(state *S) (V, bool)) Index[V] {
-	if version > 0 {
-		version += k.kind.codec.Schema - 1 // a migration may change the values
-	}
 	declared, err := index.Declare(k.kind.cfg.Indexes, name, version)
 	k.kind.require(err == nil, "%v", err)
 	k.kind.require(k.kind.cfg.Durable, "the index %s needs a durable kind", name)
@@ -97,15 +95,19 @@ func (x indexFunc) add(entries []store.IndexEntry, state any) (_ []store.IndexEn
 }
 
 // indexState implements runtime.KindConfig.IndexState.
-func (k *kind) indexState(_ context.Context, _ string, s backend.Snapshot) (entries []store.IndexEntry, _ error) {
+func (k *kind) indexState(_ context.Context, _ admission.Lane, _ string, s backend.Snapshot) (_ backend.State, entries []store.IndexEntry, _ error) {
+	converts := s.Schema < k.codec.Schema
 	state, invalid := k.codec.Decode(&s.State)
+	if invalid == nil && converts {
+		s.State, invalid = k.codec.EncodeValue(state) // Unlike Decode, it proves that nothing is lost.
+	}
 	if invalid == nil {
 		entries, invalid = k.entriesOf(state)
 	}
 	if invalid != nil {
-		return nil, rpc.Errorf(invalid.Code, "the state %s", invalid.Message)
+		return s.State, nil, rpc.Errorf(invalid.Code, "the state %s", invalid.Message)
 	}
-	return entries, nil
+	return s.State, entries, nil
 }
 
 // Filter selects a page of an Index. Set Equals, or any of Prefix, From and To. Its zero fields select all.
@@ -130,9 +132,11 @@ type Match[V any] struct {
 type Page[V any] struct {
 	Entities []Match[V] // ordered by value, and then by key
 	Next     string     // empty on the last page
-	// Incomplete means that matches may be missing, because the index is still being filled, or an app without
-	// this version of it has written a state. Otherwise the page reflects every call that returned before Find.
+	// Incomplete means that matches may be missing, because the index is still being filled, or some states have
+	// an older Schema. Those are found by the values that they had in that schema. Otherwise the page reflects every
+	// call that returned before Find.
 	Incomplete bool
+	Reason     string // what completes the index; empty unless Incomplete is set
 }
 
 // Find returns the keys of the entities that match f, with their values. The error is InvalidArgument if f is
@@ -147,7 +151,7 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 		return new(fmt.Sprint(value))
 	}
 	req := &entityrpc.FindRequest{
-		Index: x.name, Version: x.version, Type: "number", Equals: text(f.Equals), Prefix: f.Prefix, From: text(f.From), To: text(f.To),
+		Index: x.name, Version: x.version, Schema: x.kind.codec.Schema, Type: "number", Equals: text(f.Equals), Prefix: f.Prefix, From: text(f.From), To: text(f.To),
 		KeyPrefix: f.KeyPrefix, Reverse: f.Reverse, Limit: f.Limit, Cursor: f.Cursor,
 	}
 	if err != nil {
@@ -161,7 +165,7 @@ func (x Index[V]) Find(ctx context.Context, c rpc.Caller, f Filter[V]) (_ *Page[
 	if err != nil {
 		return nil, err
 	}
-	page := &Page[V]{Entities: make([]Match[V], len(found.Entities)), Next: found.Next, Incomplete: found.Incomplete}
+	page := &Page[V]{Entities: make([]Match[V], len(found.Entities)), Next: found.Next, Incomplete: found.Incomplete, Reason: found.Reason}
 	for i, m := range found.Entities {
 		value := reflect.ValueOf(m.Value)
 		if !value.IsValid() || !value.CanConvert(valueType) {

@@ -81,8 +81,10 @@ type Option func(*kind)
 // They cannot grow beyond their share of the node's memory; see IsMemoryFull.
 func InMemory() Option { return func(k *kind) { k.cfg.Durable = false } }
 
-// Expire deletes an entity, with its rows and timers, once it has neither changed nor published an event for d. It
-// applies to states that are written while the option is set, and ends when you remove the option.
+// Expire deletes an entity, with its rows and timers, once it has neither changed nor published an event for d.
+//
+// If you lengthen or remove it, that protects all entities at once. If you add or shorten it, that applies to an entity
+// from its next change, or once you run "meshnode entity migrate".
 func Expire(d time.Duration) Option { return func(k *kind) { k.cfg.Expire = d } }
 
 // Idle evicts an entity from memory once it has had no call for d. A durable entity is reloaded by
@@ -146,8 +148,8 @@ func Merge[S any](fn func(key string, newer, older *S) *S) Option {
 // rename or reinterpret a field.
 //
 // migrate converts a state with the lower version from; decode it with rpc.Decode into the type
-// that it had then. It runs for every call until the entity's next change stores the result. If migrate is
-// nil, an old state is decoded as it is, and loses the fields that S lacks.
+// that it had then. It runs for every call until the entity's next change stores the result, or
+// "meshnode entity migrate" does. If migrate is nil, an old state is decoded as it is, and loses the fields that S lacks.
 //
 // A node never damages a state that it does not fully understand. It relays a call that meets a durable state
 // with a higher version to a member that knows that version, and otherwise rejects it.

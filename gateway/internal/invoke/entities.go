@@ -3,9 +3,11 @@ package invoke
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/meshnode/meshnode/gateway/internal/auth"
 	"github.com/meshnode/meshnode/gateway/internal/problem"
+	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -64,6 +66,9 @@ func (v *Invoker) Find(ctx context.Context, who *auth.Principal, kind string, re
 	}
 	if err := v.admit(who, methods.Find.Spec().Name(), req.KeyPrefix); err != nil {
 		return nil, err
+	}
+	if strings.HasPrefix(who.Name, dispatch.AppPrefix) { // During a deploy, the serving node may declare another version.
+		req.Expect(v.Catalog.KindOf(ctx, methods.Find.Name()))
 	}
 	matches, err := methods.Find.Call(ctx, v.CallerFor(who), req, rpc.Key(req.KeyPrefix))
 	return matches, problem.FromCall(err)

@@ -14,22 +14,35 @@ import (
 	"github.com/meshnode/meshnode/store"
 )
 
-// indexState asks the app for the index entries of a state, outside any call.
-func (k *kind) indexState(ctx context.Context, key string, s backend.Snapshot) (_ []store.IndexEntry, err error) {
-	req := &appproto.Request{Method: k.name + "." + entityrpc.IndexName, Key: key, Caller: *k.host.identity(), Schema: s.Schema, Run: indexRun(s.Version)}
-	req.Lane = admission.BackgroundLane
-	if _, duringCall := rpc.InfoFrom(ctx); duringCall {
-		req.Lane = admission.NestedLane
+// indexState implements runtime.KindConfig.IndexState.
+func (k *kind) indexState(ctx context.Context, lane admission.Lane, key string, s backend.Snapshot) (_ backend.State, _ []store.IndexEntry, err error) {
+	req := &appproto.Request{
+		Method: k.name + "." + entityrpc.IndexName,
+		Key:    key,
+		Caller: *k.host.identity(),
+		Schema: s.Schema,
+		Run:    indexRun(s.Version),
+		Lane:   lane,
 	}
 	req.CallID = callid.Digest(req.Method, key, strconv.FormatUint(uint64(s.Version), 10))
 	if req.State, err = jsonOf(s.Data); err != nil {
-		return nil, err
+		return s.State, nil, err
 	}
+
 	resp, err := k.app.Invoke(ctx, req)
-	if err != nil {
-		return nil, err
+	_, busy := err.(*admission.Rejection)
+	fault, faulty := errors.AsType[*appproto.Fault](err)
+	switch {
+	case busy, err == appproto.ErrRetry:
+		return s.State, nil, rpc.Errorf(rpc.Unavailable, "the app that serves %s on node %s is busy or not running", k.name, k.host.node.Name())
+	case faulty:
+		return s.State, nil, k.report(req, fault)
+	case err != nil:
+		return s.State, nil, err
+	case resp.State != nil && s.Schema != 0 && resp.Schema > s.Schema:
+		return backend.State{Data: appproto.NewDocument(resp.State, resp.Schema), Schema: resp.Schema}, resp.Indexes, nil
 	}
-	return resp.Indexes, nil
+	return s.State, resp.Indexes, nil
 }
 
 // indexRun is the appproto.Run of indexState. It has only the state's version.

@@ -123,13 +123,25 @@ type State struct {
 	Native      bool
 	Position    entityrpc.Position // of the latest published event
 	Collections *rows.Directory
+	// Idle is a durable entity's Age.Idle when it was written, which is 0 unless that write had Effects.KeepsAge. Unlike a
+	// time, it stays valid when a restore moves the store's clock.
+	Idle time.Duration
+}
+
+// ExpiryTimer is the name of the timer that deletes an idle entity.
+const ExpiryTimer = "mesh-expiry"
+
+// Age says when an entity expires.
+type Age struct {
+	Idle   time.Duration // since a handler has last changed it
+	Expire time.Duration // the Idle for which its expiry timer is set; 0 without one
 }
 
 // Snapshot is the input of a run.
 type Snapshot struct {
 	State
 	Version store.Version      // the latest committed one, which is also its time in Unix microseconds; 0 in memory
-	Indexes []store.IndexEntry // may lack those that a backfill has added
+	Indexes []store.IndexEntry // with the marks of package index
 	Rows    rows.Source        // of Collections, or nil if that is; for one goroutine at a time, until the run ends
 	Cache   any                // the Effects.Cache of the run that directly precedes this one, or nil
 	Tick    *Timer             // the timer that makes the call, with At set to when it was due; or nil
@@ -139,6 +151,7 @@ type Snapshot struct {
 type Effects struct {
 	Op       store.Op           // Delete also cancels all timers
 	Record   bool               // keep the Outcome for LookUp
+	KeepsAge bool               // they are the runtime's own, such as a migration, so the entity stays as idle as it was
 	State    State              // for Put and Patch, which leaves Data and Schema as they were
 	Indexes  []store.IndexEntry // for Put
 	Rows     *rows.Writes       // for Put and Patch; may be nil

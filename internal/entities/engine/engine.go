@@ -8,6 +8,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -32,6 +33,7 @@ import (
 	wf "github.com/meshnode/meshnode/internal/entities/workflowrpc"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -119,8 +121,9 @@ func Serve(h *runtime.Host, name string, cfg Config) (w *Workflow, err error) {
 	w.overShare = make(chan struct{}, 1)
 	w.kind, err = h.AddKind(runtime.KindConfig{
 		Name: name, Durable: true, Workflow: true, CheckDelete: w.checkDelete, Limits: backend.Limits{Idle: 2 * checkInterval},
-		IndexState: func(context.Context, string, backend.Snapshot) ([]store.IndexEntry, error) { // for an entity that is no run
-			return index.Add(nil, wf.StatusIndex, 1, nil)
+		IndexState: func(_ context.Context, _ admission.Lane, _ string, s backend.Snapshot) (backend.State, []store.IndexEntry, error) {
+			entries, err := index.Add(nil, wf.StatusIndex, 1, nil) // Only an entity that is no run lacks its entry.
+			return s.State, entries, err
 		},
 	})
 	if err != nil {
@@ -154,7 +157,8 @@ func (w *Workflow) Configure(cfg Config) {
 	if old := w.cfg.Swap(&cfg); old == nil || old.Concurrency != cfg.Concurrency {
 		w.steps.setCap(cfg.Concurrency)
 	}
-	w.kind.Declare(runtime.Declaration{Indexes: []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}, Methods: []entityrpc.Method{
+	indexes := []entityrpc.Index{{Name: wf.StatusIndex, Version: 1}}
+	w.kind.Declare(runtime.Declaration{Expire: cmp.Or(cfg.Expire, defaultExpire), Indexes: indexes, Methods: []entityrpc.Method{
 		{Name: "Cancel"},
 		{Name: "Inbox", Query: true},
 		{Name: "Journal", Query: true},

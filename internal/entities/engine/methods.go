@@ -224,8 +224,10 @@ func (t *txn) journal(req *wf.JournalRequest) (*[]wf.Entry, error) {
 // wake handles the run's timer.
 func (t *txn) wake(*struct{}) (*struct{}, error) {
 	switch _, alive := t.w.probe(t.Node, &probeRequest{Execution: t.Execution, Received: t.Received}); {
-	case t.Ended() || !t.exists():
+	case !t.exists():
 		t.run.Delete()
+	case t.Ended():
+		return nil, t.expire()
 	case alive:
 		t.setTimer(schedule.After(checkInterval))
 	case t.Execution == "":
@@ -239,6 +241,17 @@ func (t *txn) wake(*struct{}) (*struct{}, error) {
 		t.release(wf.Paused, fmt.Sprintf("%d executions in a row were lost with their nodes, the last on %s; the next step may crash its process", maxLost, t.Node))
 	}
 	return nil, nil
+}
+
+// expire deletes a run that has ended, unless a deploy has lengthened Config.Expire since.
+func (t *txn) expire() error {
+	left, err := t.run.UntilExpiry()
+	if err == nil && left == 0 {
+		t.run.Delete()
+	} else {
+		t.setTimer(schedule.After(left))
+	}
+	return err
 }
 
 // checkDelete protects the parents of a run from waiting forever, and the cron schedule from stopping.

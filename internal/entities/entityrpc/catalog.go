@@ -103,6 +103,9 @@ type Catalog struct {
 	local   sync.Map // kind name → func() Kind
 	schemas sync.Map // full name of a Go method → func() (request, reply json.RawMessage)
 	remote  sync.Map // service → *lookup
+
+	mu      sync.Mutex
+	surveys map[string]*survey // the latest of each local kind
 }
 
 // lookup is a request for another node's kind. kind is valid once done is closed.
@@ -113,12 +116,17 @@ type lookup struct {
 }
 
 // NewCatalog returns an empty catalog for n. The hosts and gateways of a node must share one.
-func NewCatalog(n Node) *Catalog { return &Catalog{node: n} }
+func NewCatalog(n Node) *Catalog { return &Catalog{node: n, surveys: map[string]*survey{}} }
 
 // Add adds a kind that the node hosts. The first call makes the node serve Kinds.
 func (c *Catalog) Add(name string, describe func() Kind) (err error) {
 	c.local.Store(name, describe)
-	c.serve.Do(func() { err = c.node.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: c.list}) })
+	c.serve.Do(func() {
+		err = cmp.Or(
+			c.node.Register(&rpc.Handler{Spec: Kinds.Spec(), Serve: c.list}),
+			c.node.Register(&rpc.Handler{Spec: targetMethod.Spec(), Serve: c.serveTarget}),
+		)
+	})
 	return err
 }
 
@@ -163,12 +171,20 @@ func (c *Catalog) list(ctx context.Context, _ any) (any, error) {
 	return &all, nil
 }
 
+// hosted returns a kind that this node hosts, or nil.
+func (c *Catalog) hosted(name string) *Kind {
+	if describe, ok := c.local.Load(name); ok {
+		return new(describe.(func() Kind)())
+	}
+	return nil
+}
+
 // KindOf returns the kind of a method such as "cart.Add". It returns nil if the method's service is
 // not a kind, or if no host has answered in time. The caller must not modify the result.
 func (c *Catalog) KindOf(ctx context.Context, method string) *Kind {
 	service := wire.ServiceOf(method)
-	if describe, ok := c.local.Load(service); ok {
-		return new(describe.(func() Kind)())
+	if kind := c.hosted(service); kind != nil {
+		return kind
 	}
 	hosts := c.node.TableOf(Service)
 	if hosts.Len() == 0 {

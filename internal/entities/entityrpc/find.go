@@ -34,6 +34,19 @@ type FindRequest struct {
 	Cursor    string `json:"cursor,omitempty"` // the Next of the previous page
 }
 
+// Expect sets Version and Schema to those that a kind declares. It does nothing if that is nil, or lacks the index.
+func (r *FindRequest) Expect(kind *Kind) {
+	if kind == nil {
+		return
+	}
+	for _, x := range kind.Indexes {
+		if x.Name == r.Index {
+			r.Version = x.Version
+			r.Schema = kind.Schema
+		}
+	}
+}
+
 // Matches is the reply of Methods.Find.
 type Matches struct {
 	Entities []Match `json:"entities"`

@@ -23,6 +23,15 @@ func (t Target) String() string {
 // app's entity that has no state of its own yet.
 func (t Target) Converts(schema uint32) bool { return schema != 0 && schema < t.Schema }
 
+// IsCurrent reports whether a state of this schema is neither older nor newer than the target's, as far as is known.
+func (t Target) IsCurrent(schema uint32) bool {
+	return schema == t.Schema || schema == 0 || t.Schema == 0
+}
+
+// MigrationHeld is the rpc.Error.Detail of a call that would give an entity a schema which a rollout forbids. It is
+// {"reason": "MigrationHeld"} in MessagePack.
+const MigrationHeld = "\x81\xa6reason\xadMigrationHeld"
+
 // Outstanding counts the entities that a migration would change. One entity may be in both counts.
 type Outstanding struct {
 	Schema int64 `json:"schema"` // their states have an older schema
@@ -87,7 +96,7 @@ type Migration struct {
 	Target  Target    `json:"target"`
 	Started time.Time `json:"started,omitzero"` // in wall time
 	Node    string    `json:"node,omitempty"`   // that has last worked on it
-	Reason  string    `json:"reason,omitempty"` // why it has stopped, or what it is waiting for
+	Reason  string    `json:"reason,omitempty"` // why it has stopped
 	Next    string    `json:"next,omitempty"`   // the lowest key that it has yet to visit
 	Total   int64     `json:"total,omitempty"`  // entities when it began; 0 until they are counted, and in a preview
 	Progress

@@ -37,6 +37,9 @@ func Find(
 	q.Limit = limit + 1 // The extra match reveals whether another page follows.
 
 	reply := &entityrpc.Matches{Entities: []entityrpc.Match{}}
+	if reply.Reason, err = checkSchema(ctx, s, kind.Name, cmp.Or(req.Schema, kind.Schema)); err != nil {
+		return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
+	}
 	var last store.Match
 	for len(ranges) > 0 && ctx.Err() == nil {
 		q.Range = ranges[0]
@@ -44,7 +47,10 @@ func Find(
 		if err != nil {
 			return nil, rpc.Errorf(rpc.Unavailable, "%v", err)
 		}
-		reply.Incomplete = reply.Incomplete || found.Incomplete
+		if found.Incomplete {
+			reply.Reason = cmp.Or(reply.Reason, reasonFilling)
+		}
+		reply.Incomplete = reply.Reason != ""
 
 		for _, m := range found.Page {
 			if !strings.HasPrefix(m.Key, req.KeyPrefix) {
@@ -67,6 +73,26 @@ func Find(
 		}
 	}
 	return reply, ctx.Err()
+}
+
+const reasonFilling = "some entities are not indexed yet; 'meshnode entity status' shows the progress"
+
+// checkSchema returns a reason unless all states have this schema. The entries of the others still serve, but their
+// conversion may give them other values. Call it before the page is read, or a migration in between would go unnoticed.
+func checkSchema(ctx context.Context, s *storeclient.Client, kind string, schema uint32) (reason string, _ error) {
+	if schema <= 1 {
+		return "", nil
+	}
+	others, err := s.Scan(ctx, store.ScanQuery{Kind: kind, Without: SchemaMark(schema), Limit: 1})
+	switch {
+	case len(others) == 0:
+		return "", err
+	case others[0].Schema > schema:
+		return "some states have a newer schema; finish the deploy", nil
+	case entityrpc.Target{Schema: schema}.Converts(others[0].Schema):
+		return fmt.Sprintf("some states have an older schema; run 'meshnode entity migrate %s'", kind), nil
+	}
+	return reasonFilling, nil
 }
 
 // skipOtherKeys returns where to continue after m. The matches of one value are sorted by key, so it can skip those
@@ -143,8 +169,8 @@ func newQuery(kind *entityrpc.Kind, req *entityrpc.FindRequest) (q store.FindQue
 		return q, invalid("a key prefix of %d bytes; want at most %d", len(req.KeyPrefix), store.MaxKey)
 	}
 
-	version := max(kind.Indexes[i].Version, req.Version)
-	q = store.FindQuery{Kind: kind.Name, Index: storedName(req.Index, version), Reverse: req.Reverse}
+	version := cmp.Or(req.Version, kind.Indexes[i].Version)
+	q = store.FindQuery{Kind: kind.Name, Index: StoredName(req.Index, version), Reverse: req.Reverse}
 	if req.Cursor != "" {
 		q.After = decodeCursor(req.Cursor)
 		if q.After == nil {

@@ -1,8 +1,8 @@
 // Package index implements the indexes of durable kinds on those of package store: it encodes their values,
-// serves find, and fills an index that entities lack.
+// and serves find. Package job fills an index that entities lack.
 //
-// Invariant: an entry is computed from the state that its entity has now. Each write of a state replaces all
-// entries, so an app that does not know an index leaves it incomplete, and never wrong.
+// Invariant: an entry is computed from the state that is stored with it, and never from a conversion of that.
+// Each change of a state replaces all entries, so an app that does not know an index leaves it incomplete, and never wrong.
 package index
 
 import (
@@ -57,25 +57,38 @@ func Declare(declared []entityrpc.Index, name string, version uint32) ([]entityr
 	return slices.Insert(slices.Clip(declared), i, entityrpc.Index{Name: name, Version: version}), nil
 }
 
-// storedName names one version of an index.
-func storedName(name string, version uint32) string {
-	return name + "@" + strconv.FormatUint(uint64(version), 10)
+// StoredName names one version of an index. See isAmbiguous for its two forms.
+func StoredName(name string, version uint32) string {
+	if version == 1 {
+		return name + "@1"
+	}
+	return name + "#" + strconv.FormatUint(uint64(version), 10)
+}
+
+// isAmbiguous reports whether a stored name has no meaning any more. Version 0.2 wrote NAME@N, where N was the index's
+// version plus the schema minus 1. So only N = 1 tells the version.
+func isAmbiguous(storedName string) bool {
+	_, sum, found := strings.Cut(storedName, "@")
+	return found && sum != "1"
 }
 
 // Add adds the entry for a value to the sorted entries of a state. value is a string, a float64, or nil to leave
 // the entity out.
 func Add(entries []store.IndexEntry, name string, version uint32, value any) ([]store.IndexEntry, error) {
+	if strings.Trim(name, nameCharacters) != "" {
+		return nil, fmt.Errorf("no index can have the name %.64q", name)
+	}
 	encoded, err := encode(value)
 	if err != nil {
 		return nil, fmt.Errorf("the index %s has %w", name, err)
 	}
-	return insert(entries, store.IndexEntry{Index: storedName(name, version), Value: encoded}), nil
+	return insert(entries, store.IndexEntry{Index: StoredName(name, version), Value: encoded}), nil
 }
 
 // Covers reports whether there is an entry for each of the indexes.
 func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
 	for _, x := range indexes {
-		if _, found := search(entries, storedName(x.Name, x.Version)); !found {
+		if _, found := search(entries, StoredName(x.Name, x.Version)); !found {
 			return false
 		}
 	}
@@ -85,7 +98,7 @@ func Covers(entries []store.IndexEntry, indexes []entityrpc.Index) bool {
 // insert adds an entry, unless there is one for its index, or no room.
 func insert(entries []store.IndexEntry, entry store.IndexEntry) []store.IndexEntry {
 	i, exists := search(entries, entry.Index)
-	if exists || len(entries) == store.MaxIndexes {
+	if exists || len(entries) >= store.MaxIndexes-maxMarks {
 		return entries
 	}
 	return slices.Insert(entries, i, entry)

@@ -202,14 +202,13 @@ func (t *Txn) Stage(id store.EntityID, c *backend.Call, effects *backend.Effects
 	return t.withLock(func(w *durable.Workspace) error { return w.Stage(&t.draft, id, c, effects, emitted) })
 }
 
-// EachSchema reports the schemas of the participants, unless the transaction has ended.
-func (t *Txn) EachSchema(visit func(kind string, schema uint32)) {
+// Schema returns the committed schema of one of the transaction's entities.
+func (t *Txn) Schema(id store.EntityID) (schema uint32) {
 	_ = t.withLock(func(w *durable.Workspace) error {
-		for _, id := range t.entities[1:] {
-			visit(id.Kind, w.Schema(id))
-		}
+		schema = w.Schema(id)
 		return nil
 	})
+	return schema
 }
 
 // Emit sends a transient event of the called entity to its lender at once.

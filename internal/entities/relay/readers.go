@@ -41,13 +41,13 @@ type survey struct {
 	schemas sync.Map
 }
 
-// Readers returns the other members that knew the needed schemas at most maxAge ago. Their order depends only on
+// Readers returns the other members whose schemas met the needs at most maxAge ago. Their order depends only on
 // the key, so that an entity's calls share their loans and commits.
-func (s *Service) Readers(key string, needed Schemas, maxAge time.Duration) (readers []string) {
+func (s *Service) Readers(key string, needed Needs, maxAge time.Duration) (readers []string) {
 	v := s.currentSurvey(maxAge)
 	<-v.ready
 	for name, known := range v.schemas.Range {
-		if known.(Schemas).cover(needed) {
+		if needed.metBy(known.(Schemas)) {
 			readers = append(readers, name.(string))
 		}
 	}
@@ -57,10 +57,25 @@ func (s *Service) Readers(key string, needed Schemas, maxAge time.Duration) (rea
 	return readers
 }
 
-// cover reports whether s has each of the needed schemas, or a newer one.
-func (s Schemas) cover(needed Schemas) bool {
-	for kind, schema := range needed {
-		if s[kind] < schema {
+// HasReader reports whether another member meets the needs.
+func (s *Service) HasReader(needed Needs) bool {
+	return len(s.Readers("", needed, SurveyTTL)) > 0 || len(s.Readers("", needed, RetryTTL)) > 0
+}
+
+// Needs bounds the schemas that a reader declares.
+type Needs struct {
+	AtLeast Schemas // so that it can read the states
+	AtMost  Schemas // so that it migrates none against a rollout
+}
+
+func (n Needs) metBy(declared Schemas) bool {
+	for kind, schema := range n.AtLeast {
+		if declared[kind] < schema {
+			return false
+		}
+	}
+	for kind, schema := range n.AtMost {
+		if declared[kind] > schema {
 			return false
 		}
 	}

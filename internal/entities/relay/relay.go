@@ -2,6 +2,8 @@
 // that schema. The reader serves it like a keyed call, whatever its table says. It borrows the entity from its
 // owner (package loan), which keeps the owner's cache and subscribers current.
 //
+// It also works in the other direction: a node whose schema a rollout holds back relays to a member with an older one.
+//
 // Invariant: a reader never relays the call again. Any member is a safe choice, because the store checks the
 // entity's version and the call's id.
 package relay

@@ -3,7 +3,6 @@ package runtime
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/call/inbound"
 	"github.com/meshnode/meshnode/internal/call/visibility"
@@ -20,7 +19,7 @@ func (r keyChecking) Register(h *rpc.Handler) error {
 	return r.Registrar.Register(h)
 }
 
-// serveBuiltins registers the methods of entityrpc.Methods. None of them decodes the state.
+// serveBuiltins registers the methods of entityrpc.Methods. Only Visit decodes the state.
 func (k *Kind) serveBuiltins() error {
 	registrar := visibility.Hiding(keyChecking{k.node})
 	k.builtin.List.Handle(registrar, k.list)
@@ -28,6 +27,11 @@ func (k *Kind) serveBuiltins() error {
 	k.builtin.InspectRows.Handle(registrar, k.maxBody, k.inspectRows)
 	k.builtin.Find.Handle(registrar, k.find)
 	k.builtin.Watch.Handle(registrar, k.watch)
+	k.builtin.Count.Handle(registrar, k.count)
+	k.builtin.Migrate.Handle(registrar, k.migrate)
+	if err := k.node.Register(k.handler(k.visitMethod())); err != nil {
+		return err
+	}
 	handle := func(spec *rpc.Spec, fn func(*Run, any) (any, error)) error {
 		return k.node.Register(k.handler(&Method{Spec: spec, NewReply: func() any { return new(struct{}) }, Handle: fn}))
 	}
@@ -36,21 +40,17 @@ func (k *Kind) serveBuiltins() error {
 	}))
 }
 
-// delete also serves the expiry timer. That may be outdated: the option may have been removed, or a node
-// without it may have written the entity since. Only a durable entity's version tells when that was.
+// delete also serves the expiry timer.
 func (k *Kind) delete(r *Run, _ any) (any, error) {
 	if k.cfg.CheckDelete != nil {
 		if err := k.cfg.CheckDelete(r); err != nil {
 			return nil, err
 		}
 	}
-	expire := k.declared.Load().Expire
-	switch left := time.UnixMicro(int64(r.input.Version)).Add(expire).Sub(k.backend.Now()); {
-	case r.input.Tick == nil || expire > 0 && left <= 0:
-		r.Delete()
-	case expire > 0:
-		r.expireIn(left)
+	if r.input.Tick != nil {
+		return new(struct{}), r.expire()
 	}
+	r.Delete()
 	return new(struct{}), nil
 }
 

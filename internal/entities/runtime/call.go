@@ -100,6 +100,9 @@ func (c *call) identify() (err error) {
 			c.Receipt.Index = 0
 			c.Receipt.More = false
 		}
+	case c.method.isVisit:
+		c.machine = machine{repeatable: true}
+		c.ensureID()
 	case identified:
 		if c.ID, err = callid.Parse(text); err != nil {
 			return rpc.Errorf(rpc.InvalidArgument, "%v", err)
@@ -225,7 +228,7 @@ func (c *call) takeTurn() (step, *backend.Outcome, error) {
 		c.ensureID()
 	}
 	r.call = c
-	if needed := r.newerSchemas(); needed != nil {
+	if needed := r.readerNeeded(); needed != nil {
 		out, err := c.relayInOrder(needed)
 		return c.machine.relayed(out != nil), out, err
 	}

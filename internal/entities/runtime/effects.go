@@ -3,7 +3,6 @@ package runtime
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshnode/meshnode/internal/call/messages"
 	"github.com/meshnode/meshnode/internal/entities/backend"
@@ -25,8 +24,7 @@ const (
 
 const (
 	reservedPrefix = "mesh-" // starts the names of the runtime's own timers
-	expiryTimer    = reservedPrefix + "expiry"
-	emptyMap       = 0x80 // the MessagePack encoding of an empty struct
+	emptyMap       = 0x80    // the MessagePack encoding of an empty struct
 )
 
 // update lets change add effects, unless they would be discarded.
@@ -228,6 +226,9 @@ func (r *Run) complete() error {
 	if err := r.completeState(); err != nil || e.Op == store.Check {
 		return err
 	}
+	if err := r.checkRollout(); err != nil {
+		return err
+	}
 	e.State.Position = before.Position
 	e.State.Collections = before.Collections
 	if r.wroteRows {
@@ -237,8 +238,11 @@ func (r *Run) complete() error {
 	if e.Events != nil {
 		e.State.Position = e.Events.End()
 	}
-	if expire := k.declared.Load().Expire; expire > 0 {
-		r.expireIn(expire)
+	if !e.KeepsAge {
+		d := k.declared.Load()
+		e.State.Idle = 0
+		r.markEntries(d)
+		r.renewExpiry(d.timerExpire)
 	}
 	return nil
 }
@@ -254,21 +258,14 @@ func (r *Run) completeState() (err error) {
 	case exists && patches:
 		e.Op = store.Patch
 		e.State = r.input.State
-		r.addMissingEntries()
 	case !exists && (patches || slices.ContainsFunc(e.Timers, func(t backend.Timer) bool { return t.Method != "" })):
 		state, invalid := k.cfg.NewState()
 		if invalid != nil {
 			return r.StateError(invalid)
 		}
 		if e.Op, e.State = store.Put, state; len(k.declared.Load().Indexes) > 0 {
-			e.Indexes, err = k.cfg.IndexState(r.call, r.Key(), backend.Snapshot{State: state})
+			_, e.Indexes, err = r.indexState(backend.Snapshot{State: state})
 		}
 	}
 	return err
-}
-
-func (r *Run) expireIn(d time.Duration) {
-	r.effects.Timers = append(r.effects.Timers, backend.Timer{
-		Name: expiryTimer, Method: r.call.kind.builtin.Delete.Name(), Body: []byte{emptyMap}, Schedule: schedule.After(d),
-	})
 }

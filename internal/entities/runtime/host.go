@@ -131,6 +131,7 @@ type stats struct {
 	rollbacks           atomic.Uint64
 	deduplicated        atomic.Uint64
 	relayed             atomic.Uint64
+	held                atomic.Uint64
 	stateErrors         atomic.Uint64
 	rowsWritten         atomic.Uint64
 	rowErrors           atomic.Uint64
@@ -155,7 +156,7 @@ func (h *Host) collect(s *metrics.Sink) {
 	for _, k := range all {
 		s.Gauge(float64(k.rosters.Entries.Load()), k.cfg.Name)
 	}
-	collectIndexes(s, all)
+	collectJobs(s, all)
 	for _, f := range []struct {
 		name, help string
 		value      func(*Kind) uint64
@@ -168,7 +169,8 @@ func (h *Host) collect(s *metrics.Sink) {
 		{"meshnode_entities_rollbacks_total", "Calls to durable entities that were rolled back and queued again after a failed commit. A sustained rate means that two nodes serve the same keys, or that the store is failing.", func(k *Kind) uint64 { return k.stats.rollbacks.Load() }},
 		{"meshnode_entities_faults_injected_total", "Handlers and steps that ran a second time because faults are turned on. It must be 0 in production.", func(k *Kind) uint64 { return k.stats.faults.Load() }},
 		{"meshnode_entities_deduplicated_total", "Retried calls that were answered with the stored result of an earlier attempt. It rises when nodes crash.", func(k *Kind) uint64 { return k.stats.deduplicated.Load() }},
-		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema. If it rises after a deploy, this node still runs old code.", func(k *Kind) uint64 { return k.stats.relayed.Load() }},
+		{"meshnode_entities_relayed_total", "Calls that another member has served for this node, because a state has a newer schema, or a rollout holds back this node's. If it rises after a deploy, this node still runs old code.", func(k *Kind) uint64 { return k.stats.relayed.Load() }},
+		{"meshnode_entities_migrations_held_total", "Calls that have failed because they would migrate an entity, which a rollout forbids. After an aborted rollout, these are the transactions over a migrated entity and one that is not.", func(k *Kind) uint64 { return k.stats.held.Load() }},
 		{"meshnode_entities_state_errors_total", "Calls rejected because the state cannot be encoded, decoded or indexed, or was written by a newer version. Alert on any increase outside a rollout.", func(k *Kind) uint64 { return k.stats.stateErrors.Load() }},
 		{"meshnode_entities_queries_total", "Queries served. Unless it is a cached read, each one of a durable kind reads the store.", func(k *Kind) uint64 { return k.stats.queries.Load() }},
 		{"meshnode_entities_queries_overtaken_total", "Runs of queries that a commit overtook while they read rows or participants. Their next runs may delay commits, so a high rate slows a hot key.", func(k *Kind) uint64 { return k.stats.Overtaken.Load() }},

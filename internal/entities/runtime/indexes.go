@@ -6,41 +6,58 @@ import (
 
 	"github.com/meshnode/meshnode/internal/call/dispatch"
 	"github.com/meshnode/meshnode/internal/call/visibility"
-	"github.com/meshnode/meshnode/internal/entities/backend/durable"
+	"github.com/meshnode/meshnode/internal/entities/backend"
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/index"
 	"github.com/meshnode/meshnode/internal/observability/metrics"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 )
 
-// newBackfill returns the kind's backfill. The owner of the empty key does the work, only so that nodes do not
-// repeat each other's.
-func (k *Kind) newBackfill() *index.Backfill {
-	return &index.Backfill{
-		Store: k.host.store, Kind: k.cfg.Name, Log: k.log,
-		Assigned: func() []entityrpc.Index {
-			if _, owner := k.node.TableOf(k.cfg.Name).Lookup(""); owner != k.node.Name() {
-				return nil
-			}
-			return k.declared.Load().Indexes
-		},
-		Entries: func(ctx context.Context, r store.Record) ([]store.IndexEntry, error) {
-			return k.cfg.IndexState(ctx, r.Entity.Key, durable.SnapshotOf(r))
-		},
+// indexState is KindConfig.IndexState for the run's entity.
+func (r *Run) indexState(s backend.Snapshot) (backend.State, []store.IndexEntry, error) {
+	lane := admission.NestedLane
+	if r.call.method.isVisit {
+		lane = admission.BackgroundLane
 	}
+	return r.call.kind.cfg.IndexState(r.call, lane, r.Key(), s)
 }
 
-// addMissingEntries turns a Patch into a Put if the entity lacks an index. The backfill would lose every conflict with
-// an entity that keeps writing rows or events. It does report a state that cannot be indexed.
-func (r *Run) addMissingEntries() {
-	k := r.call.kind
-	if declared := k.declared.Load().Indexes; !index.Covers(r.input.Indexes, declared) {
-		if entries, err := k.cfg.IndexState(r.call, r.Key(), r.input); err == nil {
-			r.effects.Op = store.Put
-			r.effects.Indexes = entries
-		}
+// completedEntries returns the stored entries of the run's state, and those that it lacks. A state of another schema
+// gets no more, because they would describe its conversion, which is not stored.
+func (r *Run) completedEntries(d *declared) ([]store.IndexEntry, error) {
+	stored := r.input.Indexes
+	if !d.target().IsCurrent(r.input.Schema) || index.Covers(stored, d.Indexes) {
+		return stored, nil
 	}
+	state, computed, err := r.indexState(r.input)
+	switch {
+	case err != nil:
+		return nil, err
+	case state.Schema != r.input.Schema:
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the app has converted the state to schema %d, which it has not declared", state.Schema)
+	case !index.Covers(computed, d.Indexes):
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "the app has returned no value for the index")
+	}
+	return index.Merge(computed, stored), nil
+}
+
+// markEntries adds the marks to a handler's write. It turns a Patch into a Put if the stored ones differ.
+func (r *Run) markEntries(d *declared) {
+	e := &r.effects
+	if !r.call.kind.cfg.Durable {
+		return
+	}
+	marks := d.marksOf(e.State.Schema, d.timerExpire)
+	if e.Op == store.Patch {
+		if index.HasMarks(r.input.Indexes, marks) {
+			return
+		}
+		e.Op = store.Put
+		e.Indexes = r.input.Indexes
+	}
+	e.Indexes = index.WithMarks(e.Indexes, marks)
 }
 
 func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc.Matches, error) {
@@ -62,14 +79,18 @@ func (k *Kind) find(ctx context.Context, req *entityrpc.FindRequest) (*entityrpc
 // describeWithProgress is Describe for the catalog.
 func (k *Kind) describeWithProgress() entityrpc.Kind {
 	d := k.Describe()
-	if len(d.Indexes) > 0 {
-		d.Indexes = k.backfill.Progress(d.Indexes)
-	}
+	k.jobs.AddProgress(&d)
 	return d
 }
 
-func collectIndexes(s *metrics.Sink, kinds []*Kind) {
-	s.Family("meshnode_entities_unindexed", "Entities that this node's backfill has yet to add to an index. If it stays above 0, an old app still runs, or the log names an entity that cannot be indexed.", "kind", "index")
+func collectJobs(s *metrics.Sink, kinds []*Kind) {
+	s.Family("meshnode_entities_unmigrated", "Durable entities that have an older schema, or a longer expire than their kind. One node counts them, about once a minute. 'meshnode entity migrate' brings it to 0.", "kind", "option")
+	for _, k := range kinds {
+		outstanding := k.describeWithProgress().Outstanding
+		s.Gauge(float64(outstanding.Schema), k.cfg.Name, "schema")
+		s.Gauge(float64(outstanding.Expire), k.cfg.Name, "expire")
+	}
+	s.Family("meshnode_entities_unindexed", "Entities that this node's backfill has yet to add to an index. If it stays above 0, an old app still runs, states wait for a migration, or the log names an entity that cannot be indexed.", "kind", "index")
 	for _, k := range kinds {
 		for _, x := range k.describeWithProgress().Indexes {
 			s.Gauge(float64(x.Missing), k.cfg.Name, x.Name)

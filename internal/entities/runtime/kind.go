@@ -21,7 +21,9 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/entityrpc"
 	"github.com/meshnode/meshnode/internal/entities/feed"
 	"github.com/meshnode/meshnode/internal/entities/index"
+	"github.com/meshnode/meshnode/internal/entities/job"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
+	"github.com/meshnode/meshnode/internal/traffic/admission"
 	"github.com/meshnode/meshnode/node"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
@@ -39,14 +41,15 @@ const (
 type KindConfig struct {
 	Name     string
 	Durable  bool
-	Workflow bool // only for the catalog
+	Workflow bool // its engine decides which entities expire
 	backend.Limits
 	Memory memory.Options
 	Declaration
 	// NewState returns the state of an entity that a timer, an event or a row creates.
 	NewState func() (backend.State, *rpc.Error)
-	// IndexState returns the index entries of a state that no handler has set.
-	IndexState func(ctx context.Context, key string, s backend.Snapshot) ([]store.IndexEntry, error)
+	// IndexState returns the index entries of a state that no handler has set, and the state that they describe. That is
+	// its conversion if s has an older schema. An app's work waits in lane.
+	IndexState func(ctx context.Context, lane admission.Lane, key string, s backend.Snapshot) (backend.State, []store.IndexEntry, error)
 	// CheckDelete, if set, can reject a call of the built-in method that deletes an entity.
 	CheckDelete func(*Run) error
 	// AnyMethod is set if an app serves the kind. It returns the method for a name that a caller has chosen.
@@ -63,6 +66,28 @@ type Declaration struct {
 	Concurrency int
 }
 
+// declared is a Declaration with what each write needs from it. It is immutable.
+type declared struct {
+	Declaration
+	// timerExpire is the Expire for which a change sets the expiry timer. It is 0 for a workflow.
+	timerExpire time.Duration
+	// marks are those of Schema and timerExpire.
+	marks []store.IndexEntry
+}
+
+func (d *declared) target() entityrpc.Target {
+	return entityrpc.Target{Schema: d.Schema, Expire: d.Expire}
+}
+
+// marksOf is index.Marks. A state without a schema of its own has the declared one.
+func (d *declared) marksOf(schema uint32, expire time.Duration) []store.IndexEntry {
+	schema = cmp.Or(schema, d.Schema)
+	if schema == d.Schema && expire == d.timerExpire {
+		return d.marks
+	}
+	return index.Marks(schema, expire)
+}
+
 // Method is a method or a query, without its types.
 type Method struct {
 	Spec     *rpc.Spec
@@ -77,6 +102,11 @@ type Method struct {
 	// if that has another type, or is missing and not optional.
 	Participants []entityrpc.Participant
 	KeysOf       func(req any, p entityrpc.Participant) (keys []string, ok bool)
+
+	// isVisit marks the method of a job. It can be repeated, and is never relayed.
+	isVisit bool
+	// borrows makes it run on a loan of its entity, even without participants.
+	borrows bool
 }
 
 // Kind serves the entities of one kind on one node. It is safe for concurrent use.
@@ -89,9 +119,8 @@ type Kind struct {
 	maxBody int            // of a request or reply, in bytes
 	log     zerolog.Logger // rate-limited, because calls can trigger its messages
 
-	declared  atomic.Pointer[Declaration] // replaces cfg.Declaration
-	backfill  *index.Backfill
-	filling   sync.Once // starts backfill
+	declared  atomic.Pointer[declared] // replaces cfg.Declaration
+	jobs      *job.Runner
 	feeds     *feed.Hub
 	rosters   feed.Rosters
 	batches   batchLinks
@@ -116,12 +145,12 @@ func (h *Host) AddKind(cfg KindConfig) (k *Kind, err error) {
 	k = &Kind{cfg: cfg, host: h, node: n, builtin: entityrpc.Of(cfg.Name), maxBody: h.env.MaxBody, log: ratelog.Limit(n.Logger(), 5)}
 	k.rosters.MaxSize, k.rosters.Changed = k.maxBody/2, k.presenceChanged // a set fits into one message
 	k.feeds = feed.NewHub(h.env.Memory)
-	k.backfill = k.newBackfill()
-	k.Declare(cfg.Declaration)
 	k.serials.Store(wire.ServiceID(n.Name()) + uint64(time.Now().UnixNano()))
 	if k.backend, err = k.newBackend(); err != nil {
 		return nil, err
 	}
+	k.jobs = k.newJobs()
+	k.Declare(cfg.Declaration)
 	if err := h.env.Catalog.Add(cfg.Name, k.describeWithProgress); err != nil {
 		return nil, err
 	}
@@ -160,7 +189,7 @@ func (k *Kind) newBackend() (backend.Backend, error) {
 
 // Handle serves a method, and adds it to the declaration. Do not call it concurrently.
 func (k *Kind) Handle(m *Method) error {
-	d := *k.declared.Load()
+	d := k.declared.Load().Declaration
 	attempts, backoff := m.Spec.MessageRetries()
 	d.Methods = append(slices.Clip(d.Methods), entityrpc.Method{
 		Name: m.Spec.Name()[len(k.cfg.Name)+1:], Query: m.Query, Participants: m.Participants,
@@ -183,7 +212,7 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 	if !m.Query {
 		inbound.UseMailboxes(h)
 	}
-	if k.cfg.Durable {
+	if k.cfg.Durable && !m.isVisit {
 		inbound.Deduplicate(h, k.backend.Now)
 	}
 	return h
@@ -191,12 +220,16 @@ func (k *Kind) handler(m *Method) *rpc.Handler {
 
 // Declare replaces the kind's declaration.
 func (k *Kind) Declare(d Declaration) {
-	k.declared.Store(&d)
+	next := &declared{Declaration: d}
+	if !k.cfg.Workflow {
+		next.timerExpire = d.Expire
+	}
+	next.marks = index.Marks(d.Schema, next.timerExpire)
+	k.declared.Store(next)
+
 	k.host.env.SetConcurrency(k.cfg.Name, d.Concurrency)
 	k.host.env.DeclareSchema(k.cfg.Name, d.Schema)
-	if len(d.Indexes) > 0 && k.host.store != nil {
-		k.filling.Do(func() { go k.backfill.Run(k.host.env.Lifetime) })
-	}
+	k.jobs.Declared()
 	if k.cfg.AnyMethod != nil { // its results depend on the declaration
 		k.host.env.ResetService(k.cfg.Name)
 	}
@@ -205,7 +238,16 @@ func (k *Kind) Declare(d Declaration) {
 // Describe returns the kind's entry in the catalog.
 func (k *Kind) Describe() entityrpc.Kind {
 	d := k.declared.Load()
-	return entityrpc.Kind{Name: k.cfg.Name, Durable: k.cfg.Durable, App: k.cfg.AnyMethod != nil, Workflow: k.cfg.Workflow, Methods: d.Methods, Indexes: d.Indexes, Active: k.stats.Active.Load()}
+	return entityrpc.Kind{
+		Name:     k.cfg.Name,
+		Durable:  k.cfg.Durable,
+		App:      k.cfg.AnyMethod != nil,
+		Workflow: k.cfg.Workflow,
+		Methods:  d.Methods,
+		Indexes:  d.Indexes,
+		Active:   k.stats.Active.Load(),
+		Target:   d.target(),
+	}
 }
 
 // Owns reports whether this node owns a partition of the kind, by its own table.

@@ -38,6 +38,7 @@ type transaction struct {
 	turn         chan struct{}    // held while a participant runs; guards the next fields
 	calls        []int            // of each participant so far
 	changed      bool             // one of them has had effects
+	held         error            // see checkRollout
 
 	// In the run of a participant:
 	parent  *Run
@@ -46,7 +47,9 @@ type transaction struct {
 }
 
 // borrows reports whether the call runs on loans, rather than in its entity's mailbox.
-func (c *call) borrows() bool { return len(c.method.Participants) > 0 || c.servesAsReader() }
+func (c *call) borrows() bool {
+	return len(c.method.Participants) > 0 || c.method.borrows || c.servesAsReader()
+}
 
 func (c *call) entityID() store.EntityID { return store.EntityID{Kind: c.kind.cfg.Name, Key: c.Key} }
 

@@ -19,7 +19,7 @@ func (c *call) query() (reply any, err error) {
 	}
 	r := c.run
 	c.machine = machine{}
-	var needed relay.Schemas
+	var needed *relay.Needs
 	use := func(s backend.Snapshot, t *transaction) {
 		if r.call != nil { // a commit has overtaken the previous run
 			r = new(Run)
@@ -27,7 +27,7 @@ func (c *call) query() (reply any, err error) {
 		r.call = c
 		r.input = s
 		r.txn = t
-		switch needed = r.newerSchemas(); {
+		switch needed = r.readerNeeded(); {
 		case needed != nil:
 		case c.kind.runsTwice():
 			r = r.twice(func(r *Run) bool {

@@ -35,31 +35,53 @@ func (h *Host) schemas() relay.Schemas {
 // servesAsReader reports whether this node serves the call as a reader.
 func (c *call) servesAsReader() bool { return inbound.Of(c.Info).Relayed() }
 
-// newerSchemas returns the schemas of the run's entity and participants that this node does not know, or nil. It also
-// returns nil once the call has found no reader: the handler then reports the state.
-func (r *Run) newerSchemas() (needed relay.Schemas) {
+// readerNeeded returns what another member needs to serve the run's call, or nil if this node serves it. It also returns
+// nil once the call has found no reader: the run then fails if it cannot read a state, or would migrate one.
+func (r *Run) readerNeeded() *relay.Needs {
 	c := r.call
-	if !c.kind.cfg.Durable || c.RelayAttempted {
+	if !c.kind.cfg.Durable || c.RelayAttempted || c.method.isVisit {
 		return nil
 	}
-	check := func(k *Kind, schema uint32) {
-		if known := k.declared.Load().Schema; known != 0 && schema > known {
-			if needed == nil {
-				needed = relay.Schemas{c.kind.cfg.Name: 1} // a reader must serve the called kind
-			}
-			needed[k.cfg.Name] = max(needed[k.cfg.Name], schema)
+	var newer, held bool
+	r.eachSchema(func(k *Kind, schema uint32) {
+		known := k.declared.Load().Schema
+		newer = newer || known != 0 && schema > known
+		held = held || schema < known && k.schemaLimit(known) != 0
+	})
+	if !newer && (!held || c.servesAsReader()) {
+		return nil
+	}
+
+	needed := &relay.Needs{AtLeast: relay.Schemas{c.kind.cfg.Name: 1}, AtMost: relay.Schemas{}} // a reader must serve the called kind
+	r.eachSchema(func(k *Kind, schema uint32) {
+		known := k.declared.Load().Schema
+		if known == 0 {
+			return
+		}
+		needed.AtLeast[k.cfg.Name] = max(needed.AtLeast[k.cfg.Name], schema, 1)
+		if limit := k.schemaLimit(known); limit != 0 && !newer {
+			needed.AtMost[k.cfg.Name] = limit
+		}
+	})
+	if newer || c.kind.host.relays.HasReader(*needed) {
+		return needed
+	}
+	return nil
+}
+
+// eachSchema visits the stored schemas of the run's entity and its participants. That of a new entity is 0.
+func (r *Run) eachSchema(visit func(k *Kind, schema uint32)) {
+	visit(r.call.kind, r.input.Schema)
+	if r.txn != nil {
+		for _, id := range r.txn.participants {
+			visit(r.call.kind.host.kindOf(id.Kind), r.txn.Schema(id))
 		}
 	}
-	check(c.kind, r.input.Schema)
-	if r.txn != nil {
-		r.txn.EachSchema(func(kind string, schema uint32) { check(c.kind.host.kindOf(kind), schema) })
-	}
-	return needed
 }
 
 // relayInOrder is relay for a call that holds the turn, which it releases. It waits for the entity's earlier one-way
 // calls, because their senders do not.
-func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
+func (c *call) relayInOrder(needed *relay.Needs) (*backend.Outcome, error) {
 	queue, release := c.kind.host.relays.Queue(c.entityID())
 	defer release()
 	ticket := &mailbox.Ticket{Call: c, Method: c.Info.Method}
@@ -84,7 +106,7 @@ func (c *call) relayInOrder(needed relay.Schemas) (*backend.Outcome, error) {
 }
 
 // relay returns the call's outcome at a reader, or nil if there is no reader.
-func (c *call) relay(needed relay.Schemas) (*backend.Outcome, error) {
+func (c *call) relay(needed *relay.Needs) (*backend.Outcome, error) {
 	if c.servesAsReader() {
 		return nil, (&Run{call: c}).Refuse(rpc.Errorf(rpc.Unavailable, "%s has a newer schema than node %s knows", c, c.kind.node.Name()))
 	}
@@ -96,7 +118,7 @@ func (c *call) relay(needed relay.Schemas) (*backend.Outcome, error) {
 	end := time.Now().Add(min(readerWait, TimeLeft(c)/2))
 	lost := 0
 	for maxAge := relay.SurveyTTL; ; maxAge = relay.RetryTTL {
-		for _, reader := range relays.Readers(c.Key, needed, maxAge) {
+		for _, reader := range relays.Readers(c.Key, *needed, maxAge) {
 			if c.Receipt == nil {
 				c.ID.Retry = c.machine.mayBeApplied()
 				req.Metadata[callid.Metadata] = c.ID.String()
@@ -149,7 +171,7 @@ func (c *call) relayedOutcome(reply *relay.Reply) *backend.Outcome {
 }
 
 // relayQuery is relay for a query.
-func (c *call) relayQuery(needed relay.Schemas) (any, error) {
+func (c *call) relayQuery(needed *relay.Needs) (any, error) {
 	c.RelayAttempted = true
 	switch out, err := c.relay(needed); {
 	case err != nil:

@@ -162,6 +162,9 @@ func (r *Run) handle() (err error) {
 	} else {
 		err = r.invoke()
 	}
+	if r.txn != nil && r.txn.held != nil {
+		return r.txn.held
+	}
 	if err != nil {
 		return err
 	}

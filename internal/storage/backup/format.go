@@ -55,7 +55,7 @@ const storeKind = "mesh.store"
 // isData reports whether an item holds data of the app.
 func isData(item *store.Item) bool {
 	kind := item.Entity.Kind
-	return kind != storeKind && kind != storeclient.ClockKind && kind != storeclient.RestoreKind
+	return kind != storeKind && kind != storeclient.ClockKind && kind != storeclient.RestoreKind && kind != storeclient.JobKind
 }
 
 // Peek describes the start of a backup: its store, and whether it has any entity or message.

@@ -12,6 +12,9 @@ const (
 	// RestoreKind is the kind of the restore marker: an entity with an empty key that exists while
 	// a restore is incomplete. A Client that has seen it rejects loads, commits and claims.
 	RestoreKind = "mesh.restore"
+	// JobKind is the kind of the entities that hold the progress of migrations. A restore deletes those of the store, and
+	// skips those of the backup: it may be meant to undo that very migration.
+	JobKind = "mesh.job"
 	// RestoreGrace is how long a restore waits between writing the marker and its first record.
 	// Claim returns messages only if the marker was absent less than maxCheckAge ago, so no message
 	// is delivered from an incomplete restore.

@@ -3,6 +3,7 @@ package durable
 import (
 	"bytes"
 	"encoding/binary"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -110,7 +111,8 @@ func isReadOnly(txn *store.Txn) bool {
 	return change.Op == store.Check && len(change.Results) == 0 && !touchesMessages
 }
 
-// A record's Meta is the position of its events, and then its rows.Directory. It may be empty if both are.
+// A record's Meta is the position of its events, then idleTag and backend.State.Idle unless that is 0, and then its
+// rows.Directory, which never starts with idleTag. It may be empty if all three are.
 // Version 0.1 put positionMarker, which MessagePack never uses, and the position before the state instead.
 // Sizes are in bytes.
 const (
@@ -118,6 +120,8 @@ const (
 	seqSize        = 8
 	positionSize   = epochSize + seqSize
 	positionMarker = 0xc1
+	idleTag        = 'i'
+	idleSize       = 8
 
 	// typicalMetaSize has room for the position and one collection.
 	typicalMetaSize = 64
@@ -138,9 +142,12 @@ func changeOf(id store.EntityID, effects *backend.Effects) store.Change {
 	}
 
 	// A Patch with an empty Meta would keep the old one.
-	hasMeta := state.Collections != nil || state.Position != (entityrpc.Position{})
+	hasMeta := state.Collections != nil || state.Position != (entityrpc.Position{}) || state.Idle > 0
 	if hasMeta || effects.Op == store.Patch {
 		meta := appendPosition(make([]byte, 0, typicalMetaSize), state.Position)
+		if state.Idle > 0 {
+			meta = binary.BigEndian.AppendUint64(append(meta, idleTag), uint64(state.Idle))
+		}
 		change.Meta = state.Collections.Append(meta)
 	}
 
@@ -168,9 +175,19 @@ func SnapshotOf(r store.Record) backend.Snapshot {
 	}
 	if len(r.Meta) >= positionSize {
 		state.Position = parsePosition(r.Meta)
-		state.Collections = rows.ParseDirectory(r.Meta[positionSize:])
+		var directory []byte
+		state.Idle, directory = cutIdle(r.Meta[positionSize:])
+		state.Collections = rows.ParseDirectory(directory)
 	}
 	return backend.Snapshot{State: state, Version: r.Version, Indexes: r.Indexes}
+}
+
+// cutIdle splits what follows the position in a record's Meta.
+func cutIdle(b []byte) (idle time.Duration, directory []byte) {
+	if len(b) < tagSize+idleSize || b[0] != idleTag {
+		return 0, b
+	}
+	return time.Duration(binary.BigEndian.Uint64(b[tagSize:])), b[tagSize+idleSize:]
 }
 
 func appendPosition(b []byte, p entityrpc.Position) []byte {

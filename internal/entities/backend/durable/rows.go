@@ -46,8 +46,8 @@ func (b *Backend) rowsAt(c *backend.Call, version store.Version) rows.Source {
 
 // advanceRows applies a committed change to the cache.
 func (b *Backend) advanceRows(c *store.Change, version store.Version) {
-	hasCollections := len(c.Meta) > positionSize
-	if hasCollections {
+	_, directory := cutIdle(c.Meta[min(positionSize, len(c.Meta)):])
+	if len(directory) > 0 {
 		b.rows.Advance(c.Entity.Key, c.Version, version, rows.Writes{Rows: c.Rows, Discard: c.Discard})
 	}
 }

@@ -3,9 +3,7 @@
 package memory
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,7 +21,6 @@ import (
 	"github.com/meshnode/meshnode/internal/entities/rows"
 	"github.com/meshnode/meshnode/internal/observability/ratelog"
 	"github.com/meshnode/meshnode/node"
-	"github.com/meshnode/meshnode/router"
 	"github.com/meshnode/meshnode/rpc"
 	"github.com/meshnode/meshnode/store"
 	"github.com/meshnode/meshnode/transport/wire"
@@ -264,6 +261,9 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 	if id := TickID(c.Info); id != "" {
 		e.setTimerLocked(backend.Timer{Name: timerName(id)})
 	}
+	if len(e.timers) > 0 && effects.Op.Writes() && !effects.KeepsAge {
+		e.setTimerLocked(backend.Timer{Name: backend.ExpiryTimer}) // The kind may no longer have an expire.
+	}
 	for _, t := range effects.Timers {
 		e.setTimerLocked(t)
 	}
@@ -271,7 +271,11 @@ func (e *entity) apply(c *backend.Call, effects *backend.Effects) error {
 		sh.cfg.Feeds.Publish(e.key, effects.Events)
 	}
 	if effects.Op != store.Check || len(effects.Timers) > 0 {
-		e.recordWrite(sh.stampAfter(e.written, time.Now()), e.state.Collections)
+		written := time.Now()
+		if effects.KeepsAge {
+			written = e.written.time()
+		}
+		e.recordWrite(sh.stampAfter(e.written, written), e.state.Collections)
 	}
 	e.cache = effects.Cache
 	switch effects.Op {
@@ -355,46 +359,4 @@ func (b *Backend) Evict() {
 			}
 		})
 	}
-}
-
-// List asks every member for its own entities, unless req.Local is set.
-func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []entityrpc.Summary, err error) {
-	table := b.cfg.Node.TableOf(b.cfg.Kind)
-	if req.Local {
-		return b.listOwned(table, req), nil
-	}
-	req.Local = true
-	for _, m := range table.Members() {
-		part, err := entityrpc.Of(b.cfg.Kind).List.Call(ctx, dispatch.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
-		if err != nil {
-			return nil, err
-		}
-		page = lowest(append(page, part.Entities...), req.Limit)
-	}
-	return page, nil
-}
-
-// listOwned skips the partitions of other owners, which a node may hold after a false death.
-func (b *Backend) listOwned(table *router.Table, req entityrpc.ListRequest) (page []entityrpc.Summary) {
-	for i := range b.shards {
-		if table.Owner(uint32(i)) != b.cfg.Node.Name() {
-			continue
-		}
-		b.shards[i].Load().each(func(e *entity) {
-			if e.state.Data != nil && e.key >= req.From && strings.HasPrefix(e.key, req.Prefix) {
-				page = append(page, entityrpc.Summary{Key: e.key, Schema: e.state.Schema})
-			}
-		})
-		if len(page) > 2*entityrpc.PageSize {
-			page = lowest(page, req.Limit)
-		}
-	}
-	return lowest(page, req.Limit)
-}
-
-// lowest reduces a page to its lowest distinct keys, in order.
-func lowest(page []entityrpc.Summary, limit int) []entityrpc.Summary {
-	slices.SortFunc(page, func(a, b entityrpc.Summary) int { return cmp.Compare(a.Key, b.Key) })
-	page = slices.CompactFunc(page, func(a, b entityrpc.Summary) bool { return a.Key == b.Key })
-	return page[:min(len(page), limit)]
 }

@@ -15,6 +15,8 @@ type stamp int64
 
 const stampTick = 1 << 16
 
+func (s stamp) time() time.Time { return time.Unix(0, int64(s)) }
+
 // stampAfter returns this node's stamp for the given time. It is greater than before even if clocks
 // are skewed.
 func (b *Backend) stampAfter(before stamp, when time.Time) stamp {

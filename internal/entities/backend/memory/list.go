@@ -1,0 +1,56 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/meshnode/meshnode/internal/call/dispatch"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/router"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// List asks every member for its own entities, unless req.Local is set.
+func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []entityrpc.Summary, err error) {
+	table := b.cfg.Node.TableOf(b.cfg.Kind)
+	if req.Local {
+		return b.listOwned(table, req), nil
+	}
+	req.Local = true
+	for _, m := range table.Members() {
+		part, err := entityrpc.Of(b.cfg.Kind).List.Call(ctx, dispatch.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
+		if err != nil {
+			return nil, err
+		}
+		page = lowest(append(page, part.Entities...), req.Limit)
+	}
+	return page, nil
+}
+
+// listOwned skips the partitions of other owners, which a node may hold after a false death.
+func (b *Backend) listOwned(table *router.Table, req entityrpc.ListRequest) (page []entityrpc.Summary) {
+	for i := range b.shards {
+		if table.Owner(uint32(i)) != b.cfg.Node.Name() {
+			continue
+		}
+		b.shards[i].Load().each(func(e *entity) {
+			inRange := e.key >= req.From && strings.HasPrefix(e.key, req.Prefix)
+			if e.state.Data != nil && inRange && !e.expiresWithinLocked(req.ExpireAbove) {
+				page = append(page, entityrpc.Summary{Key: e.key, Schema: e.state.Schema})
+			}
+		})
+		if len(page) > 2*entityrpc.PageSize {
+			page = lowest(page, req.Limit)
+		}
+	}
+	return lowest(page, req.Limit)
+}
+
+// lowest reduces a page to its lowest distinct keys, in order.
+func lowest(page []entityrpc.Summary, limit int) []entityrpc.Summary {
+	slices.SortFunc(page, func(a, b entityrpc.Summary) int { return cmp.Compare(a.Key, b.Key) })
+	page = slices.CompactFunc(page, func(a, b entityrpc.Summary) bool { return a.Key == b.Key })
+	return page[:min(len(page), limit)]
+}

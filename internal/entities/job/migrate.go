@@ -1,0 +1,158 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+// stepTime is how long a migration works between two saves of its record, and a preview before it replies.
+const stepTime = time.Second
+
+// Control serves entityrpc.Methods.Migrate. by names the caller, for the log.
+func (r *Runner) Control(ctx context.Context, req *entityrpc.MigrateRequest, by string) (*entityrpc.Migration, error) {
+	switch req.Action {
+	case entityrpc.MigratePreview:
+		return r.preview(ctx, req.From)
+	case entityrpc.MigrateStart, entityrpc.MigrateCancel, entityrpc.MigrateStatus:
+	default:
+		return nil, rpc.Errorf(rpc.InvalidArgument, "unknown action %.32q; want start, status, cancel or preview", req.Action)
+	}
+
+	for {
+		m, err := r.load(ctx)
+		if err != nil {
+			return nil, unavailable(err)
+		}
+		switch running := m.Status == entityrpc.Running; {
+		case req.Action == entityrpc.MigrateStart && !running:
+			m.Migration = r.newMigration()
+			if err := r.cfg.Kind.CheckMigration(ctx); err != nil {
+				return nil, err
+			}
+			r.cfg.Log.Info().Str("kind", r.cfg.Name).Stringer("target", m.Target).Str("by", by).Msg("starting a migration")
+		case req.Action == entityrpc.MigrateCancel && running:
+			m.Status = entityrpc.Stopped
+			m.Reason = "it was canceled by " + by
+		default:
+			return &m.Migration, nil
+		}
+
+		if err := r.save(ctx, m); err == nil {
+			return &m.Migration, nil
+		} else if !errors.Is(err, store.ErrConflict) {
+			return nil, unavailable(err)
+		}
+	}
+}
+
+func (r *Runner) newMigration() entityrpc.Migration {
+	target := r.cfg.Kind.Describe().Target
+	return entityrpc.Migration{Status: entityrpc.Running, Target: target, Started: r.cfg.Wall(), Node: r.cfg.Node}
+}
+
+func (r *Runner) preview(ctx context.Context, from string) (*entityrpc.Migration, error) {
+	m := r.newMigration()
+	m.Next = from
+	if err := r.advance(ctx, &m, entityrpc.VisitRequest{Target: m.Target, Migrate: true, DryRun: true}); err != nil {
+		return nil, unavailable(err)
+	}
+	if m.Status == entityrpc.Stopped {
+		return nil, rpc.Errorf(rpc.FailedPrecondition, "%s", m.Reason)
+	}
+	return &m, nil
+}
+
+// migrate works on the latest migration until it has ended, or belongs to another node.
+func (r *Runner) migrate(ctx context.Context) {
+	for r.keepMigrating() {
+		if r.step(ctx) != nil && !pause.For(ctx, stepTime) { // The store's client has logged the error.
+			return
+		}
+	}
+}
+
+func (r *Runner) keepMigrating() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.migrating = r.shouldMigrateLocked()
+	r.outdated = r.outdated || !r.migrating
+	return r.migrating
+}
+
+func (r *Runner) shouldMigrateLocked() bool {
+	return r.latest.Status == entityrpc.Running && r.cfg.Kind.Assigned() && r.cfg.Lifetime.Err() == nil
+}
+
+// step advances the stored migration, and saves it.
+func (r *Runner) step(ctx context.Context) error {
+	m, err := r.load(ctx)
+	if err != nil || m.Status != entityrpc.Running {
+		return err
+	}
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	go func(version store.Version) {
+		r.awaitChange(working, version)
+		stop()
+	}(m.version)
+
+	m.Node = r.cfg.Node
+	if m.Total == 0 {
+		all, err := countBySchema(r.list(working, entityrpc.ListRequest{}))
+		if err != nil {
+			return err
+		}
+		m.Total = all.total()
+	}
+	err = r.advance(working, &m.Migration, entityrpc.VisitRequest{Target: m.Target, Migrate: true})
+	return errors.Join(err, r.save(ctx, m))
+}
+
+// awaitChange returns once the record has another version or cannot be read, or ctx is done. The visits in progress
+// must then stop, or their retries would migrate entities that a restore has just brought back.
+func (r *Runner) awaitChange(ctx context.Context, version store.Version) {
+	for pause.For(ctx, stepTime) {
+		if m, err := r.read(ctx); err != nil || m.version != version {
+			return
+		}
+	}
+}
+
+// advance visits the next entities of m for stepTime, and records them in m, even if it fails.
+func (r *Runner) advance(ctx context.Context, m *entityrpc.Migration, req entityrpc.VisitRequest) error {
+	if declared := r.cfg.Kind.Describe().Target; declared != m.Target {
+		m.Status = entityrpc.Stopped
+		m.Reason = fmt.Sprintf("a deploy has changed the kind to %v", declared)
+		return nil
+	}
+
+	end := time.Now().Add(stepTime)
+	visitsAll := r.mayExpireLater(m.Target.Expire) // A listing does not show which entities do.
+	complete, err := r.run(ctx, walk{
+		entities: r.list(ctx, entityrpc.ListRequest{From: m.Next}),
+		selects:  func(schema uint32) bool { return visitsAll || !m.Target.IsCurrent(schema) },
+		request:  req,
+		report: func(batch entityrpc.Progress, next string) bool {
+			m.Add(batch)
+			m.Next = next
+			return time.Now().Before(end)
+		},
+	})
+	if why, refused := errors.AsType[refusal](err); refused {
+		m.Status = entityrpc.Stopped
+		m.Reason = string(why)
+		return nil
+	}
+	if complete {
+		m.Status = entityrpc.Completed
+		m.Next = ""
+	}
+	return err
+}

@@ -1,0 +1,134 @@
+package job_test
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshnode/meshnode/admin"
+	"github.com/meshnode/meshnode/internal/checks/testkit"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// forBothKinds runs a test with a durable kind and with an in-memory one.
+func forBothKinds(t *testing.T, first release, test func(t *testing.T, f *fleet, r release)) {
+	t.Parallel()
+	for name, memory := range map[string]bool{"durable": false, "in memory": true} {
+		r := first
+		r.memory = memory
+		t.Run(name, func(t *testing.T) { runFleet(t, r, func(t *testing.T, f *fleet) { test(t, f, r) }) })
+	}
+}
+
+func TestMigrationConvertsAllAndListsFailures(t *testing.T) {
+	forBothKinds(t, release{schema: 1}, func(t *testing.T, f *fleet, r release) {
+		f.populate(1100)
+		f.rename(keyOf(7), "fails")
+		f.rename(keyOf(8), "panics")
+		r.schema = 2
+		f.deploy(r, "a")
+		if _, err := f.control(entityrpc.MigrateStart); rpc.CodeOf(err) != rpc.FailedPrecondition {
+			t.Fatalf("during the deploy: %v; want a refusal", err)
+		}
+
+		f.deploy(r, "b")
+		m := f.migrate()
+		if m.Status != entityrpc.Completed || m.Total != 1100 || m.Visited != 1100 || m.Converted != 1098 || m.Failed != 2 {
+			t.Fatalf("got %+v", m)
+		}
+		if failure := m.Failures[0]; failure.Key != keyOf(7) || !strings.Contains(failure.Error, "no such name") {
+			t.Errorf("the failure is %+v", failure)
+		}
+		f.wantSchemas("[{1 2} {2 1098}]")
+	})
+}
+
+func TestPreviewOnCanaryWritesNothing(t *testing.T) {
+	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
+		f.populate(30)
+		f.rename(keyOf(7), "fails")
+		f.rename(keyOf(8), "panics")
+		next := release{schema: 2, expire: time.Second}
+		f.must(f.rollOut(admin.Rollout{Version: next.String()}))
+		f.deploy(next, "c")
+		time.Sleep(settle)
+
+		before := f.stored()
+		m, err := f.builtin.Migrate.Call(t.Context(), f.front, &entityrpc.MigrateRequest{Action: entityrpc.MigratePreview}, rpc.Peer("c"))
+		f.must(err)
+		if m.Converted != 28 || m.Overdue != 28 || m.Failed != 2 || len(m.Samples) != entityrpc.MaxSamples {
+			t.Fatalf("got %+v", m)
+		}
+		var after person
+		if err := rpc.Decode(m.Samples[0].After.Data, &after); err != nil || after.Name != "Ann+" {
+			t.Errorf("the sample has %+v, %v", after, err)
+		}
+		time.Sleep(settle)
+		if !reflect.DeepEqual(f.stored(), before) {
+			t.Error("the preview has changed the entities")
+		}
+	})
+}
+
+// runSlowMigration runs a test while a migration of 800 entities, which takes ten seconds, is under way.
+func runSlowMigration(t *testing.T, test func(t *testing.T, f *fleet, m *entityrpc.Migration)) {
+	runFleet(t, release{schema: 1}, func(t *testing.T, f *fleet) {
+		f.populate(800)
+		f.deploy(release{schema: 2, slow: true}, "a", "b")
+		m, err := f.control(entityrpc.MigrateStart)
+		f.must(err)
+		testkit.Eventually(t, time.Minute, "progress", func() bool {
+			m, _ = f.control(entityrpc.MigrateStatus)
+			return m.Visited > 0
+		})
+		test(t, f, m)
+	})
+}
+
+func TestMigrationResumesAfterCrash(t *testing.T) {
+	runSlowMigration(t, func(t *testing.T, f *fleet, m *entityrpc.Migration) {
+		f.Crash(m.Node)
+		time.Sleep(time.Minute) // without a client that asks for the status
+		f.wantSchemas("[{2 800}]")
+		if end := f.awaitEnd(); end.Status != entityrpc.Completed || end.Visited != 800 || end.Failed != 0 {
+			t.Errorf("got %+v", end)
+		}
+	})
+}
+
+func (f *fleet) wantEndedEarly(want entityrpc.JobStatus) {
+	f.t.Helper()
+	time.Sleep(time.Minute)
+	if m := f.awaitEnd(); m.Status != want || f.counts().Outstanding.Schema == 0 {
+		f.t.Errorf("got %+v and the schemas %s; want %s before the end", m, f.schemas(), want)
+	}
+}
+
+func TestCancelStopsMigration(t *testing.T) {
+	runSlowMigration(t, func(_ *testing.T, f *fleet, _ *entityrpc.Migration) {
+		_, err := f.control(entityrpc.MigrateCancel)
+		f.must(err)
+		f.wantEndedEarly(entityrpc.Stopped)
+	})
+}
+
+func TestMigrationDoesNotApplyLaterDeploy(t *testing.T) {
+	runSlowMigration(t, func(t *testing.T, f *fleet, _ *entityrpc.Migration) {
+		f.deploy(release{schema: 2, expire: time.Second}, "c", "a", "b")
+		f.wantEndedEarly(entityrpc.Stopped)
+		if left := len(f.stored()); left != 800 {
+			t.Errorf("%d entities are left", left)
+		}
+	})
+}
+
+func TestRestoreEndsMigration(t *testing.T) {
+	runSlowMigration(t, func(_ *testing.T, f *fleet, _ *entityrpc.Migration) {
+		file, schemas := f.backUp(), f.schemas()
+		f.restore(file)
+		f.wantEndedEarly(entityrpc.NoJob)
+		f.wantSchemas(schemas)
+	})
+}

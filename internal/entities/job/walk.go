@@ -1,0 +1,175 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/base/pause"
+	"github.com/meshnode/meshnode/internal/call/panics"
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/rpc"
+	"github.com/meshnode/meshnode/store"
+)
+
+const (
+	// batchSize is the number of entities that a job visits at once. They share the store's loads and commits.
+	batchSize = 16
+	// After each batch, a job rests for as long as the batch took, up to maxRest. So it slows down with the cluster.
+	maxRest = time.Second
+
+	// A visit that fails for a passing reason is repeated every retryInterval. patience outlasts a failover or the
+	// restart of an app.
+	retryInterval = 250 * time.Millisecond
+	patience      = 30 * time.Second
+)
+
+// listing yields entities by key. An error ends it.
+type listing = iter.Seq2[entityrpc.Summary, error]
+
+// paginate returns the listing that begins at the key from. read returns a page of entityrpc.PageSize.
+func paginate(from string, read func(from string) ([]entityrpc.Summary, error)) listing {
+	return func(yield func(entityrpc.Summary, error) bool) {
+		for {
+			page, err := read(from)
+			if err != nil {
+				yield(entityrpc.Summary{}, err)
+				return
+			}
+			for _, e := range page {
+				if !yield(e, nil) {
+					return
+				}
+			}
+			if len(page) < entityrpc.PageSize {
+				return
+			}
+			from = keyAfter(page[len(page)-1].Key)
+		}
+	}
+}
+
+func keyAfter(key string) string { return key + "\x00" }
+
+// list returns the entities that req selects.
+func (r *Runner) list(ctx context.Context, req entityrpc.ListRequest) listing {
+	req.Limit = entityrpc.PageSize
+	return paginate(req.From, func(from string) ([]entityrpc.Summary, error) {
+		req.From = from
+		page, err := r.cfg.Kind.List(ctx, req)
+		return page, cmp.Or(ctx.Err(), err)
+	})
+}
+
+// lacking returns the durable entities that have no entry with a stored name.
+func (r *Runner) lacking(ctx context.Context, name string) listing {
+	return paginate("", func(from string) (page []entityrpc.Summary, _ error) {
+		query := store.ScanQuery{Kind: r.cfg.Name, From: from, Without: name, Limit: entityrpc.PageSize}
+		records, err := r.cfg.Store.Scan(ctx, query)
+		for _, record := range records {
+			page = append(page, entityrpc.Summary{Key: record.Entity.Key, Schema: record.Schema})
+		}
+		return page, cmp.Or(ctx.Err(), err)
+	})
+}
+
+// refusal is an entityrpc.Visited.Refusal. It ends a walk.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+
+// walk is one pass of a job over a listing.
+type walk struct {
+	entities listing
+	// selects reports whether an entity with this schema needs a visit. The others only count as visited.
+	selects func(schema uint32) bool
+	request entityrpc.VisitRequest
+	// report gets the progress of each batch, and the key at which the walk could resume. It returns false to end it.
+	report func(batch entityrpc.Progress, next string) bool
+}
+
+// run performs a walk, and reports whether it has reached the end of the listing.
+func (r *Runner) run(ctx context.Context, w walk) (complete bool, _ error) {
+	var batch []string
+	var listed int64
+	var next string
+	flush := func() (goOn bool, _ error) {
+		progress, err := r.visitAll(ctx, batch, w.request)
+		progress.Visited = listed
+		batch = nil
+		listed = 0
+		return err == nil && w.report(progress, next), err
+	}
+
+	for e, err := range w.entities {
+		if err != nil {
+			return false, err
+		}
+		listed++
+		next = keyAfter(e.Key)
+		if w.selects(e.Schema) {
+			batch = append(batch, e.Key)
+		}
+		if len(batch) == batchSize || listed == entityrpc.PageSize {
+			if goOn, err := flush(); !goOn {
+				return false, err
+			}
+		}
+	}
+	_, err := flush()
+	return err == nil, err
+}
+
+// visitAll visits a batch, and then rests. Its error is a refusal, or that of ctx.
+func (r *Runner) visitAll(ctx context.Context, keys []string, req entityrpc.VisitRequest) (sum entityrpc.Progress, _ error) {
+	began := time.Now()
+	results := make([]entityrpc.Visited, len(keys))
+	var visits sync.WaitGroup
+	for i, key := range keys {
+		visit := func() (any, error) { return r.visit(ctx, key, req) }
+		record := func(visited any, err error) {
+			if err == nil {
+				results[i] = *visited.(*entityrpc.Visited)
+				return
+			}
+			results[i].Failed = 1
+			results[i].Failures = []entityrpc.Failure{{Key: key, Error: fmt.Sprintf("%.512s", rpc.AsError(err).Message)}}
+		}
+		visits.Go(func() { panics.GuardTo(visit, func(err error) error { return err }, record) })
+	}
+	visits.Wait()
+
+	for _, result := range results {
+		if result.Refusal != "" {
+			return sum, refusal(result.Refusal)
+		}
+		sum.Add(result.Progress)
+	}
+	pause.For(ctx, min(time.Since(began), maxRest))
+	return sum, ctx.Err()
+}
+
+// visit is Kind.Visit with retries.
+func (r *Runner) visit(ctx context.Context, key string, req entityrpc.VisitRequest) (*entityrpc.Visited, error) {
+	giveUp := time.Now().Add(patience)
+	for {
+		visited, err := r.cfg.Kind.Visit(ctx, key, req)
+		if err == nil || !mayPass(rpc.AsError(err)) || time.Now().After(giveUp) || !pause.For(ctx, retryInterval) {
+			return visited, err
+		}
+	}
+}
+
+// mayPass reports whether an error is more likely the fault of the cluster than of the entity.
+func mayPass(err *rpc.Error) bool {
+	switch err.Code {
+	case rpc.Unavailable, rpc.NotOwner, rpc.Aborted, rpc.Canceled, rpc.DeadlineExceeded:
+		return true
+	case rpc.ResourceExhausted:
+		return err.RetryAfter > 0
+	}
+	return rpc.NotExecuted(err)
+}

@@ -1,0 +1,64 @@
+package runtime
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/meshnode/meshnode/internal/entities/entityrpc"
+	"github.com/meshnode/meshnode/internal/entities/relay"
+	"github.com/meshnode/meshnode/rpc"
+)
+
+// A rollout decides who owns a key. But a node also runs entities that it does not own: as a fallback owner, as a reader,
+// and as participants. So the rollout's limit on schemas is checked where every write passes, in Run.complete. To keep
+// calls from failing there, the node first tries to relay them to a member with older code.
+
+// schemaLimit returns the newest schema that this node may give to an entity now, if that is older than wanted. Otherwise
+// it returns 0.
+func (k *Kind) schemaLimit(wanted uint32) uint32 {
+	if wanted <= 1 {
+		return 0
+	}
+	rollout, canary := k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
+	limit := rollout.SchemaLimit()
+	if limit == 0 || limit >= wanted {
+		return 0
+	}
+	if canary {
+		return limit
+	}
+
+	// This node is left from an earlier rollout, or belongs to a later deploy. The latter must not fail because the
+	// rollout was never cleared.
+	older := relay.Needs{AtLeast: relay.Schemas{k.cfg.Name: 1}, AtMost: relay.Schemas{k.cfg.Name: limit}}
+	if k.cfg.Durable && k.host.relays.HasReader(older) {
+		return limit
+	}
+	return 0
+}
+
+// checkRollout fails a run that gives its entity a schema which a rollout forbids. For a participant it fails the
+// whole transaction, whose handler could otherwise mistake the error for the participant's answer.
+func (r *Run) checkRollout() error {
+	k := r.call.kind
+	schema := r.effects.State.Schema
+	if schema <= r.input.Schema || k.schemaLimit(schema) == 0 {
+		return nil
+	}
+
+	k.stats.held.Add(1)
+	k.log.Warn().Str("method", r.Info().Method).Msg("a call failed, because a rollout forbids the migration that it needs")
+	err := rpc.Errorf(rpc.Unavailable, "migration held: the call would give %s the schema %d, but %s", r.call, schema, k.whyHeld())
+	err.Detail = []byte(entityrpc.MigrationHeld)
+	err.RetryAfter = time.Second
+	if r.isParticipant() {
+		r.txn.parent.txn.held = err
+	}
+	return err
+}
+
+func (k *Kind) whyHeld() string {
+	rollout, _ := k.host.env.RolloutOf(k.builtin.Visit.Spec().ServiceID())
+	return fmt.Sprintf("the rollout of %s keeps %s at schema %d; to allow the migration, run 'meshnode rollout set %[1]s --percent N --migrate' with N above 0",
+		rollout.Version, k.cfg.Name, rollout.Schema)
+}
