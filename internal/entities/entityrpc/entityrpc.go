@@ -100,6 +100,8 @@ type ListRequest struct {
 	Limit  int    `json:"limit"`
 	// Local restricts the page of an in-memory kind to the entities of the serving node.
 	Local bool `json:"local,omitempty"`
+	// Moving adds the entities of an in-memory kind that a member has yet to hand off. They may no longer exist.
+	Moving bool `json:"moving,omitempty"`
 	// ExpireAbove restricts the page of an in-memory kind to the entities that have a longer expire, or none.
 	ExpireAbove time.Duration `json:"expire_above_ns,omitempty"`
 }

@@ -57,6 +57,7 @@ func keyAfter(key string) string { return key + "\x00" }
 // list returns the entities that req selects.
 func (r *Runner) list(ctx context.Context, req entityrpc.ListRequest) listing {
 	req.Limit = entityrpc.PageSize
+	req.Moving = true
 	return paginate(req.From, func(from string) ([]entityrpc.Summary, error) {
 		req.From = from
 		page, err := r.cfg.Kind.List(ctx, req)

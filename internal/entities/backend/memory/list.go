@@ -19,7 +19,11 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 		return b.listOwned(table, req), nil
 	}
 	req.Local = true
-	for _, m := range table.Members() {
+	members := table.Members()
+	if req.Moving {
+		members = slices.Concat(members, members) // An entity may move to a member that has just answered.
+	}
+	for _, m := range members {
 		part, err := entityrpc.Of(b.cfg.Kind).List.Call(ctx, dispatch.IsolatedCaller{Caller: b.cfg.Node}, &req, rpc.Peer(m.Name))
 		if err != nil {
 			return nil, err
@@ -29,10 +33,10 @@ func (b *Backend) List(ctx context.Context, req entityrpc.ListRequest) (page []e
 	return page, nil
 }
 
-// listOwned skips the partitions of other owners, which a node may hold after a false death.
+// listOwned skips the partitions of other owners, which a node may hold after a false death, unless req.Moving is set.
 func (b *Backend) listOwned(table *router.Table, req entityrpc.ListRequest) (page []entityrpc.Summary) {
 	for i := range b.shards {
-		if table.Owner(uint32(i)) != b.cfg.Node.Name() {
+		if table.Owner(uint32(i)) != b.cfg.Node.Name() && !req.Moving {
 			continue
 		}
 		b.shards[i].Load().each(func(e *entity) {
