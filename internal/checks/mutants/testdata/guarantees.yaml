@@ -827,6 +827,36 @@
       old: return wire.Nested
       new: return wire.Ordinary
 
+- name: participants-ignore-the-rollout
+  why: A rollout concerns the owners of keys, and a participant is only borrowed.
+  package: internal/entities/job
+  test: TestAbortedCanaryDoesNotSpread
+  reports: to schema
+  edits:
+    - file: internal/entities/runtime/rollout.go
+      old: if schema <= r.input.Schema ||
+      new: if r.isParticipant() || schema <= r.input.Schema ||
+
+- name: index-version-includes-the-schema
+  why: A migration may change the indexed values.
+  package: internal/entities/job
+  test: TestSchemaChangeDoesNotReviveRolledBackIndex
+  reports: finds by "Ann"
+  edits:
+    - file: entity/index.go
+      old: 'declared, err := index.Declare('
+      new: 'version += k.kind.codec.Schema - 1; declared, err := index.Declare('
+
+- name: migration-counts-as-a-change
+  why: An entity's version tells when it was last written.
+  package: internal/entities/job
+  test: TestJobsDoNotExtendLife
+  reports: want []
+  edits:
+    - file: internal/entities/runtime/visit.go
+      old: state.Idle = age.Idle
+      new: state.Idle = 0
+
 - name: app-window-has-no-limit
   why: The slots already limit the calls in an app.
   package: cmd/meshnode/internal/sidecar
